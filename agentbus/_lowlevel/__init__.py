@@ -14,9 +14,9 @@ A capability imports only public names, this package and the shared helpers, whi
 * The placement of streams at a hub or a site: `site_of`, `hub_of` and `hub_transport`.
 * Logging: `logger_of` and `get_logger`.
 
-The modules `decorators`, `frames`, `replays`, `security`, `storage`, `telemetry` and `workers` are for the few
-capabilities that need more of the core's internals. Before you export another name, consider adding an operation to the
-core that does the whole task.
+The modules `decorators`, `frames`, `security`, `storage`, `telemetry` and `workers` are for the few capabilities
+that need more of the core's internals. Before you export another name, consider adding an operation to the core
+that does the whole task.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from ..agents._handler_context import bus_of
 from ..agents._healing_hooks import HealingHooks
 from ..agents._message_origin import is_from_node, is_from_own_node
 from ..agents._realm_argument import DEFAULT_REALM, accepts_node, transport_and_realm
-from ..agents._request_and_gather import Speaker
+from ..agents._request_and_gather import Speaker, TaggedSpeaker
 from ..agents._send_argument_validation import pair_of
 from ..messaging._bus import Bus
 from ..messaging._encoding._serialization import full_name, is_message_type, parse_json, serialize
@@ -41,7 +41,6 @@ from ._answers import AnswerControl
 from ._reports import record_activity, report_wait
 from ._speakers import (
     Handling,
-    TaggedSpeaker,
     close_gate,
     knows_other_nodes,
     logger_of,

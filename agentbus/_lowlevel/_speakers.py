@@ -9,13 +9,12 @@ from typing import TYPE_CHECKING, TypeVar, cast
 from .. import _upward as upward
 from ..agents._agent_and_node_views import AgentView
 from ..agents._handler_context import Context, DerivedTrace
-from ..agents._request_and_gather import Speaker
+from ..agents._request_and_gather import Speaker, TaggedSpeaker
 from ..messaging._bus import Bus
 from ..messaging._encoding._inbound_message import Inbound
 from ..messaging._encoding._serialization import Cause
 from ..messaging._encoding._user_statements import NOT_SIGNED_IN
 from ..messaging._ports._sending_port import Port
-from ..peers import PeerView
 from ..runtime._behaviors._start_gate import StartGate
 from ..runtime._discovery_service import DiscoveryService
 from ..users import User
@@ -114,39 +113,6 @@ class Handling:
     def set_trace(self, traceparent: str, *, derived: bool = False) -> None:
         """Set `trace`. Messages do not carry a `derived` traceparent, because their receivers can compute it."""
         self._ctx._trace = DerivedTrace(traceparent) if derived else traceparent
-
-
-class TaggedSpeaker(Speaker):
-    """Sends messages on behalf of a node or a context.
-
-    Args:
-        tag: A string that is added to the cause of each request. Without a tag, the speaker does not inherit the
-            context's deadline, so it can finish work, such as a payment, after that deadline.
-    """
-
-    __slots__ = ("_speaker", "_tag")
-
-    def __init__(self, speaker: Speaker, tag: str = "") -> None:
-        self._speaker = speaker
-        self._tag = tag
-
-    def _port(self) -> Port:
-        return self._speaker._port()
-
-    def _peers(self) -> PeerView:
-        return self._speaker._peers()
-
-    def _logger(self) -> upward.FilteringBoundLogger:
-        return self._speaker._logger()
-
-    def _cause(self) -> tuple[int, Cause | str]:
-        hops, cause = self._speaker._cause()
-        if not self._tag:
-            return hops, cause
-        return hops, Cause("", "", None, cause, self._tag) if isinstance(cause, str) else cause._replace(tab=self._tag)
-
-    def _remaining_s(self) -> float | None:
-        return self._speaker._remaining_s() if self._tag else None
 
 
 class UserSpeaker(TaggedSpeaker):

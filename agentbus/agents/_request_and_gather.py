@@ -297,3 +297,36 @@ class TracedSender(Speaker):
 
     def _cause(self) -> tuple[int, Cause | str]:
         return 0, self._trace
+
+
+class TaggedSpeaker(Speaker):
+    """Sends messages on behalf of a node or a context.
+
+    Args:
+        tag: A string that is added to the cause of each request. Without a tag, the speaker does not inherit the
+            context's deadline, so it can finish work, such as a payment, after that deadline.
+    """
+
+    __slots__ = ("_speaker", "_tag")
+
+    def __init__(self, speaker: Speaker, tag: str = "") -> None:
+        self._speaker = speaker
+        self._tag = tag
+
+    def _port(self) -> Port:
+        return self._speaker._port()
+
+    def _peers(self) -> PeerView:
+        return self._speaker._peers()
+
+    def _logger(self) -> upward.FilteringBoundLogger:
+        return self._speaker._logger()
+
+    def _cause(self) -> tuple[int, Cause | str]:
+        hops, cause = self._speaker._cause()
+        if not self._tag:
+            return hops, cause
+        return hops, Cause("", "", None, cause, self._tag) if isinstance(cause, str) else cause._replace(tab=self._tag)
+
+    def _remaining_s(self) -> float | None:
+        return self._speaker._remaining_s() if self._tag else None

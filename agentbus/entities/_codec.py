@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from struct import Struct
 
-from .._lowlevel.workers import Attempts
+from ..messaging._durable._retry_policy import Attempts
 from ..wire.v1.entities_pb2 import (
     DeleteEntityKey,
     EntityCopy,

@@ -18,11 +18,11 @@ from functools import partial
 from math import inf
 
 from .._concurrency._tasks import wait_for_event
-from .._lowlevel.decorators import AgentView
-from .._lowlevel.workers import MAX_BATCH
 from .._support._storage_defaults import FORGOTTEN_S
+from ..agents._agent_and_node_views import AgentView
 from ..errors import AgentBusError, Conflict, StorageFull
 from ..storage import Delete, Put
+from ..transports._stream_specs import MAX_BATCH
 from ._codec import DUE, EntityMarker, EntityPartition, encode_entry, encode_record
 from ._machine import BatchRoom, Outcome, Partition
 from ._model import ABSENT, MAX_EVENT_BYTES, PARTITIONS, KeyEntry, due_key, entry_key, record_key

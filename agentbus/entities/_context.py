@@ -13,14 +13,15 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from .._lowlevel import TaggedSpeaker, full_name, serialize
-from .._lowlevel.decorators import AgentView
-from .._lowlevel.frames import Cause, Frame, Inbound
-from .._lowlevel.workers import HandlerRun, chosen_id, encode_frame
 from .._support._subjects import check_topic
+from ..agents._agent_and_node_views import AgentView
 from ..agents._handler_context import Context
 from ..agents._middleware import Handler
+from ..agents._request_and_gather import TaggedSpeaker
 from ..errors import ConfigurationError, DeadlineExceeded, HopLimitExceeded, PayloadTooLarge, SchemaMismatch
+from ..messaging._encoding._inbound_message import Inbound
+from ..messaging._encoding._serialization import Cause, Frame, encode_frame, full_name, serialize
+from ..messaging._encoding._stable_ids import HandlerRun, chosen_id
 from ._model import (
     MAX_EVENT_BYTES,
     MAX_EVENTS,

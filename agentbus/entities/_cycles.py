@@ -18,10 +18,10 @@ from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from .._lowlevel import full_name
-from .._lowlevel.decorators import AgentView
-from .._lowlevel.frames import Inbound
+from ..agents._agent_and_node_views import AgentView
 from ..errors import AgentBusError, Refused
+from ..messaging._encoding._inbound_message import Inbound
+from ..messaging._encoding._serialization import full_name
 from ._codec import EntityWaits
 from ._context import Transaction
 from ._machine import Lane

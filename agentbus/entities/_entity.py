@@ -11,16 +11,16 @@ from typing import Any, ClassVar, TypeVar, cast
 
 from google.protobuf.message import Message
 
-from .._lowlevel import Handling, is_message_type
-from .._lowlevel.decorators import OnSpec, RpcSpec, check_brackets, check_method, usage_example
-from .._lowlevel.workers import OPERATOR
 from .._support._storage_defaults import ENTITY_BYTES, is_default
 from ..agents._agent import Agent
-from ..agents._behavior_specs import Backoff
+from ..agents._behavior_specs import Backoff, OnSpec, RpcSpec
+from ..agents._decorator_validation import check_brackets, check_method, usage_example
 from ..agents._decorators import on, rpc
 from ..agents._handler_context import Context
 from ..agents._middleware import Middleware
 from ..errors import DefinitionError, Unauthorized
+from ..messaging._encoding._serialization import is_message_type
+from ..runtime._durable._durable_consumer import OPERATOR
 from ._codec import DeleteEntityKey, EntityKeyDeleted, EntityTypes, RemoveEntityType
 from ._context import EntityContext, reminder_key, rolling_back
 from ._model import ABSENT
@@ -125,7 +125,8 @@ class Entity(Agent):
     @rpc(RemoveEntityType, EntityTypes)
     async def _remove_entity_type(self, request: RemoveEntityType, ctx: Context) -> EntityTypes:
         _require_operator(ctx)
-        return await cast("EntityRunner", Handling(ctx).host).service.remove_type(request.type)
+        runner = cast("EntityRunner", ctx._host)  # pyright: ignore[reportPrivateUsage]
+        return await runner.service.remove_type(request.type)
 
 
 @usage_example("@reminder(MessageType)")
@@ -213,6 +214,6 @@ def _needs_key(method: Callable[..., object]) -> bool:
 
 
 def _require_operator(ctx: Context) -> None:
-    inbound = Handling(ctx).inbound
+    inbound = ctx._inbound  # pyright: ignore[reportPrivateUsage]
     if inbound is not None and inbound.opened is not None and inbound.opened.role != OPERATOR:
         raise Unauthorized(f"{ctx.sender!r} may not administer the entity {ctx.me!r}. Use an operator's identity.")

@@ -13,23 +13,17 @@ from urllib.parse import quote
 
 from google.protobuf.message import DecodeError
 
-from .._lowlevel import full_name
-from .._lowlevel.decorators import AgentView
-from .._lowlevel.frames import ContentPending, Inbound
-from .._lowlevel.storage import DurableStreams
-from .._lowlevel.workers import (
-    LARGE_TYPE,
-    MESSAGE_ID,
-    OPERATOR,
-    REST_TYPE,
-    RETURNED,
-    Opened,
-    ReturnedEvent,
-    ReturnedJob,
-)
 from .._support._subjects import type_name
+from ..agents._agent_and_node_views import AgentView
 from ..errors import ContentFailed, PayloadTooLarge, SchemaMismatch, Unauthorized
-from ..transports._interface import Headers, Job, StoredMessage
+from ..messaging._durable._dead_letters import REST_TYPE, RETURNED
+from ..messaging._durable._durable_streams import DurableStreams
+from ..messaging._encoding._inbound_message import Inbound
+from ..messaging._encoding._serialization import LARGE_TYPE, ReturnedEvent, full_name
+from ..messaging._sites._site_streams import ContentPending
+from ..runtime._durable._durable_consumer import OPERATOR, ReturnedJob
+from ..transports._interface import Headers, Job, Opened, StoredMessage
+from ..transports._stream_specs import MESSAGE_ID
 from ._model import NO_KEY
 from ._workers import KeyedEventWorker
 
@@ -41,9 +35,9 @@ EVENT_BYTES = 1500
 @cache
 def replays():
     """Return the module for signed events, which needs the ``security`` extra."""
-    from .._lowlevel import replays as module
+    from . import _signed_events
 
-    return module
+    return _signed_events
 
 
 @dataclass(slots=True)

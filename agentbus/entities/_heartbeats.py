@@ -9,9 +9,9 @@ from contextlib import closing, suppress
 from google.protobuf.message import DecodeError
 
 from .._concurrency._tasks import wait_for_event
-from .._lowlevel import Bus
 from .._support._storage_defaults import FORGOTTEN_S
 from ..errors import StorageFull
+from ..messaging._bus import Bus
 from ..storage import Put
 from ._codec import EntityCopy, EntityTypes
 from ._follower import PacedFollower

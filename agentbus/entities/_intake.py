@@ -17,8 +17,8 @@ from math import inf
 from typing import NamedTuple
 
 from .._concurrency._tasks import cancel, wait_for_event
-from .._lowlevel.decorators import AgentView
-from .._lowlevel.workers import lost_by_leader, read_current
+from ..agents._agent_and_node_views import AgentView
+from ..transports._current_reads import lost_by_leader, read_current
 from ..transports._interface import StreamState
 from ._codec import DUE
 from ._events import EventDecoder, LogEvent

@@ -23,7 +23,7 @@ from ._due_index import DueIndex
 from ._model import MAX_EVENT_BYTES, KeyEntry, OutgoingEvent, Reminder
 
 if TYPE_CHECKING:
-    from .._lowlevel.workers import Attempts
+    from ..messaging._durable._retry_policy import Attempts
     from ._events import LogEvent
     from ._workers import KeyedRequest
 

@@ -12,15 +12,15 @@ from collections.abc import Iterable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from .._lowlevel.workers import SEEN_S
 from ..errors import Unauthorized
+from ..messaging._durable._durable_streams import SEEN_S
 from ..storage import Put
 from ._events import LogEvent, replays
 from ._machine import Partition
 from ._store import EntityStore
 
 if TYPE_CHECKING:
-    from .._lowlevel.replays import Page
+    from ..security._replay_claim_pages import Page
 
 CACHED_PAGES = 1024
 

@@ -15,12 +15,12 @@ from typing import Any, cast
 from google.protobuf.message import DecodeError
 
 from .._concurrency._tasks import OwnedTasks
-from .._lowlevel import full_name
-from .._lowlevel.decorators import AgentView
-from .._lowlevel.frames import Inbound
-from .._lowlevel.workers import Opened, answer, decode_frame, encode_frame
+from ..agents._agent_and_node_views import AgentView
 from ..errors import AgentBusError, Busy, DeadlineExceeded, PayloadTooLarge, SchemaMismatch
-from ..transports._interface import Subscription
+from ..messaging._encoding._inbound_message import Inbound
+from ..messaging._encoding._serialization import decode_frame, encode_frame, full_name
+from ..runtime._behaviors._behavior_worker import answer
+from ..transports._interface import Opened, Subscription
 from ._codec import ForwardedRequest
 from ._intake import LogIntake
 from ._machine import Partition

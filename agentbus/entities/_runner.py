@@ -7,13 +7,16 @@ from dataclasses import replace
 from math import inf
 from typing import Any, cast
 
-from .._lowlevel import full_name
-from .._lowlevel.decorators import OnSpec, RpcSpec
-from .._lowlevel.telemetry import AgentStatistics
-from .._lowlevel.workers import AgentRunner, BehaviorWorker, RunningHandler, WorkKind
 from .._support._subjects import expand_topic
+from ..agents._behavior_specs import OnSpec, RpcSpec
 from ..agents._middleware import Handler
 from ..errors import AgentStopped, DefinitionError, Unauthorized
+from ..messaging._encoding._serialization import full_name
+from ..observability._counters import AgentStatistics
+from ..runtime._behaviors._behavior_worker import BehaviorWorker
+from ..runtime._behaviors._running_handlers import RunningHandler
+from ..runtime._lifecycle._agent_runner import AgentRunner
+from ..runtime._lifecycle._dispatcher import WorkKind
 from ..transports._interface import Subscription
 from ._codec import DeleteEntityKey, EntityWaits
 from ._context import reminder_key

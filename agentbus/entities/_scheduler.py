@@ -17,11 +17,14 @@ from weakref import WeakKeyDictionary
 from google.protobuf.message import DecodeError, Message
 
 from .._concurrency._tasks import OwnedTasks, cancel
-from .._lowlevel import full_name
-from .._lowlevel.decorators import AgentView
-from .._lowlevel.frames import Inbound
-from .._lowlevel.workers import Attempts, BehaviorWorker, RetryPolicy, bury, decode_frame, failure_of, seal_events
+from ..agents._agent_and_node_views import AgentView
 from ..errors import AgentBusError, HandlerFailed, NotYetTrusted, SchemaMismatch
+from ..messaging._durable._dead_letters import bury
+from ..messaging._durable._retry_policy import Attempts, RetryPolicy
+from ..messaging._encoding._inbound_message import Inbound
+from ..messaging._encoding._serialization import decode_frame, full_name
+from ..runtime._behaviors._behavior_worker import BehaviorWorker
+from ..runtime._behaviors._task_errors import failure_of
 from ..transports._interface import Repeated
 from ._codec import decode_entry, reminder_message
 from ._context import Transaction
@@ -29,7 +32,7 @@ from ._events import CommittedJob, EventDecoder, LogEvent, letter_headers
 from ._machine import Lane, Partition
 from ._model import ABSENT, NO_KEY, KeyEntry, Reminder, entry_key, key_token
 from ._replays import ReplayPages
-from ._store import READS_AT_ONCE, EntityStore
+from ._store import READS_AT_ONCE, EntityStore, seal_events
 from ._throttles import GROUP_SIZES, SuspectGroups
 from ._workers import KeyedEventWorker, KeyedRequest, call_handler, count_failure, reminder_consumer
 

@@ -19,11 +19,12 @@ from math import inf
 from google.protobuf.message import Message
 
 from .._concurrency._tasks import OwnedTasks, cancel, cancel_and_wait, wait_for_event
-from .._lowlevel.decorators import AgentView
-from .._lowlevel.storage import DurableStreams
-from .._lowlevel.workers import EntityStatistics, NotStarted
 from .._support._storage_defaults import STORAGE_S
+from ..agents._agent_and_node_views import AgentView
 from ..errors import AgentBusError, Busy, ConfigurationError, DeadlineExceeded
+from ..messaging._durable._durable_streams import DurableStreams
+from ..messaging._encoding._serialization import NotStarted
+from ..observability._counters import EntityStatistics
 from ..transports._interface import Subscription
 from ._codec import EntityPartition, EntityTypes
 from ._commits import Committer

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -12,23 +12,22 @@ from typing import TypeVar
 
 from .._concurrency._backoff import backoff_s
 from .._concurrency._retry import OutageLog, retry
-from .._lowlevel import site_of
-from .._lowlevel.decorators import AgentView
-from .._lowlevel.storage import (
-    REFUSALS,
-    DurableStreams,
-    OutcomeUnknown,
-    PendingWrite,
-    get_confirmed,
-    makes_streams,
-    open_election_bucket,
-)
-from .._lowlevel.workers import Append, BucketStream, Inspecting, read_current, seal_events
 from .._support._storage_defaults import STORAGE_S
+from ..agents._agent_and_node_views import AgentView
 from ..agents._handler_context import Context
 from ..errors import AgentBusError, ConfigurationError, Conflict, StorageFailed, StorageFull, Unauthorized
+from ..messaging._durable._durable_streams import DurableStreams
+from ..messaging._encoding._serialization import PLAIN, SEALED, decode_frame
+from ..messaging._ports._sending_port import Port
+from ..messaging._sites._site_placement import site_of
 from ..storage import Bucket, Delete, Put
-from ..transports._interface import StoredMessage, Write
+from ..storage._bucket_stream import BucketStream
+from ..storage._pending_write import REFUSALS, OutcomeUnknown, PendingWrite
+from ..storage._store_access import get_confirmed
+from ..storage.leases._leader_election import open_election_bucket
+from ..transports._current_reads import read_current
+from ..transports._interface import Inspecting, SignatureSharing, StoredMessage, Write, makes_streams
+from ..transports._stream_specs import Append
 from ._model import TYPES_KEY, OutgoingEvent, bucket_name
 
 T = TypeVar("T")
@@ -168,3 +167,23 @@ class EntityStore:
             writes.append(Write(subject=f"{self._marker_prefix}{number}", body=body, expected=expected))
         stored = await self.transport.store_all(writes, message_id=self.bucket.new_id())
         return [each.sequence for each in stored[len(events) :]]
+
+
+def seal_events(port: Port, events: Iterable[tuple[str, bytes]]) -> list[bytes]:
+    """Number and sign durable events, each given as its subject and a frame that any node may have serialized."""
+    bus, guard = port.bus, port.bus.guard
+    frames: list[tuple[bytes, str, str]] = []
+    for subject, serialized in events:
+        frame = decode_frame(serialized)
+        cause = frame.cause(0)._replace(trace=frame.traces[0]) if frame.traces else frame.cause(0)
+        lane = port.lane(subject, frame.type, frame.hops)
+        body = bus.encode_event(lane, frame.payloads[0], cause, bus.take_numbers(1), frame.stable_id)
+        frames.append((body, subject, port.source))
+    if guard is None or not frames:
+        return [PLAIN + body for body, _, _ in frames]
+    if isinstance(guard, SignatureSharing) and guard.batch_signatures:
+        return [SEALED + sealed for sealed in guard.seal_all(frames, epoch=bus.epoch)]
+    return [
+        SEALED + guard.seal(body, subject=subject, reply="", source=source, epoch=bus.epoch, durable=True)
+        for body, subject, source in frames
+    ]

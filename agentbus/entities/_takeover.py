@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from .._lowlevel.decorators import AgentView
-from .._lowlevel.storage import DomainTransport
-from .._lowlevel.workers import lost_by_leader, next_in_any_replica, read_current, restore_marks
+from ..agents._agent_and_node_views import AgentView
 from ..errors import StorageFailed
+from ..messaging._durable._restore_marks import restore_marks
+from ..transports._current_reads import lost_by_leader, next_in_any_replica, read_current
+from ..transports._domains import DomainTransport
 from ._codec import EntityPartition, decode_record
 from ._machine import Partition
 from ._model import PARTITIONS, missing_types, record_key

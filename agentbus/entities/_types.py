@@ -8,9 +8,9 @@ from collections.abc import Callable, Sequence
 from google.protobuf.message import Message
 
 from .._concurrency._retry import retry
-from .._lowlevel import full_name
-from .._lowlevel.workers import described
+from ..declared._type_description_replies import described
 from ..errors import Refused
+from ..messaging._encoding._serialization import full_name
 from ..storage import Put
 from ._codec import EntityTypes
 from ._model import TYPES_KEY, missing_types

@@ -10,23 +10,20 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from .._lowlevel import full_name, parse_json, serialize
-from .._lowlevel.decorators import AgentView, OnSpec, RpcSpec
-from .._lowlevel.frames import Inbound
-from .._lowlevel.workers import (
-    HANDLED,
-    Accepted,
-    BehaviorWorker,
-    HandlerTask,
-    RequestWorker,
-    RetryPolicy,
-    answer,
-    failure_of,
-    part,
-)
 from .._support._subjects import ALL, expand_topic, matches, type_token
+from ..agents._agent_and_node_views import AgentView
+from ..agents._behavior_specs import OnSpec, RpcSpec
 from ..agents._middleware import Handler
 from ..errors import AgentBusError, Busy, SchemaMismatch, Unauthorized, error_text
+from ..messaging._durable._retry_policy import RetryPolicy
+from ..messaging._encoding._inbound_message import Inbound
+from ..messaging._encoding._serialization import full_name, parse_json, serialize
+from ..messaging._requests._accepted_request_tracking import Accepted, HandlerTask
+from ..observability._log_fields import HANDLED
+from ..runtime._behaviors._behavior_worker import BehaviorWorker, answer
+from ..runtime._behaviors._mailbox import part
+from ..runtime._behaviors._task_errors import failure_of
+from ..runtime._requests._request_worker import RequestWorker
 from ._context import EntityContext, Transaction, reminder_key
 from ._model import checked_key, key_of
 from ._throttles import MethodSlots, TimeSlice

@@ -12,12 +12,12 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from agentbus import Message, Node, on, rpc
-from agentbus._lowlevel.workers import Append
 from agentbus._support._subjects import Subjects
 from agentbus.collector import short_pauses
 from agentbus.entities import Entity, EntityContext, reminder
 from agentbus.messaging._encoding._serialization import PLAIN
 from agentbus.security import Identity
+from agentbus.transports._stream_specs import Append
 from agentbus.wire.v1.frame_pb2 import Frame
 
 from .._harness.processes import Child, child

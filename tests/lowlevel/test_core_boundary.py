@@ -14,7 +14,18 @@ import pytest
 from agentbus import Context
 
 PACKAGE = Path(__file__).parents[2] / "agentbus"
-CORE = {"agents", "bidding", "declared", "messaging", "observability", "runtime", "security", "storage", "transports"}
+CORE = {
+    "agents",
+    "bidding",
+    "declared",
+    "entities",
+    "messaging",
+    "observability",
+    "runtime",
+    "security",
+    "storage",
+    "transports",
+}
 SHARED = {"_concurrency", "_lowlevel", "_support", "_text", "_web", "tables", "wire"}
 TOOLS = {"_inspection", "cli", "demos", "load", "testing"}
 CAPABILITIES = sorted({path.parent.name for path in PACKAGE.glob("*/__init__.py")} - CORE - SHARED - TOOLS)
@@ -33,13 +44,17 @@ def is_public(module, name):
     return any(getattr(import_module(home), name) is getattr(import_module(module), name) for home in homes)
 
 
-def private_imports(path, tree):
+def imported_module(path, node):
     package = ".".join(path.relative_to(PACKAGE.parent).parts[:-1])
+    return resolve_name("." * node.level + (node.module or ""), package)
+
+
+def private_imports(path, tree):
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):
             yield from (each.name for each in node.names if is_core(each.name) and "._" in each.name)
         elif isinstance(node, ast.ImportFrom):
-            module = resolve_name("." * node.level + (node.module or ""), package)
+            module = imported_module(path, node)
             if is_core(module):
                 yield from (f"{module}.{each.name}" for each in node.names if not is_public(module, each.name))
 
@@ -82,6 +97,27 @@ def test_a_capability_imports_no_private_name_of_the_core(capability):
 @pytest.mark.parametrize("capability", CAPABILITIES)
 def test_a_capability_uses_no_private_member_of_the_core(capability):
     assert {use for tree in modules(capability).values() for use in private_accesses(tree, only_in_core())} == set()
+
+
+def lowlevel_exports():
+    for path, tree in modules("_lowlevel").items():
+        module = f"agentbus._lowlevel.{path.stem}".removesuffix(".__init__")
+        for node in tree.body:
+            if isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) == "__all__":
+                yield from (f"{module}.{name}" for name in ast.literal_eval(node.value))
+
+
+def imported_names(package):
+    for path, tree in modules(package).items():
+        for node in ast.walk(tree):
+            if isinstance(node, ast.ImportFrom):
+                yield from (f"{imported_module(path, node)}.{each.name}" for each in node.names)
+
+
+def test_lowlevel_exports_only_names_that_are_used_outside_the_core():
+    exported = set(lowlevel_exports())
+    assert "agentbus._lowlevel.node_local" in exported
+    assert exported - {name for package in (*CAPABILITIES, *TOOLS) for name in imported_names(package)} == set()
 
 
 def test_the_checks_find_violations():

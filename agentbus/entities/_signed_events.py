@@ -1,4 +1,4 @@
-"""Replay protection for a capability that stores its claims itself. This module requires the ``security`` extra."""
+"""Replay protection for the signed events of entities. This module requires the ``security`` extra."""
 
 from __future__ import annotations
 
