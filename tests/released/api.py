@@ -86,7 +86,7 @@ def _shown(root):
         for module, names in _IMPORT.findall(path.read_text()):
             for alias in ast.parse(f"from {module} import {names}").body[0].names:
                 yield module, alias.name
-    for path in root.glob("tests/reference/pages.py"):
+    for path in (*root.glob("tests/reference/pages.py"), *root.glob("docs/_reference/pages.py")):
         for module, name in _REFERENCE.findall(path.read_text()):
             yield from ((module, each) for each in ([name] if name else _defined(module)))
     for path in root.glob("agentbus/load/[a-z]*.py"):

@@ -1,6 +1,6 @@
-"""Jobs, rolling updates of a seller and programs at an owner, beside the last release: ``make released``.
+"""Jobs, rolling updates of a seller and programs at an owner, beside a release: ``make released``.
 
-As a program, this file is the party that runs the last release: ``check_compute.py ROLE NATS_URL``.
+As a program, this file is the party that runs the release: ``check_compute.py ROLE NATS_URL``.
 """
 
 import asyncio
@@ -98,15 +98,16 @@ async def party(url, source, role):
         await process.communicate()
 
 
-async def test_jobs_and_sellers_work_across_versions(tmp_path, monkeypatch):
-    from tests.nats_server import NatsServer
+@pytest.mark.parametrize("commit", ["abe12dce", os.environ["AGENTBUS_LAST_RELEASE"]])
+async def test_jobs_and_sellers_work_across_versions(tmp_path, monkeypatch, commit):
+    from bench._harness.nats_server import NatsServer
 
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("AGENTBUS_HOME", str(tmp_path))
     (tmp_path / "table.csv").write_text("id,sex\n1,f\n")
     server = NatsServer(tmp_path).start()
     url = server.url
-    old = partial(party, url, Path(os.environ["AGENTBUS_RELEASED"], os.environ["AGENTBUS_LAST_RELEASE"]))
+    old = partial(party, url, Path(os.environ["AGENTBUS_RELEASED"], commit))
     try:
         async with Node(url, name="bank", agents=[EscrowLedger(issuer="bank")]) as bank, old("sell") as seller:
             assert await seller.stdout.readline() == b"ready\n"
@@ -114,8 +115,9 @@ async def test_jobs_and_sellers_work_across_versions(tmp_path, monkeypatch):
                 await EscrowClient(node).open("anna-opens", "anna")
                 await EscrowClient(bank).transfer("anna-in", "bank", "anna", 10_000)
                 await call_shop(node, 50)
-                with pytest.raises(Refused, match="upgrade"):
-                    await run_at(node, await node.content.put(b"program"), to="north", seeded_random=True)
+                if commit == "abe12dce":  # Later releases support `seeded_random`.
+                    with pytest.raises(Refused, match="upgrade"):
+                        await run_at(node, await node.content.put(b"program"), to="north", seeded_random=True)
             async with Node(url, agents={"new": Copier(10), "shop": shop(50)}):
                 async with old("buy") as buyer:
                     assert await buyer.wait() == 0

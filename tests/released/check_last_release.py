@@ -8,15 +8,18 @@ import os
 import subprocess
 import sys
 from contextlib import contextmanager
+from itertools import product
 from pathlib import Path
 
 import pytest
 
 import agentbus
-from tests.nats_server import NatsServer
+from bench._harness.nats_server import NatsServer
 
 PEER = Path(__file__).with_name("peer.py")
 OLD, LAST, NEW = "423dd8fd", os.environ["AGENTBUS_LAST_RELEASE"], "present"
+VERSIONS = {"abe12dce": "0.2.0", "f4ffef15": "0.3.0"}
+RELEASES = sorted({OLD, *VERSIONS, LAST})
 ORDER = ["rum", 7, ["old"]]
 
 
@@ -54,7 +57,7 @@ def peer(version, role, server, *arguments):
             process.kill()
 
 
-@pytest.mark.parametrize(("serving", "calling"), [(OLD, NEW), (NEW, OLD), (LAST, NEW), (NEW, LAST)])
+@pytest.mark.parametrize(("serving", "calling"), [*product(RELEASES, [NEW]), *product([NEW], RELEASES)])
 def test_requests_streams_events_and_jobs_cross_versions(server, serving, calling):
     with peer(serving, "serve", server) as served:
         served()
@@ -74,13 +77,13 @@ def test_requests_streams_events_and_jobs_cross_versions(server, serving, callin
             "Stream agentbus_default_history does not exist, so failures and restarts are not recorded.",
             "Node server runs a version of agentbus before 0.2.0.",
         ],
-        LAST: ["Node server runs agentbus 0.2.0."],
+        **{commit: [f"Node server runs agentbus {version}."] for commit, version in VERSIONS.items()},
         NEW: [],
     }
     assert (doctor.returncode, problems) == (0 if serving == NEW else 1, expected[serving])
 
 
-@pytest.mark.parametrize("release", [OLD, "ea65d06c", LAST])
+@pytest.mark.parametrize("release", ["ea65d06c", *RELEASES])
 def test_data_of_a_release_opens_completely(server, release):
     (server.folder / "model").mkdir()
     (server.folder / "model/weights.bin").write_bytes(bytes(range(256)) * 8192)

@@ -9,6 +9,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from agentbus import Agent, Message, Node, rpc
 from agentbus.chain import Chain, ChainPayments
 from agentbus.hire import hire, listings, priced
@@ -46,13 +48,14 @@ async def buy(url, chain_url, address):
     assert tab.paid == 100
 
 
-async def test_tabs_on_a_chain_cross_versions(tmp_path, monkeypatch):
+@pytest.mark.parametrize("commit", ["abe12dce", os.environ["AGENTBUS_LAST_RELEASE"]])
+async def test_tabs_on_a_chain_cross_versions(tmp_path, monkeypatch, commit):
     from agentbus.chain._payment_channels import TabsContract
-    from tests.chain.local_chain import local_chain
-    from tests.nats_server import NatsServer
+    from bench._harness.local_chain import local_chain
+    from bench._harness.nats_server import NatsServer
 
     monkeypatch.chdir(tmp_path)
-    release = Path(os.environ["AGENTBUS_RELEASED"], os.environ["AGENTBUS_LAST_RELEASE"])
+    release = Path(os.environ["AGENTBUS_RELEASED"], commit)
     options = {"env": {**os.environ, "PYTHONPATH": str(release)}, "stdin": subprocess.PIPE}
     server = NatsServer(tmp_path).start()
     try:

@@ -1,4 +1,4 @@
-"""An agent of the last release charges the client's budget behind a gateway that also limits each user."""
+"""An agent of abe12dce charges the client's budget behind a gateway that also limits each user."""
 
 import asyncio
 import os
@@ -8,9 +8,10 @@ from contextlib import AsyncExitStack
 from tests.gateways.desk import Office
 from tests.gateways.test_users_of_one_key import HEADER, webui
 
-from .check_last_release import LAST, package_of
+from .check_last_release import package_of
 from .check_last_release import server as server  # noqa: PLC0414
 
+PACKAGE = package_of("abe12dce")
 PROGRAM = """
 import asyncio, sys
 import agentbus
@@ -35,7 +36,7 @@ asyncio.run(main())
 
 async def test_older_agent_keeps_the_total_of_the_client(server, tmp_path):
     path, user = webui(tmp_path, f"budget.calls = 3\n{HEADER}budget.calls = 1")
-    environment = os.environ | {"PYTHONPATH": str(package_of(LAST).parent), "AGENTBUS_HOME": str(tmp_path / "home")}
+    environment = os.environ | {"PYTHONPATH": str(PACKAGE.parent), "AGENTBUS_HOME": str(tmp_path / "home")}
     pipes = {"stdin": asyncio.subprocess.PIPE, "stdout": asyncio.subprocess.PIPE}
     old = await asyncio.create_subprocess_exec(
         sys.executable, "-c", PROGRAM, server.url, cwd=tmp_path, env=environment, **pipes
@@ -43,7 +44,7 @@ async def test_older_agent_keeps_the_total_of_the_client(server, tmp_path):
     async with AsyncExitStack() as stack:
         stack.push_async_callback(old.wait)
         stack.callback(old.stdin.close)
-        assert (await old.stdout.readline()).decode().strip() == str(package_of(LAST))
+        assert (await old.stdout.readline()).decode().strip() == str(PACKAGE)
         door = await Office(stack, server.url).open_door(["desk"], clients=path)
         statuses = [(await door.post("responses", "hi", user(name), agent="desk")).status_code for name in "aabc"]
     assert statuses == [200, 200, 200, 402]

@@ -46,6 +46,7 @@ ACCEPTED = {
     },
     "ea65d06c": set(),
     "abe12dce": set(),
+    "f4ffef15": set(),
 }
 # The upgrade guide describes these defaults: storage calls outlast an election, clusters replicate new streams, and
 # aggregates follow changing values.
