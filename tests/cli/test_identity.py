@@ -21,6 +21,8 @@ from agentbus.security.realm._admission_config import AdmissionConfig, read_dema
 from agentbus.security.realm._certificates import hosts_of
 from agentbus.security.realm._operator_folder import RealmFolder
 from agentbus.security.realm._registry_file import read_books
+from agentbus.transports.nats import NatsTransport
+from bench._harness.nats_server import free_cluster_port
 
 
 @pytest.fixture(autouse=True)
@@ -31,12 +33,28 @@ def logs_as_before() -> Iterator[None]:
     structlog.configure(**before)
 
 
+@pytest.fixture(autouse=True)
+def short_connection_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """No server runs in these tests, so the commands need not keep trying to reach one."""
+    connect = NatsTransport.connect
+
+    async def connect_briefly(transport, *, timeout_s, **options):
+        await connect(transport, timeout_s=0.01, **options)
+
+    monkeypatch.setattr(NatsTransport, "connect", connect_briefly)
+
+
 @pytest.fixture
-def realm(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> str:
+def port() -> str:
+    return str(free_cluster_port(1))
+
+
+@pytest.fixture
+def realm(tmp_path: Path, port: str, capsys: pytest.CaptureFixture[str]) -> str:
     """A realm's folder, made by the command."""
     folder = str(tmp_path / "realm")
     words = ["--name", "plant", "--bucket", "leases={agent}", "--bucket", "leases={agent}.>", "--job", "forecast"]
-    words += ["--escrow", "till"]
+    words += ["--escrow", "till", "--port", port]
     assert main(["realm", "init", folder, *words]) == 0
     capsys.readouterr()
     return folder
@@ -53,10 +71,10 @@ def failure(capsys: pytest.CaptureFixture[str], *words: str, status: int = 1) ->
     return caught.err
 
 
-def test_a_realm_is_what_was_asked_for(realm: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_realm_is_what_was_asked_for(realm: str, port: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["realm", "show", realm, "--json"]) == 0
     shown = told(capsys)
-    assert (shown["realm"], shown["urls"], shown["jobs"]) == ("plant", ["tls://127.0.0.1:4222"], ["forecast"])
+    assert (shown["realm"], shown["urls"], shown["jobs"]) == ("plant", [f"tls://127.0.0.1:{port}"], ["forecast"])
     assert shown["escrows"] == ["till"]
     assert shown["buckets"] == ["checkpoints={agent}.>", "leases={agent},{agent}.>"]
     layout = RealmFolder(realm).state.layout
@@ -152,7 +170,7 @@ def test_an_identity_of_another_realm_is_not_revoked(
     realm: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     other, file = str(tmp_path / "other"), str(tmp_path / "id")
-    assert main(["realm", "init", other, "--name", "staging"]) == 0
+    assert main(["realm", "init", other, "--name", "staging", "--port", str(free_cluster_port(1))]) == 0
     assert main(["identity", "enroll", file, "--realm-dir", other, "--node", "hall"]) == 0
     capsys.readouterr()
     said = failure(capsys, "identity", "revoke", file, "--realm-dir", realm, "--no-push", status=2)
@@ -260,17 +278,7 @@ def test_what_is_missing(words: list[str], status: int, why: str, capsys: pytest
     assert why in failure(capsys, *words, status=status)
 
 
-def without_server(realm: str) -> None:
-    """Has the realm's server where none can be."""
-    state = json.loads((Path(realm) / "realm.json").read_text())
-    state["realm"]["urls"] = ["tls://127.0.0.1:1"]
-    (Path(realm) / "realm.json").write_text(json.dumps(state))
-
-
-@pytest.mark.slow
 def test_the_servers_of_a_realm_that_is_down(realm: str, capsys: pytest.CaptureFixture[str]) -> None:
-    assert RealmFolder(realm).public.urls == ("tls://127.0.0.1:4222",)
-    without_server(realm)
     assert "NotConnected" in failure(capsys, "realm", "push", realm)
 
 
@@ -445,12 +453,10 @@ def test_a_key_is_taken_from_an_enrolled_identity(
     assert told(capsys)["key"] == first["key"]
 
 
-@pytest.mark.slow
 def test_a_revocation_counts_though_no_server_is_there(
     realm: str, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
     assert main(["identity", "enroll", str(tmp_path / "hall.id"), "--realm-dir", realm, "--node", "hall"]) == 0
-    without_server(realm)
     assert main(["identity", "revoke", "hall", "--realm-dir", realm]) == 0
     assert "The change is saved in the folder and its machine files" in capsys.readouterr().err
     assert RealmFolder(realm).state.revoked
