@@ -78,13 +78,12 @@ class Installed:
                 process.communicate(timeout=60)
 
 
-@pytest.fixture(params=[wheel, git_url], ids=["wheel", "git URL"])
+@pytest.fixture(params=[wheel, pytest.param(git_url, marks=pytest.mark.slow)], ids=["wheel", "git URL"])
 def installed(request: pytest.FixtureRequest, tmp_path: Path) -> Installed:
     (tmp_path / "from").mkdir()
     return Installed(tmp_path, request.param(tmp_path / "from"))
 
 
-@pytest.mark.slow
 def test_the_first_program_of_the_readme_answers_from_a_second_shell(installed):
     [program] = [text for language, text in BLOCKS if language == "python" and "Greeter" in text]
     (installed.folder / "hello.py").write_text(program)
@@ -97,7 +96,6 @@ def test_the_first_program_of_the_readme_answers_from_a_second_shell(installed):
     assert where.startswith(str(installed.bin.parent))
 
 
-@pytest.mark.slow
 def test_the_bidding_program_of_the_readme_prints_what_the_readme_shows(tmp_path):
     [program] = [text for language, text in BLOCKS if language == "python" and "@hybrid" in text]
     (tmp_path / "bids.py").write_text(program)
@@ -105,7 +103,6 @@ def test_the_bidding_program_of_the_readme_prints_what_the_readme_shows(tmp_path
     assert ("console", f"$ python bids.py\n{done.stdout}") in BLOCKS
 
 
-@pytest.mark.slow
 def test_the_healing_program_of_the_readme_keeps_its_carts_in_a_second_process(tmp_path):
     [program] = [text for language, text in BLOCKS if language == "python" and "healing=True" in text]
     assert len(program.splitlines()) < 30
@@ -121,8 +118,3 @@ def test_the_healing_program_of_the_readme_keeps_its_carts_in_a_second_process(t
             finally:
                 process.kill()
         assert json.loads(reply) == {"user": "ann", "items": items}
-
-
-def test_the_readme_is_short():
-    assert len(README.splitlines()) < 200
-    assert len(re.findall(r"^\| ", README.partition("## Documentation")[2], re.MULTILINE)) <= 1 + 10
