@@ -12,6 +12,14 @@ Agents are coroutines that exchange protobuf messages over NATS. You define them
 * Test without a broker: `agentbus.testing`
 * Use the command line: ``agentbus --help``
 
+The packages form four groups:
+
+* Framework: declared, wire, messaging, agents, runtime, storage, transports, bidding, entities, membership,
+  aggregation, detection, healing, testing, observability
+* Operations: security, cli, monitoring, load, demos
+* Language models: conversations, gateways
+* Add-ons: learning, content, market, hire, votes, ledger, chain, data, tables, sharding, blackboard
+
 Names are imported on first use, so that ``agentbus --help`` does not have to load asyncio, NATS and protobuf.
 """
 

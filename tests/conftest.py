@@ -9,17 +9,13 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, settings
 
-from .full_collections import full_collection_if_due, no_automatic_full_collections, pytest_collection
-from .lag import lagging_links, pytest_addoption
-from .secrets_shown import pytest_runtest_makereport
-
-__all__ = [
-    "full_collection_if_due",
-    "lagging_links",
-    "no_automatic_full_collections",
-    "pytest_addoption",
-    "pytest_collection",
-    "pytest_runtest_makereport",
+pytest_plugins = [
+    "tests.default_ports",
+    "tests.folder_times",
+    "tests.full_collections",
+    "tests.lag",
+    "tests.secrets_shown",
+    "tests.selection",
 ]
 
 # Property tests draw the same examples in each run, and take the time that a busy machine needs. With

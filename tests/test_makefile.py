@@ -1,95 +1,64 @@
-"""The Makefile selects the right tests, and installs the right packages for the demos."""
+"""The Makefile selects the right tests, and installs only the environment that they need."""
 
-from __future__ import annotations
-
-import ast
 import os
 import re
 import shlex
 import subprocess
-from collections.abc import Iterator
-from importlib import metadata
+import sys
+import tomllib
 from pathlib import Path
 
 import pytest
-from packaging.requirements import Requirement
-from packaging.utils import canonicalize_name
 
 ROOT = Path(__file__).parents[1]
-SLOW = "pytest.mark.slow"
-PACKAGES = {path.parent.name.removeprefix("_") for path in ROOT.glob("agentbus/*/__init__.py")}
-FOLDERS = {path.parent.name for path in ROOT.glob("tests/*/test_*.py")}
-TESTED_IN = {"tables": "data", "wire": "messaging"}
-"""The packages that are tested through the package that uses them."""
-
-
-def quick_tests(folder: Path) -> Iterator[str]:
-    """Find the tests without the mark `slow`. Reading the source is much cheaper than collecting the tests."""
-    for path in sorted(folder.rglob("test_*.py")):
-        statements = ast.parse(path.read_text()).body
-        if any(isinstance(each, ast.Assign) and SLOW in ast.unparse(each) for each in statements):
-            continue
-        for each in statements:
-            is_test = isinstance(each, ast.FunctionDef | ast.AsyncFunctionDef) and each.name.startswith("test_")
-            if is_test and SLOW not in map(ast.unparse, each.decorator_list):
-                yield each.name
-
-
-@pytest.mark.parametrize("folder", sorted(FOLDERS | {TESTED_IN.get(name, name) for name in PACKAGES}))
-def test_the_quick_tier_has_tests_of_every_package(folder: str) -> None:
-    assert any(quick_tests(ROOT / "tests" / folder)), f"tests/{folder} needs a test without the mark `slow`."
-
-
-def test_test_folders_are_named_after_packages() -> None:
-    assert {"bench", "docs", "examples", "integration", "released", "typing"} == FOLDERS - PACKAGES
-
-
-def pytest_arguments(*arguments: str) -> list[str]:
-    """Return the arguments that make would pass to pytest."""
-    command = ["make", "--dry-run", "--old-file=.venv/.ready", *arguments]
-    # The make that runs this test passes its own variables on through the environment.
-    done = subprocess.run(
-        command, cwd=ROOT, env={"PATH": os.environ["PATH"]}, capture_output=True, text=True, check=True
-    )
-    return shlex.split(done.stdout.partition(" -m pytest")[2])
-
-
 WORKERS = ["--numprocesses", "auto", "--dist", "worksteal"]
+QUICK = ["-m", "not slow"]
+BASIC = [".venv-test/bin/python", "-m", "pytest", "--suite=basic"]
+FULL = [".venv/bin/python", "-m", "pytest"]
+
+
+def commands_of(*arguments):
+    """Return the commands that make would run in a fresh checkout."""
+    command = ["make", "--dry-run", "--always-make", "--no-print-directory", f"PYTHON={sys.executable}", *arguments]
+    # The make that runs this test passes its own variables on through the environment.
+    return subprocess.check_output(command, cwd=ROOT, env={"PATH": os.environ["PATH"]}, text=True)
 
 
 @pytest.mark.parametrize(
-    ("target", "arguments", "added"),
+    ("target", "arguments", "command"),
     [
-        ("test", "", [*WORKERS, "-m", "not slow"]),
-        ("test-slow", "", [*WORKERS, "-m", "slow"]),
-        ("test", "-x", [*WORKERS, "-m", "not slow"]),
-        ("test", "--pdb", ["-m", "not slow"]),
-        ("test", "tests/market", []),
-        ("test", "-x 'tests/market/test_model.py::test_prices[a b]'", []),
-        ("test", "-k escrow", []),
-        ("test-slow", "tests/market", ["-m", "slow"]),
+        ("test", "", [*BASIC, *WORKERS, *QUICK]),
+        ("test", "-x", [*BASIC, *WORKERS, *QUICK]),
+        ("test", "--pdb", [*BASIC, *QUICK]),
+        ("test", "tests/agents", BASIC),
+        ("test", "./tests/agents/ -k restart", BASIC),
+        ("test", "tests/mistyped", BASIC),
+        ("test", "-x 'tests/market/test_model.py::test_prices[a b]'", BASIC),
+        ("test", "tests/market", FULL),
+        ("test", "tests/detection", FULL),
+        ("test", "tests/agents tests/market", FULL),
+        ("test", "-k escrow", FULL),
+        ("test-all", "", [*FULL, *WORKERS, *QUICK]),
+        ("test-slow", "", [*FULL, *WORKERS, "-m", "slow"]),
+        ("test-slow", "tests/market", [*FULL, "-m", "slow"]),
     ],
 )
-def test_make_runs_one_tier_unless_the_arguments_select_tests(target: str, arguments: str, added: list[str]) -> None:
-    assert pytest_arguments(target, f"ARGS={arguments}") == [*added, *shlex.split(arguments)]
+def test_make_runs_the_selected_tests_in_the_environment_that_they_need(target, arguments, command):
+    commands = commands_of(target, f"ARGS={arguments}")
+    assert shlex.split(commands.splitlines()[-1]) == [*command, *shlex.split(arguments)]
+    assert re.findall(r"-m venv (\S+)", commands) == [Path(command[0]).parts[0]]
 
 
-def with_dependencies(*requirements: str) -> set[str]:
-    """Return the names of these installed distributions and of all that they need."""
-    found: set[tuple[str, str]] = set()
-    waiting = [Requirement(text) for text in requirements]
-    while waiting:
-        requirement = waiting.pop()
-        name = canonicalize_name(requirement.name)
-        for extra in {"", *requirement.extras}:
-            if (name, extra) not in found:
-                found.add((name, extra))
-                needed = map(Requirement, metadata.requires(name) or [])
-                waiting += [each for each in needed if each.marker is None or each.marker.evaluate({"extra": extra})]
-    return {name for name, _ in found}
+@pytest.mark.parametrize("target", ["demo", "test", "check", "python314"])
+def test_pinned_environments_download_only_packages_with_known_hashes(target):
+    installations = [line for line in commands_of(target).splitlines() if "pip install" in line]
+    [unchecked] = [line for line in installations if "--require-hashes" not in line]
+    assert unchecked.endswith("--no-deps --no-build-isolation --editable .")
 
 
-def test_the_demo_environment_has_exactly_the_packages_that_the_demos_need() -> None:
-    [listed] = re.findall(r"^DEMO_PACKAGES := (.*)", (ROOT / "Makefile").read_text().replace("\\\n", ""), re.MULTILINE)
-    needed = with_dependencies("agentbus-network[demo,security,web]", "hatchling", "editables")
-    assert set(listed.split()) == needed - {"agentbus-network"}
+def test_the_targets_install_exactly_the_declared_dependency_groups():
+    declared = tomllib.loads((ROOT / "pyproject.toml").read_text())["dependency-groups"]
+    targets = ["demo", "test", "oldest", "interop", "open-webui", "pins", "bench-task-queues"]
+    commands = commands_of(*targets, ".venv-peers/.ready", ".venv-clients/.ready")
+    commands += (ROOT / "tests/interop/windows/install").read_text()
+    assert set(re.findall(r"--group (?:\S+:)?([\w-]+)", commands)) == set(declared)

@@ -6,7 +6,7 @@ import json
 import weakref
 from contextlib import asynccontextmanager, suppress
 
-import httpx
+import httpx2
 import pytest
 from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
@@ -23,7 +23,7 @@ async def size(request):
 @asynccontextmanager
 async def serving(*routes, public_url=None, **options):
     app = web_app([Route("/agents/size", size, methods=["POST"]), *routes], public_url=public_url)
-    async with WebServer(app, **options) as server, httpx.AsyncClient(base_url=server.url, verify=False) as client:
+    async with WebServer(app, **options) as server, httpx2.AsyncClient(base_url=server.url, verify=False) as client:
         client.timeout = 60
         yield client
 

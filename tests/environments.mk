@@ -1,0 +1,113 @@
+# The environments of the Makefile's targets. The dependency groups in pyproject.toml list their Python packages.
+# An environment is complete when it contains the file `.ready`. All paths are relative to the root of the repository.
+#
+# pip installs everything, so that the user's configuration of pip, such as a mirror or a certificate, always applies.
+# uv is faster, but it does not read that configuration.
+DEMO := .venv-demo
+BASIC := .venv-test
+VENV := .venv
+BIN := $(VENV)/bin
+READY := $(VENV)/.ready
+NEWEST := .venv-python314
+PEERS := .venv-peers
+TASK_QUEUES := .venv-task-queues
+NATS_CLIENTS := .venv-clients
+OPEN_WEBUI := .venv-open-webui
+OLDEST := .venv-oldest
+RELEASED := .venv-released
+
+PINNED_VENVS := $(DEMO) $(BASIC) $(VENV) $(NEWEST)
+VENVS := $(PINNED_VENVS) $(PEERS) $(TASK_QUEUES) $(NATS_CLIENTS) $(OPEN_WEBUI)
+ENVIRONMENTS := $(VENVS) $(OLDEST) $(OLDEST)-models $(RELEASED)
+
+# The settings of each virtual environment: its dependency group, and optionally a note for the user, its interpreter
+# and further options for pip.
+$(DEMO).group := demo
+$(BASIC).group := test
+$(VENV).group := dev
+$(VENV).note := It has all extras and development tools, so it takes a few minutes.
+$(NEWEST).group := python314
+$(NEWEST).python := $(NEWEST)/conda/bin/python
+$(PEERS).group := peers
+$(PEERS).options := --editable .
+$(NATS_CLIENTS).group := nats-clients
+$(NATS_CLIENTS).options := --editable .
+# The task queues are compared with agentbus, so they run on the same build of Python.
+$(TASK_QUEUES).group := task-queues
+$(TASK_QUEUES).python := $(BIN)/python
+$(OPEN_WEBUI).group := open-webui
+$(OPEN_WEBUI).python := $(BIN)/python
+
+# Programs import a small part of most packages, so Python compiles the modules on demand.
+PIP_INSTALL := -m pip install --quiet --no-compile
+PINS := --require-hashes --constraint constraints.txt
+REQUIRE_PYTHON = $(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
+    echo "agentbus needs Python 3.11 or newer, but '$(PYTHON)' is $$($(PYTHON) --version 2>&1)."; \
+    echo "Choose another interpreter: make PYTHON=python3.12 ..."; exit 1; }
+
+# Usage: $(call require_micromamba,PROGRAM)
+require_micromamba = command -v micromamba >/dev/null || \
+    { echo "micromamba is missing. Install it, so that $(1) can be taken from conda-forge."; exit 1; }
+
+# Usage: $(call install_into,FOLDER,GROUP). The folder extends .venv through PYTHONPATH.
+install_into = $(BIN)/python $(PIP_INSTALL) --upgrade --no-warn-conflicts --target $(1) --group $(2)
+
+# The pinned groups name extras of agentbus. The checkout has no hash, so pip must find it already installed.
+define install_pinned
+@$*/bin/python $(PIP_INSTALL) $(PINS) --group build
+@$*/bin/python $(PIP_INSTALL) --no-deps --no-build-isolation --editable .
+@$*/bin/python $(PIP_INSTALL) $(PINS) --group $($*.group)
+endef
+install_unpinned = @$*/bin/python $(PIP_INSTALL) $($*.options) --group $($*.group)
+
+# The pip that comes with Python 3.11 does not support dependency groups, so it first installs the pinned pip.
+$(VENVS:%=%/.ready): %/.ready: constraints.txt pyproject.toml
+	@$(REQUIRE_PYTHON)
+	@echo "Installing the dependency group '$($*.group)' into $*. $($*.note)"
+	@test -e $@ || $(or $($*.python),$(PYTHON)) -m venv $*
+	@awk '/^[^ ]/ { wanted = /^pip==/ } wanted' constraints.txt > $*/installer.txt
+	@$*/bin/python $(PIP_INSTALL) --require-hashes --requirement $*/installer.txt
+	$(if $(filter $*,$(PINNED_VENVS)),$(install_pinned),$(install_unpinned))
+	@touch $@
+
+$(TASK_QUEUES)/.ready $(OPEN_WEBUI)/.ready: | $(READY)
+$(NEWEST)/.ready: | $($(NEWEST).python)
+
+$($(NEWEST).python):
+	@$(call require_micromamba,Python 3.14)
+	micromamba create --quiet --yes --prefix $(CURDIR)/$(NEWEST)/conda --channel conda-forge python=3.14
+
+$(TASK_QUEUES)/.redis: | $(TASK_QUEUES)/.ready
+	@command -v redis-server >/dev/null || $(call require_micromamba,redis-server)
+	command -v redis-server || \
+	    micromamba create --quiet --yes --prefix $(CURDIR)/$(TASK_QUEUES)/redis --channel conda-forge redis-server=8.8.0
+	@touch $@
+
+# nats-core and natsio need Python 3.13. The first of these interpreters that is new enough is used.
+CLIENTS_PYTHON ?= $(PYTHON) python3.13 python3.14 $$(uv python find --no-project '>=3.13' 2>/dev/null) \
+    $${PYENV_ROOT:-$$HOME/.pyenv}/versions/3.1[3-9]*/bin/python
+
+.PHONY: nats-clients
+nats-clients:
+	@for python in $(CLIENTS_PYTHON); do \
+	    "$$python" -c 'import sys; sys.exit(sys.version_info < (3, 13))' 2>/dev/null || continue; \
+	    exec $(MAKE) --silent $(NATS_CLIENTS)/.ready PYTHON="$$python"; \
+	done; \
+	echo "Python 3.13 was not found, so nats-core and natsio are skipped."; \
+	echo "To specify the interpreter, run: make bench CLIENTS_PYTHON=..."
+
+$(OLDEST)/.ready: pyproject.toml | $(READY)
+	$(call install_into,$(OLDEST),oldest) --no-deps
+	$(call install_into,$(OLDEST)-models,oldest-models)
+	@touch $@
+
+$(RELEASED)/.ready: Makefile | $(READY)
+	rm -rf $(RELEASED)
+	set -e; for commit in $(sort $(RELEASES)); do \
+	    git cat-file -e $$commit || { echo "This target needs the repository's history. Run: git fetch --unshallow"; exit 1; }; \
+	    mkdir -p $(RELEASED)/source; \
+	    git archive $$commit | tar -x -C $(RELEASED)/source; \
+	    $(BIN)/python $(PIP_INSTALL) --no-deps --no-build-isolation --target $(RELEASED)/$$commit $(RELEASED)/source; \
+	    rm -rf $(RELEASED)/source; \
+	done
+	@touch $@

@@ -1,0 +1,136 @@
+"""The four groups of packages, and the test files that `make test` runs.
+
+`GROUPS` is the only declaration of the groups. Tests compare docs/architecture.md and the package's docstring with it.
+
+The *basic* tests are the tests of the framework group, and a sample of the tests of every other package. They need
+only the dependency group `test`. They are selected by path, because pytest must import a file to read its marks.
+
+``python -m tests.groups ARGUMENT...`` prints the environment that pytest needs for these arguments: `basic` or `full`.
+The Makefile runs that command before it has installed anything, so this module imports only the standard library.
+"""
+
+import json
+import sys
+from pathlib import Path
+
+TESTS = Path(__file__).resolve().parent
+
+GROUPS = {
+    "framework": (
+        "declared",
+        "wire",
+        "messaging",
+        "agents",
+        "runtime",
+        "storage",
+        "transports",
+        "bidding",
+        "entities",
+        "membership",
+        "aggregation",
+        "detection",
+        "healing",
+        "testing",
+        "observability",
+        "_concurrency",
+        "_lowlevel",
+        "_support",
+        "_text",
+    ),
+    "operations": ("security", "cli", "monitoring", "load", "demos", "_inspection", "_web"),
+    "language models": ("conversations", "gateways"),
+    "add-ons": (
+        "learning",
+        "content",
+        "market",
+        "hire",
+        "votes",
+        "ledger",
+        "chain",
+        "data",
+        "tables",
+        "sharding",
+        "blackboard",
+    ),
+}
+
+TESTED_IN = {"tables": "data", "wire": "messaging"}
+"""The packages that are tested through the package that uses them."""
+
+NEED_EXTRAS = (
+    "detection/alarms/test_realm.py",
+    "detection/detectors/test_half_space_trees.py",
+    "test_import_cycles.py",
+    "test_lazy_names.py",
+    "test_public_names.py",
+    "transports/test_nats_damaged_replicas.py",
+)
+"""The framework's test files that are not basic, because they need an extra, such as river, or a development tool."""
+
+SAMPLES = (
+    "blackboard/test_codec.py",
+    "blackboard/test_crdt.py",
+    "cli/test_message_decoding.py",
+    "cli/test_times.py",
+    "content/test_cid.py",
+    "content/test_remove.py",
+    "conversations/test_tool_loop.py",
+    "data/test_tables_and_terms.py",
+    "demos/test_shuttle_dataset_loading.py",
+    "demos/test_shuttle_verdict.py",
+    "docs/test_architecture.py",
+    "hire/test_machine.py",
+    "inspection/test_cause_tree.py",
+    "learning/test_aggregation_rules.py",
+    "ledger/test_deeds.py",
+    "ledger/test_recording_rules.py",
+    "market/test_model.py",
+    "market/test_sealed_auction.py",
+    "monitoring/dashboard/test_secrets.py",
+    "security/test_guard_unsigned.py",
+    "security/test_message_origin.py",
+    "sharding/test_ownership.py",
+    "votes/test_charter.py",
+    "web/test_server.py",
+)
+"""The basic test files outside the framework group."""
+
+WITHOUT_SAMPLES = ("chain", "gateways", "load")
+"""The packages whose tests all need an extra."""
+
+
+def folder_of(package: str) -> str:
+    """Return the name of the folder in tests/ that tests a package."""
+    return TESTED_IN.get(package, package.removeprefix("_"))
+
+
+FRAMEWORK_FOLDERS = {*map(folder_of, GROUPS["framework"]), "integration"}
+
+
+def is_basic(file: Path) -> bool:
+    """Return whether a test file is basic. The files at the top of tests/ belong to the framework group."""
+    relative = file.relative_to(TESTS)
+    if len(relative.parts) == 1 or relative.parts[0] in FRAMEWORK_FOLDERS:
+        return relative.as_posix() not in NEED_EXTRAS
+    return relative.as_posix() in SAMPLES
+
+
+def files_at(path: Path) -> list[Path]:
+    """Return the test files that pytest collects for this path."""
+    return sorted(path.rglob("test_*.py")) if path.is_dir() else [path]
+
+
+def environment_for(arguments: list[str]) -> str:
+    """Return `basic` if these arguments of pytest select only basic tests, and otherwise `full`."""
+    selected = [argument for argument in arguments if not argument.startswith("-")]
+    last_failed = Path(".pytest_cache/v/cache/lastfailed")
+    if not selected and {"--lf", "--last-failed"} & set(arguments) and last_failed.exists():
+        selected = list(json.loads(last_failed.read_text()))
+    paths = [Path(name.partition("::")[0]).resolve() for name in selected] or [TESTS]
+    # A mistyped path is no reason for a large installation. pytest reports it in either environment.
+    files = [file for path in paths if path.exists() for file in files_at(path)]
+    return "basic" if all(file.is_relative_to(TESTS) and is_basic(file) for file in files) else "full"
+
+
+if __name__ == "__main__":
+    sys.stdout.write(environment_for(sys.argv[1:]) + "\n")

@@ -1,0 +1,78 @@
+"""A pytest plugin that divides the tests among the targets of the Makefile.
+
+``--suite`` selects files by the declarations in `tests.groups`. The marks `slow` and `extended` select tests within
+those files. Every extended test is also slow.
+"""
+
+from collections import defaultdict
+
+import pytest
+
+from tests.groups import GROUPS, NEED_EXTRAS, TESTS, WITHOUT_SAMPLES, files_at, is_basic
+
+SEEDS_IN_CI = 5
+SEEDS = pytest.StashKey[dict]()
+"""The seeds that have been collected for each test and each combination of its other parameters."""
+
+LEFT_OUT = f"""
+This run left out:
+  * most tests of these groups: {", ".join(name for name in GROUPS if name != "framework")}
+  * all tests of these packages, which need extras: {", ".join(WITHOUT_SAMPLES)}
+  * {len(NEED_EXTRAS)} test files of the framework that need extras, such as river (see tests/groups.py)
+  * the tests of the manual, the examples and the benchmarks, and all slow tests
+These commands run them, and first install all extras:
+  make test-all                  the quick tests of all packages
+  make test-slow                 the slow tests of all packages
+  make test ARGS=tests/market    all tests of one package"""
+
+
+def pytest_addoption(parser):
+    parser.addoption(
+        "--suite",
+        choices=["basic", "remaining"],
+        help="collect only the basic test files, which tests/groups.py declares, or only the remaining files",
+    )
+
+
+def pytest_ignore_collect(collection_path, config):
+    """Ignore whole folders too, because their conftest.py may import an extra."""
+    suite = config.getoption("--suite")
+    path = collection_path.resolve()
+    if suite is None or not path.is_relative_to(TESTS):
+        return None
+    wanted = any(is_basic(file) == (suite == "basic") for file in files_at(path))
+    return None if wanted else True
+
+
+def pytest_itemcollected(item):
+    if has_further_seed(item):
+        item.add_marker("extended")
+    if item.get_closest_marker("extended"):
+        item.add_marker("slow")
+
+
+def has_further_seed(item):
+    """Return whether the parameter `seed` has had `SEEDS_IN_CI` other values for the same case of this test."""
+    parameters = dict(item.callspec.params) if hasattr(item, "callspec") else {}
+    if "seed" not in parameters:
+        return False
+    seed = parameters.pop("seed")
+    case = (item.parent.nodeid, item.originalname, repr(parameters))
+    seeds = item.config.stash.setdefault(SEEDS, defaultdict(list))[case]
+    seeds.append(seed)
+    return seeds.index(seed) >= SEEDS_IN_CI
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_sessionfinish(session):
+    """Print what `make test` has left out, below pytest's own summary."""
+    result = yield
+    config = session.config
+    is_default_run = (
+        config.getoption("--suite") == "basic"
+        and config.getoption("markexpr") == "not slow"
+        and config.args_source != pytest.Config.ArgsSource.ARGS
+    )
+    if is_default_run and not hasattr(config, "workerinput"):
+        config.get_terminal_writer().line(LEFT_OUT)
+    return result
