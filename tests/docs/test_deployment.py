@@ -18,11 +18,12 @@ from pathlib import Path
 import pytest
 
 from agentbus.security.realm._machine_files import MachineFile
+from bench._harness.nats_server import free_cluster_port
 from bench.machines.manual import OPERATOR, PAGE, ROOT, Step, steps
 from tests.cli import forked
 
 NETWORK = "127.{}.{}".format(*random.SystemRandom().sample(range(1, 255), 2))
-"""The page uses the default ports, so each run uses its own addresses."""
+"""All servers use the same ports, so each server needs its own address."""
 ADDRESSES = {host: f"{NETWORK}.{number}" for number, host in enumerate("abc", 1)}
 WITHIN_S = 120.0
 
@@ -43,6 +44,8 @@ class Terminals:
         words = re.sub(
             r"(?<=--host )[abc]\b|\b[abc](?=\.server)", lambda host: ADDRESSES[host[0]], step.command
         ).split()
+        if words[1:3] == ["realm", "init"]:
+            words += ["--port", str(free_cluster_port(1))]
         home = self.folder / step.machine
         if words[0] == "scp":
             return str(shutil.copy(home / words[1], self.folder / words[2].removesuffix(":")))
