@@ -32,7 +32,7 @@ os.environ.setdefault("OMP_NUM_THREADS", "1")
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
     """Use more workers than CPU cores, because tests often wait. The slow tests wait the most."""
-    return (os.cpu_count() or 1) + (2 if config.getoption("markexpr") == "slow" else 1)
+    return (os.cpu_count() or 1) + (1 if config.getoption("markexpr") == "not slow" else 2)
 
 
 @pytest.fixture(autouse=True)

@@ -21,7 +21,7 @@ from tests.groups import (
     is_basic,
 )
 
-SLOW = "pytest.mark.slow"
+SLOW = re.compile(r"pytest\.mark\.(slow|extended)")
 PACKAGES = sorted(path.parent.name for path in TESTS.parent.glob("agentbus/*/__init__.py"))
 PACKAGE_FOLDERS = set(map(folder_of, PACKAGES))
 FOLDERS = {path.parent.name for path in TESTS.glob("*/test_*.py")}
@@ -31,11 +31,11 @@ def quick_tests(place: Path) -> Iterator[str]:
     """Find the tests without the mark `slow`. Reading the source is much cheaper than collecting the tests."""
     for path in files_at(place):
         statements = ast.parse(path.read_text()).body
-        if any(isinstance(each, ast.Assign) and SLOW in ast.unparse(each) for each in statements):
+        if any(isinstance(each, ast.Assign) and SLOW.search(ast.unparse(each)) for each in statements):
             continue
         for each in statements:
             is_test = isinstance(each, ast.FunctionDef | ast.AsyncFunctionDef) and each.name.startswith("test_")
-            if is_test and SLOW not in map(ast.unparse, each.decorator_list):
+            if is_test and not any(SLOW.fullmatch(ast.unparse(mark)) for mark in each.decorator_list):
                 yield each.name
 
 

@@ -22,7 +22,6 @@ from tests.wheel import ROOT, build
 README = (ROOT / "README.md").read_text("utf-8")
 BLOCKS = re.findall(r"^```(\w+)\n(.*?)^```$", README, re.DOTALL | re.MULTILINE)
 GIT = ("git", "-c", "user.name=tests", "-c", "user.email=tests@example.org")
-LEFT_OUT = shutil.ignore_patterns(".git", ".venv*", "__pycache__", "*_cache", "results", "node_modules")
 
 
 def wheel(folder: Path) -> str:
@@ -32,7 +31,9 @@ def wheel(folder: Path) -> str:
 def git_url(folder: Path) -> str:
     """A repository with the sources as they are now."""
     repository = folder / "agentbus"
-    shutil.copytree(ROOT, repository, ignore=LEFT_OUT)
+    shutil.copytree(ROOT / "agentbus", repository / "agentbus", ignore=shutil.ignore_patterns("__pycache__"))
+    for name in (".gitignore", "LICENSE", "README.md", "pyproject.toml"):
+        shutil.copy(ROOT / name, repository)
     for words in (("init", "-q"), ("add", "-A"), ("commit", "-q", "-m", "All")):
         subprocess.run([*GIT, *words], cwd=repository, check=True)
     return f"git+{repository.as_uri()}"
@@ -48,7 +49,7 @@ class Installed:
         self.bin = home / "bin"
         [site] = home.glob("lib/python*/site-packages")
         (site / "dependencies.pth").write_text(sysconfig.get_path("purelib"))
-        options = ["--quiet", "--no-deps", "--no-build-isolation", "--ignore-installed"]
+        options = ["--quiet", "--no-compile", "--no-deps", "--no-build-isolation", "--ignore-installed"]
         command = [sys.executable, "-m", "pip", "--python", self.bin / "python", "install", *options, requirement]
         subprocess.run(command, check=True, cwd=folder, env=self.environment)
 

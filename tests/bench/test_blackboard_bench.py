@@ -30,7 +30,7 @@ def test_the_boards_are_full_and_the_same_when_it_is_over() -> None:
     Simulation(1).run(scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_it_runs_and_writes(tmp_path: Path) -> None:
     target = tmp_path / "out.json"
     assert blackboard.main(["--seeds", "1", "--sizes", "4", "--only", "one", "rest", "--json", str(target)]) == 0

@@ -31,7 +31,7 @@ async def test_a_figure_measures_all_it_compares_and_loses_nothing(figure, bench
         assert row.judged.median > 0
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("name", ["latency", "any-requests", "pipeline"])
 async def test_agentbus_is_compared_with_nats_py(name: str, bench_server: str) -> None:
     figure = replace(BY_NAME[name], sides=BY_NAME[name].sides[:2])
@@ -53,7 +53,7 @@ def test_the_best_installed_side_is_the_reference_unless_one_failed() -> None:
     assert judge(best, outcome).verdict == "failed"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_draining_is_measured_under_load(bench_server: str) -> None:
     (drain,) = BY_NAME["drain"].sides
     measured = await drain.run(Ground(bench_server, True, machine.python_with))
@@ -61,7 +61,7 @@ async def test_draining_is_measured_under_load(bench_server: str) -> None:
     assert measured["requests answered"] > 0
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("name", ["agentbus", "agentbus, one", "agentbus, one, crowded"])
 async def test_requests_within_one_process_are_measured(name: str) -> None:
     (side,) = (side for side in BY_NAME["inprocess"].sides if side.name == name)

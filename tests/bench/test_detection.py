@@ -118,7 +118,7 @@ def test_a_corpus_is_read(corpus: Path) -> None:
     assert 0.0 < late.score < 90.0
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_the_bench_of_a_corpus(corpus: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     told = tmp_path / "told.json"
     assert detection.main(["--only", "nab", "--nab", str(corpus), "--json", str(told)]) == 0
@@ -135,7 +135,7 @@ def test_a_folder_is_scored_with_the_threshold_of_the_other_folders() -> None:
     assert {row.what: row.value for row in rows} == {"made, faint": 0.0, "made, loud": pytest.approx(100.0)}
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_missed_bar_is_a_failure(
     corpus: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

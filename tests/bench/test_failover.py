@@ -109,7 +109,7 @@ async def test_takeover_after_sigterm_is_measured_in_real_processes(tmp_path: Pa
     assert stale.value == 0
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_quarantine_of_a_liar_is_measured_in_real_processes(tmp_path: Path) -> None:
     (figure,) = await proven_lie(tmp_path, identities=False)
     assert 0 < figure.value < math.inf

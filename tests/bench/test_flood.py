@@ -20,7 +20,7 @@ def test_a_cell_is_the_median_of_its_rounds() -> None:
     assert flood.Cell(1.0, True, rounds, {}).ratio == pytest.approx(1.5)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("signed", [False, True], ids=["plain", "signed"])
 def test_it_runs_and_writes(tmp_path: Path, signed: bool) -> None:
     target = tmp_path / "flood.json"

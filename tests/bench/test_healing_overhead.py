@@ -25,7 +25,7 @@ def test_false_alarms_are_restarts_and_quarantines() -> None:
     assert alarm_misses({"actions": {"restart": 1}}) == ["restart of healthy agents: 1"]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("identities", ["no", "yes"])
 def test_both_parts_run_on_real_processes(identities: str, tmp_path: Path) -> None:
     file = tmp_path / "found.json"

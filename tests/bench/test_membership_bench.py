@@ -62,7 +62,7 @@ def test_members_begin_by_knowing_one_another_and_stay_quiet() -> None:
     assert all(len(fleet.machine(name).beliefs.members.living) == 19 for name in fleet.names)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_crashes_are_found_in_about_the_time_of_the_formula() -> None:
     found = crashes.crash_many(local(), 12, 5, members=32)
     firsts = crashes.firsts(found)
@@ -95,7 +95,7 @@ def test_a_crash_of_half_of_the_members_is_timed_until_its_last_detection(monkey
     assert crashes.crash_half(replace(local(), alpha=1e6), 1) == float("inf")
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_periods_to_the_first_probe_are_about_what_swim_says(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(periods, "MEMBERS", 24)
     config = replace(local(), probe_order="random", local_health=False, freeze=False, timeout_s=0.1)
@@ -120,7 +120,7 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stress, "QUICK", ((8,), (1.0,), 12.0))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.usefixtures("small")
 @pytest.mark.parametrize("sabotaged", [False, True])
 def test_a_sabotaged_arm_misses_its_bar(sabotaged: bool, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -173,7 +173,7 @@ def test_an_outage_is_measured_on_a_real_broker(tmp_path: Path, capsys: pytest.C
     assert "time taken" in capsys.readouterr().out
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_kills_are_measured_on_real_processes(tmp_path: Path) -> None:
     file = tmp_path / "found.json"
     assert command.main(["--quick", "--only", "kills", "--json", str(file)]) == 0

@@ -48,7 +48,7 @@ def test_the_picture_holds_the_curve() -> None:
     assert {"2.0", "1.0", "1, competitive", "two standard errors to either side"} <= set(words)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_it_runs_and_writes(tmp_path: Path) -> None:
     target = tmp_path / "out.json"
     assert negotiation.main(["--quick", "--seeds", "2", "--only", "welfare", "--json", str(target)]) == 0

@@ -10,7 +10,7 @@ from bench._harness.processes import ROOT
 from bench.production.__main__ import OURS, PLAIN, WORKLOADS
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.timeout(300)
 def test_each_workload_reports_the_cpu_time_of_both_sides():
     command = [sys.executable, "-m", "bench.production", "--quick"]

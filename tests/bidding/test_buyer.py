@@ -43,6 +43,7 @@ from bench._harness.nats_server import NatsServer
 from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import TargetReply, TargetRequest
 from examples.couriers.v1.couriers_pb2 import Delivery, Receipt
+from tests.virtual_loop import run_virtually
 from tests.wire import DEFAULT, Wire, wire
 
 
@@ -228,13 +229,16 @@ async def test_a_policy_answers_requests_by_name_without_a_bid(url: str) -> None
 
 
 @pytest.mark.slow
-async def test_a_thousand_bidders_on_one_node() -> None:
-    couriers = {f"c{number}": Courier(1.0 + number) for number in range(1000)}
-    async with town("memory://hall", **couriers) as (buyer, _there):
-        deal = await buyer.negotiate(Delivery(), Receipt, award=second_price(), deadline_s=60.0, bid_window_s=30.0)
-        (winner,) = deal.winners
-        assert (winner.agent, winner.price, deal.bidders) == ("c0", 2.0, 1000)
-        assert buyer.statistics().open_calls == 0
+def test_a_thousand_bidders_on_one_node() -> None:
+    async def scenario() -> None:
+        couriers = {f"c{number}": Courier(1.0 + number) for number in range(1000)}
+        async with town("memory://hall", **couriers) as (buyer, _there):
+            deal = await buyer.negotiate(Delivery(), Receipt, award=second_price(), deadline_s=60.0, bid_window_s=30.0)
+            (winner,) = deal.winners
+            assert (winner.agent, winner.price, deal.bidders) == ("c0", 2.0, 1000)
+            assert buyer.statistics().open_calls == 0
+
+    run_virtually(scenario())
 
 
 async def test_award_rules_of_ones_own(url: str) -> None:

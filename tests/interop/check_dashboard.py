@@ -223,6 +223,7 @@ async def show_hostile_text(page, shop):
         assert await page.evaluate("document.documentElement.scrollWidth <= innerWidth")
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(600)
 async def test_the_healing_demo_shows_a_fault_from_detection_to_healing():
     size = (

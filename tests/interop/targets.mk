@@ -22,17 +22,15 @@ WINE_CORE_TESTS := $(addprefix tests/,declared agents messaging observability bi
 WASI_PACKAGES := clang lld wasi-libc libclang-rt-dev-wasm32
 WASI_WORKS = echo 'int main(void) {}' | clang --target=wasm32-wasi -x c - -o $(VENV)/probe.wasm 2>/dev/null
 
-# Each test target belongs to one of three groups, which tell .ci/run what may run at the same time.
-# These targets mostly wait. They run while `interop-install` is still working, so they may need only .venv and
-# `interop-install-programs`.
+# The test targets are listed by their use of the CPU: they mostly wait, use one core, or use all cores.
+# .ci/run decides which of them CI runs, and which only `make release-check` runs.
 INTEROP_WAITING := sites partitions workers
-# These targets use one CPU core each, so two of them run at a time. The longest come first.
 INTEROP_ONE_CORE := interop-windows torch clients llama gateways hub traffic prometheus wasi deployment
-# These targets use all cores, so they run alone.
 INTEROP_ALL_CORES := browser python314
 INTEROP_TARGETS := $(INTEROP_WAITING) $(INTEROP_ONE_CORE) $(INTEROP_ALL_CORES)
 
-.PHONY: interop interop-waiting interop-one-core interop-all-cores interop-install interop-install-programs wasi-compiler chromium wine windows-core network-tools optimized-venv $(INTEROP_TARGETS)
+.PHONY: interop interop-waiting interop-one-core interop-all-cores interop-install interop-install-programs ci-install \
+    wasi-compiler chromium wine windows-core network-tools optimized-python optimized-venv $(INTEROP_TARGETS)
 
 ##@ Tests with large packages or other programs
 
@@ -40,7 +38,7 @@ interop: $(INTEROP_TARGETS)  ## all tests that need large packages or other prog
 interop-waiting: $(INTEROP_WAITING)
 interop-one-core: $(INTEROP_ONE_CORE)
 interop-all-cores: $(INTEROP_ALL_CORES)
-# The first group does not need .venv.
+ci-install: network-tools chromium $(addsuffix /.ready,$(NEWEST) $(OLDEST) $(RELEASED) $(WINE) $(BROWSER_TOOLS))
 interop-install-programs: network-tools chromium $(addsuffix /.ready,$(PROMETHEUS) $(PROGRAMS) $(NEWEST) $(WINE))
 interop-install: interop-install-programs $(addsuffix /.ready,$(INTEROP_ENVIRONMENTS) $(OLDEST)) wasi-compiler
 
@@ -114,10 +112,11 @@ wasi-compiler: | $(READY)
 	@$(WASI_WORKS) || { test "$$(id -u)" = 0 && apt-get update -qq && apt-get install -y -qq --no-install-recommends $(WASI_PACKAGES); } || \
 	    { echo "clang cannot build for WASI. On Debian, run: apt-get install $(WASI_PACKAGES)"; exit 1; }
 
-# CI builds .venv on conda-forge's Python. That build uses profile-guided optimization, which pyenv's builds lack by
+# CI builds .venv and .venv-test on conda-forge's Python. That build uses profile-guided optimization, which pyenv's builds lack by
 # default, and it starts the tests' many programs about a fifth faster.
+optimized-python: $(OPTIMIZED)/bin/python
 optimized-venv: $(OPTIMIZED)/bin/python
-	$(MAKE) $(READY) PYTHON=$(CURDIR)/$<
+	$(MAKE) $(BASIC)/.ready $(READY) PYTHON=$(CURDIR)/$<
 
 $(OPTIMIZED)/bin/python:
 	@$(call require_micromamba,Python)

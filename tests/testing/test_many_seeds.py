@@ -11,6 +11,7 @@ from agentbus import Agent, Context, every, on
 from agentbus.errors import NotConnected, StorageFailed
 from agentbus.testing import Simulation
 from examples.climate.v1.climate_pb2 import Alarm, Reading
+from tests.selection import SEEDS_IN_CI
 
 from .world import Biller, CarelessBiller
 
@@ -88,10 +89,15 @@ def history(seed: int, make: Make) -> None:
     assert len(acknowledged) <= len({room for room, _ in done}), f"seed {seed}: acknowledged before it was done"
 
 
-@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(SEEDS_IN_CI))
+def test_the_first_seeds_keep_the_promises(seed: int) -> None:
+    history(seed, Biller)
+
+
+@pytest.mark.extended
 @pytest.mark.parametrize("part", range(PARTS))
 def test_a_thousand_seeds_keep_the_promises(part: int) -> None:
-    for seed in range(part, SEEDS, PARTS):
+    for seed in range(SEEDS_IN_CI + part, SEEDS, PARTS):
         history(seed, Biller)
 
 
