@@ -36,7 +36,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: demo heal test test-all test-slow check format help reference docs site site-search proto coverage oldest \
-    released release-check bench bench-task-queues pins clean
+    released venv release-check bench bench-task-queues pins clean
 
 demo: $(DEMO)/.ready  ## agents in six processes find anomalies in telemetry (options: ARGS=team, ARGS=learn, ARGS=--secure)
 	$(DEMO)/bin/agentbus demo $(ARGS)
@@ -90,6 +90,8 @@ site-search: $(READY)  ## the site's own search code finds the right pages (need
 	$(BIN)/python -m pytest tests/docs/check_site.py $(ARGS)
 
 ##@ Further checks and maintenance
+
+venv: $(READY)  ## only installs .venv, which has all extras and development tools
 
 release-check:  ## all of CI, and the tests that CI leaves out (needs Debian, root, npm and micromamba)
 	bash .ci/run --release

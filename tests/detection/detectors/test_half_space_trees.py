@@ -9,7 +9,15 @@ from typing import Any
 
 import pytest
 
-from agentbus.detection.detectors import BadRecord, ExtraMissing, HalfSpaceTrees, RiverModel, SnapshotInvalid, make
+from agentbus.detection.detectors import (
+    BadRecord,
+    Detector,
+    ExtraMissing,
+    HalfSpaceTrees,
+    RiverModel,
+    SnapshotInvalid,
+    make,
+)
 from agentbus.detection.detectors._half_space_trees import grow
 
 
@@ -130,6 +138,10 @@ def test_a_model_of_several_values() -> None:
     scores = [detector.score(0.0, record) for record in stream(60, 3)]
     assert any(scores)
     assert all(0.0 <= score <= 1.0 for score in scores)
+
+
+def test_the_name_of_rivers_scorer_makes_a_detector() -> None:
+    assert isinstance(make("river-gaussian"), Detector)
 
 
 def test_without_river_the_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
