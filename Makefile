@@ -11,16 +11,15 @@ ARGS ?=
 # The tests run in a random order. `make test SEED=N` repeats one order.
 SEED ?=
 ORDER = $(if $(SEED),--randomly-seed=$(SEED))
-# The arguments that select tests by path or by name. `make test` runs the selected tests of both tiers. Other options,
-# such as -x, leave the tier unchanged.
-SELECTION = $(filter tests tests/% ./tests% $(CURDIR)/tests% -k% --lf --last-failed,$(subst ',,$(subst ",,$(ARGS))))
-# The basic tests run in a small environment. All other tests need the full one.
-NEEDS_FULL := $(if $(SELECTION),$(filter full,$(shell $(PYTHON) -m tests.groups $(foreach word,$(SELECTION),'$(word)'))))
-TEST_VENV := $(if $(NEEDS_FULL),$(VENV),$(BASIC))
-TEST_SUITE := $(if $(NEEDS_FULL),,--suite=basic)
-# Several worker processes share the suite. A selection is quicker without them, because each one collects all tests.
-WORKERS = $(if $(SELECTION)$(filter --pdb -s,$(ARGS)),,--numprocesses auto --dist worksteal)
-QUICK = $(if $(SELECTION),,-m 'not slow')
+# tests/make_arguments.py explains the words `selection`, `serial` and `full`, with which it describes ARGS.
+ifneq ($(and $(ARGS),$(filter test test-all test-slow coverage,$(MAKECMDGOALS))),)
+ANY_PYTHON := $(firstword $(wildcard $(BASIC)/bin/python $(BIN)/python) $(PYTHON))
+TEST_MODE := $(shell $(ANY_PYTHON) -m tests.make_arguments '$(subst ','\'',$(ARGS))')
+endif
+TEST_VENV := $(if $(filter full,$(TEST_MODE)),$(VENV),$(BASIC))
+TEST_SUITE := $(if $(filter full,$(TEST_MODE)),,--suite=basic)
+WORKERS = $(if $(filter serial,$(TEST_MODE)),,--numprocesses auto --dist worksteal)
+QUICK = $(if $(filter selection,$(TEST_MODE)),,-m 'not slow')
 # These measure time and memory, which tracing changes.
 MEASURING := tests/testing/test_many_seeds.py::test_a_thousand_seeds_keep_the_promises \
     tests/integration/test_bad_input.py::test_thousands_of_failing_requests_leave_nothing_behind

@@ -5,12 +5,9 @@
 The *basic* tests are the tests of the framework group, and a sample of the tests of every other package. They need
 only the dependency group `test`. They are selected by path, because pytest must import a file to read its marks.
 
-``python -m tests.groups ARGUMENT...`` prints the environment that pytest needs for these arguments: `basic` or `full`.
-The Makefile runs that command before it has installed anything, so this module imports only the standard library.
+The Makefile uses this module before it has installed anything, so the module imports only the standard library.
 """
 
-import json
-import sys
 from pathlib import Path
 
 TESTS = Path(__file__).resolve().parent
@@ -58,12 +55,10 @@ TESTED_IN = {"tables": "data", "wire": "messaging"}
 """The packages that are tested through the package that uses them."""
 
 NEED_EXTRAS = (
-    "detection/alarms/test_realm.py",
     "detection/detectors/test_half_space_trees.py",
     "test_import_cycles.py",
     "test_lazy_names.py",
     "test_public_names.py",
-    "transports/test_nats_damaged_replicas.py",
 )
 """The framework's test files that are not basic, because they need an extra, such as river, or a development tool."""
 
@@ -118,19 +113,3 @@ def is_basic(file: Path) -> bool:
 def files_at(path: Path) -> list[Path]:
     """Return the test files that pytest collects for this path."""
     return sorted(path.rglob("test_*.py")) if path.is_dir() else [path]
-
-
-def environment_for(arguments: list[str]) -> str:
-    """Return `basic` if these arguments of pytest select only basic tests, and otherwise `full`."""
-    selected = [argument for argument in arguments if not argument.startswith("-")]
-    last_failed = Path(".pytest_cache/v/cache/lastfailed")
-    if not selected and {"--lf", "--last-failed"} & set(arguments) and last_failed.exists():
-        selected = list(json.loads(last_failed.read_text()))
-    paths = [Path(name.partition("::")[0]).resolve() for name in selected] or [TESTS]
-    # A mistyped path is no reason for a large installation. pytest reports it in either environment.
-    files = [file for path in paths if path.exists() for file in files_at(path)]
-    return "basic" if all(file.is_relative_to(TESTS) and is_basic(file) for file in files) else "full"
-
-
-if __name__ == "__main__":
-    sys.stdout.write(environment_for(sys.argv[1:]) + "\n")

@@ -65,14 +65,24 @@ def has_further_seed(item):
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_sessionfinish(session):
-    """Print what `make test` has left out, below pytest's own summary."""
+    """Print how to repeat a failed run, and what `make test` has left out, below pytest's own summary."""
     result = yield
     config = session.config
-    is_default_run = (
+    if hasattr(config, "workerinput"):
+        return result
+    seed = config.getoption("randomly_seed", None)
+    if session.testsfailed and seed is not None:
+        config.get_terminal_writer().line(
+            f"To repeat this random order of the tests, add --randomly-seed={seed} to ARGS."
+        )
+    if is_plain_make_test(config):
+        config.get_terminal_writer().line(LEFT_OUT)
+    return result
+
+
+def is_plain_make_test(config):
+    return (
         config.getoption("--suite") == "basic"
         and config.getoption("markexpr") == "not slow"
         and config.args_source != pytest.Config.ArgsSource.ARGS
     )
-    if is_default_run and not hasattr(config, "workerinput"):
-        config.get_terminal_writer().line(LEFT_OUT)
-    return result

@@ -1,7 +1,6 @@
 """Every package belongs to one group, and `make test` has tests of every package that needs no extra."""
 
 import ast
-import json
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,7 +14,6 @@ from tests.groups import (
     SAMPLES,
     TESTS,
     WITHOUT_SAMPLES,
-    environment_for,
     files_at,
     folder_of,
     is_basic,
@@ -75,19 +73,3 @@ def test_the_architecture_page_lists_the_packages_of_each_group():
     section = page.partition("## The four groups")[2].partition("\n## ")[0]
     rows = re.findall(r"^\| (.+?) \|.*\| (`.+`) \|$", section, re.MULTILINE)
     assert {name: tuple(re.findall(r"\w+", text)) for name, text in rows} == GROUPS
-
-
-@pytest.mark.parametrize(
-    ("failed", "environment"),
-    [
-        (["test_errors.py", "cli/test_times.py"], "basic"),
-        (["test_errors.py", "chain/test_client.py"], "full"),
-        ([], "full"),  # Without failures, pytest runs all tests.
-    ],
-)
-def test_the_last_failures_decide_the_environment_of_their_rerun(failed, environment, tmp_path, monkeypatch):
-    cache = tmp_path / ".pytest_cache/v/cache"
-    cache.mkdir(parents=True)
-    (cache / "lastfailed").write_text(json.dumps({f"{TESTS / name}::test_it": True for name in failed}))
-    monkeypatch.chdir(tmp_path)
-    assert environment_for(["--lf"]) == environment

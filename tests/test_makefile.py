@@ -1,5 +1,6 @@
 """The Makefile selects the right tests, and installs only the environment that they need."""
 
+import json
 import os
 import re
 import shlex
@@ -9,6 +10,9 @@ import tomllib
 from pathlib import Path
 
 import pytest
+
+from tests.groups import TESTS
+from tests.make_arguments import classify
 
 ROOT = Path(__file__).parents[1]
 WORKERS = ["--numprocesses", "auto", "--dist", "worksteal"]
@@ -38,6 +42,12 @@ def commands_of(*arguments):
         ("test", "tests/detection", FULL),
         ("test", "tests/agents tests/market", FULL),
         ("test", "-k escrow", FULL),
+        ("test", "-xk escrow", FULL),
+        ("test", "tests/chain/*.py", FULL),
+        ("test", "tests/gate*", FULL),
+        ("test", "-xvs", [*BASIC, *QUICK]),
+        ("test", "--ignore tests/market", [*BASIC, *WORKERS, *QUICK]),
+        ("test", "--deselect tests/market --durations 5", [*BASIC, *WORKERS, *QUICK]),
         ("test-all", "", [*FULL, *WORKERS, *QUICK]),
         ("test-slow", "", [*FULL, *WORKERS, "-m", "slow"]),
         ("test-slow", "tests/market", [*FULL, "-m", "slow"]),
@@ -47,6 +57,22 @@ def test_make_runs_the_selected_tests_in_the_environment_that_they_need(target, 
     commands = commands_of(target, f"ARGS={arguments}")
     assert shlex.split(commands.splitlines()[-1]) == [*command, *shlex.split(arguments)]
     assert re.findall(r"-m venv (\S+)", commands) == [Path(command[0]).parts[0]]
+
+
+@pytest.mark.parametrize(
+    ("failed", "mode"),
+    [
+        (["test_errors.py", "cli/test_times.py"], {"selection", "serial"}),
+        (["test_errors.py", "chain/test_client.py"], {"selection", "serial", "full"}),
+        ([], set()),
+    ],
+)
+def test_the_last_failures_decide_the_environment_of_their_rerun(failed, mode, tmp_path, monkeypatch):
+    cache = tmp_path / ".pytest_cache/v/cache"
+    cache.mkdir(parents=True)
+    (cache / "lastfailed").write_text(json.dumps({f"{TESTS / name}::test_it": True for name in failed}))
+    monkeypatch.chdir(tmp_path)
+    assert classify("--lf") == mode
 
 
 @pytest.mark.parametrize("target", ["demo", "test", "check", "python314"])

@@ -99,6 +99,14 @@ def test_the_basic_suite_imports_no_other_file_and_ends_with_what_it_left_out(ru
     assert "make test-all" in ending
 
 
+def test_a_failed_run_prints_the_option_that_repeats_its_order(run_pytest):
+    files = {"test_seeds.py": SEEDED, "test_broken.py": "def test_it(): raise RuntimeError"}
+    first = run_pytest(files, "-p", "pytest_randomly")
+    [option] = re.findall(r"--randomly-seed=\d+", first)
+    second = run_pytest(files, "-p", "pytest_randomly", option)
+    assert re.findall("PASSED .+", first) == re.findall("PASSED .+", second) != []
+
+
 def test_seeds_after_the_first_five_of_each_case_are_slow_and_extended(run_pytest):
     names = [f"product[{fault}-{seed}]" for fault in ("crash", "loss") for seed in (105, 106)]
     expected = {f"test_seeds.py::test_{name}" for name in (*names, "pairs[5-False]", "marked")}

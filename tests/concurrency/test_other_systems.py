@@ -132,18 +132,25 @@ print(len([os.dup(1) for _ in range(900)]))
     assert subprocess.check_output([sys.executable, "-c", MACOS + program]) == b"900\n"
 
 
-@pytest.mark.slow
-def test_packages_are_imported_without_the_functions_of_unix() -> None:
-    program = """
+def run_without_unix(code: str) -> tuple[int, str]:
+    """Return the exit status and the errors of a program that lacks the functions and modules of Unix."""
+    preamble = """
 import asyncio, concurrent.futures.thread, os, random, signal, sys
 del os.fork, os.register_at_fork, os.getuid, os.geteuid, signal.SIGKILL, signal.SIGHUP, signal.pthread_sigmask
 sys.modules.update(fcntl=None, resource=None, termios=None)
+"""
+    done = subprocess.run([sys.executable, "-c", preamble + code], capture_output=True, text=True, check=False)
+    return done.returncode, done.stderr
+
+
+@pytest.mark.slow
+def test_packages_are_imported_without_the_functions_of_unix() -> None:
+    program = """
 from agentbus import Node
 from agentbus.testing import Cluster
-import agentbus.cli._supervisor._worker_pool, agentbus.load._cpu_and_lag_samplers
+import agentbus.cli._supervisor._worker_pool
 """
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
-    assert (done.returncode, done.stderr) == (0, "")
+    assert run_without_unix(program) == (0, "")
 
 
 def test_virtual_timers_are_exact_with_the_coarse_clock_of_windows(monkeypatch: pytest.MonkeyPatch) -> None:

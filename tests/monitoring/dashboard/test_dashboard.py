@@ -11,7 +11,7 @@ import sys
 import time
 from contextlib import asynccontextmanager
 
-import httpx
+import httpx2
 import pytest
 from starlette.responses import Response
 from starlette.routing import Route
@@ -66,7 +66,7 @@ async def opened(folder, url=None, **options):
     async with (
         node,
         Dashboard(node, folder=folder, **options) as dashboard,
-        httpx.AsyncClient(base_url=dashboard.local_url, trust_env=False, timeout=60) as page,
+        httpx2.AsyncClient(base_url=dashboard.local_url, trust_env=False, timeout=60) as page,
     ):
         page.headers["Authorization"] = f"Bearer {dashboard.link.partition('token=')[2]}"
         page.dashboard = dashboard
@@ -303,7 +303,7 @@ async def test_the_command_keeps_serving_old_facts_while_the_broker_is_away(tmp_
     monkeypatch.setenv("AGENTBUS_HOME", str(tmp_path))
     async with running("dashboard", "--url", server.url, "--port", "0", "--json") as process:
         printed = json.loads(await line(process.stdout))
-        async with httpx.AsyncClient(base_url=printed["url"], trust_env=False, timeout=60) as page:
+        async with httpx2.AsyncClient(base_url=printed["url"], trust_env=False, timeout=60) as page:
             assert "<main" in (await page.get(printed["link"], follow_redirects=True)).text
             async with Node(server.url, agents={"idle": Agent()}, drain_s=0.1):
                 await view(page, "problems", lambda v: v["agents"] == 1 and v["complete"])
