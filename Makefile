@@ -11,7 +11,7 @@ ARGS ?=
 # The tests run in a random order. `make test SEED=N` repeats one order.
 SEED ?=
 ORDER = $(if $(SEED),--randomly-seed=$(SEED))
-# tests/make_arguments.py explains the words `selection`, `serial` and `full`, with which it describes ARGS.
+# tests/make_arguments.py classifies ARGS with the keywords `selection`, `serial` and `full`. Its docstring explains them.
 ifneq ($(and $(ARGS),$(filter test test-all test-slow coverage,$(MAKECMDGOALS))),)
 ANY_PYTHON := $(firstword $(wildcard $(BASIC)/bin/python $(BIN)/python) $(PYTHON))
 TEST_MODE := $(shell $(ANY_PYTHON) -m tests.make_arguments '$(subst ','\'',$(ARGS))')
@@ -23,7 +23,7 @@ QUICK = $(if $(filter selection,$(TEST_MODE)),,-m 'not slow')
 # These measure time and memory, which tracing changes.
 MEASURING := tests/testing/test_many_seeds.py::test_a_thousand_seeds_keep_the_promises \
     tests/integration/test_bad_input.py::test_thousands_of_failing_requests_leave_nothing_behind
-# These modules do no I/O, so `make coverage` demands more of them.
+# These modules do no I/O, so `make coverage` requires higher coverage for them.
 PURE := agents/_decorators agents/_decorator_validation agents/_behavior_collection agents/_bidding_policies \
     agents/_behavior_specs agents/_supervision bidding/_award_rules bidding/_awarded_jobs \
     bidding/_decision_history bidding/_job_records bidding/_contract_net bidding/_codec errors faults \
@@ -78,7 +78,7 @@ reference: $(READY)  ## docs/reference/ from the docstrings, the parsers and the
 	$(BIN)/python -m docs._reference
 	$(BIN)/python -m tests.public_names
 
-docs: $(READY)  ## runs every code block of README and docs/
+docs: $(READY)  ## runs the code blocks of docs/ and of the examples' pages
 	$(BIN)/python -m pytest tests/docs $(ARGS)
 
 site: $(READY)  ## the documentation site, in build/site; a broken link fails the build
@@ -90,12 +90,12 @@ site-search: $(READY)  ## the site's own search code finds the right pages (need
 
 ##@ Further checks and maintenance
 
-venv: $(READY)  ## only installs .venv, which has all extras and development tools
+venv: $(READY)  ## installs .venv with all extras and development tools, without running anything else
 
 release-check:  ## all of CI, and the tests that CI leaves out (needs Debian, root, npm and micromamba)
 	bash .ci/run --release
 
-released: $(READY) $(RELEASED)/.ready  ## earlier releases beside this version, and the data that they store
+released: $(READY) $(RELEASED)/.ready  ## compatibility with earlier releases and their stored data
 	AGENTBUS_RELEASED=$(CURDIR)/$(RELEASED) AGENTBUS_LAST_RELEASE=$(LAST_RELEASE) \
 	    $(BIN)/python -m pytest $(wildcard tests/released/check_*.py) $(ARGS)
 

@@ -1,7 +1,7 @@
-"""A pytest plugin that keeps tests away from default ports, on which a developer's own servers may listen.
+"""A pytest plugin that blocks connections to default ports, where a developer's own servers may be listening.
 
-Such a connection is refused before it is made, and the test fails even if its code handles the error. The plugin sees
-only the connections of the test's own process.
+The plugin raises an error before the connection is opened, and the test fails even if its code handles the error.
+Only connections from the test's own process are checked.
 """
 
 import socket
@@ -20,7 +20,7 @@ DEFAULT_PORTS = {
     8222: "NATS monitoring",
     8470: "the dashboard",
     8545: "an Ethereum node",
-    9464: "the metrics",
+    9464: "the metrics endpoint",
 }
 
 
@@ -46,7 +46,7 @@ def refused_ports():
         patch.setattr(socket.socket, "connect", guarded(socket.socket.connect))
         patch.setattr(socket.socket, "connect_ex", guarded(socket.socket.connect_ex))
         if sys.platform != "win32":
-            import uvloop  # It does not connect through Python's sockets.
+            import uvloop  # uvloop does not connect through Python's sockets, so it needs its own patch.
 
             create_connection = uvloop.Loop.create_connection
 

@@ -1,7 +1,8 @@
-# The environments of the Makefile's targets. The dependency groups in pyproject.toml list their Python packages.
+# This file installs the environments that the Makefile's targets use.
+# The dependency groups in pyproject.toml list the Python packages of each environment.
 # An environment is complete when it contains the file `.ready`. All paths are relative to the root of the repository.
 #
-# pip installs everything, so that the user's configuration of pip, such as a mirror or a certificate, always applies.
+# pip installs everything, so that the user's pip configuration, such as a mirror or a certificate, always applies.
 # uv is faster, but it does not read that configuration.
 DEMO := .venv-demo
 BASIC := .venv-test
@@ -20,12 +21,12 @@ PINNED_VENVS := $(DEMO) $(BASIC) $(VENV) $(NEWEST)
 VENVS := $(PINNED_VENVS) $(PEERS) $(TASK_QUEUES) $(NATS_CLIENTS) $(OPEN_WEBUI)
 ENVIRONMENTS := $(VENVS) $(OLDEST) $(OLDEST)-models $(RELEASED)
 
-# The settings of each virtual environment: its dependency group, and optionally a note for the user, its interpreter
-# and further options for pip.
+# Each virtual environment has a dependency group (.group). It can also have a note for the user (.note), its own
+# interpreter (.python) and additional pip options (.options).
 $(DEMO).group := demo
 $(BASIC).group := test
 $(VENV).group := dev
-$(VENV).note := It has all extras and development tools, so it takes a few minutes.
+$(VENV).note := It has all extras and development tools, so the installation takes a few minutes.
 $(NEWEST).group := python314
 $(NEWEST).python := $(NEWEST)/conda/bin/python
 $(PEERS).group := peers
@@ -38,7 +39,7 @@ $(TASK_QUEUES).python := $(BIN)/python
 $(OPEN_WEBUI).group := open-webui
 $(OPEN_WEBUI).python := $(BIN)/python
 
-# Programs import a small part of most packages, so Python compiles the modules on demand.
+# Programs import only a small part of most packages, so pip skips compilation, and Python compiles modules on demand.
 PIP_INSTALL := -m pip install --quiet --no-compile
 PINS := --require-hashes --constraint constraints.txt
 REQUIRE_PYTHON = $(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
@@ -47,12 +48,13 @@ REQUIRE_PYTHON = $(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))'
 
 # Usage: $(call require_micromamba,PROGRAM)
 require_micromamba = command -v micromamba >/dev/null || \
-    { echo "micromamba is missing. Install it, so that $(1) can be taken from conda-forge."; exit 1; }
+    { echo "micromamba is missing. Install it, so that $(1) can be downloaded from conda-forge."; exit 1; }
 
 # Usage: $(call install_into,FOLDER,GROUP). The folder extends .venv through PYTHONPATH.
 install_into = $(BIN)/python $(PIP_INSTALL) --upgrade --no-warn-conflicts --target $(1) --group $(2)
 
-# The pinned groups name extras of agentbus. The checkout has no hash, so pip must find it already installed.
+# The pinned groups depend on extras of agentbus. pip requires a hash for everything that it installs from these groups,
+# but the checkout has no hash, so agentbus is installed first in a separate step.
 define install_pinned
 @$*/bin/python $(PIP_INSTALL) $(PINS) --group build
 @$*/bin/python $(PIP_INSTALL) --no-deps --no-build-isolation --editable .
@@ -60,7 +62,7 @@ define install_pinned
 endef
 install_unpinned = @$*/bin/python $(PIP_INSTALL) $($*.options) --group $($*.group)
 
-# The pip that comes with Python 3.11 does not support dependency groups, so it first installs the pinned pip.
+# The pip that comes with Python 3.11 does not support dependency groups, so this rule first installs the pinned pip.
 $(VENVS:%=%/.ready): %/.ready: constraints.txt pyproject.toml
 	@$(REQUIRE_PYTHON)
 	@echo "Installing the dependency group '$($*.group)' into $*. $($*.note)"

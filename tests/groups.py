@@ -1,8 +1,9 @@
 """The four groups of packages, and the test files that `make test` runs.
 
-`GROUPS` is the only declaration of the groups. Tests compare docs/architecture.md and the package's docstring with it.
+`GROUPS` is the only declaration of the groups. Tests check that docs/architecture.md and the docstring of
+agentbus/__init__.py match it.
 
-The *basic* tests are the tests of the framework group, and a sample of the tests of every other package. They need
+The *basic* tests are the tests of the framework group, and a sample of the tests of most other packages. They need
 only the dependency group `test`. They are selected by path, because pytest must import a file to read its marks.
 
 The Makefile uses this module before it has installed anything, so the module imports only the standard library.
@@ -52,7 +53,7 @@ GROUPS = {
 }
 
 TESTED_IN = {"tables": "data", "wire": "messaging"}
-"""The packages that are tested through the package that uses them."""
+"""Maps each package without its own test folder to the package that uses it and whose tests cover it."""
 
 NEED_EXTRAS = (
     "detection/detectors/test_half_space_trees.py",
@@ -103,7 +104,7 @@ FRAMEWORK_FOLDERS = {*map(folder_of, GROUPS["framework"]), "integration"}
 
 
 def is_basic(file: Path) -> bool:
-    """Return whether a test file is basic. The files at the top of tests/ belong to the framework group."""
+    """Return whether a test file is basic. The files directly in tests/ belong to the framework group."""
     relative = file.relative_to(TESTS)
     if len(relative.parts) == 1 or relative.parts[0] in FRAMEWORK_FOLDERS:
         return relative.as_posix() not in NEED_EXTRAS

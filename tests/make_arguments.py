@@ -1,9 +1,9 @@
 """Reads the Makefile's variable ARGS, which holds arguments for pytest, and decides how the tests are run.
 
-``python -m tests.make_arguments "ARGS"`` prints those of the following words that apply:
+``python -m tests.make_arguments "ARGS"`` prints each of the following keywords if it applies:
 
-* `selection`: The arguments select tests by path or by name, so the slow tests among them run too.
-* `serial`: The tests run without worker processes, which hide output and take seconds to start.
+* `selection`: The arguments select tests by path or by name, so the selected tests run even if they are slow.
+* `serial`: The tests run without worker processes, because workers hide output and take seconds to start.
 * `full`: The selection includes tests that are not basic, so it needs the environment .venv.
 
 The Makefile runs this module before it has installed anything, so the module imports only the standard library.
@@ -22,14 +22,14 @@ LAST_FAILED = Path(".pytest_cache/v/cache/lastfailed")
 
 
 def parse(arguments: str) -> tuple[argparse.Namespace, list[str]]:
-    """Return the options of pytest that matter here, and the remaining arguments."""
+    """Return the pytest options that affect the classification, and the remaining arguments."""
     parser = argparse.ArgumentParser(prog="ARGS", usage=argparse.SUPPRESS, add_help=False, allow_abbrev=False)
     parser.add_argument("-k", dest="keywords")
     parser.add_argument("--lf", "--last-failed", action="store_true")
     parser.add_argument("-s", "--pdb", "--trace", dest="interactive", action="store_true")
     # These flags can precede -k or -s in one argument, as in -xvs.
     parser.add_argument("-l", "-q", "-v", "-x", action="store_true")
-    # The paths after these options select no tests.
+    # The values of these options must not be mistaken for paths of tests to run.
     parser.add_argument("--deselect", "--ignore", "--ignore-glob", "-m", "-n", "-r")
     return parser.parse_known_args(shlex.split(arguments))
 
@@ -42,7 +42,7 @@ def paths_in(names: list[str]) -> list[Path]:
 
 
 def classify(arguments: str) -> set[str]:
-    """Return the words that the module's docstring describes."""
+    """Return the keywords that apply to these arguments. The module's docstring explains them."""
     options, remaining = parse(arguments)
     paths = paths_in(remaining)
     if not paths and options.lf and LAST_FAILED.exists():
@@ -51,7 +51,7 @@ def classify(arguments: str) -> set[str]:
         paths = [TESTS]
     if not paths:
         return {"serial"} if options.interactive else set()
-    # A mistyped path is no reason for a large installation. pytest reports it in either environment.
+    # A mistyped path should not trigger a large installation. pytest reports the mistake in either environment.
     files = [file for path in paths if path.exists() for file in files_at(path)]
     return {"selection", "serial"} if all(map(is_basic, files)) else {"selection", "serial", "full"}
 

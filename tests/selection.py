@@ -1,6 +1,6 @@
 """A pytest plugin that divides the tests among the targets of the Makefile.
 
-``--suite`` selects files by the declarations in `tests.groups`. The marks `slow` and `extended` select tests within
+``--suite`` selects files based on the lists in `tests.groups`. The marks `slow` and `extended` select tests within
 those files. Every extended test is also slow.
 """
 
@@ -18,9 +18,9 @@ LEFT_OUT = f"""
 This run left out:
   * most tests of these groups: {", ".join(name for name in GROUPS if name != "framework")}
   * all tests of these packages, which need extras: {", ".join(WITHOUT_SAMPLES)}
-  * {len(NEED_EXTRAS)} test files of the framework that need extras, such as river (see tests/groups.py)
+  * {len(NEED_EXTRAS)} framework test files that need extras, such as river (see tests/groups.py)
   * the tests of the manual, the examples and the benchmarks, and all slow tests
-These commands run them, and first install all extras:
+To run those tests, use these commands, which first install all extras:
   make test-all                  the quick tests of all packages
   make test-slow                 the slow tests of all packages
   make test ARGS=tests/market    all tests of one package"""
@@ -35,7 +35,7 @@ def pytest_addoption(parser):
 
 
 def pytest_ignore_collect(collection_path, config):
-    """Ignore whole folders too, because their conftest.py may import an extra."""
+    """Ignore files outside the suite. Also ignore whole folders, because their conftest.py may import an extra."""
     suite = config.getoption("--suite")
     path = collection_path.resolve()
     if suite is None or not path.is_relative_to(TESTS):
@@ -52,7 +52,10 @@ def pytest_itemcollected(item):
 
 
 def has_further_seed(item):
-    """Return whether the parameter `seed` has had `SEEDS_IN_CI` other values for the same case of this test."""
+    """Return whether this test's `seed` comes after the first `SEEDS_IN_CI` seeds.
+
+    Seeds are counted separately for each combination of the test's other parameters.
+    """
     parameters = dict(item.callspec.params) if hasattr(item, "callspec") else {}
     if "seed" not in parameters:
         return False
@@ -65,7 +68,7 @@ def has_further_seed(item):
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_sessionfinish(session):
-    """Print how to repeat a failed run, and what `make test` has left out, below pytest's own summary."""
+    """After pytest's own summary, print how to repeat a failed run and which tests `make test` left out."""
     result = yield
     config = session.config
     if hasattr(config, "workerinput"):
@@ -73,7 +76,7 @@ def pytest_sessionfinish(session):
     seed = config.getoption("randomly_seed", None)
     if session.testsfailed and seed is not None:
         config.get_terminal_writer().line(
-            f"To repeat this random order of the tests, add --randomly-seed={seed} to ARGS."
+            f"To run the tests in the same order again, add --randomly-seed={seed} to ARGS."
         )
     if is_plain_make_test(config):
         config.get_terminal_writer().line(LEFT_OUT)

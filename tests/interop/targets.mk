@@ -22,8 +22,8 @@ WINE_CORE_TESTS := $(addprefix tests/,declared agents messaging observability bi
 WASI_PACKAGES := clang lld wasi-libc libclang-rt-dev-wasm32
 WASI_WORKS = echo 'int main(void) {}' | clang --target=wasm32-wasi -x c - -o $(VENV)/probe.wasm 2>/dev/null
 
-# The test targets are listed by their use of the CPU: they mostly wait, use one core, or use all cores.
-# .ci/run decides which of them CI runs, and which only `make release-check` runs.
+# The test targets are divided into three lists by CPU usage. A target mostly waits, uses one core, or uses all cores.
+# .ci/run decides which targets run in CI, and which run only in `make release-check`.
 INTEROP_WAITING := sites partitions workers
 INTEROP_ONE_CORE := interop-windows torch clients llama gateways hub traffic prometheus wasi deployment
 INTEROP_ALL_CORES := browser python314
