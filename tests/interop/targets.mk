@@ -38,7 +38,7 @@ interop: $(INTEROP_TARGETS)  ## all tests that need large packages or other prog
 interop-waiting: $(INTEROP_WAITING)
 interop-one-core: $(INTEROP_ONE_CORE)
 interop-all-cores: $(INTEROP_ALL_CORES)
-ci-install: network-tools chromium $(addsuffix /.ready,$(NEWEST) $(OLDEST) $(RELEASED) $(WINE) $(BROWSER_TOOLS))
+ci-install: network-tools chromium $(addsuffix /.ready,$(NEWEST) $(OLDEST) $(WINE) $(BROWSER_TOOLS))
 interop-install-programs: network-tools chromium $(addsuffix /.ready,$(PROMETHEUS) $(PROGRAMS) $(NEWEST) $(WINE))
 interop-install: interop-install-programs $(addsuffix /.ready,$(INTEROP_ENVIRONMENTS) $(OLDEST)) wasi-compiler
 
