@@ -19,7 +19,7 @@ This run left out:
   * most tests of these groups: {", ".join(name for name in GROUPS if name != "framework")}
   * all tests of these packages, which need extras: {", ".join(WITHOUT_SAMPLES)}
   * {len(NEED_EXTRAS)} framework test files that need extras, such as river (see tests/groups.py)
-  * the tests of the manual, the examples and the benchmarks, and all slow tests
+  * the tests of the manual's code, the examples and the benchmarks, and all slow tests
 To run those tests, use these commands, which first install all extras:
   make test-all                  the quick tests of all packages
   make test-slow                 the slow tests of all packages
