@@ -13,7 +13,7 @@ SEED ?=
 ORDER = $(if $(SEED),--randomly-seed=$(SEED))
 # tests/make_arguments.py classifies ARGS with the keywords `selection`, `serial` and `full`. Its docstring explains them.
 ifneq ($(and $(ARGS),$(filter test test-all test-slow coverage,$(MAKECMDGOALS))),)
-ANY_PYTHON := $(firstword $(wildcard $(BASIC)/bin/python $(BIN)/python) $(PYTHON))
+ANY_PYTHON := $(firstword $(addsuffix /bin/python,$(filter-out $(STALE_VENVS),$(INSTALLED_VENVS))) $(PYTHON))
 TEST_MODE := $(shell $(ANY_PYTHON) -m tests.make_arguments '$(subst ','\'',$(ARGS))')
 endif
 TEST_VENV := $(if $(filter full,$(TEST_MODE)),$(VENV),$(BASIC))
@@ -93,7 +93,7 @@ site-search: $(READY)  ## the site's own search code finds the right pages (need
 venv: $(READY)  ## installs .venv with all extras and development tools, without running anything else
 
 release-check:  ## all of CI, and the tests that CI leaves out (needs Debian, root, npm and micromamba)
-	bash .ci/run --release
+	MAKEFLAGS= bash .ci/run --release
 
 released: $(READY) $(RELEASED)/.ready  ## compatibility with earlier releases and their stored data
 	AGENTBUS_RELEASED=$(CURDIR)/$(RELEASED) AGENTBUS_LAST_RELEASE=$(LAST_RELEASE) \

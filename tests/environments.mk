@@ -40,7 +40,7 @@ $(OPEN_WEBUI).group := open-webui
 $(OPEN_WEBUI).python := $(BIN)/python
 
 # Programs import only a small part of most packages, so pip skips compilation, and Python compiles modules on demand.
-PIP_INSTALL := -m pip install --quiet --no-compile
+PIP_INSTALL := -m pip install --quiet --no-user --no-compile
 PINS := --require-hashes --constraint constraints.txt
 REQUIRE_PYTHON = $(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
     echo "agentbus needs Python 3.11 or newer, but '$(PYTHON)' is $$($(PYTHON) --version 2>&1)."; \
@@ -62,15 +62,27 @@ define install_pinned
 endef
 install_unpinned = @$*/bin/python $(PIP_INSTALL) $($*.options) --group $($*.group)
 
+# A virtual environment is stale, and is created again, in three cases: its interpreter is gone, the checkout was copied
+# or moved, or the command line selects another interpreter. `.ready` contains the path of the checkout.
+ifeq ($(origin PYTHON),command line)
+SELECTED_PYTHON := $(shell $(PYTHON) -c 'import sys; print(sys.executable)')
+has_selected_python = $(if $($(1).python),,&& test $(1)/bin/python -ef "$(SELECTED_PYTHON)")
+endif
+is_usable = test -x $(1)/bin/python && test "$$(cat $(1)/.ready)" = "$$(pwd -P)" $(call has_selected_python,$(1))
+INSTALLED_VENVS := $(patsubst %/.ready,%,$(wildcard $(VENVS:%=%/.ready)))
+STALE_VENVS := $(foreach venv,$(INSTALLED_VENVS),$(shell $(call is_usable,$(venv)) || echo $(venv)))
+.PHONY: $(STALE_VENVS:%=%/.ready)
+
 # The pip that comes with Python 3.11 does not support dependency groups, so this rule first installs the pinned pip.
 $(VENVS:%=%/.ready): %/.ready: constraints.txt pyproject.toml
 	@$(REQUIRE_PYTHON)
 	@echo "Installing the dependency group '$($*.group)' into $*. $($*.note)"
+	$(if $(filter $*,$(STALE_VENVS)),rm -rf $@ $*/bin $*/lib)
 	@test -e $@ || $(or $($*.python),$(PYTHON)) -m venv $*
 	@awk '/^[^ ]/ { wanted = /^pip==/ } wanted' constraints.txt > $*/installer.txt
 	@$*/bin/python $(PIP_INSTALL) --require-hashes --requirement $*/installer.txt
 	$(if $(filter $*,$(PINNED_VENVS)),$(install_pinned),$(install_unpinned))
-	@touch $@
+	@pwd -P > $@
 
 $(TASK_QUEUES)/.ready $(OPEN_WEBUI)/.ready: | $(READY)
 $(NEWEST)/.ready: | $($(NEWEST).python)

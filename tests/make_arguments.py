@@ -12,6 +12,7 @@ The Makefile runs this module before it has installed anything, so the module im
 import argparse
 import glob
 import json
+import re
 import shlex
 import sys
 from pathlib import Path
@@ -25,6 +26,7 @@ def parse(arguments: str) -> tuple[argparse.Namespace, list[str]]:
     """Return the pytest options that affect the classification, and the remaining arguments."""
     parser = argparse.ArgumentParser(prog="ARGS", usage=argparse.SUPPRESS, add_help=False, allow_abbrev=False)
     parser.add_argument("-k", dest="keywords")
+    parser.add_argument("--capture")
     parser.add_argument("--lf", "--last-failed", action="store_true")
     parser.add_argument("-s", "--pdb", "--trace", dest="interactive", action="store_true")
     # These flags can precede -k or -s in one argument, as in -xvs.
@@ -41,16 +43,24 @@ def paths_in(names: list[str]) -> list[Path]:
     return [path for path in paths if path.is_relative_to(TESTS)]
 
 
+def still_exists(test_id: str) -> bool:
+    """Return whether a test is still defined. pytest keeps the failures of renamed and deleted tests in its cache."""
+    file, *names = test_id.partition("[")[0].split("::")
+    if not names or not Path(file).is_file():
+        return Path(file).exists()
+    return names[0] in re.findall(r"\w+", Path(file).read_text("utf-8"))
+
+
 def classify(arguments: str) -> set[str]:
     """Return the keywords that apply to these arguments. The module's docstring explains them."""
     options, remaining = parse(arguments)
     paths = paths_in(remaining)
     if not paths and options.lf and LAST_FAILED.exists():
-        paths = paths_in(list(json.loads(LAST_FAILED.read_text("utf-8"))))
+        paths = paths_in(list(filter(still_exists, json.loads(LAST_FAILED.read_text("utf-8")))))
     if not paths and options.keywords:
         paths = [TESTS]
     if not paths:
-        return {"serial"} if options.interactive else set()
+        return {"serial"} if options.interactive or options.capture == "no" else set()
     # A mistyped path should not trigger a large installation. pytest reports the mistake in either environment.
     files = [file for path in paths if path.exists() for file in files_at(path)]
     return {"selection", "serial"} if all(map(is_basic, files)) else {"selection", "serial", "full"}

@@ -14,6 +14,10 @@ SEEDS_IN_CI = 5
 SEEDS = pytest.StashKey[dict]()
 """The seeds that have been collected for each test and each combination of its other parameters."""
 
+MISSING_LIBRARY = (
+    "A basic test seems to need a library that .venv-test does not have. "
+    "If so, put the test into a file that NEED_EXTRAS in tests/groups.py lists."
+)
 LEFT_OUT = f"""
 This run left out:
   * most tests of these groups: {", ".join(name for name in GROUPS if name != "framework")}
@@ -78,9 +82,20 @@ def pytest_sessionfinish(session):
         config.get_terminal_writer().line(
             f"To run the tests in the same order again, add --randomly-seed={seed} to ARGS."
         )
+    if config.getoption("--suite") == "basic" and lacked_a_library(config):
+        config.get_terminal_writer().line(MISSING_LIBRARY)
+        # No other target runs a basic test, so a test that skips itself would never run.
+        session.exitstatus = session.exitstatus or pytest.ExitCode.TESTS_FAILED
     if is_plain_make_test(config):
         config.get_terminal_writer().line(LEFT_OUT)
     return result
+
+
+def lacked_a_library(config):
+    """Return whether a test failed or was skipped because of an import. Workers report the cause only as text."""
+    outcomes = config.pluginmanager.get_plugin("terminalreporter").stats
+    causes = [str(report.longrepr) for name in ("error", "failed", "skipped") for report in outcomes.get(name, [])]
+    return any("No module named" in cause or "agentbus-network[" in cause for cause in causes)
 
 
 def is_plain_make_test(config):

@@ -4,6 +4,7 @@ import json
 import os
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 import tomllib
@@ -23,7 +24,14 @@ FULL = [".venv/bin/python", "-m", "pytest"]
 
 def commands_of(*arguments):
     """Return the commands that make would run in a fresh checkout."""
-    command = ["make", "--dry-run", "--always-make", "--no-print-directory", f"PYTHON={sys.executable}", *arguments]
+    command = [
+        "make",
+        "--dry-run",
+        "--always-make",
+        "--no-print-directory",
+        f"PYTHON={shlex.quote(sys.executable)}",
+        *arguments,
+    ]
     # The make that runs this test passes its own variables on through the environment.
     return subprocess.check_output(command, cwd=ROOT, env={"PATH": os.environ["PATH"]}, text=True)
 
@@ -45,6 +53,7 @@ def commands_of(*arguments):
         ("test", "-xk escrow", FULL),
         ("test", "tests/chain/*.py", FULL),
         ("test", "tests/gate*", FULL),
+        ("test", "--capture=no", [*BASIC, *QUICK]),
         ("test", "-xvs", [*BASIC, *QUICK]),
         ("test", "--ignore tests/market", [*BASIC, *WORKERS, *QUICK]),
         ("test", "--deselect tests/market --durations 5", [*BASIC, *WORKERS, *QUICK]),
@@ -64,13 +73,15 @@ def test_make_runs_the_selected_tests_in_the_environment_that_they_need(target, 
     [
         (["test_errors.py", "cli/test_times.py"], {"selection", "serial"}),
         (["test_errors.py", "chain/test_client.py"], {"selection", "serial", "full"}),
+        (["test_groups.py::test_the_declared_files_exist"], {"selection", "serial"}),
+        (["chain/test_client.py::test_renamed[1]", "chain/test_deleted.py::test_it"], set()),
         ([], set()),
     ],
 )
 def test_the_last_failures_decide_the_environment_of_their_rerun(failed, mode, tmp_path, monkeypatch):
     cache = tmp_path / ".pytest_cache/v/cache"
     cache.mkdir(parents=True)
-    (cache / "lastfailed").write_text(json.dumps({f"{TESTS / name}::test_it": True for name in failed}))
+    (cache / "lastfailed").write_text(json.dumps({str(TESTS / name): True for name in failed}))
     monkeypatch.chdir(tmp_path)
     assert classify("--lf") == mode
 
@@ -80,6 +91,24 @@ def test_pinned_environments_download_only_packages_with_known_hashes(target):
     installations = [line for line in commands_of(target).splitlines() if "pip install" in line]
     [unchecked] = [line for line in installations if "--require-hashes" not in line]
     assert unchecked.endswith("--no-deps --no-build-isolation --editable .")
+
+
+@pytest.mark.parametrize("change", ["nothing", "moved", "interpreter removed", "other interpreter", "same interpreter"])
+def test_an_environment_is_created_again_only_if_it_is_stale(change, tmp_path):
+    checkout = tmp_path.resolve() / "my checkout"
+    (checkout / ".venv-demo/bin").mkdir(parents=True)
+    shutil.copy(TESTS / "environments.mk", checkout / "Makefile")
+    (checkout / "pyproject.toml").touch()
+    (checkout / "constraints.txt").touch()
+    (checkout / ".venv-demo/.ready").write_text(f"{checkout}\n")
+    interpreters = {"interpreter removed": tmp_path / "absent", "other interpreter": shutil.which("sh")}
+    (checkout / ".venv-demo/bin/python").symlink_to(interpreters.get(change, sys.executable))
+    if change == "moved":
+        checkout = checkout.rename(tmp_path / "elsewhere")
+    selected = [f"PYTHON={shlex.quote(sys.executable)}"] if change.endswith(" interpreter") else []
+    command = ["make", "--dry-run", ".venv-demo/.ready", *selected]
+    commands = subprocess.check_output(command, cwd=checkout, env={"PATH": os.environ["PATH"]}, text=True)
+    assert ("rm -rf .venv-demo/.ready" in commands) == (change not in ("nothing", "same interpreter"))
 
 
 def test_the_targets_install_exactly_the_declared_dependency_groups():

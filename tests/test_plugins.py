@@ -73,9 +73,8 @@ def run_pytest(tmp_path):
             (tests / name).write_text(text)
         command = [sys.executable, "-m", "pytest", "-q", "-rp", *arguments]
         environment = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTEST_ADDOPTS": ""}
-        return subprocess.run(
-            command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
-        ).stdout
+        done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+        return f"{done.stdout}exit status {done.returncode}"
 
     return run
 
@@ -105,6 +104,15 @@ def test_a_failed_run_prints_the_option_that_repeats_its_order(run_pytest):
     [option] = re.findall(r"--randomly-seed=\d+", first)
     second = run_pytest(files, "-p", "pytest_randomly", option)
     assert re.findall("PASSED .+", first) == re.findall("PASSED .+", second) != []
+
+
+@pytest.mark.parametrize(
+    "code", ["import absent", "def test_it(): import absent", "import pytest; pytest.importorskip('absent')"]
+)
+def test_a_basic_test_that_lacks_a_library_fails_the_run_with_a_remedy(code, run_pytest):
+    output = run_pytest({"test_top.py": ONE_TEST, "test_heavy.py": code}, "--suite=basic")
+    assert "NEED_EXTRAS" in output
+    assert not output.endswith("exit status 0")
 
 
 def test_seeds_after_the_first_five_of_each_case_are_slow_and_extended(run_pytest):
