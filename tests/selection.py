@@ -92,9 +92,11 @@ def pytest_sessionfinish(session):
 
 
 def lacked_a_library(config):
-    """Return whether a test failed or was skipped because of an import. Workers report the cause only as text."""
+    """Return whether a test was skipped, or failed because of an import. Workers report the cause only as text."""
     outcomes = config.pluginmanager.get_plugin("terminalreporter").stats
-    causes = [str(report.longrepr) for name in ("error", "failed", "skipped") for report in outcomes.get(name, [])]
+    if outcomes.get("skipped"):
+        return True
+    causes = [str(report.longrepr) for name in ("error", "failed") for report in outcomes.get(name, [])]
     return any("No module named" in cause or "agentbus-network[" in cause for cause in causes)
 
 

@@ -107,7 +107,8 @@ def test_a_failed_run_prints_the_option_that_repeats_its_order(run_pytest):
 
 
 @pytest.mark.parametrize(
-    "code", ["import absent", "def test_it(): import absent", "import pytest; pytest.importorskip('absent')"]
+    "code",
+    ["import absent", "def test_it(): import absent", "import pytest; pytest.importorskip('absent', reason='x')"],
 )
 def test_a_basic_test_that_lacks_a_library_fails_the_run_with_a_remedy(code, run_pytest):
     output = run_pytest({"test_top.py": ONE_TEST, "test_heavy.py": code}, "--suite=basic")
