@@ -56,6 +56,7 @@
 
 A handler's error is sent to the caller. An error listed in `TRAVELLING` or `FINER` keeps its type, a subclass arrives
 as its listed base class, and any other exception arrives as `HandlerFailed`. The value of `retryable` is preserved.
+A connection, timeout or lock error arrives as a `HandlerFailed` whose `retryable` is true.
 
 The docstring of each class is its entry in docs/reference/errors.md: the cause, then the remedy.
 """
@@ -432,7 +433,8 @@ class HandlerFailed(RequestFailed):
 
     Remedy:
         Fix the handler, whose node logs the traceback. After a stop, `error_type` is ``"Cancelled"`` and `retryable` is
-        true, so retry if the work is safe to repeat.
+        true, so retry if the work is safe to repeat. `retryable` is also true after a connection, timeout or lock
+        error.
 
     Attributes:
         error_type: The class name of the exception.

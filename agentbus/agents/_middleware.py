@@ -16,6 +16,7 @@ from typing import Any
 from google.protobuf.message import Message
 
 from .._concurrency._backoff import backoff_s
+from .._support._failure_classification import FailureKind, classify
 from .._support._validation import check_duration
 from ..errors import AgentBusError, Busy, ConfigurationError, DeadlineExceeded
 from ..messaging._encoding._serialization import full_name
@@ -81,9 +82,17 @@ BEGUN = "answer_has_begun"
 """The attribute that marks an error raised after the first chunk of a reply. Such a handler cannot be retried."""
 
 
+def _is_retryable(error: Exception) -> bool:
+    if isinstance(error, AgentBusError):
+        return error.retryable
+    failure = classify(error)
+    return failure.from_agentbus and failure.kind is FailureKind.OUTAGE
+
+
 def retry(attempts: int = 3, *, first_s: float = 0.05, factor: float = 2.0, max_s: float = 5.0) -> Middleware:
     """Calls the handler again after a retryable error, using exponential backoff with full jitter.
 
+    It retries agentbus errors whose `retryable` is true, and exception groups that hold only such errors.
     The handler of a streaming reply is not called again once its first chunk has been sent.
 
     Args:
@@ -100,11 +109,13 @@ def retry(attempts: int = 3, *, first_s: float = 0.05, factor: float = 2.0, max_
             for attempt in range(1, attempts):
                 try:
                     return await handler(message, ctx)
-                except AgentBusError as error:
+                except Exception as error:
+                    if not _is_retryable(error):
+                        raise
                     pause = backoff_s(attempt - 1, first_s, max_s, factor=factor, random=ctx.rng.random)
                     remaining = ctx.deadline_s
                     begun = getattr(error, BEGUN, False)
-                    if begun or not error.retryable or (remaining is not None and remaining <= pause):
+                    if begun or (remaining is not None and remaining <= pause):
                         raise
                 await asyncio.sleep(pause)
             return await handler(message, ctx)

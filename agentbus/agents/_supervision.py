@@ -1,9 +1,8 @@
 """Supervision, which decides whether an agent resumes, restarts or stops after a failure. No I/O.
 
-The design follows Erlang's restart intensity and Akka's directives. Only a defect, which is any exception other than an
-`AgentBusError`, restarts an agent. An `AgentBusError` has an external cause, such as a lost connection or a refusal. It
-is counted and sent to the requester, and the agent continues. Otherwise a broker restart would stop every agent within
-a second, because it fails every handler that is waiting for a reply.
+The design follows Erlang's restart intensity and Akka's directives. An agentbus error, alone or in an exception group,
+does not restart an agent. It is counted and sent to the requester, and the agent continues. Otherwise a broker restart
+would stop every agent within a second, because it fails every handler that is waiting for a reply.
 """
 
 from __future__ import annotations
@@ -14,8 +13,9 @@ from dataclasses import dataclass
 from typing import Annotated, Literal
 
 from .._concurrency._backoff import backoff_s
+from .._support._failure_classification import classify
 from .._support._validation import DURATION, THRESHOLD, Above, AtLeast, check_settings
-from ..errors import AgentBusError, ConfigurationError
+from ..errors import ConfigurationError
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +49,8 @@ class Supervision:
 
     * After an exception in a handler or an `@every` method, that message or run fails, and `on_failure` applies.
     * An error of `agentbus.errors` goes to the caller, and does not restart the agent. In a `@lifespan` without
-      `yield`, such an error restarts only that method, after a pause.
+      `yield`, such an error restarts only that method, after a pause. The same applies to an `ExceptionGroup` that
+      holds only such errors.
     * An exception in `@on_start`, or in a `@lifespan` with a `yield`, restarts the agent regardless of `on_failure`.
       This includes an `ExceptionGroup`, and any failure during a restart.
     * Any other exception in a `@lifespan` without `yield` restarts the agent. With `on_failure="resume"`, only that
@@ -106,7 +107,7 @@ def decide(
         now: the current time, in seconds.
         resumable: False if the agent cannot continue, for example because it has not started.
     """
-    if resumable and (policy.on_failure == "resume" or isinstance(failure, AgentBusError)):
+    if resumable and (policy.on_failure == "resume" or classify(failure).from_agentbus):
         return Resume()
     count = len(recent(policy, restarts, now))
     if count >= policy.max_restarts:

@@ -14,7 +14,7 @@ from .._support._subjects import ALL, expand_topic, matches, type_token
 from ..agents._agent_and_node_views import AgentView
 from ..agents._behavior_specs import OnSpec, RpcSpec
 from ..agents._middleware import Handler
-from ..errors import AgentBusError, Busy, SchemaMismatch, Unauthorized, error_text
+from ..errors import Busy, SchemaMismatch, Unauthorized, error_text
 from ..messaging._durable._retry_policy import RetryPolicy
 from ..messaging._encoding._inbound_message import Inbound
 from ..messaging._encoding._serialization import full_name, parse_json, serialize
@@ -43,10 +43,7 @@ def _message_key(spec: OnSpec | RpcSpec, function: Callable[[Any], object], inbo
 
 def count_failure(worker: BehaviorWorker, error: Exception) -> None:
     """Count the exception of a handler, and pass it to the agent's supervision."""
-    if isinstance(error, AgentBusError):
-        worker.counters.refused += 1
-    else:
-        worker.counters.failed += 1
+    worker.counters.count_error(error)
     worker.failed(error)
 
 

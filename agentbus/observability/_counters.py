@@ -7,9 +7,10 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import accumulate
 from math import inf
-from typing import Protocol
+from typing import Protocol, cast
 
-from ..errors import AgentBusError, ModelRefused, RequestFailed, Unauthorized, error_text
+from .._support._failure_classification import classify
+from ..errors import ModelRefused, RequestFailed, Unauthorized, error_text
 
 AT_ONCE = 1_000
 """The minimum number of agents that one poll may check."""
@@ -22,7 +23,9 @@ _ANSWERS = (RequestFailed, Unauthorized, ModelRefused)
 
 
 def is_answer(error: BaseException) -> bool:
-    """Return whether a healthy handler may raise this error."""
+    """Return whether a healthy handler may raise this error, or each error of this group."""
+    if isinstance(error, BaseExceptionGroup):
+        return all(map(is_answer, cast("BaseExceptionGroup[BaseException]", error).exceptions))
     return isinstance(error, _ANSWERS)
 
 
@@ -38,7 +41,7 @@ class Counters:
         received: Messages that entered the mailbox.
         handled: Messages whose handler returned.
         failed: Messages whose handler raised an exception.
-        refused: Messages whose handler raised or propagated an `AgentBusError`.
+        refused: Messages whose handler raised or propagated an `AgentBusError`, or a group of only such errors.
         expired: Requests whose caller stopped waiting before or while they were handled.
         dropped: Messages that did not fit into the mailbox, exceeded their sender's rate limit, or were still queued at
             shutdown.
@@ -73,15 +76,22 @@ class Counters:
     retried: int = 0
     overdue: int = 0
 
+    def count_error(self, error: Exception) -> None:
+        """Count a message whose handler has raised an exception, as refused or as failed."""
+        if classify(error).from_agentbus:
+            self.refused += 1
+        else:
+            self.failed += 1
+
     def note_error(self, error: Exception) -> None:
         """Record the exception of a handler. The caller has counted its message as failed or refused."""
         self.last_error = f"{type(error).__name__}: {error_text(error)}"[:500]
-        if isinstance(error, AgentBusError) and not isinstance(error, _ANSWERS):
+        if not is_answer(error) and classify(error).from_agentbus:
             self.broken += 1
 
     def note_retry(self, error: Exception) -> None:
         """Record that a further attempt at a durable event has raised an exception."""
-        if not isinstance(error, _ANSWERS):
+        if not is_answer(error):
             self.retried += 1
 
     @property

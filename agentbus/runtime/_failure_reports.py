@@ -8,6 +8,7 @@ from contextvars import copy_context
 from functools import partial
 from typing import TYPE_CHECKING
 
+from .._support._failure_classification import FailureKind, classify
 from .._text._strings import clip
 from ..errors import AgentBusError, error_text
 from ..messaging._durable._realm_event_history import HistoryWriter
@@ -47,21 +48,28 @@ class FailureReporter:
         self.coalesced_messages = 0
         self.history: HistoryWriter | None = None
 
-    def behavior_failed(self, agent: str, behavior: str, error: Exception, decision: str) -> None:
-        """Reports that a behavior raised. An `AgentBusError` is logged at level info, and is not published."""
+    def behavior_failed(
+        self, agent: str, behavior: str, error: Exception, decision: str, *, answered: bool = False
+    ) -> None:
+        """Reports that a behavior raised. `answered` says whether a caller receives the error.
+
+        An agentbus error that is an outage or a refusal is routine. It is logged at level info, and is not published.
+        """
+        routine = isinstance(error, AgentBusError) and classify(error, answered=answered).kind is not FailureKind.BUG
         if self.history is not None:
             method, details = behavior.removeprefix("_turns_of_"), {"decision": decision}
-            kind = "refusal" if isinstance(error, AgentBusError) else "failure"
+            kind = "refusal" if routine else "failure"
             self.history.failure(kind, error, agent, method, details=details)
             if decision in _DECISIONS:
                 self.history.failure(_DECISIONS[decision], error, agent, method, details=details)
         decided = decision in _DECISIONS  # supervision already limits the rate of these
-        count = self._reports.due((f"failed: {type(error).__name__}", agent, behavior), always=decided)
+        outcome = "declined" if routine else "failed"  # A `HandlerFailed` can be either, and must not hide the other.
+        count = self._reports.due((f"{outcome}: {type(error).__name__}", agent, behavior), always=decided)
         if not count:
             return
         text = f"{type(error).__name__}: {error_text(error)}"
         log = self._log.bind(agent=agent, behavior=behavior, decision=decision, count=count, error=text)
-        if isinstance(error, AgentBusError):
+        if routine:
             log.info("behavior declined")
             return
         log.error("behavior failed", **traced(error))

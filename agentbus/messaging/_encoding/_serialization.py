@@ -14,6 +14,7 @@ from google.protobuf import json_format
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import DecodeError, EncodeError, Message
 
+from ..._support._failure_classification import FailureKind, classify
 from ..._text._strings import clip
 from ...errors import (
     FINER,
@@ -169,8 +170,10 @@ def to_failure(error: BaseException, room: int = 1 << 20) -> Failure:
         kind = _nearest(error, TRAVELLING, "HandlerFailed")
         name, text = _nearest(error, FINER, type(error).__name__), error_text(error)
     failure = Failure(kind=kind, text=clip(text, limit), error_type=clip(name, min(200, limit)))
-    retryable = isinstance(error, AgentBusError) and bool(error.retryable)
-    if retryable is not revive(kind, "", failure.error_type).retryable:  # an error class of the application
+    retryable = (
+        bool(error.retryable) if isinstance(error, AgentBusError) else classify(error).kind is FailureKind.OUTAGE
+    )
+    if retryable is not revive(kind, "", failure.error_type).retryable:  # The caller cannot derive it from the type.
         failure.retryable = retryable
     if isinstance(error, SchemaMismatch) and error.needs_stream:
         failure.needs_stream = True

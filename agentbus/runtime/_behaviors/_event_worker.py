@@ -14,7 +14,7 @@ from ...agents._agent_and_node_views import AgentView
 from ...agents._behavior_specs import OnSpec, RpcSpec
 from ...agents._handler_context import Context
 from ...agents._middleware import Handler
-from ...errors import AgentBusError, SchemaMismatch
+from ...errors import SchemaMismatch
 from ...messaging._encoding._inbound_message import Inbound
 from ...observability._log_fields import HANDLED
 from ._behavior_worker import SLICE_S, BehaviorWorker
@@ -174,10 +174,7 @@ class EventWorker(BehaviorWorker):
                     if error is None:  # this task is being cancelled
                         self.reject(inbound, range(index, index + 1), "its handler was cancelled")
                         raise
-                    if isinstance(error, AgentBusError):
-                        counters.refused += 1
-                    else:
-                        counters.failed += 1
+                    counters.count_error(error)
                     self.failed(error)
                     if not host.running:  # supervision is restarting or stopping the agent
                         return

@@ -18,12 +18,13 @@ from typing import Any, NamedTuple
 
 from google.protobuf.message import Message
 
+from ..._support._failure_classification import classify
 from ..._support._message_limits import MAX_MESSAGE_BYTES
 from ...agents._agent_and_node_views import AgentView
 from ...agents._behavior_specs import RpcSpec
 from ...agents._handler_context import Context
 from ...agents._middleware import BEGUN, Handler
-from ...errors import AgentBusError, DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch
+from ...errors import DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch
 from ...messaging._encoding._inbound_message import Inbound
 from ...messaging._encoding._serialization import LastPart, full_name, serialize
 from ...messaging._ports._reply_stream_reader import cost
@@ -84,7 +85,7 @@ class ReplyStreamWriter(ABC):
             await drive(parts, self._say_all)
         except BaseException as error:
             self._failed = error
-            if self.parts and isinstance(error, AgentBusError):
+            if self.parts and classify(error).from_agentbus:
                 setattr(error, BEGUN, True)
             raise
         return StreamedResult(self.parts)

@@ -97,10 +97,7 @@ def _count(turn: MeteredTurn, outcomes: Counters, error: Exception | None, *, ca
 def count_error(outcomes: Counters, error: Exception) -> None:
     """Count a turn that has failed or was refused."""
     outcomes.note_error(error)
-    if isinstance(error, AgentBusError):
-        outcomes.refused += 1
-    else:
-        outcomes.failed += 1
+    outcomes.count_error(error)
 
 
 async def _cancel_sub_turns(ctx: Context, course: ReplayState) -> None:

@@ -1,0 +1,96 @@
+"""Decides whether a failure is an outage, a deliberate refusal or a bug. Does no I/O.
+
+Supervision, durable retries, error replies, counters, the log and the dashboard all call `classify`, so that they agree
+on what an exception means. docs/guides/failures.md describes what each of them does with the result.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import cast
+
+from .. import errors
+from ._outage_errors import is_outage_error
+
+
+class FailureKind(IntEnum):
+    """What a failure means. An exception group has the highest kind of its members."""
+
+    OUTAGE = 1
+    """Something that the handler needs is unavailable, and the same call may succeed later."""
+    REFUSAL = 2
+    """The message was declined on purpose."""
+    BUG = 3
+    """Somebody has to correct the code, the settings or the data."""
+
+
+@dataclass(frozen=True, slots=True)
+class Classification:
+    """The result of `classify`.
+
+    Attributes:
+        kind: What the failure means.
+        from_agentbus: Whether it is an agentbus error, or a group of only such errors. Restarting the agent cannot fix
+            these. After any other error, even an outage, a restart can help, because it renews the agent's connections.
+        wait_out: Whether a durable event is retried without using up its attempts. That applies to outages and to
+            every `OSError`, because an operator can restore a file or free a disk while the event waits.
+    """
+
+    kind: FailureKind
+    from_agentbus: bool = False
+    wait_out: bool = False
+
+
+_MISTAKES = (errors.ConfigurationError, errors.HopLimitExceeded, errors.NotSharing, errors.PayloadTooLarge)
+"""The agentbus errors that are bugs in every kind of handler."""
+_DELIBERATE = (errors.Refused, errors.Unauthorized, errors.Conflict, errors.TurnCancelled)
+"""The agentbus errors that are refusals in every kind of handler."""
+_MAX_DEPTH = 100
+"""The number of nested causes and groups that are examined."""
+
+
+def classify(error: BaseException, *, answered: bool = False) -> Classification:
+    """Classify an exception of an agent's code, including the members of a group and the causes of ``raise ... from``.
+
+    Args:
+        answered: Whether a caller receives the error. An error such as `SchemaMismatch` then declines the request, and
+            the caller can react. Without a caller, nobody has handled that error, which is a bug.
+    """
+    return _classify(error, answered, ())
+
+
+def _classify(error: BaseException, answered: bool, path: tuple[int, ...]) -> Classification:
+    if id(error) in path or len(path) > _MAX_DEPTH:  # `raise group.exceptions[0] from group` makes a cycle.
+        return Classification(FailureKind.BUG)
+    path = (*path, id(error))
+    if isinstance(error, BaseExceptionGroup):
+        group = cast("BaseExceptionGroup[BaseException]", error)
+        members = [_classify(member, answered, path) for member in group.exceptions]
+        return Classification(
+            max(member.kind for member in members),
+            from_agentbus=all(member.from_agentbus for member in members),
+            wait_out=all(member.wait_out for member in members),
+        )
+    if isinstance(error, errors.AgentBusError):  # Its cause is ignored, because `raise Refused from ...` is a decision.
+        kind = _kind_of_agentbus_error(error, answered)
+        wait_out = kind is FailureKind.OUTAGE or isinstance(error, errors.Closed)
+        return Classification(kind, from_agentbus=True, wait_out=wait_out)
+    if is_outage_error(error):
+        return Classification(FailureKind.OUTAGE, wait_out=True)
+    cause = Classification(FailureKind.BUG) if error.__cause__ is None else _classify(error.__cause__, answered, path)
+    kind = FailureKind.OUTAGE if cause.kind is FailureKind.OUTAGE else FailureKind.BUG
+    return Classification(kind, wait_out=cause.wait_out or isinstance(error, OSError))
+
+
+def _kind_of_agentbus_error(error: errors.AgentBusError, answered: bool) -> FailureKind:
+    if isinstance(error, errors.Closed):  # It is also a `RuntimeError` if the node was used from another event loop.
+        return FailureKind.BUG if isinstance(error, RuntimeError) else FailureKind.OUTAGE
+    if error.retryable or (isinstance(error, errors.HandlerFailed) and error.error_type == errors.Closed.__name__):
+        return FailureKind.OUTAGE
+    if isinstance(error, _MISTAKES):
+        return FailureKind.BUG
+    defined_by_application = not type(error).__module__.startswith("agentbus.")
+    if answered or defined_by_application or isinstance(error, _DELIBERATE):
+        return FailureKind.REFUSAL
+    return FailureKind.BUG

@@ -1,0 +1,146 @@
+"""Recognizes the connection, timeout and lock errors of Python and of common client libraries.
+
+None of the libraries is imported. A class is identified by its top-level package and its name, which stay the same when
+a library moves the class to another module. Database drivers use one class for outages and for mistakes, so their error
+codes decide. An error's message is read only where a driver provides no code.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable, Mapping
+from traceback import walk_tb
+
+_NETWORK_ERRNOS = (
+    errno.EADDRNOTAVAIL,
+    errno.EHOSTDOWN,
+    errno.EHOSTUNREACH,
+    errno.ENETDOWN,
+    errno.ENETRESET,
+    errno.ENETUNREACH,
+    errno.ENOTCONN,
+)
+_SQLITE_CODES = (5, 6, 15)  # SQLITE_BUSY, SQLITE_LOCKED, SQLITE_PROTOCOL (a lost race for the lock of the WAL)
+_SQLSTATES = (
+    "08000",  # connection_exception
+    "08001",  # sqlclient_unable_to_establish_sqlconnection
+    "08003",  # connection_does_not_exist
+    "08004",  # sqlserver_rejected_establishment_of_sqlconnection
+    "08006",  # connection_failure
+    "08007",  # transaction_resolution_unknown
+    "25P03",  # idle_in_transaction_session_timeout
+    "25P04",  # transaction_timeout
+    "40001",  # serialization_failure
+    "40P01",  # deadlock_detected
+    "53300",  # too_many_connections
+    "55P03",  # lock_not_available
+    "57014",  # query_canceled, which reports `statement_timeout`
+    "57P01",  # admin_shutdown
+    "57P02",  # crash_shutdown
+    "57P03",  # cannot_connect_now: the server is starting up or shutting down
+    "57P05",  # idle_session_timeout
+)
+_REJECTED_LOGINS = ("authentication failed", "no password supplied", "does not exist", "pg_hba.conf")
+_CLOSED_CONNECTIONS = ("connection is closed", "connection already closed", "has been released back to the pool")
+
+
+def _mentions(error: BaseException, *phrases: str) -> bool:
+    return any(phrase in text for text in error.args if isinstance(text, str) for phrase in phrases)
+
+
+def _is_network_error(error: BaseException) -> bool:
+    if getattr(error, "errno", None) in _NETWORK_ERRNOS:
+        return True
+    # asyncio raises an `OSError` without a number if all addresses of a host fail, and `FileNotFoundError` if a stopped
+    # server has removed its Unix socket. Only the traceback distinguishes these errors from those of a file.
+    return type(error) in (OSError, FileNotFoundError) and any(
+        frame.f_code.co_name in ("create_connection", "create_unix_connection")
+        and str(frame.f_globals.get("__name__")).startswith(("asyncio.", "uvloop."))
+        for frame, _ in walk_tb(error.__traceback__)
+    )
+
+
+def _is_sqlite_lock(error: BaseException) -> bool:
+    code = getattr(error, "sqlite_errorcode", None)
+    if isinstance(code, int):
+        return code & 0xFF in _SQLITE_CODES  # The higher bits hold the extended code.
+    return _mentions(error, "database is locked", "database table is locked")
+
+
+def _sqlstate(error: BaseException) -> object:
+    return getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
+
+
+def _has_outage_sqlstate(error: BaseException) -> bool:
+    return _sqlstate(error) in _SQLSTATES
+
+
+def _is_libpq_outage(error: BaseException) -> bool:
+    """libpq reports no SQLSTATE for a connection that fails, even if the server has rejected the login."""
+    return _has_outage_sqlstate(error) if _sqlstate(error) else not _mentions(error, *_REJECTED_LOGINS)
+
+
+def _is_closed_connection(error: BaseException) -> bool:
+    return _mentions(error, *_CLOSED_CONNECTIONS)
+
+
+def _is_sqlalchemy_outage(error: BaseException) -> bool:
+    return bool(getattr(error, "connection_invalidated", False)) or is_outage_error(getattr(error, "orig", None))
+
+
+_RULES: Mapping[str, Mapping[str, bool | Callable[[BaseException], bool]]] = {
+    "builtins": {
+        "BlockingIOError": True,  # Another process has locked a file.
+        "ConnectionError": True,
+        "OSError": _is_network_error,
+        "TimeoutError": True,
+    },
+    "socket": {"gaierror": True},
+    "ssl": {"SSLEOFError": True, "SSLZeroReturnError": True},
+    "urllib": {"URLError": lambda error: is_outage_error(getattr(error, "reason", None))},
+    "sqlite3": {"OperationalError": _is_sqlite_lock},
+    "aiohttp": {
+        "ClientConnectionError": True,
+        "ContentLengthError": True,  # the cause of a `ClientPayloadError` if the connection ends within the body
+        "ServerFingerprintMismatch": False,
+        "TransferEncodingError": True,  # the same for a chunked body
+    },
+    "asyncpg": {
+        "InterfaceError": _is_closed_connection,
+        "PostgresError": _has_outage_sqlstate,
+        "TargetServerAttributeNotMatched": True,  # No server is the primary during a failover.
+    },
+    "httpx": {"NetworkError": True, "ProxyError": True, "RemoteProtocolError": True, "TimeoutException": True},
+    "psycopg": {
+        "Error": _has_outage_sqlstate,
+        "InterfaceError": _is_closed_connection,
+        "OperationalError": _is_libpq_outage,
+    },
+    "psycopg_pool": {"PoolClosed": False},
+    "redis": {
+        "AuthenticationError": False,
+        "AuthorizationError": False,
+        "ClusterDownError": True,
+        "ConnectionError": True,
+        "LockError": True,
+        "RedisClusterUnreachableError": True,
+        "TimeoutError": True,
+        "TryAgainError": True,
+        "WatchError": True,
+    },
+    "requests": {"ConnectionError": True, "Timeout": True},
+    "sqlalchemy": {"DBAPIError": _is_sqlalchemy_outage, "DisconnectionError": True, "TimeoutError": True},
+}
+"""Whether an error is an outage, by package and class. The rule of the error's nearest base class applies."""
+
+
+def is_outage_error(error: object) -> bool:
+    """Return whether this is a connection, timeout or lock error. The error's `__cause__` is not examined."""
+    if not isinstance(error, BaseException):
+        return False
+    for base in type(error).__mro__:
+        package = str(base.__module__).partition(".")[0].removesuffix("2")  # psycopg2 and httpx2 have the same classes.
+        rule = _RULES.get(package, {}).get(base.__name__)
+        if rule is not None:
+            return rule if isinstance(rule, bool) else rule(error)
+    return False
