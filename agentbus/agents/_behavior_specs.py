@@ -40,7 +40,9 @@ MAILBOX_BYTES = 64 << 20
 class Backoff:
     """The delay between attempts to handle a durable event.
 
-    The delay is ``min(max_s, first_s * factor ** (attempt - 1))`` seconds.
+    The delay is ``min(max_s, first_s * factor ** (attempt - 1))`` seconds. Without `max_deliver`, a delay after an
+    outage is shortened at random (jitter). It is also at most `first_s` plus ``factor - 1`` times the time since the
+    event's first attempt.
 
     Attributes:
         first_s: the delay after the first attempt.

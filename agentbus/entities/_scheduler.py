@@ -25,6 +25,7 @@ from ..messaging._encoding._inbound_message import Inbound
 from ..messaging._encoding._serialization import decode_frame, full_name
 from ..runtime._behaviors._behavior_worker import BehaviorWorker
 from ..runtime._behaviors._task_errors import failure_of
+from ..runtime._durable._retry_delays import RetryDelays
 from ..transports._interface import Repeated
 from ._codec import decode_entry, reminder_message
 from ._context import Transaction
@@ -369,7 +370,7 @@ class Scheduler:
             worker.counters.dropped += 1
             return
         lane.attempts, lane.attempted, lane.running = attempts, sequence, False
-        lane.retry_s = worker.spec.backoff.delay_s(attempts.begun)
+        lane.retry_s = self._delays(worker).after_attempt(attempts)
         if charged is False:
             lane.attempts = replace(attempts.excused(), cancelled=True)
             worker.counters.dropped += 1
@@ -393,19 +394,20 @@ class Scheduler:
         attempts: Attempts,
         error: Exception,
     ) -> None:
-        remaining = policy.after(attempts, error, self._bus.clock_us() / 1e6)
+        now_s = self._bus.clock_us() / 1e6
+        remaining = policy.after(attempts, error, now_s)
         lane.attempts = remaining or replace(attempts, charged=policy.limit)
         lane.attempted, lane.running = _start_of(lane, work)[0], False
         if remaining is None:
             await self._give_up(lane, work, worker, error)
         else:
-            lane.retry_s = worker.spec.backoff.delay_s(attempts.begun)
-            if remaining.charged < attempts.charged:
-                # The failure is external. Add jitter, so that keys that overloaded a service do not all retry at once.
-                lane.retry_s *= self._host.rng.random()
+            lane.retry_s = self._delays(worker).after_failure(attempts, remaining, now_s)
             self._warn(
                 "a key is blocked until a retry succeeds", lane, attempt=attempts.begun, error=type(error).__name__
             )
+
+    def _delays(self, worker: KeyedEventWorker) -> RetryDelays:
+        return RetryDelays(worker.spec.backoff, self._host.rng.random)
 
     def _warn(self, event: str, lane: Lane, **fields: object) -> None:
         """Log a blocked key. Each kind of warning is logged at most once a second per copy."""

@@ -182,7 +182,7 @@ class DurableConsumer:
             self._bus.refuse(job.subject, error)
             self._worker.give_up_unread(job, error)
         else:
-            job.retry(self._spec.backoff.delay_s(job.attempt))
+            job.retry(self._worker.delays.after_postponement(job.attempt))
 
     # -- returned dead letters -------------------------------------------------------------------------------------
 
@@ -228,7 +228,7 @@ class DurableConsumer:
         try:
             rest = await self._bus.transport.after(stream, subject, event.rest - 1)
         except AgentBusError:
-            job.retry(self._spec.backoff.delay_s(job.attempt))
+            job.retry(self._worker.delays.after_postponement(job.attempt))
             return
         if rest is None or rest.sequence != event.rest:
             self._worker.give_up_unread(job, SchemaMismatch("the log has dropped the second half of this event"))

@@ -62,6 +62,7 @@ from .._singletons._catch_up import EventSource
 from .._singletons._reader_group import HOLD_BACK_S, ReaderGroup
 from .._singletons._stream_reader import StreamReader
 from .._singletons._unsaved_events import PositionedEvents, UnsavedEvents
+from ._retry_delays import RetryDelays
 
 T = TypeVar("T")
 
@@ -117,6 +118,7 @@ class DurableWorker(BehaviorWorker):
         "_unsaved",
         "_watching",
         "backlog",
+        "delays",
         "on_spec",
         "order",
         "position_name",
@@ -131,6 +133,7 @@ class DurableWorker(BehaviorWorker):
         self.backlog = Backlog()
         self._retries_s: deque[float] = deque(maxlen=SETTLED)  # when events that failed once are delivered again
         self._patience = RetryPolicy(spec.max_deliver, spec.exact)
+        self.delays = RetryDelays(spec.backoff, host.rng.random)
         self._first = (1, self._patience.spent(_FIRST))
         self._attempts: AttemptStore | None = None
         self._consumer = self.subscriber = self.position_name = ""
@@ -377,7 +380,7 @@ class DurableWorker(BehaviorWorker):
             self.host.log.error("a large event cannot be read", behavior=self.spec.name, error=str(error))
             await self._give_up(job, error, 0)
         except AgentBusError as error:
-            self._retry(job, self.on_spec.backoff.delay_s(job.attempt))
+            self._retry(job, self.delays.after_postponement(job.attempt))
             self.host.failed(self.spec.name, StorageFailed(f"the content of an event was not read: {error}"))
         except asyncio.CancelledError:
             self._retry(job, 0.0)
@@ -413,7 +416,7 @@ class DurableWorker(BehaviorWorker):
                 await self._in_order(partial(self._log.save, job, attempts))
         except AgentBusError as error:
             # Without the entry the attempt would not count, and a handler that kills its process would run for ever.
-            self._retry(job, self.on_spec.backoff.delay_s(job.attempt))
+            self._retry(job, self.delays.after_postponement(job.attempt))
             self._postponed(error)
             return None
         except asyncio.CancelledError:
@@ -512,7 +515,7 @@ class DurableWorker(BehaviorWorker):
                     with suppress(AgentBusError):  # then this attempt is forgotten
                         await self._log.save(job, known)
             finally:  # also when another failure restarts the agent meanwhile
-                self._retry(job, self.on_spec.backoff.delay_s(attempts.begun))
+                self._retry(job, self.delays.after_failure(attempts, known, now_s))
         self.failed(error)
 
     def put_off(self, job: Job, error: Unauthorized) -> None:
@@ -527,7 +530,7 @@ class DurableWorker(BehaviorWorker):
                 return
             if not known.first_s:  # start the clock that limits the waiting
                 await self._log.save(job, replace(known, first_s=now_s))
-        self._retry(job, self.on_spec.backoff.delay_s(job.attempt))
+        self._retry(job, self.delays.after_postponement(job.attempt))
 
     def _retry(self, job: Job, delay_s: float) -> None:
         self._held.pop(identity_of(job), None)

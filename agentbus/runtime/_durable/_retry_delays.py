@@ -1,0 +1,45 @@
+"""Computes when a durable event is tried again, for ordinary agents, singletons and entities. Does no I/O.
+
+An attempt that counts against the limit is followed by exactly the delay of the behavior's `Backoff`, so that its few
+attempts span a predictable time. All other delays have jitter, because events that fail together would otherwise
+overload the recovering service together.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from ...agents._behavior_specs import Backoff
+from ...messaging._durable._retry_policy import Attempts
+
+
+@dataclass(frozen=True, slots=True)
+class RetryDelays:
+    """The delays of one behavior, in seconds. `random` returns a number from 0 to 1."""
+
+    backoff: Backoff
+    random: Callable[[], float]
+
+    def after_failure(self, attempts: Attempts, remaining: Attempts, now_s: float) -> float:
+        """Return the delay after a handler has raised. `remaining` is the result of `RetryPolicy.after`."""
+        delay_s = self.after_attempt(attempts)
+        if remaining.charged == attempts.charged:
+            return delay_s
+        # An event that draws short delays reaches a high attempt number early, and could then wait for many times the
+        # length of the outage. The limit is the delay that a schedule without jitter has at the same age.
+        age_s = max(0.0, now_s - attempts.first_s)
+        limit_s = self.backoff.first_s + max(0.0, self.backoff.factor - 1) * age_s
+        return self._with_jitter(min(delay_s, limit_s))
+
+    def after_attempt(self, attempts: Attempts) -> float:
+        """Return the delay after an attempt that did not end because of an outage."""
+        return self.backoff.delay_s(attempts.begun)
+
+    def after_postponement(self, delivery: int) -> float:
+        """Return the delay after a delivery whose handler could not start. The first delivery is 1."""
+        return self._with_jitter(self.backoff.delay_s(delivery))
+
+    def _with_jitter(self, delay_s: float) -> float:
+        """Keep at least half of the delay (equal jitter), so that jitter adds few calls to a failing service."""
+        return delay_s * (1 + self.random()) / 2
