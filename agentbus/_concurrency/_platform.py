@@ -58,12 +58,23 @@ def terminate_self() -> None:
         os.kill(os.getpid(), signal.SIGTERM)
 
 
-def exit_within(seconds: float) -> None:
-    """Send SIGTERM to this process, and kill it after this time. This blocks the calling thread."""
-    if not WINDOWS:  # The kernel ends the process at this alarm, even if no Python code can run any more.
-        signal.setitimer(signal.ITIMER_REAL, seconds)
+def exit_within(seconds: float, extension_s: Callable[[], float] = lambda: 0.0) -> None:
+    """Send SIGTERM to this process, and kill it after this time. This blocks the calling thread.
+
+    `extension_s` is called once, shortly before the end, and returns the seconds to add.
+    """
+
+    def set_alarm(in_s: float) -> None:
+        if not WINDOWS:  # The kernel ends the process at this alarm, even if no Python code can run any more.
+            signal.setitimer(signal.ITIMER_REAL, in_s)
+
+    set_alarm(seconds)
     terminate_self()
-    threading.Event().wait(seconds)
+    left_s = min(1.0, seconds / 2)
+    threading.Event().wait(seconds - left_s)
+    left_s += extension_s()
+    set_alarm(left_s)
+    threading.Event().wait(left_s)
     os.kill(os.getpid(), SIGKILL)  # The program may have its own handler for the alarm.
 
 

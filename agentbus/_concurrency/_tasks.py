@@ -11,10 +11,13 @@ errors are not wrapped in an `ExceptionGroup`.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, suppress
 from contextvars import Context
 from typing import Any, TypedDict, TypeVar, Unpack
+
+from ._backoff import backoff_s
+from ._retry import retry
 
 T = TypeVar("T")
 ErrorTypes = type[BaseException] | tuple[type[BaseException], ...]
@@ -49,6 +52,32 @@ def spawn(work: Coroutine[Any, Any, T], name: str, **options: Unpack[TaskOptions
     task = asyncio.get_running_loop().create_task(work, name=name, context=options.get("context"))
     task.add_done_callback(report, context=options.get("context"))
     return task
+
+
+async def restarting(work: Callable[[], Awaitable[T]]) -> T:
+    """Run the body of a task that holds no state. An error is logged as by `spawn`, and the body starts again.
+
+    The pause doubles from one second to one minute.
+    """
+    task = asyncio.current_task()
+    assert task is not None
+
+    def report(error: Exception) -> None:
+        task.get_loop().call_exception_handler({"message": f"the task {task.get_name()!r} failed", "exception": error})
+
+    return await retry(work, Exception, lambda step: backoff_s(step, 1.0, 60.0), on_retry=report)
+
+
+async def finish_despite_cancellation(wait: Callable[[], Awaitable[None]]) -> None:
+    """Wait for a cleanup that runs in another task, and raise a first cancellation only after that cleanup.
+
+    A signal cancels the main task of a program. If that task ended at once, the event loop would cancel the cleanup.
+    """
+    try:
+        await wait()
+    except asyncio.CancelledError:
+        await wait()
+        raise
 
 
 def cancel(*tasks: asyncio.Future[Any] | asyncio.Handle | None) -> None:

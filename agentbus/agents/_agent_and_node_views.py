@@ -133,6 +133,13 @@ class AgentView(Protocol):
         """Reports that a handler raised an exception. Afterwards, `running` reflects the decision of supervision."""
         ...
 
+    def task_failed(self, error: BaseException, *, restart: bool = True) -> None:
+        """Reports that an internal task which the agent needs has died. Pass it to `spawn` as `on_failure`.
+
+        The node is not ready until the agent has started again. Without `restart`, that is left to the operator.
+        """
+        ...
+
     def superseded(self) -> None:
         """Reports that another process has taken over the agent's checkpoints."""
         ...

@@ -13,6 +13,7 @@ from pathlib import Path
 from .._concurrency._backoff import backoff_s
 from .._concurrency._retry import OutageLog, retry
 from .._concurrency._tasks import background
+from .._lowlevel import Handling
 from ..agents._agent import Agent
 from ..agents._decorators import lifespan
 from ..agents._handler_context import Context
@@ -141,8 +142,12 @@ class Anchor(Agent):
         with suppress(TimeoutError, ChainFailed):  # The task reports these.
             async with asyncio.timeout(CHECK_S):
                 await self._read()
-        async with background(self._keep_anchoring(ctx), f"{ctx.me}: anchor", on_failure=self._failed):
+        async with background(self._keep_anchoring(ctx), f"{ctx.me}: anchor", on_failure=partial(self._died, ctx)):
             yield
+
+    def _died(self, ctx: Context, error: BaseException) -> None:
+        self._failed(error)
+        Handling(ctx).host.task_failed(error, restart=False)  # Each restart could pay for another transaction.
 
     def _failed(self, error: BaseException) -> None:
         stopped = ChainFailed(f"anchoring has stopped after {error!r}. Restart the agent")

@@ -168,7 +168,8 @@ class Gateway(Agent):
             )
             self.url = (await stack.enter_async_context(server)).url
             ctx.log.info("gateway ready", url=self.url, agents=list(self._agents))
-            await stack.enter_async_context(background(registry.follow(), f"{ctx.me}: clients file"))
+            failed = Handling(ctx).host.task_failed
+            await stack.enter_async_context(background(registry.follow(), f"{ctx.me}: clients file", on_failure=failed))
             try:
                 yield
             finally:

@@ -7,6 +7,7 @@ import signal
 import threading
 from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing, suppress
+from functools import partial
 from typing import Any
 
 from mcp.server import NotificationOptions
@@ -14,7 +15,7 @@ from mcp.server.stdio import stdio_server
 from mcp.server.subscriptions import InMemorySubscriptionBus, ListenHandler, ToolsListChanged
 from mcp_types import NotificationParams
 
-from .._concurrency._tasks import background
+from .._concurrency._tasks import background, restarting
 from ..agents._agent import Agent
 from ..agents._decorators import lifespan
 from ..agents._handler_context import Context
@@ -66,7 +67,7 @@ class StdioGateway(Agent):
             server = handlers.server
             server.add_notification_handler("notifications/initialized", NotificationParams, self._initialized)
             options = server.create_initialization_options(NotificationOptions(tools_changed=True))
-            async with background(self._announce_changes(handlers, ctx), f"{ctx.me}: tools"):
+            async with background(restarting(partial(self._announce_changes, handlers, ctx)), f"{ctx.me}: tools"):
                 await server.run(reader, writer, options)
         signal.raise_signal(signal.SIGTERM)  # Returning would stop the node too, but with a warning.
         await asyncio.Event().wait()

@@ -28,6 +28,7 @@ from mcp.shared.exceptions import MCPError, SessionNotFoundError
 
 from .._concurrency._backoff import backoff_s
 from .._concurrency._tasks import spawn, wait_for_event
+from .._lowlevel import Handling
 from .._lowlevel.decorators import check_approval
 from .._support._message_limits import STREAMING_CONCURRENCY
 from .._support._validation import check_duration
@@ -126,7 +127,9 @@ class McpTools(Agent):
             desk_for(rule, tool, ctx)
         self._wanted, self._checked, self._stopping = asyncio.Event(), asyncio.Event(), False
         self._limit: asyncio.Timeout | None = None
-        keeper = spawn(self._keep_connected(ctx), f"{ctx.me}: MCP connection")
+        keeper = spawn(
+            self._keep_connected(ctx), f"{ctx.me}: MCP connection", on_failure=Handling(ctx).host.task_failed
+        )
         try:
             await self._check(CONNECT_S)
             yield

@@ -12,13 +12,14 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import ClassVar, cast
 
 from google.protobuf.message import Message
 
 from .._concurrency._retry import OutageLog, retry
 from .._concurrency._tasks import cancel_and_wait, spawn, wait_for_event
-from .._lowlevel import Handling, bus_of, current_instance, full_name, is_from_own_node
+from .._lowlevel import Handling, bus_of, current_instance, full_name, is_from_own_node, last_save
 from .._lowlevel.frames import Cause, Frame
 from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop
@@ -45,7 +46,7 @@ CHECKPOINT_S = 1.0
 """Seconds between two checkpoints."""
 WATCH_S = 0.5
 """Seconds between two checks for lost records."""
-STOP_S = 1.5
+STOP_S = 11.5
 """Seconds for writing the queued records when the node stops. The number of remaining records is logged as an error."""
 
 
@@ -305,13 +306,14 @@ class Ledger(Agent):
         if self._hear:
             self._ends = [ctx.hear_decisions(self._intake.take_decision), ctx.hear_sent(self._hear_sent)]
         self._seal_outage = OutageLog(ctx.log, "no checkpoint", "error")
-        self._writer = spawn(self._write(ctx), f"{ctx.me}: write", on_failure=self._writer_failed)
-        self._asker = spawn(self._ask_witnesses(ctx), f"{ctx.me}: witnesses")
+        self._writer = spawn(self._write(ctx), f"{ctx.me}: write", on_failure=partial(self._writer_failed, ctx))
+        self._asker = spawn(self._ask_witnesses(ctx), f"{ctx.me}: witnesses", on_failure=Handling(ctx).host.task_failed)
         if (count := len(self._witnesses)) < WITNESSES:
             ctx.log.warning("fewer than two witnesses: their owner can rewrite the log", witnesses=count)
         ctx.log.info("log opened", origin=self.log.origin, records=self.log.size)
 
     @on_stop
+    @last_save
     async def _end(self, ctx: Context) -> None:
         self._closing = True
         for end in self._ends:
@@ -430,9 +432,10 @@ class Ledger(Agent):
         self._batch, self._trouble = (), ""
         return first
 
-    def _writer_failed(self, error: BaseException) -> None:
+    def _writer_failed(self, ctx: Context, error: BaseException) -> None:
         self._failure = Closed(f"the ledger has stopped writing after {error!r}. Fix the cause, and restart its node")
         self._refuse(self._failure)
+        Handling(ctx).host.task_failed(error, restart=False)  # A restart would hide the gap in the log.
 
     def _refuse(self, error: AgentBusError) -> None:
         """Raise an error for the records that are waiting, and for all further records."""

@@ -23,6 +23,7 @@ from ..messaging._bus import Bus
 from ..transports._interface import Inspecting
 from ._discovery_protocol import NodeProblem
 from ._lifecycle._withdrawal import Withdrawal
+from ._node_tasks import NodeTasks
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
@@ -106,7 +107,8 @@ class ClockCheck:
     def _start(self) -> None:
         if self._task is None and self._enabled:
             self._began_s = self._bus.loop.time()
-            self._task = spawn(self._run(), f"{self._bus.name}: check the clock", context=Context())
+            failed = self._bus.shared(NodeTasks).failed
+            self._task = spawn(self._run(), f"{self._bus.name}: check the clock", context=Context(), on_failure=failed)
 
     def _observe(self, sender: bytes, age_s: float) -> None:
         if abs(age_s) > self._skew_s:

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Self
 
 from .. import _upward as upward
+from .._concurrency._tasks import finish_despite_cancellation
 from .._support._subjects import Subjects, check_name
 from .._support._validation import check_duration
 from .._text._strings import in_kebab_case
@@ -53,10 +54,12 @@ from ._discovery_service import DiscoveryService
 from ._environment_credentials import further_senders, uses_environment, warn_of_ignored_token
 from ._lifecycle._agent_registry import EVENTS_S, AgentRegistry, check_agent, check_agents, check_url, implements
 from ._lifecycle._agent_runner import AgentRunner
+from ._lifecycle._start_outages import StartOutages
 from ._lifecycle._withdrawal import Withdrawal
 from ._node_connection import NodeConnection
 from ._node_identity_interface import IdentitySource, NodeIdentity, resolve_realm_and_name
 from ._node_state import NodeExtension, NodeState, identities_in_use, nodes
+from ._node_tasks import NodeTasks
 from ._problem_reporter import ProblemReporter
 from ._process_restart import RestartRequested
 from ._readiness import why_not_ready
@@ -111,7 +114,7 @@ class Node(Speaker):
             ``default``.
         name: the node's name. The default comes from the identity, or else is random.
         identity: the node's key and its certificate for a realm, which the node renews.
-        agents: a sequence of agents, or a mapping from name to agent.
+        agents: a sequence of agents, or a mapping from name to agent. They start in this order.
         transport: a custom transport to use instead of `url`. The node connects and closes it.
         durable: the limits of the streams that store durable events.
         middleware: functions that wrap every handler, outside a behavior's own middleware.
@@ -147,6 +150,7 @@ class Node(Speaker):
         "_lanes",
         "_new_connection",
         "_presence",
+        "_start_timeout_s",
         "_state",
         "_writers",
         "bus",
@@ -236,13 +240,13 @@ class Node(Speaker):
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self.stop()
+        await finish_despite_cancellation(self.stop)
 
     async def start(self, *, timeout_s: float = 10.0) -> None:
         """Connects and starts the agents.
 
         Args:
-            timeout_s: the longest wait for the connection.
+            timeout_s: the longest wait for the connection, and for each reconnection during the start or during `add`.
 
         Raises:
             NotConnected, Unauthorized, ServerFailed: there is no broker, or it refused the node.
@@ -251,6 +255,7 @@ class Node(Speaker):
         """
         check_duration("timeout_s", timeout_s)
         self._state.begin()
+        self._start_timeout_s = timeout_s
         try:
             if self._identity_source is not None:
                 await self._acquire_identity(self._identity_source)
@@ -267,23 +272,34 @@ class Node(Speaker):
             nodes.add(self)
             self._open()
             self._state.state = "running"
-            self._hosted.describe_start(named)
-            for name, service in self._services.items():
-                await self._hosted.add(service, name, None)
-            # The approvals agent starts first, because other agents may need it.
-            for name, agent in sorted(named, key=lambda pair: not implements(pair[1], ApprovalDesk)):
-                await self._add(agent, name, None)
-            self.bus.settled.set()
-            self._stop_if_returned()
-            await self._transport.flush()  # now the broker knows all subscriptions
+            await self._start_agents(named)
         except BaseException as error:
-            await self.stop()
-            if isinstance(error, Closed | NotConnected) and isinstance(self._state.given_up, RestartRequested):
-                raise self._state.given_up from None  # The restart has interrupted the start.
+            await finish_despite_cancellation(self.stop)
+            if isinstance(error, Closed | NotConnected) and self._state.given_up is not None:
+                raise self._state.given_up from None  # An escalation or a restart has interrupted the start.
             raise
         if self._identity is not None:
             self._identity.begin(self)
         self._log_lifecycle("node started", url=self._transport.url, agents=len(self.cells))
+
+    async def _start_agents(self, named: Sequence[tuple[str | None, Agent]]) -> None:
+        outages = self._start_outages()
+        self._hosted.describe_start(named)
+        for name, service in self._services.items():
+            await self._hosted.add(service, name, None, outages)
+        with self._hosted.watch_order(named):
+            # The approvals agent starts first, because other agents may need it.
+            for name, agent in sorted(named, key=lambda pair: not implements(pair[1], ApprovalDesk)):
+                await self._add(agent, name, None, outages)
+        self.bus.settled.set()
+        self._stop_if_returned()
+        await outages.run(self._transport.flush)  # now the broker knows all subscriptions
+
+    def _start_outages(self) -> StartOutages:
+        def stopping() -> bool:
+            return self._state.state != "running"
+
+        return StartOutages(self._transport, lambda: self.connections, stopping, self._start_timeout_s)
 
     def _log_lifecycle(self, event: str, **fields: object) -> None:
         """Logs a start or a stop. Scripts wait for these events, so the node that only enrolls another is silent."""
@@ -316,7 +332,7 @@ class Node(Speaker):
             return "the node is stopping"
         if state != "running" or not self.bus.settled.is_set():
             return "the node is starting"
-        return why_not_ready(self.bus, self._identity, self.cells.values())
+        return why_not_ready(self.bus, self._identity, self.cells.values()) or self._hosted.failure
 
     def _open(self) -> None:
         connection = self._connection
@@ -330,6 +346,7 @@ class Node(Speaker):
         problems.open(self.log, self.cells)
         self._presence.problems = problems.current
         connection.open(self._key_holders)
+        self.bus.shared(NodeTasks).on_failure = self._task_failed
         self.bus.shared(Withdrawal).runners = self.cells
         self.bus.shared(ClockCheck).begin(self.cells, self.streams.log, self.log)
         self.content_door = connection.content_door
@@ -404,8 +421,8 @@ class Node(Speaker):
         process also stops.
 
         Raises:
-            AgentStopped: supervision has escalated a failure or given up on the last agent, or self-healing requires a
-                restart of the node.
+            AgentStopped: supervision has escalated a failure or given up on the last agent, an internal task of the
+                node has failed, or self-healing requires a restart of the node.
             Closed: the node was not started, or runs in another event loop.
         """
         if not self._state.begun:
@@ -439,10 +456,13 @@ class Node(Speaker):
         check_agent(agent, "add(...)", alone=True)
         if self._identity_source is not None and not isinstance(agent, NodeExtension):
             await self._identity_source.allow([_enrolled_name(name, agent), *further_senders([agent])])
-        await self._add(agent, name, supervision)
-        await self._transport.flush()
+        outages = self._start_outages()
+        await self._add(agent, name, supervision, outages)
+        await outages.run(self._transport.flush)
 
-    async def _add(self, agent: Agent, name: str | None, supervision: Supervision | None) -> None:
+    async def _add(
+        self, agent: Agent, name: str | None, supervision: Supervision | None, outages: StartOutages
+    ) -> None:
         self._port()  # raises if the node was stopped meanwhile
         if isinstance(agent, NodeExtension):
             await self._attach(agent)
@@ -452,7 +472,7 @@ class Node(Speaker):
                 "agents, or remove healing= and host all three services yourself."
             )
         else:
-            await self._hosted.add(agent, name, supervision)
+            await self._hosted.add(agent, name, supervision, outages)
 
     async def remove(self, name: str) -> None:
         """Stops one agent in the same way as `stop`, and waits until the agent has ended.
@@ -596,8 +616,9 @@ class Node(Speaker):
     def agent_ended(self, agent: str, error: AgentStopped | None, escalate: bool) -> None:
         """Called when supervision has given up on an agent, or without an error when a background task has returned.
 
-        The node stops if a background task returned, if the failure escalates, or if no other agent is left. A healer
-        restarts the node instead, if it can. The services of a node with a healer do not count as other agents.
+        The node stops if a background task returned, or if the failure escalates. If no other agent is left, only `run`
+        stops it, because a program may still send through the node. A healer restarts the node instead, if it can. The
+        services of a node with a healer do not count as other agents.
         """
         if error is None:
             self._returned = True
@@ -610,6 +631,18 @@ class Node(Speaker):
         others = [cell for cell in self.cells.values() if healer is None or not cell.agent.__agentbus_service__]
         if escalate or all(cell.state == "failed" for cell in others):
             self._state.give_up(error)
+        if escalate and self._state.state == "running":
+            self._state.end()
+
+    def _task_failed(self, error: Exception) -> None:
+        """Stops the node because a task that it needs has died. With self-healing, the node is then restarted."""
+        reason = f"an internal task has failed with {error!r}"
+        if self._services:
+            self._restart("", reason)
+        elif self._state.state == "running" and not self._state.ending:
+            self.log.error("the node stops, because it cannot continue", why=reason)
+            self._state.give_up(AgentStopped(f"node {self.name!r} has stopped, because {reason}. Start it again."))
+            self._state.end()
 
     def _restart(self, agent: str, reason: str) -> None:
         """Stops the node because its healer has asked for a restart."""

@@ -26,6 +26,7 @@ from .._support._validation import Above, AtLeast, Below, check_settings
 from ..agents._request_and_gather import Speaker
 from ..errors import AgentBusError, ConfigurationError, NoResponders, Refused, Unauthorized
 from ..observability._loggers import get_logger, traced
+from ..runtime._node_tasks import fail_node
 from ._credentials import Credentials
 from ._enrolment_signatures import verified_enrolment
 from ._expiry_warnings import DAY_S, ENROLL_AGAIN, NOTICE_S, date_of
@@ -288,7 +289,8 @@ class Renewal:
 
     def begin(self, speaker: Speaker) -> None:
         if self._task is None:
-            self._task = spawn(self._run(speaker), f"{self._holder.credentials.enrolled.node}: renewal")
+            name = f"{self._holder.credentials.enrolled.node}: renewal"
+            self._task = spawn(self._run(speaker), name, on_failure=partial(fail_node, speaker))
 
     async def end(self) -> None:
         task, self._task = self._task, None

@@ -17,10 +17,11 @@ import asyncio
 import time
 from collections.abc import Callable
 from dataclasses import asdict, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
-from .._concurrency._tasks import OwnedTasks, cancel_and_wait
+from .._concurrency._tasks import OwnedTasks, cancel_and_wait, restarting
 from .._support._storage_defaults import HUB
 from ..agents._request_and_gather import Speaker
 from ..errors import AgentBusError, ConfigurationError, Unauthorized
@@ -283,11 +284,11 @@ class Identity:
         """Start renewing the credentials, receiving the realm's new voter sets, and warning of expiry dates."""
         # A joiner connects only for a moment, on behalf of another identity.
         if self._transport is not None and not self._warnings and self.credentials.enrolled.role != "joiner":
-            warnings = warn_daily(self._transport, self.node, self._expiries, self._clock)
-            self._warnings.spawn(warnings, f"{self.node}: expiry warnings")
+            warnings = partial(warn_daily, self._transport, self.node, self._expiries, self._clock)
+            self._warnings.spawn(restarting(warnings), f"{self.node}: expiry warnings")
             if isinstance(speaker, Node):
-                reports = self._report_expiries(speaker.bus.shared(HistoryWriter))
-                self._warnings.spawn(reports, f"{self.node}: expiry reports")
+                reports = partial(self._report_expiries, speaker.bus.shared(HistoryWriter))
+                self._warnings.spawn(restarting(reports), f"{self.node}: expiry reports")
         if self._transport is not None and self.credentials.enrolled.role in FOLLOWERS:
             self._following.begin(self._transport)
         if self._renewal is not None:

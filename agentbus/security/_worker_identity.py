@@ -12,15 +12,17 @@ import asyncio
 import time
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Self
 
 from .._concurrency._backoff import backoff_s
-from .._concurrency._tasks import cancel_and_wait, spawn
+from .._concurrency._tasks import cancel_and_wait, restarting, spawn
 from ..agents._request_and_gather import Speaker
 from ..errors import AgentBusError
 from ..observability._loggers import get_logger
 from ..runtime._node import Node
+from ..runtime._node_tasks import fail_node
 from ._credentials import Credentials
 from ._enrolment_renewal import COME_BACK_S, RenewalConfig
 from ._expiry_warnings import Expiry
@@ -45,7 +47,7 @@ class WorkerIdentity(Identity):
 
     def begin(self, speaker: Speaker) -> None:
         super().begin(speaker)
-        self._polling = spawn(self._poll(), f"{self.node}: identity file")
+        self._polling = spawn(self._poll(), f"{self.node}: identity file", on_failure=partial(fail_node, speaker))
 
     async def end(self) -> None:
         await cancel_and_wait(self._polling, repeat_s=0.05)
@@ -99,7 +101,7 @@ async def renewing(path: Path | str, url: str | None) -> AsyncGenerator[None]:
     if identity.credentials.enrolled.expires_s <= time.time():
         async with Node(url, identity=identity):  # Connecting renews the identity.
             pass
-    task = spawn(_renew_for_ever(file, url), f"{identity.node}: renewal for workers")
+    task = spawn(restarting(partial(_renew_for_ever, file, url)), f"{identity.node}: renewal for workers")
     try:
         yield
     finally:
@@ -117,8 +119,8 @@ async def _renew_for_ever(file: IdentityFile, url: str | None) -> None:
                 await asyncio.sleep(min(left_s, COME_BACK_S))  # Another program may replace the file meanwhile.
                 continue
             identity = _ParentIdentity(file)
-            async with Node(url, identity=identity):  # The node's own renewal task does the work.
-                while identity.credentials.enrolment == held.enrolment:  # noqa: ASYNC110
+            async with Node(url, identity=identity) as node:  # The node's own renewal task does the work.
+                while identity.credentials.enrolment == held.enrolment and not node.bus.closed:  # noqa: ASYNC110
                     await asyncio.sleep(POLL_S)
             failures = 0
         except AgentBusError as error:

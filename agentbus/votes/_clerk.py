@@ -10,7 +10,7 @@ from typing import Any
 
 from .._concurrency._backoff import backoff_s
 from .._concurrency._retry import OutageLog, retry
-from .._concurrency._tasks import cancel_and_wait, spawn
+from .._concurrency._tasks import cancel_and_wait, restarting, spawn
 from .._lowlevel.storage import LeaderElection, check_writable, open_election_bucket
 from .._support._validation import shown
 from ..agents._agent import Agent
@@ -132,7 +132,7 @@ class Clerk(Agent):
             await election.lost()
             raise LedgerInvalid("another clerk has taken over")
 
-        following = spawn(self._follow(store, ctx), "clerk: follow the log")
+        following = spawn(restarting(partial(self._follow, store, ctx)), "clerk: follow the log")
         try:
             try:
                 await self._stand_by(election, ctx)

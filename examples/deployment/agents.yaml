@@ -24,8 +24,8 @@ spec:
               app.kubernetes.io/name: greeter
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # Keep this period at least 10 s above --drain.
-      terminationGracePeriodSeconds: 30
+      # Keep this period at least 25 s above --drain.
+      terminationGracePeriodSeconds: 50
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001

@@ -16,9 +16,10 @@ from typing import Any
 from agentbus._concurrency._platform import exit_within
 from agentbus._concurrency._socket_passing import inherited_sockets, receive_with_sockets
 from agentbus.errors import Closed
+from agentbus.runtime._lifecycle._lifecycle_hooks import time_for_last_saves_s
 
 ORPHAN_S = 3.0
-"""Seconds beyond the drain time after which a child without a parent is killed."""
+"""Seconds beyond the drain time after which a child without a parent is killed, unless it is saving a checkpoint."""
 MAX_SOCKETS = 32
 
 
@@ -60,4 +61,4 @@ class ParentLink:
         with suppress(OSError, ValueError), self._lines.makefile("rb") as lines:
             for line in lines:
                 self.on_message(json.loads(line))
-        exit_within(self._drain_s + ORPHAN_S)
+        exit_within(self._drain_s + ORPHAN_S, time_for_last_saves_s)

@@ -16,6 +16,7 @@ from functools import partial
 from typing import ClassVar
 
 from ..._concurrency._tasks import cancel, cancel_and_wait, spawn
+from ..._lowlevel import Handling
 from ..._support._subjects import check_name
 from ...agents._agent import Agent
 from ...agents._decorators import every, on_start, on_stop, rpc
@@ -222,7 +223,7 @@ class EscrowLedger(Agent):
         ctx = self._ctx
         machine = LedgerMachine(token, ctx.me, self.issuer, self.config)
         self._writer = EscrowWriter(self._bucket, machine, self.ledger, self.clock, ctx.log)
-        self._task = spawn(self._writer.run(), f"{ctx.me}: {self.ledger}")
+        self._task = spawn(self._writer.run(), f"{ctx.me}: {self.ledger}", on_failure=Handling(ctx).host.task_failed)
         ctx.log.info("ledger taken over", ledger=self.ledger, token=token)
 
     def _lost(self, key: str, reason: str) -> None:

@@ -9,10 +9,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 
 from structlog.typing import FilteringBoundLogger
 
-from ..._concurrency._tasks import cancel, spawn
+from ..._concurrency._tasks import cancel, restarting, spawn
 from ...errors import AgentBusError
 from ...transports._interface import ConsumerSpec, Inspecting, RestrictedTransport, StreamState, Transport
 from ...transports._stream_specs import StreamLimits
@@ -54,7 +55,7 @@ class StreamMonitor:
     def begin(self) -> None:
         """Check the streams now, and then every `LOOK_S` seconds."""
         if self._task is None and isinstance(self._wire, Inspecting):
-            self._task = spawn(self._run(self._wire), "streams: watch")
+            self._task = spawn(restarting(partial(self._run, self._wire)), "streams: watch")
 
     def end(self) -> None:
         """Stop the checks."""

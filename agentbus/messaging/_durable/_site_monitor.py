@@ -24,10 +24,11 @@ import contextvars
 import json
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
 
 from structlog.typing import FilteringBoundLogger
 
-from ..._concurrency._tasks import cancel, spawn, wait_for_event
+from ..._concurrency._tasks import cancel, restarting, spawn, wait_for_event
 from ...errors import AgentBusError, StorageFailed
 from ...transports._domains import DomainTransport, SourceState, StreamLayout
 from ...transports._unguessable_ids import unguessable_id
@@ -66,8 +67,8 @@ class SiteMonitor:
         self._probe_due.set()
         # The embedded server has no leaf nodes.
         if not self._tasks and isinstance(transport, DomainTransport) and not transport.url.startswith("embedded:"):
-            self._tasks.append(spawn(self._probe_forever(transport), "sites: probe", context=contextvars.Context()))
-            self._tasks.append(spawn(self._check_forever(transport), "sites: check", context=contextvars.Context()))
+            for name, work in (("sites: probe", self._probe_forever), ("sites: check", self._check_forever)):
+                self._tasks.append(spawn(restarting(partial(work, transport)), name, context=contextvars.Context()))
 
     def end(self) -> None:
         """Stop all work."""

@@ -51,7 +51,7 @@ class BackgroundTask:
         self.failures: tuple[float, ...] = ()
         bus = host.port.bus
         context = bus.shared(CleanContexts).fresh()
-        self.task = spawn(self._run(), f"{host.name}.{name}", context=context)
+        self.task = spawn(self._run(), f"{host.name}.{name}", context=context, on_failure=host.task_failed)
 
     async def _run(self) -> None:
         while True:
@@ -117,7 +117,7 @@ class PeriodicTask:
     def _begin(self) -> asyncio.Task[None]:
         name = f"{self.host.name}.{self.spec.name}"
         context = self._contexts.fresh()
-        return spawn(self._run(context), name, context=context)
+        return spawn(self._run(context), name, context=context, on_failure=self.host.task_failed)
 
     @property
     def busy(self) -> bool:

@@ -6,8 +6,9 @@ import asyncio
 import contextvars
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 
-from ..._concurrency._tasks import spawn
+from ..._concurrency._tasks import restarting, spawn
 from ...errors import AgentBusError
 from ...messaging._bus import Bus
 from ...observability._counters import Backlog
@@ -47,7 +48,8 @@ class BacklogPoller:
         polled, transport = _PolledWorker(self, worker, consumer), self._bus.transport
         self._polled[polled] = None
         if self._task is None and isinstance(transport, Inspecting):
-            self._task = spawn(self._run(transport, stream), "backlogs: poll", context=contextvars.Context())
+            polling = restarting(partial(self._run, transport, stream))
+            self._task = spawn(polling, "backlogs: poll", context=contextvars.Context())
         return polled
 
     def forget(self, polled: _PolledWorker) -> None:

@@ -4,18 +4,26 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from functools import cache
 from typing import TYPE_CHECKING, TypeGuard, TypeVar, cast
 
 from ..._concurrency._tasks import OwnedTasks
 from ..._support._subjects import check_name, node_of
-from ...agents._agent import Agent, default_name_of, is_hosted, is_singleton
+from ...agents._agent import Agent, default_name_of, is_hosted, is_singleton, renew
 from ...agents._history_support import history_guesses
 from ...agents._instance_behaviors import definition_of
 from ...agents._supervision import Supervision
 from ...approvals import ApprovalDesk
-from ...errors import AgentExists, AgentNotFound, ConfigurationError, DefinitionError, NotConnected, Unauthorized
+from ...errors import (
+    AgentExists,
+    AgentNotFound,
+    AgentStopped,
+    ConfigurationError,
+    DefinitionError,
+    NotConnected,
+    Unauthorized,
+)
 from ...limits import Watcher
 from ...messaging._durable._realm_event_history import MAX_NAMES, HistoryWriter
 from .._node_state import nodes
@@ -23,6 +31,8 @@ from ._agent_runner import AgentRunner
 from ._agent_statistics import StatisticsSources
 from ._duplicate_agent_detection import left_behind
 from ._singleton_runner import SingletonRunner
+from ._start_order import StartOrder
+from ._start_outages import StartOutages
 
 if TYPE_CHECKING:
     from .._node import Node
@@ -121,7 +131,7 @@ class AgentRegistry:
         self._ends = OwnedTasks()  # the tasks that stop agents and run their hooks
         self.cells: dict[str, AgentRunner] = {}
 
-    async def add(self, agent: Agent, name: str | None, supervision: Supervision | None) -> None:
+    async def add(self, agent: Agent, name: str | None, supervision: Supervision | None, outages: StartOutages) -> None:
         """Starts an agent: see `Node.add`."""
         node = self._node
         check_agent(agent, "agents=[...]")
@@ -133,9 +143,7 @@ class AgentRegistry:
         if is_hosted(agent):
             raise AgentExists(f"this instance of {type(agent).__name__} is hosted already. Create one for each name.")
         self._check_approvals(name, agent)
-        runner = agent.__agentbus_runner__ or (SingletonRunner if is_singleton(agent) else AgentRunner)
-        cell: AgentRunner = runner(node, node.port.named(name), agent, supervision)
-        self.cells[name] = cell
+        cell = self._new_runner(agent, name, supervision)
         node.bus.shared(HistoryWriter).hosting(True)
         if not is_singleton(agent) and (other := left_behind(nodes, node, name, agent)):
             node.log.warning(
@@ -152,11 +160,52 @@ class AgentRegistry:
                 remedy="set reads_history = True if the agent opens ctx.session(ask.session), and False otherwise",
             )
         try:
-            await cell.start()
+            while not await self._try_start(cell, outages):
+                renew(agent)
+                cell = self._new_runner(agent, name, supervision)
         except BaseException:
             self._forget(name)
-            cell.abort()
             raise
+        node.bus.shared(StartOrder).subscribed(name)  # A standby has started without subscribing.
+
+    def _new_runner(self, agent: Agent, name: str, supervision: Supervision | None) -> AgentRunner:
+        runner = agent.__agentbus_runner__ or (SingletonRunner if is_singleton(agent) else AgentRunner)
+        self.cells[name] = runner(self._node, self._node.port.named(name), agent, supervision)
+        return self.cells[name]
+
+    async def _try_start(self, cell: AgentRunner, outages: StartOutages) -> bool:
+        """Returns False after a broker outage. Leases and consumers may be half open, so the runner is discarded."""
+        cell.outages = outages
+        try:
+            await cell.start()
+        except BaseException as error:
+            cell.abort()
+            if isinstance(error, AgentStopped):  # Supervision has already decided.
+                raise
+            if await outages.waited_out(error) and self.cells.get(cell.name) is cell:
+                return False
+            raise
+        finally:
+            cell.outages = None
+        return True
+
+    def watch_order(self, agents: Sequence[tuple[str | None, Agent]]) -> AbstractContextManager[None]:
+        """Warns of the messages that miss one of these agents during the block: see `StartOrder`."""
+        for _, agent in agents:
+            check_agent(agent, "agents=[...]")
+        by_name = {given or self._default_name(agent): agent for given, agent in agents}
+        return self._node.bus.shared(StartOrder).watch(by_name, self._node.log)
+
+    @property
+    def failure(self) -> str:
+        """Why failed agents make the node not ready, or an empty string."""
+        for cell in self.cells.values():
+            if cell.lost_task:
+                return f"an internal task of the agent {cell.name!r} has failed"
+        agents = [cell for cell in self.cells.values() if not cell.agent.__agentbus_service__]
+        if agents and all(cell.state == "failed" for cell in agents):
+            return f"supervision has given up on the agent {agents[0].name!r}"
+        return ""
 
     def _default_name(self, agent: Agent) -> str:
         return node_of(self._node.name) if agent.named_after_node else default_name_of(agent)

@@ -17,12 +17,13 @@ from functools import partial
 from typing import Any
 
 from ..._concurrency._abandoned_tasks import let_go
-from ..._concurrency._tasks import cancel, spawn
+from ..._concurrency._tasks import cancel, finish_despite_cancellation, spawn
+from ..._support._failure_classification import classify
 from ...agents._agent import Agent, mark_hosted, renew
 from ...agents._agent_and_node_views import NodeView
 from ...agents._behavior_specs import TURNS_OF
 from ...agents._supervision import UNLIMITED, Decision, Escalate, Restart, Resume, Supervision, decide, recent
-from ...errors import AgentBusError, AgentStopped, Closed, ConfigurationError, error_text
+from ...errors import AgentStopped, Closed, ConfigurationError, error_text
 from ...messaging._ports._sending_port import Port
 from ...observability._counters import AgentStatistics, Counters, TimeHistogram
 from .._behaviors._background_tasks import BackgroundTask, PeriodicTask
@@ -36,6 +37,8 @@ from ._agent_statistics import snapshot
 from ._agent_view import AgentHost, State, source_of
 from ._dispatcher import Dispatcher, WorkKind
 from ._lifecycle_hooks import UNCLAIMED_S, LifecycleHooks, RunningStarts
+from ._start_order import StartOrder
+from ._start_outages import StartOutages
 
 HOOK_S = 5.0
 """Seconds that a cancelled handler gets to end. Stop hooks and lifespans get this time or `drain_s`, whichever is
@@ -67,6 +70,10 @@ class AgentRunner(AgentHost):
         port: sends the agent's messages.
         agent: an agent that has not been started yet.
         supervision: overrides the policy of the agent's class.
+
+    Attributes:
+        outages: waits out broker outages. The registry sets it for the duration of `start`.
+        lost_task: whether an internal task has died since the agent last started.
     """
 
     __slots__ = (
@@ -77,6 +84,8 @@ class AgentRunner(AgentHost):
         "_policy",
         "_restarts",
         "_tickers",
+        "lost_task",
+        "outages",
         "restart_count",
         "source",
         "ticks",
@@ -87,6 +96,8 @@ class AgentRunner(AgentHost):
         self.source = source_of(type(agent))
         self._policy = _checked(supervision or agent.supervision, port.source)
         self.restart_count = 0
+        self.outages: StartOutages | None = None
+        self.lost_task = False
         self._restarts: tuple[float, ...] = ()
         self._intake = Dispatcher(self, node)
         self._tickers: tuple[PeriodicTask, ...] = ()
@@ -110,6 +121,16 @@ class AgentRunner(AgentHost):
 
     def failed(self, behavior: str, error: Exception) -> None:
         self._fail(behavior, error)
+
+    def task_failed(self, error: BaseException, *, restart: bool = True) -> None:
+        if not isinstance(error, Exception):  # `SystemExit` and `KeyboardInterrupt` end the program.
+            return
+        if self.state == "starting":
+            self.port.bus.loop.call_later(UNCLAIMED_S, partial(self.task_failed, error, restart=restart))
+        elif self.state == "running":
+            self.lost_task = True
+            if restart:
+                self._broke("internal task", error)
 
     # -- starting --------------------------------------------------------------------------------------------------
 
@@ -138,6 +159,7 @@ class AgentRunner(AgentHost):
         self._run()
 
     async def _subscribe(self) -> None:
+        self.port.bus.shared(StartOrder).subscribed(self.name)
         await self._intake.begin()
         self._still_starting()
         if self.unsaved is not None:
@@ -148,7 +170,7 @@ class AgentRunner(AgentHost):
         self._intake.end()
         self._become("failed")
         self.refuse_waiting("its agent could not start")
-        await self._run_stop_hooks()
+        await finish_despite_cancellation(self._run_stop_hooks)
 
     def _still_starting(self) -> None:
         if self.state != "starting":
@@ -181,11 +203,16 @@ class AgentRunner(AgentHost):
                 if error is None:
                     raise
                 self._still_starting()  # a hook that fails during a stop is no reason to start it again
+                if await self._waited_for_broker(error):
+                    rebuild = True
+                    continue
                 if self._life is not None and step != "__init__":
                     step = self._life.step
                 now = self.port.bus.loop.time()
                 policy = self._policy if first else self._policy_after_start
-                decision = decide(policy, self._restarts, error, now, resumable=False)
+                # All failures of the first start count. Slow attempts would otherwise leave `within_s`, and never end.
+                restarts = (now,) * self.restart_count if first else self._restarts
+                decision = decide(policy, restarts, error, now, resumable=False)
                 self._node.reporting.behavior_failed(self.name, step, error, type(decision).__name__.lower())
                 if not isinstance(decision, Restart):
                     text = f"agent {self.name!r} could not start: {type(error).__name__}: {error_text(error)}"
@@ -195,6 +222,11 @@ class AgentRunner(AgentHost):
                 self._count_restart(now)
                 rebuild = True  # the hooks may have run in part, so the next attempt needs a new instance
                 await self._pause_before_retry(decision.delay_s, error)
+
+    async def _waited_for_broker(self, error: Exception) -> bool:
+        repeat = self.outages is not None and await self.outages.waited_out(error)
+        self._still_starting()
+        return repeat
 
     async def _pause_before_retry(self, delay_s: float, error: Exception) -> None:
         await asyncio.sleep(delay_s)
@@ -214,6 +246,7 @@ class AgentRunner(AgentHost):
             self.refuse_waiting("its agent is quarantined")
 
     def _run(self) -> None:
+        self.lost_task = False
         self._become("running")
         if self.behaviors.every:
             self._tickers = tuple(
@@ -250,11 +283,15 @@ class AgentRunner(AgentHost):
             return
         now = self.port.bus.loop.time()
         decision = decide(self._policy_after_start, self._restarts, error, now, resumable=resumable)
-        self._node.reporting.behavior_failed(self.name, behavior, error, type(decision).__name__.lower())
+        self._report(behavior, error, type(decision).__name__.lower())
         self._carry_out(decision, error, now)
 
     def _failed_at_last(self, behavior: str, error: Exception) -> None:
-        self._node.reporting.behavior_failed(self.name, behavior, error, self.state)
+        self._report(behavior, error, self.state)
+
+    def _report(self, behavior: str, error: Exception, outcome: str) -> None:
+        has_caller = any(spec.name == behavior for spec in self.behaviors.rpc)
+        self._node.reporting.behavior_failed(self.name, behavior, error, outcome, answered=has_caller)
 
     def _broke(self, behavior: str, error: Exception) -> None:
         """Handles a lifespan that ended early. The agent cannot continue without the lifespan's resource."""
@@ -278,17 +315,18 @@ class AgentRunner(AgentHost):
     def _companion_failed(self, companion: BackgroundTask, error: Exception) -> float | None:
         """Returns the delay before a failed background task is restarted.
 
-        Returns None if the task is not restarted, or if the whole agent is. An external failure, such as a lost
+        Returns None if the task is not restarted, or if the whole agent is. An error of agentbus, such as a lost
         connection, never stops the agent.
         """
-        if self.state != "running" or (self._policy.on_failure == "restart" and not isinstance(error, AgentBusError)):
+        from_agentbus = classify(error).from_agentbus
+        if self.state != "running" or (self._policy.on_failure == "restart" and not from_agentbus):
             self._fail(companion.name, error)
             return None
         now = self.port.bus.loop.time()
         before = companion.failures = recent(self._policy, companion.failures, now)
         companion.failures = (*before, now)
-        decision = decide(self._policy, before, error, now, resumable=False)
-        if not isinstance(decision, Restart) and not isinstance(error, AgentBusError):
+        decision = decide(self._policy_after_start, before, error, now, resumable=False)
+        if not isinstance(decision, Restart) and not from_agentbus:
             self._node.reporting.behavior_failed(self.name, companion.name, error, type(decision).__name__.lower())
             self._carry_out(decision, error, now)
             return None
@@ -324,6 +362,7 @@ class AgentRunner(AgentHost):
 
         def failed(error: BaseException) -> None:
             if not self.ended and self.state != "stopping":
+                self.lost_task = True
                 self._give_up(AgentStopped(f"agent {self.name!r} could not {name}: {error!r}"), escalate=False)
                 if self._lifecycle is task:  # The stop hooks must still run, and a singleton must release its lease.
                     self._transition(self._end_instance(), "end")

@@ -123,6 +123,10 @@ class AgentHost(ABC):
         """See `AgentView.failed`."""
 
     @abstractmethod
+    def task_failed(self, error: BaseException, *, restart: bool = True) -> None:
+        """See `AgentView.task_failed`."""
+
+    @abstractmethod
     def superseded(self) -> None:
         """See `AgentView.superseded`."""
 

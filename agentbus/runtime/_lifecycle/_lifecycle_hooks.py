@@ -19,7 +19,7 @@ import contextvars
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
 from contextlib import contextmanager
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
 from ..._concurrency._abandoned_tasks import let_go
 from ..._concurrency._tasks import cancel, spawn
@@ -36,7 +36,29 @@ UNCLAIMED_S = 0.1
 tasks, and has ended by then.
 """
 
+LAST_SAVE_S = 15.0
+"""The least time, in seconds, for a stop hook that stores an agent's state. A leader election takes up to 10 s."""
+
 FailureCallback = Callable[[str, Exception], None]
+Hook = TypeVar("Hook", bound=Callable[..., object])
+
+_saving: set[LifecycleHooks] = set()
+"""The agents of this process whose last save is running."""
+
+
+def time_for_last_saves_s() -> float:
+    """Returns for how long a forced exit should be postponed for running last saves. Any thread may call this."""
+    return LAST_SAVE_S if _saving else 0.0
+
+
+def last_save(hook: Hook) -> Hook:
+    """Gives a stop hook, and the methods that override it, at least `LAST_SAVE_S`."""
+    vars(hook)["__agentbus_last_save__"] = True
+    return hook
+
+
+def _is_last_save(agent: Agent, name: str) -> bool:
+    return any(hasattr(vars(base).get(name), "__agentbus_last_save__") for base in type(agent).__mro__)
 
 
 class RunningStarts:
@@ -103,6 +125,7 @@ class LifecycleHooks:
         self._asked = asyncio.Event()  # set when the agent is to end
         self._due_s = 0.0  # when the current step is cancelled
         self._stopping = self._abandoned = self._crashed = False
+        self._start_failed = False  # once set, the task only closes the lifespans
         self.begun = False
         self.step = "on_start"
         self.task: asyncio.Task[None] | None = None
@@ -132,7 +155,8 @@ class LifecycleHooks:
         except asyncio.CancelledError:
             if not self.begun:
                 self._asked.set()  # for a method that ignores its cancellation
-                task.cancel()
+                if not self._start_failed:
+                    task.cancel()
                 await self._watch(task, task)
             raise
         if not in_time:
@@ -167,6 +191,7 @@ class LifecycleHooks:
         except (Exception, asyncio.CancelledError):
             if not self._crashed:
                 self._uncancel()
+                self._start_failed = True
                 failed = self.step
                 await self._close()
                 self.step = failed
@@ -291,18 +316,24 @@ class LifecycleHooks:
             work.close()
             return
         self.step = name
-        self._due_s = self._loop.time() + self._closing_s
-        timer = asyncio.timeout(self._closing_s)
+        limit_s = self._closing_s
+        if _is_last_save(self._agent, name):
+            limit_s = max(limit_s, LAST_SAVE_S)
+            _saving.add(self)
+        self._due_s = self._loop.time() + limit_s
+        timer = asyncio.timeout(limit_s)
         try:
             async with timer:
                 await work
         except Exception as error:
-            self._on_failure(name, TimeoutError(f"not done within {self._closing_s:g} s") if timer.expired() else error)
+            self._on_failure(name, TimeoutError(f"not done within {limit_s:g} s") if timer.expired() else error)
         except asyncio.CancelledError:
             if self._crashed:
                 raise
             self._uncancel()
             self._on_failure(name, RuntimeError(f"{name} was cancelled from elsewhere"))
+        finally:
+            _saving.discard(self)
 
     # -- the task itself -------------------------------------------------------------------------------------------
 

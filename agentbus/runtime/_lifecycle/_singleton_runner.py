@@ -17,11 +17,12 @@ from math import inf
 from typing import Any, TypeVar
 
 from ... import _upward as upward
+from ..._support._failure_classification import classify
 from ...agents._agent import Agent, mark_hosted
 from ...agents._agent_and_node_views import NodeView
 from ...agents._handler_context import Context
 from ...agents._supervision import Supervision
-from ...errors import AgentBusError, AgentStopped, Busy, ConfigurationError, error_text
+from ...errors import AgentStopped, Busy, ConfigurationError, error_text
 from ...messaging._encoding._inbound_message import Inbound
 from ...messaging._encoding._serialization import STANDBY_TYPE, NotStarted, StandbyQuery
 from ...messaging._ports._sending_port import Port
@@ -147,7 +148,7 @@ class SingletonRunner(AgentRunner):
         self._still_starting()
         await self._subscribe()
         sources = dict.fromkeys(worker.source for worker in self.durable_workers if worker.source is not None)
-        self._catch_up = CatchUp(list(sources), self.port.bus, lambda: self.connections, self.log)
+        self._catch_up = CatchUp(list(sources), self.port.bus, lambda: self.connections, self.log, self.task_failed)
         if not all(is_built_in(self, spec) for spec in self.behaviors.every):
             self._catch_up.use()
         self._failing_until_s = -inf
@@ -160,6 +161,7 @@ class SingletonRunner(AgentRunner):
         """Stands by until this node holds the lease and the agent has started."""
         while True:
             await asyncio.sleep(delay_s)
+            self.lost_task = False  # A standby needs no task of the previous term.
             await self._lease.acquire()
             try:
                 await self._start_term()
@@ -173,7 +175,7 @@ class SingletonRunner(AgentRunner):
                 return
             except Exception as error:
                 self._report_failed_start(error)
-                lasting = isinstance(error, ConfigurationError) or not isinstance(error, AgentBusError)
+                lasting = isinstance(error, ConfigurationError) or not classify(error).from_agentbus
                 delay_s = self._policy.max_backoff_s if lasting else RETRY_S
             await self._resign()
 

@@ -21,6 +21,7 @@ from ..._support._peer_roles import groups_of
 from ...errors import AgentBusError
 from ...messaging._bus import Bus
 from ...peers import Peer, PeerId
+from .._node_tasks import NodeTasks
 from ._agent_runner import AgentRunner
 from ._dispatcher import WorkKind
 
@@ -47,7 +48,8 @@ class Withdrawal:
     def start(self) -> None:
         """Apply the standings until all agents of this node have their full weight again."""
         if self._task is None or self._task.done():
-            self._task = spawn(self._run(), "withdrawal", context=Context())
+            failed = self._bus.shared(NodeTasks).failed
+            self._task = spawn(self._run(), "withdrawal", context=Context(), on_failure=failed)
 
     async def hand_over(self, runner: AgentRunner, for_s: float) -> None:
         """Leave an agent's durable events to its copies for some time, if it has copies. Raises `NotConnected`."""

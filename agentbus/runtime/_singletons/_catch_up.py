@@ -67,12 +67,19 @@ class CatchUp:
     Args:
         sources: the singleton's durable events.
         connections: returns how many times the node has connected to the broker.
+        on_failure: receives the error of a task that has died.
     """
 
     def __init__(
-        self, sources: list[EventSource], bus: Bus, connections: Callable[[], int], log: upward.FilteringBoundLogger
+        self,
+        sources: list[EventSource],
+        bus: Bus,
+        connections: Callable[[], int],
+        log: upward.FilteringBoundLogger,
+        on_failure: Callable[[BaseException], None],
     ) -> None:
         self._sources, self._bus, self._connections, self._log = sources, bus, connections, log
+        self._on_failure = on_failure
         self._loop = bus.loop
         self._connection = connections()
         self._interrupted = True  # whether an outage was noticed since the last round started
@@ -112,7 +119,7 @@ class CatchUp:
         cancel(*self._monitors, self._catching_up)
 
     def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        return spawn(work, "catch up with durable events", context=Context())
+        return spawn(work, "catch up with durable events", context=Context(), on_failure=self._on_failure)
 
     # -- noticing outages ------------------------------------------------------------------------------------------
 

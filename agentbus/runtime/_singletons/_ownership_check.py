@@ -16,7 +16,7 @@ from contextvars import Context
 from math import inf
 
 from ..._concurrency._retry import OutageLog
-from ..._concurrency._tasks import cancel, spawn
+from ..._concurrency._tasks import cancel, restarting, spawn
 from ...errors import AgentBusError
 from ...observability._loggers import get_logger, traced
 from ...transports._interface import Transport
@@ -53,7 +53,7 @@ class OwnershipCheck:
         """Return whether a handler may start without `confirm`, and start a check if one is due."""
         age_s, reconnected = self._loop.time() - self._checked_s, self._connection != self._connections()
         if (reconnected or age_s >= FRESH_S / 2) and self._task is None and not self._closed:
-            self._task = spawn(self._run(), "look for a newer copy", context=Context())
+            self._task = spawn(restarting(self._run), "look for a newer copy", context=Context())
         return not reconnected and age_s < FRESH_S
 
     async def confirm(self, *, timer: bool = False) -> None:

@@ -58,11 +58,11 @@ class ReaderGroup:
         self.readers.append(reader)
         reader.changed = self._changed
 
-    def begin(self) -> None:
-        """Start to deliver events."""
+    def begin(self, on_failure: Callable[[BaseException], None]) -> None:
+        """Start to deliver events. `on_failure` receives an unexpected error that ends the delivery."""
         first = self.readers[0]
         if not first.stopped:
-            self._task = spawn(self._run(), f"{first.spec.name}: read", context=Context())
+            self._task = spawn(self._run(), f"{first.spec.name}: read", context=Context(), on_failure=on_failure)
 
     def _changed(self, reader: StreamReader) -> None:
         if reader.stopped:

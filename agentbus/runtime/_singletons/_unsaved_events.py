@@ -317,7 +317,7 @@ class PositionedEvents(UnsavedEvents):
         if self._groups:
             self._stable_s = self._host.port.bus.loop.time() + STABLE_S
         for group in self._groups.values():
-            group.begin()
+            group.begin(self._host.task_failed)
 
     async def _call(self, running: _RunningHandler, handler: Callable[[], Awaitable[object]]) -> None:
         while self._is_full() or not self._gate.try_enter(running):

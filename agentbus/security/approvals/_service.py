@@ -12,7 +12,7 @@ from typing import ClassVar
 from ..._concurrency._tasks import cancel, spawn
 from ...agents._agent import Agent
 from ...agents._decorators import every, on_start, on_stop, rpc
-from ...agents._handler_context import Context
+from ...agents._handler_context import Context, host_of
 from ...agents._supervision import Supervision
 from ...approvals import Question, Settle
 from ...errors import AgentBusError, Busy, Refused, error_text
@@ -180,7 +180,7 @@ class Approvals(Agent):
         self._keeper = ApprovalRecovery(
             ctx, self._docket, self._proofs, self._read, ApprovalStore(ctx, self.config.keep_s)
         )
-        self._restoring = spawn(self._restore(self._keeper), f"{ctx.me}: restore")
+        self._restoring = spawn(self._restore(self._keeper), f"{ctx.me}: restore", on_failure=host_of(ctx).task_failed)
 
     @on_stop
     async def close(self, ctx: Context) -> None:

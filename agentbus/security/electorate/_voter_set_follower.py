@@ -7,9 +7,10 @@ ignored.
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
 from ..._concurrency._retry import retry
-from ..._concurrency._tasks import cancel_and_wait, spawn
+from ..._concurrency._tasks import cancel_and_wait, restarting, spawn
 from ...errors import AgentBusError, Unauthorized
 from ...observability._loggers import get_logger
 from ...transports._interface import Consumption, StoredMessage, Transport
@@ -48,7 +49,7 @@ class VoterSetFollower:
 
     def begin(self, transport: Transport) -> None:
         if self._task is None:
-            self._task = spawn(self._run(transport), f"{self._node}: electorate")
+            self._task = spawn(restarting(partial(self._run, transport)), f"{self._node}: electorate")
 
     async def end(self) -> None:
         task, self._task = self._task, None

@@ -26,6 +26,7 @@ from ...agents._decorators import every, on_start, on_stop
 from ...agents._handler_context import Context, bus_of, host_of
 from ...errors import AgentBusError, CheckpointInvalid, Conflict, NotConnected, StorageFailed
 from ...messaging._sites._site_placement import site_of
+from ...runtime._lifecycle._lifecycle_hooks import last_save
 from ...runtime._singletons._ownership_check import OwnershipCheck
 from ...runtime._singletons._stream_position import Progress
 from ...runtime._singletons._unsaved_events import PositionedEvents, UnsavedEvents
@@ -189,8 +190,9 @@ class CheckpointedAgent(Agent):
                 self.__unsaved.save_error = str(error)
 
     @on_stop
+    @last_save
     async def save_at_the_end(self, ctx: Context) -> None:
-        """Save one last time. Raises the errors of `save_checkpoint`."""
+        """Save one last time, within 15 s or the node's `drain_s`. Raises the errors of `save_checkpoint`."""
         if self.__unsaved is not None and self.__unsaved.closed:
             return
         if isinstance(self.__unsaved, PositionedEvents) and self.__unsaved.torn:

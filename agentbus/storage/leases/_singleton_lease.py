@@ -21,16 +21,15 @@ the request. ``agentbus ps`` and the dashboard show the holder as ``running``, a
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from contextlib import suppress
 from contextvars import Context as Variables
 from functools import partial
-from typing import Any
 
 from ..._concurrency._tasks import cancel, spawn
 from ..._support._storage_defaults import STORAGE_S
 from ...agents._agent import Agent
-from ...agents._handler_context import Context, bus_of
+from ...agents._handler_context import Context, bus_of, host_of
 from ...agents._instance_behaviors import definition_of
 from ...errors import Closed, ConfigurationError, Conflict
 from ...messaging._sites._site_placement import site_of
@@ -97,9 +96,7 @@ class SingletonLease:
         # A holder supersedes an earlier holder of the same name, which must only be an earlier run of this node.
         me = Holder(name=f"{bus.name}/{ctx.me}", epoch=bus.epoch, node=bus.name)
         election = self._election = LeaderElection(ctx, bucket, key, me, ended_by="broker", on_lost=self._lost)
-        watch: Coroutine[Any, Any, None] = election.watch(partial(self._changed, election))
-        for work in (watch, self._check_expiry()):
-            self._tasks.append(spawn(work, f"{ctx.me}: watch the lease", context=Variables()))
+        self._watch(election)
         lease = election.leadership
         election.extend(self._start_s if self._may_block else 0.0)
         lease.want()
@@ -109,6 +106,17 @@ class SingletonLease:
                 break
             await asyncio.sleep(QUICK_POLL_S)
         return self.confirmed
+
+    def _watch(self, election: LeaderElection) -> None:
+        """Start the tasks that watch the lease, unless they run. The death of such a task ends the holder's term."""
+        if self._tasks and not any(task.done() for task in self._tasks):
+            return
+        cancel(*self._tasks)
+        host = host_of(self._ctx)
+        self._tasks = [
+            spawn(work, f"{host.name}: watch the lease", context=Variables(), on_failure=host.task_failed)
+            for work in (election.watch(partial(self._changed, election)), self._check_expiry())
+        ]
 
     @property
     def token(self) -> int | None:
@@ -144,11 +152,13 @@ class SingletonLease:
             raise Closed("the lease is not open")
         election, wanted = self._election, None
         election.extend(self._start_s if self._may_block or election.expects_blocking else 0.0)
+        self._watch(election)
         while not (self.eligible and self.confirmed):
             if wanted != (self.eligible, self.patience_s):
                 wanted = self.eligible, self.patience_s
                 election.leadership.want(patience_s=self.patience_s) if self.eligible else election.leadership.leave()
             await election.elected(POLL_S, again=True)
+            self._watch(election)
 
     async def started(self) -> None:
         """Shorten the lease after the start hooks, and wait for a renewal if they have blocked the event loop."""

@@ -19,7 +19,7 @@ from math import inf
 
 from ..._concurrency._backoff import backoff_s
 from ..._concurrency._retry import retry
-from ..._concurrency._tasks import cancel, spawn
+from ..._concurrency._tasks import cancel, restarting, spawn
 from ...errors import AgentBusError, StorageFailed, Unauthorized
 from .._interface import StoredMessage
 from ._jetstream import ApiError, JetStream
@@ -92,8 +92,10 @@ class GapFiller:
 
     def _resume(self) -> None:
         if self._task is None and self._server is not None and not self._release():
-            work = retry(self._check, AgentBusError, lambda step: backoff_s(step, RETRY_S, 5.0), on_retry=self._failed)
-            self._task = spawn(work, "nats-gap-check")
+            self._task = spawn(restarting(self._keep_checking), "nats-gap-check")
+
+    async def _keep_checking(self) -> None:
+        await retry(self._check, AgentBusError, lambda step: backoff_s(step, RETRY_S, 5.0), on_retry=self._failed)
 
     def _release(self) -> bool:
         """Deliver the held messages up to the first gap that is not known to be empty. Return whether all are gone."""

@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from ..._concurrency._backoff import backoff_s
-from ..._concurrency._tasks import cancel, spawn, wait_for_event
+from ..._concurrency._tasks import cancel, restarting, spawn, wait_for_event
 from ...errors import AgentBusError, Closed, ConfigurationError, NotConnected, Unauthorized
 from .._interface import LinkState, LinkWatcher
 from ._broker_url import Endpoint, servers
@@ -139,7 +139,7 @@ class ConnectionSupervisor:
         if self._closed():
             link.abandon()
             raise Closed("the transport was closed while it connected")
-        self._task = spawn(self._supervise(), f"nats-link:{self._name}")
+        self._task = spawn(restarting(self._supervise), f"nats-link:{self._name}")
         self._adopt(link)
 
     async def close(self, timeout_s: float) -> None:
@@ -202,7 +202,8 @@ class ConnectionSupervisor:
     async def _supervise(self) -> None:
         """Reconnect whenever the connection is lost."""
         while not self._closed():
-            await self._lost.wait()
+            if self.link is not None:
+                await self._lost.wait()
             self._lost.clear()
             attempt = 0
             while self.link is None and not self._closed():

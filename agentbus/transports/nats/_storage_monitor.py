@@ -25,7 +25,7 @@ from dataclasses import replace
 from itertools import count
 
 from ..._concurrency._backoff import backoff_s
-from ..._concurrency._tasks import spawn
+from ..._concurrency._tasks import restarting, spawn
 from ...errors import AgentBusError, StorageFailed, Unauthorized
 from ._broker_url import Endpoint, servers
 from ._jetstream import STREAM_MISSING, ApiError, JetStream
@@ -81,7 +81,7 @@ class StorageMonitor:
     def start(self) -> None:
         """Start probing if the current server belongs to a JetStream cluster."""
         if self._task is None and self._links.info.get("cluster") and self._links.info.get("jetstream"):
-            self._task = spawn(self._run(), "nats-storage-monitor")
+            self._task = spawn(restarting(self._run), "nats-storage-monitor")
 
     async def stop(self) -> None:
         """Stop probing."""
