@@ -1,9 +1,13 @@
-"""Read the complete input of ``call`` and ``load``, up to a size limit."""
+"""Read the input of ``call`` and ``load``, up to a size limit."""
 
 from __future__ import annotations
 
+import codecs
 import json
 import sys
+from collections.abc import Iterator
+from contextlib import nullcontext
+from itertools import chain
 from typing import BinaryIO
 
 from agentbus.tables._binary_file_detection import binary_format
@@ -14,34 +18,28 @@ MAX_INPUT_MIB = 256
 STANDARD_INPUT = "standard input"
 
 
-def read_input(file: str) -> str:
-    """Return the text of a file, or of standard input for ``-``, in any Unicode encoding.
+def input_name(file: str) -> str:
+    """Return the name of the input for error messages."""
+    return STANDARD_INPUT if file == "-" else file
+
+
+def read_chunks(file: str) -> Iterator[str]:
+    """Yield the text of a file, or of standard input for ``-``, in any Unicode encoding.
 
     Raises:
         UsageError: the input cannot be read, is too large, or is not text.
     """
-    name = STANDARD_INPUT if file == "-" else file
+    name = input_name(file)
     try:
-        if file == "-":
-            content = _limited(sys.stdin.buffer, name)
-        else:
-            with open(file, "rb") as source:
-                content = _limited(source, name)
+        with nullcontext(sys.stdin.buffer) if file == "-" else open(file, "rb") as source:
+            yield from _decoded(_limited(source, name), name)
     except OSError as error:
         raise UsageError(f"no messages in {file!r}: {error.strerror}") from None
-    encoding = json.detect_encoding(content)
-    try:
-        return content.decode(encoding)
-    except UnicodeDecodeError as error:
-        if found := binary_format(bytes(content[: 1 << 16])):
-            raise UsageError(f"{name} is {found[0]}. Give a text file with JSON.") from None
-        line = content.count(b"\n", 0, error.start) + 1
-        raise UsageError(f"{name}, line {line}: not {encoding.upper()}: save the file as UTF-8") from None
 
 
 def read_json_input() -> str:
     """Return standard input, which must be one JSON value. Raises `UsageError`."""
-    text = read_input("-")
+    text = "".join(read_chunks("-"))
     try:
         json.loads(text)
     except (ValueError, RecursionError) as error:
@@ -50,13 +48,28 @@ def read_json_input() -> str:
     return text
 
 
-def _limited(source: BinaryIO, name: str) -> bytearray:
-    content = bytearray()
+def _decoded(chunks: Iterator[bytes], name: str) -> Iterator[str]:
+    first = next(chunks, b"")
+    encoding = json.detect_encoding(first)
+    line = 1
+    try:
+        for text in codecs.iterdecode(chain([first], chunks), encoding):
+            line += text.count("\n")
+            yield text
+    except UnicodeDecodeError as error:
+        if found := binary_format(first[: 1 << 16]):
+            raise UsageError(f"{name} is {found[0]}. Give a text file with JSON.") from None
+        line += error.object.count(b"\n", 0, error.start)
+        raise UsageError(f"{name}, line {line}: not {encoding.upper()}: save the file as UTF-8") from None
+
+
+def _limited(source: BinaryIO, name: str) -> Iterator[bytes]:
+    size = 0
     while chunk := source.read(1 << 20):
-        content += chunk
-        if len(content) > MAX_INPUT_MIB << 20:
+        size += len(chunk)
+        if size > MAX_INPUT_MIB << 20:
             raise UsageError(
                 f"{name} is larger than the limit of {MAX_INPUT_MIB} MiB. Give less input, or add large data with "
                 "`agentbus content add` and send its address."
             )
-    return content
+        yield chunk

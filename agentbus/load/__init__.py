@@ -5,7 +5,7 @@ Only the benchmark can measure ``memory://``.
 
 * `_send_rate_profiles` defines when each message is due, `_open_loop_scheduling` sends on time, and `_generator`
   records the outcomes.
-* `_request_targets` and `_event_targets` send the different kinds of message.
+* `_request_targets`, `_event_targets` and `_job_targets` send the different kinds of message.
 * `_single_run` runs one test. `_max_rate_runner` runs several, at the rates that `_rate_search` chooses.
 * `_latency_histograms` and `_latency_timeline` hold the histograms of a whole test and of each second.
 * `_cpu_and_lag_samplers` measures the generator and the broker, and `_bottleneck_diagnosis` names the limiting

@@ -201,6 +201,14 @@ def judge(signs: LoadSymptoms) -> Limit:
         sent_all = signs.scheduled and signs.sent >= KEPT * signs.due
         what = "sent late, which caused much of the latency" if sent_all else "was the limit"
         return Limit("generator", f"The generator {what}: {remedy}. ({evidence})")
+    if (unsold := signs.failures.get("NoBids", 0)) > FEW * signs.sent:
+        remedy = "Start more bidders, or raise --value if they refuse the price"
+        return Limit("agents", f"The agents were the limit: {unsold:,} jobs got no bid. {remedy}. ({evidence})")
+    if (undone := signs.failures.get("AllFailed", 0)) > FEW * signs.sent:
+        remedy = "Start more bidders if they were busy, and otherwise fix the error"
+        return Limit(
+            "agents", f"The agents were the limit: all winners of {undone:,} jobs failed. {remedy}. ({evidence})"
+        )
     lost = signs.failures.get("DeadlineExceeded", 0)
     few = refused == lost <= FEW * signs.sent
     if few and not (held or slow or signs.dropped or signs.grown):

@@ -24,7 +24,7 @@ from dataclasses import dataclass, replace
 from math import inf
 from typing import Any
 
-from ..errors import AgentBusError
+from ..errors import AgentBusError, NoBids
 from ._bottleneck_diagnosis import KEPT, LINK, REFUSALS
 from ._generator import ScheduledMessage
 from ._pass_fail_thresholds import Condition
@@ -51,7 +51,7 @@ ALONE = 10
 """The number of sequential messages that measure the latency without queueing."""
 GONE = LINK | {"NoResponders"}
 """The errors that mean that the agents or the broker are unavailable."""
-BUSY = REFUSALS | GONE
+BUSY = REFUSALS | GONE | {"NoBids"}
 """The errors that mean that the agents have not recovered yet."""
 AWAY = "the agents or the broker are gone"
 SWAMPED = "the agents are still processing the events of the last test (wait for them, and start with a lower --rate)"
@@ -253,4 +253,6 @@ async def _one(target: Target[Any]) -> tuple[float, str]:
         ended_s = await target.act(ScheduledMessage(0, began_s, began_s))
     except AgentBusError as failed:
         ended_s, error = None, type(failed).__name__
+        if isinstance(failed, NoBids) and not failed.refusals:  # Not even a refusal arrived, so the bidders are gone.
+            error = "NoResponders"
     return (ended_s or time.monotonic()) - began_s, error

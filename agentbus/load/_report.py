@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from html import escape
 from math import inf
 
@@ -12,11 +12,14 @@ from rich.text import Text
 
 from .._text._terminal_escaping import printable
 from . import _chart as chart
+from ._job_outcomes import JobOutcomes
 from ._latency_histograms import PERCENTILES, Latencies
 from ._max_rate_runner import MaxRateResult
 from ._pass_fail_thresholds import Condition
 from ._result import LoadResult
 from ._send_rate_profiles import shown
+
+BIDDER_COLUMNS = ("bidder", "policy", "done", "share", "mean price", "refused", "failed")
 
 
 def latencies(
@@ -54,7 +57,9 @@ def show(console: Console, found: LoadResult, *, judged: bool = True) -> None:
     since_sent = one.since_sent if found.scheduled else None
     tables = [latencies(one.since_due, since_sent, more=target.more, timed_out=found.timed_out)]
     if found.nodes:
-        tables.append(_nodes(found))
+        tables.append(_table(*_nodes(found)))
+    if target.jobs:
+        tables.append(_table(BIDDER_COLUMNS, _bidders(target.jobs)))
     for table in tables:
         if not console.is_terminal:  # for a file, `grep` and `awk`
             table.box, table.pad_edge = None, False
@@ -63,12 +68,37 @@ def show(console: Console, found: LoadResult, *, judged: bool = True) -> None:
         console.print(printable(line), markup=False, highlight=False, soft_wrap=True)
 
 
-def _nodes(found: LoadResult) -> Table:
-    table = Table("node", "answered" if found.target.answered else "handled", "share", "failed")
-    total = sum(good for good, _ in found.nodes.values())
-    for name, (good, bad) in found.nodes.items():
-        table.add_row(Text(printable(name)), f"{good:,}", f"{good / max(1, total):.1%}", f"{bad:,}")
+def _table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> Table:
+    table = Table(*columns)
+    for row in rows:
+        table.add_row(*(Text(printable(cell)) for cell in row))
     return table
+
+
+def _html_table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    body = "".join("<tr>" + "".join(f"<td>{escape(cell)}" for cell in row) for row in rows)
+    return f"<table><tr><th>{'<th>'.join(columns)}{body}</table>"
+
+
+def _nodes(found: LoadResult) -> tuple[Sequence[str], list[Sequence[str]]]:
+    """Return the columns and rows of the table of nodes."""
+    columns = ["node", "answered" if found.target.answered else "handled", "share"]
+    if not found.target.jobs:  # A failed job names its bidders, but not their nodes.
+        columns.append("failed")
+    total = max(1, sum(good for good, _ in found.nodes.values()))
+    rows = ((name, f"{good:,}", f"{good / total:.1%}", f"{bad:,}") for name, (good, bad) in found.nodes.items())
+    return columns, [row[: len(columns)] for row in rows]
+
+
+def _bidders(jobs: JobOutcomes) -> Iterator[Sequence[str]]:
+    for name, bidder in sorted(jobs.bidders.items()):
+        done, share = f"{bidder.prices.count:,}", f"{jobs.share(bidder):.1%}"
+        price = _price(bidder.prices.mean) if bidder.prices.count else "-"
+        yield name, bidder.policy or "-", done, share, price, f"{bidder.refused:,}", f"{bidder.failed:,}"
+
+
+def _price(price: float) -> str:
+    return f"{price:,.2f}" if price >= 1 else f"{price:.3g}"
 
 
 def _lines(found: LoadResult) -> Iterator[str]:
@@ -82,6 +112,10 @@ def _lines(found: LoadResult) -> Iterator[str]:
     )
     for kind, (count, why) in found.failures.items():
         yield f"  {count:,} {kind}: {why}"
+    if target.jobs:
+        yield f"jobs without a bid: {target.jobs.without_bid:,}"
+        if prices := target.jobs.prices.summary():
+            yield f"prices: {', '.join(f'{name} {_price(price)}' for name, price in prices.items())}"
     for name, value in target.facts.items():
         yield f"{name}: {shown(value)}"
     if found.broker_only:
@@ -155,11 +189,11 @@ def page(found: LoadResult, lines: list[str]) -> str:
     seconds = moments[0].seconds if moments else 1
     good = {moment.begin_s: moment.answered for moment in moments}
     bad = {moment.begin_s: moment.failed for moment in moments}
-    rows = "".join(f"<tr><td>{escape(name)}<td>{good_:,}<td>{bad_:,}" for name, (good_, bad_) in found.nodes.items())
     sections = (
         "".join(f"<p><b>{escape(line)}</b></p>" for line in lines),
         "".join(f"<p>{escape(line)}</p>" for line in _lines(found)),
-        f"<table><tr><th>node<th>succeeded<th>failed{rows}</table>" if rows else "",
+        _html_table(*_nodes(found)) if found.nodes else "",
+        _html_table(BIDDER_COLUMNS, _bidders(target.jobs)) if target.jobs else "",
         chart.section(
             "Latency over time",
             "Messages are grouped by the time at which they were due. Red: p99. Grey: median.",

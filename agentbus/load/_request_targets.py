@@ -7,7 +7,8 @@ import json
 import time
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncGenerator, Callable, Mapping
+from contextlib import asynccontextmanager
 from types import TracebackType
 from typing import TYPE_CHECKING, Generic, Self, TypeVar
 
@@ -22,6 +23,7 @@ from ..messaging._requests._request_call import RequestCall
 from ..runtime._node import Node
 from ._event_outcomes import EventHandling
 from ._generator import ScheduledMessage
+from ._job_outcomes import JobOutcomes
 from ._latency_histograms import Latencies
 
 if TYPE_CHECKING:
@@ -92,6 +94,7 @@ class Target(ABC, Generic[M]):
         swamped: whether the agents were still working when the test stopped waiting.
         dropped: the number of messages that full mailboxes dropped.
         handling: the subscribers' work. It is None for requests, and if no subscriber reports statistics.
+        jobs: the bidders and prices, or None if the messages are not jobs.
     """
 
     what = "requests"
@@ -110,6 +113,7 @@ class Target(ABC, Generic[M]):
         self.gone: list[str] = []
         self.swamped = False
         self.handling: EventHandling | None = None
+        self.jobs: JobOutcomes | None = None
 
     @abstractmethod
     async def act(self, sending: ScheduledMessage) -> float | None:
@@ -188,32 +192,40 @@ class StreamingRequests(Target[Message]):
     async def begin(self, generator: Generator) -> None:
         self._generator = generator
 
-    async def act(self, sending: ScheduledMessage) -> float:
+    @asynccontextmanager
+    async def _stream(self, message: Message) -> AsyncGenerator[Answer[Message]]:
+        """Open the reply to a message, and count its sender if the block succeeds."""
         port, calls = self.node.port, list[StreamingCall]()
-        request = self.messages(sending.number)
 
         def ask(reading: ChunkQueue) -> list[StreamingCall]:
-            route = port.route_to(request, self._reply, self._agent or None, 0, IN_TIME)
+            route = port.route_to(message, self._reply, self._agent or None, 0, IN_TIME)
             idle_s = self._timeout_s
             calls.append(StreamingCall(port, reading, route.what, of=route.to, idle_s=idle_s, timeout_s=LONGEST_S))
-            port.ask(route, request, calls[0], LONGEST_S, "")
+            port.ask(route, message, calls[0], LONGEST_S, "")
             return calls
 
+        async with Answer(port, self._reply, lambda: None, ask) as answer:
+            yield answer
+        for _, epoch in calls[0].responders or {}:
+            self._answered[epoch] += 1
+
+    async def act(self, sending: ScheduledMessage) -> float:
         first_s, last_s, count = 0.0, 0.0, 0
         until_s = self._generator.until_s + self._timeout_s if self._generator is not None else 0.0
         cutoff = asyncio.timeout(None)
-        try:
-            async with cutoff, Answer(port, self._reply, lambda: None, ask) as answer:
-                async for _ in answer:
-                    last_s = self._last_s = time.monotonic()
-                    if not count:  # Before the first chunk, only the idle timeout applies.
-                        first_s = last_s
-                        cutoff.reschedule(port.bus.loop.time() + until_s - first_s)
-                    count += 1
-                    self._parts += 1
-        except TimeoutError:
-            if not cutoff.expired():
-                raise
+        async with self._stream(self.messages(sending.number)) as answer:
+            try:
+                async with cutoff:
+                    async for _ in answer:
+                        last_s = self._last_s = time.monotonic()
+                        if not count:  # Before the first chunk, only the idle timeout applies.
+                            first_s = last_s
+                            cutoff.reschedule(asyncio.get_running_loop().time() + until_s - first_s)
+                        count += 1
+                        self._parts += 1
+            except TimeoutError:
+                if not cutoff.expired():
+                    raise
         now = self._last_s = time.monotonic()
         if cutoff.expired():
             self._left_open += 1
@@ -221,8 +233,6 @@ class StreamingRequests(Target[Message]):
             self._whole.add(now - sending.due_s)
         if count > 1:
             self._gaps.add((last_s - first_s) / (count - 1))
-        for _, epoch in calls[0].responders or {}:
-            self._answered[epoch] += 1
         return first_s or now
 
     @property
@@ -258,7 +268,7 @@ class JsonRequests(Target[object]):
         number = bus.take_numbers(1)
         bus.calls.add(number, call)
         try:
-            bus.transport.send(self._subject, body, f"{bus.inbox}_{number}_1", {"Content-Type": JSON_CONTENT})
+            bus.transport.send(self._subject, body, bus.plain_reply_subject(number), {"Content-Type": JSON_CONTENT})
             await call.future
         finally:
             call.end()

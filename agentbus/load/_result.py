@@ -181,6 +181,7 @@ class LoadResult:
             "more_latencies_ms": {name: latencies.summary() for name, latencies in self.target.more.items()},
             "facts": self.target.facts,
             "nodes": {name: {"answered": good, "errors": bad} for name, (good, bad) in self.nodes.items()},
+            **({"jobs": self.target.jobs.document()} if self.target.jobs else {}),
             "broker_ms": self.broker.summary(),
             "limit": asdict(limit),
             "generator": asdict(one.strain),

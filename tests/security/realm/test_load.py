@@ -10,6 +10,7 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, rpc
 from bench._harness.realm_servers import World
+from tests.bidding.cabs import Cab
 from tests.cli.commands import agentbus
 
 pytestmark = pytest.mark.slow
@@ -37,3 +38,12 @@ async def test_a_load_test_has_an_identity(world: World, tmp_path: Path) -> None
     assert (ended.status, told["answered"]) == (0, 40), ended.err
     assert told["nodes"] == {"hall": {"answered": 40, "errors": 0}}
     assert greeter.senders == {"desk"}
+
+
+async def test_jobs_are_offered_with_an_identity_and_without_local_types(world: World, tmp_path: Path) -> None:
+    world.credentials("desk", "operator", ()).save(tmp_path / "desk.id")
+    words = ("--jobs", "Ride", "--rate", "20", "--duration", "0.5", "--json")
+    async with world.node("rank", {"cab": Cab(3)}):
+        ended = await agentbus("load", "--identity", str(tmp_path / "desk.id"), *words)
+    assert ended.status == 0, ended.err
+    assert json.loads(ended.out)["jobs"]["bidders"]["cab"]["done"] == 10

@@ -3,7 +3,14 @@
 AGENT, TYPE and JSON are as in `agentbus call`. In the JSON, {{number}} becomes the message's number, counted from 0,
 and {{number%100}} becomes that number modulo 100. Other double braces are sent unchanged, with a warning.
 
-A test with requests starts with one trial request that is not counted.
+A test with requests or jobs starts with one trial message that is not counted. The first 100,000 messages of --data, up
+to 8 MiB, are checked before the test. Later messages are read as they are sent, which lowers the generator's highest
+rate. If one of them is invalid, the test ends with its results so far and status 2.
+
+--jobs offers each message as a job, and awards it to the lowest bid. The latency includes the bidding, and --timeout is
+the job's deadline. The report adds the prices, the jobs without a bid, and each bidder's share of the completed jobs.
+Copies of an agent count as one bidder, and a subcontracted job counts for the agent that did it. A job without a bid
+is an error. A job that timed out counts for no bidder.
 
 Test only your own systems. The command needs an extra: pip install "agentbus-network[load]". See
 docs/guides/load-tests.md.
@@ -42,6 +49,7 @@ the operator role.
 from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
+from math import inf
 
 from agentbus.runtime._run_entry_point import on_best_loop
 
@@ -58,11 +66,16 @@ PATTERNS = ("request", "parts", "event", "durable")
 
 
 def configure(parser: ArgumentParser) -> None:
-    parser.usage = "agentbus load [OPTIONS] AGENT TYPE [JSON]\n       agentbus load [OPTIONS] --any TYPE [JSON]"
+    forms = ("AGENT", "--any", "--jobs")
+    parser.usage = "\n       ".join(f"agentbus load [OPTIONS] {form} TYPE [JSON]" for form in forms)
     parser.add_argument(
         "words", nargs="+", metavar="AGENT TYPE [JSON]", help="the agent's name, the message type, and the message"
     )
     parser.add_argument("--any", action="store_true", help="send to any agent that handles the type")
+    parser.add_argument("--jobs", action="store_true", help="offer the messages as jobs, for which the agents bid")
+    parser.add_argument(
+        "--value", type=float, metavar="PRICE", help="with --jobs, the most to pay for a job (default: no limit)"
+    )
     parser.add_argument(
         "--data",
         metavar="FILE",
@@ -132,10 +145,24 @@ def execute(arguments: Namespace) -> int:
     from ._runner import LoadCommand
 
     agent, kind, text = _words(arguments)
+    _check_job_options(arguments)
     _settle(arguments)
-    command = LoadCommand(arguments, agent, kind, text)
-    on_best_loop(command.run())
+    try:
+        command = LoadCommand(arguments, agent, kind, text)
+        on_best_loop(command.run())
+    except MemoryError:
+        raise UsageError("the messages do not fit into memory. Use smaller messages, or lower --in-flight.") from None
     return command.status
+
+
+def _check_job_options(arguments: Namespace) -> None:
+    if arguments.jobs and (arguments.topic is not None or arguments.pattern not in (None, "parts")):
+        raise UsageError("jobs are neither events nor plain requests. With --jobs, leave out --topic and --pattern.")
+    if arguments.value is not None:
+        if not arguments.jobs:
+            raise UsageError("only jobs have a value. Add --jobs, or leave out --value.")
+        if not 0 <= arguments.value < inf:
+            raise UsageError(f"--value {arguments.value:g} is not a price. Give a finite number of at least 0.")
 
 
 def _settle(arguments: Namespace) -> None:
@@ -149,9 +176,10 @@ def _settle(arguments: Namespace) -> None:
 
 def _words(arguments: Namespace) -> tuple[str, str, str | None]:
     words: list[str] = list(arguments.words)
-    wanted = 1 if arguments.any else 2
+    recipient = "--jobs" if arguments.jobs else "--any" if arguments.any else "AGENT"
+    wanted = 2 if recipient == "AGENT" else 1
     if not wanted <= len(words) <= wanted + 1:
-        form = "--any TYPE [JSON]" if arguments.any else "AGENT TYPE [JSON]"
+        form = f"{recipient} TYPE [JSON]"
         raise UsageError(f"wrong number of arguments. Write agentbus load {form}, with the JSON between single quotes")
-    agent = "" if arguments.any else words.pop(0)
+    agent = words.pop(0) if recipient == "AGENT" else ""
     return agent, words[0], words[1] if len(words) == 2 else None

@@ -1,53 +1,58 @@
-"""Build the messages of a load test from the command line or from a data file."""
+"""Build the messages of a load test from the command line or from a data file.
+
+The first messages of a file are checked and built before the test, so that a mistake is reported at once and sending is
+cheap. The rest of a large file is read while the test runs.
+"""
 
 from __future__ import annotations
 
 import json
 import re
 from collections.abc import Callable, Sequence
-from typing import Any, Generic, NamedTuple, TypeVar, cast
+from copy import copy
+from typing import Generic, NamedTuple, TypeVar
 
 from ..._error_output import UsageError
-from ..._input_reading import STANDARD_INPUT, read_input
+from ._message_file import FORMATS, NUMBER, MessageReader, MessageText
 
 M = TypeVar("M")
-_NUMBER = re.compile(r"\{\{\s*number\s*(?:%\s*(0*[1-9]\d*)\s*)?\}\}")
+PRELOADED = 100_000
+PRELOADED_CHARACTERS = 8 << 20
+"""The messages that are built before the test are limited by their number and by their total length."""
 _MEANT = re.compile(r"\{\{\s*number\s*(?:[^\w\s{}][^{}]*)?\}\}", re.IGNORECASE)
 """Matches a mistyped placeholder, such as `{{number+1}}` or `{{Number}}`. Other text in braces is sent as it is."""
 _BRACES = re.compile(r"\{\{[^{}]*\}\}")
-_ENTRY = re.compile(r"[^\s,]")
-"""Matches the start of an array's next entry, or the end of the array."""
-_LINES = "write one JSON object a line, or one array of them"
 
 
-class MessageText(NamedTuple):
-    """The JSON text of a message and its place in the input file. `where` is empty for the command line."""
+class MessageTexts(NamedTuple):
+    """The texts to send in rotation. `rest` is positioned after the `preloaded` texts, unless these are all."""
 
-    text: str
-    where: str = ""
-
-    @property
-    def numbered(self) -> bool:
-        """Whether the text contains a ``{{number}}`` placeholder."""
-        return "{{" in self.text and _NUMBER.search(self.text) is not None
-
-    def of(self, number: int) -> str:
-        """Return the text with the message number filled in."""
-        return _NUMBER.sub(lambda found: str(number % int(found[1]) if found[1] else number), self.text)
+    preloaded: Sequence[MessageText]
+    rest: MessageReader | None = None
 
 
-def read_texts(text: str | None, file: str | None) -> list[MessageText]:
-    """Return the texts to send in rotation. Raises `UsageError`."""
+def read_texts(text: str | None, file: str | None) -> MessageTexts:
+    """Return the texts of the command line or of the data file. Raises `UsageError`."""
     if text is not None and file is not None:
         raise UsageError("the messages are in --data: leave the JSON out")
     if file is None and text != "-":
-        return [MessageText("{}" if text is None else text)]
-    return _in(read_input("-"), STANDARD_INPUT) if file is None or file == "-" else _in(read_input(file), file)
+        return MessageTexts([MessageText("{}" if text is None else text)])
+    reader = MessageReader("-" if file is None else file)
+    preloaded: list[MessageText] = []
+    characters = 0
+    for message in reader:
+        preloaded.append(message)
+        characters += len(message.text)
+        if len(preloaded) >= PRELOADED or characters >= PRELOADED_CHARACTERS:
+            return MessageTexts(preloaded, reader)
+    if not preloaded:
+        raise UsageError(f"{reader.name} has no message: {FORMATS}")
+    return MessageTexts(preloaded)
 
 
 def placeholder_warning(texts: Sequence[MessageText]) -> str:
     """Return a warning about text in braces that may be a misspelt placeholder, or an empty string."""
-    braces = (_BRACES.findall(_NUMBER.sub("", text.text)) for text in texts if "{{" in text.text)
+    braces = (_BRACES.findall(NUMBER.sub("", text.text)) for text in texts if "{{" in text.text)
     first, *more = dict.fromkeys(each for found in braces for each in found) or ("",)
     if not first:
         return ""
@@ -55,78 +60,51 @@ def placeholder_warning(texts: Sequence[MessageText]) -> str:
     return f"{first}{others} is sent as text. For the message's number, write {{{{number}}}} or {{{{number%100}}}}"
 
 
-def _in(text: str, name: str) -> list[MessageText]:
-    """Split the text of a file into messages."""
-    try:
-        whole: Any = json.loads(text)
-    except (ValueError, RecursionError):
-        found = _with_numbers(text, name)
-        if found is None:
-            # `splitlines` would also split at other line separators, which a JSON string may contain.
-            lines = enumerate(text.split("\n"), 1)
-            found = [
-                MessageText(_unquoted(line.strip()), f"{name}, line {number}") for number, line in lines if line.strip()
-            ]
-    else:
-        entries = cast("list[Any]", whole) if isinstance(whole, list) else [whole]
-        written = (json.dumps(entry, ensure_ascii=False) for entry in entries)
-        found = [MessageText(entry, f"{name}, message {number}") for number, entry in enumerate(written, 1)]
-    if not found:
-        raise UsageError(f"{name} has no message: {_LINES}")
-    return found
-
-
-def _with_numbers(text: str, name: str) -> list[MessageText] | None:
-    """Split an array or a single object that is valid JSON except for ``{{number}}`` placeholders.
-
-    Returns None if the text must be read line by line. Raises `UsageError` for an invalid array.
-    """
-    masked = _NUMBER.sub(lambda found: "1" * len(found[0]), text)  # The mask preserves every position.
-    is_array, decoder = masked.lstrip().startswith("["), json.JSONDecoder()
-    try:
-        decoder.decode(masked)
-    except json.JSONDecodeError as error:
-        if not is_array or error.msg == "Extra data":
-            return None
-        raise UsageError(f"{name}, line {error.lineno}: not JSON: {error.msg} (column {error.colno})") from None
-    except (ValueError, RecursionError):
-        return None
-    if not is_array:
-        return [MessageText(text.strip(), f"{name}, message 1")]
-    found: list[MessageText] = []
-    end = masked.index("[") + 1
-    while (begin := _ENTRY.search(masked, end)) is not None and begin[0] != "]":
-        _, end = decoder.raw_decode(masked, begin.start())
-        found.append(MessageText(text[begin.start() : end], f"{name}, message {len(found) + 1}"))
-    return found
-
-
-def _unquoted(line: str) -> str:
-    """Undo the quoting of a spreadsheet cell, which is enclosed in quotes and has its own quotes doubled."""
-    return line[1:-1].replace('""', '"') if line.startswith('"{""') and line.endswith('}"') else line
-
-
 class MessageTemplates(Generic[M]):
-    """Builds the message for each message number. A message without a placeholder is built only once.
+    """Builds the message for each message number. A preloaded message without a placeholder is built only once.
 
     Args:
         texts: the texts to send in rotation.
         make: builds a message from JSON text. It may raise `UsageError`.
+        on_invalid: called with the error if a message that was not preloaded is invalid.
 
     Raises:
         UsageError: a line is not a valid message. The error names the line.
     """
 
-    def __init__(self, texts: Sequence[MessageText], make: Callable[[str], M]) -> None:
-        self._texts = texts
+    def __init__(self, texts: MessageTexts, make: Callable[[str], M], on_invalid: Callable[[UsageError], None]) -> None:
+        self._texts, self._rest = texts
         self._make = make
-        first = [self._made(text, number) for number, text in enumerate(texts)]
-        self._ready: list[M | None] = [None if text.numbered else made for text, made in zip(texts, first, strict=True)]
+        self._on_invalid = on_invalid
+        self._reader: MessageReader | None = None
+        self._count = None if self._rest else len(self._texts)  # None until the end of the file is reached
+        self._ready: list[M | None] = []
+        for number, text in enumerate(self._texts):
+            message = self._made(text, number)
+            self._ready.append(None if text.numbered else message)
 
     def __call__(self, number: int) -> M:
-        place = number % len(self._texts)
-        ready = self._ready[place]
-        return self._make(self._texts[place].of(number)) if ready is None else ready
+        place = number % self._count if self._count else number
+        if place < len(self._ready):
+            ready = self._ready[place]
+            return self._make(self._texts[place].of(number)) if ready is None else ready
+        try:
+            text = self._read(place)
+            return self(number) if text is None else self._made(text, number)
+        except UsageError as error:
+            self._on_invalid(error)
+            raise
+
+    def _read(self, place: int) -> MessageText | None:
+        """Return a text that was not preloaded. If the file ends before it, record the file's length instead."""
+        assert self._rest is not None
+        if self._reader is None or self._reader.count > place:  # Another rotation or another test has started.
+            self._reader = copy(self._rest)
+        for text in self._reader:
+            if self._reader.count > place:
+                return text
+        self._count = self._reader.count
+        return None
 
     def _made(self, text: MessageText, number: int) -> M:
         written, where = text.of(number), f"{text.where}: " if text.where else ""
@@ -138,7 +116,7 @@ class MessageTemplates(Generic[M]):
             try:
                 json.loads(written)
             except (ValueError, RecursionError) as error:
-                raise UsageError(f"{where}not JSON: {error}: {_LINES}") from None
+                raise UsageError(f"{where}not JSON: {error}: {FORMATS}") from None
         try:
             return self._make(written)
         except UsageError as error:

@@ -85,6 +85,7 @@ class LoadCommand:
         self._plan = self._planned()
         self._stop = asyncio.Event()
         self._last = (0, 0, 0)
+        self._invalid: UsageError | None = None
 
     def _planned(self) -> LoadPlan:
         arguments = self._arguments
@@ -103,12 +104,12 @@ class LoadCommand:
         arguments = self._arguments
         known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
         async with asker(arguments, NAME) as node:
-            finder = TargetResolver(node, arguments, known, self._agent, self._kind, self._texts)
+            finder = TargetResolver(node, arguments, known, self._agent, self._kind, self._texts, self._abort)
             make = await finder.find()
             if any(each.measure == "backlog" for each in self._fail_if) and make().answered:
                 raise UsageError("a backlog is measured only for events. For requests, limit the latency: 'p99>50ms'")
             names = await finder.names()
-            if text := placeholder_warning(self._texts):
+            if text := placeholder_warning(self._texts.preloaded):
                 output.note(text)
             hear_no_more = on_signal(self._stop.set)
             try:
@@ -121,6 +122,13 @@ class LoadCommand:
             finally:
                 hear_no_more()
         self._tell(found, finding)
+        if self._invalid is not None:
+            raise self._invalid
+
+    def _abort(self, error: UsageError) -> None:
+        """End the test at the first invalid message of a large file."""
+        self._invalid = self._invalid or error
+        self._stop.set()
 
     async def _search(self, make: Make, names: dict[int, str], limit: Condition) -> MaxRateResult:
         rate = self._plan.rate

@@ -1,4 +1,7 @@
-"""Choose the target of a load test: requests if the agent replies to the type, and events if it subscribes to it."""
+"""Choose the target of a load test.
+
+Without ``--jobs``, the test sends requests if the agent replies to the type, and events if it subscribes to the type.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from agentbus._inspection._discovery import Service, read_services
+from agentbus._inspection._discovery import Census, Service, read_services
 from agentbus.agents._send_argument_validation import names_stream
 from agentbus.errors import (
     AgentBusError,
@@ -25,7 +28,9 @@ from agentbus.errors import (
 from agentbus.load._event_outcomes import SubscriberCounts
 from agentbus.load._event_targets import DurableEvents, LiveEvents, ReceiveCounts, StatisticsPoller
 from agentbus.load._generator import ScheduledMessage
+from agentbus.load._job_targets import JobOffer, Jobs, StreamingJobs
 from agentbus.load._request_targets import JsonRequests, Requests, StreamingRequests, Target
+from agentbus.messaging._encoding._serialization import full_name as name_of
 from agentbus.runtime._node import Node
 
 from ..._common_options import read_json
@@ -33,7 +38,7 @@ from ..._error_output import UsageError
 from ..._types._endpoint_lookup import DISCOVERY_S, endpoint_of, link_of
 from ..._types._message_type_registry import KnownTypes, only
 from ..._types._remote_type_resolver import described_by, learn_signed
-from ._message_templates import MessageTemplates, MessageText
+from ._message_templates import MessageTemplates, MessageTexts
 from ._subscriber_discovery import EventSubscriber, SubscriberCensus, describe_subscribed_types, read_subscribers
 
 Make = Callable[[], Target[Any]]
@@ -47,11 +52,18 @@ class TargetResolver:
         arguments: the command's parsed arguments.
         known: the known types. The agent's types are added to them.
         agent, kind: the recipient (empty for any agent) and the message type.
-        texts: the messages.
+        texts, on_invalid: see `MessageTemplates`.
     """
 
     def __init__(
-        self, node: Node, arguments: Namespace, known: KnownTypes, agent: str, kind: str, texts: Sequence[MessageText]
+        self,
+        node: Node,
+        arguments: Namespace,
+        known: KnownTypes,
+        agent: str,
+        kind: str,
+        texts: MessageTexts,
+        on_invalid: Callable[[UsageError], None],
     ) -> None:
         self._node = node
         self._arguments = arguments
@@ -59,10 +71,13 @@ class TargetResolver:
         self._agent = agent
         self._kind = kind
         self._texts = texts
+        self._on_invalid = on_invalid
         self._link = link_of(node, arguments)
 
     async def find(self) -> Make:
         """Return a factory that creates the target of each test. Raises if the agent cannot be reached."""
+        if self._arguments.jobs:
+            return await self._jobs()
         pattern = self._arguments.pattern
         if pattern in ("event", "durable") or (pattern is None and self._arguments.topic is not None):
             ears = await self._ears()
@@ -95,7 +110,7 @@ class TargetResolver:
         answers: list[bytes] = []
         subject = f"$SRV.INFO.{self._agent}" if self._agent else "$SRV.INFO"
         with suppress(Unauthorized):  # An identity that may not use discovery may still send.
-            answers = await self._link.collect(subject, timeout_s=DISCOVERY_S)
+            answers = await self._link.collect(subject, timeout_s=DISCOVERY_S, census=Census())
         return [service for service in read_services(answers, ()) if service.realm in ("", self._arguments.realm)]
 
     # -- requests --------------------------------------------------------------------------------------------------
@@ -129,11 +144,42 @@ class TargetResolver:
             return await self._plain(endpoint.subject)
 
     def _messages(self, full_name: str) -> MessageTemplates[Message]:
-        return MessageTemplates(self._texts, lambda text: self._known.parsed(full_name, text))
+        return MessageTemplates(self._texts, lambda text: self._known.parsed(full_name, text), self._on_invalid)
 
     async def _plain(self, subject: str) -> Make:
-        messages: MessageTemplates[object] = MessageTemplates(self._texts, read_json)
+        messages: MessageTemplates[object] = MessageTemplates(self._texts, read_json, self._on_invalid)
         return await _tried(partial(JsonRequests, self._node, messages, subject, self._arguments.timeout))
+
+    # -- jobs ------------------------------------------------------------------------------------------------------
+
+    async def _jobs(self) -> Make:
+        job_type, policies = await self._bidders()
+        bidder, timeout_s = min(policies), self._arguments.timeout
+        # The types come from the bidder's description, which is signed in a realm with identities.
+        description = await self._node.describe(bidder, timeout_s=max(DISCOVERY_S, timeout_s))
+        self._known.add_set(description.files.SerializeToString(), f"what agent {bidder!r} describes")
+        behavior = next((each for each in description.behaviors if name_of(each.request) == job_type), None)
+        if behavior is None:
+            raise AgentNotFound(f"a copy of agent {bidder!r} does not handle {job_type}. Stop or upgrade that copy.")
+        offer = JobOffer(behavior.reply, self._arguments.value, timeout_s, policies)
+        streams = self._arguments.pattern == "parts" or (behavior.parts and not behavior.joins)
+        # The trial job also makes the bidders known, so that the test's jobs do not wait for the whole bid window.
+        return await _tried(partial(StreamingJobs if streams else Jobs, self._node, self._messages(job_type), offer))
+
+    async def _bidders(self) -> tuple[str, dict[str, str]]:
+        """Return the full name of the job type, and the policy of each agent that bids for it."""
+        by_type: dict[str, dict[str, set[str]]] = {}
+        for service in await self._services():
+            for endpoint in service.endpoints:
+                if policy := service.policies.get(endpoint.name):
+                    by_type.setdefault(endpoint.request, {}).setdefault(service.name, set()).add(policy)
+        job_type = only(self._kind, by_type)
+        if job_type is None:
+            remedy = "Start an agent with a policy for it, and check --realm. With identities, use an operator."
+            if by_type:
+                remedy = f"Write --jobs TYPE [JSON] with one of these types: {', '.join(sorted(by_type))}."
+            raise AgentNotFound(f"no agent bids for jobs of type {self._kind!r}. {remedy}")
+        return job_type, {name: ", ".join(sorted(policies)) for name, policies in by_type[job_type].items()}
 
     # -- events ----------------------------------------------------------------------------------------------------
 
