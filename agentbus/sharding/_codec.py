@@ -91,12 +91,23 @@ def decode_attest(body: bytes) -> Attest | None:
 
 def to_report(report: Report) -> ShardReport:
     return ShardReport(
-        job=report.job, agent=report.peer.name, node=report.node, epoch=report.peer.epoch, holds=report.holds
+        job=report.job,
+        agent=report.peer.name,
+        node=report.node,
+        epoch=report.peer.epoch,
+        holds=report.holds,
+        paused=sorted(report.paused),
     )
 
 
 def from_report(report: ShardReport) -> Report:
-    return Report(job=report.job, peer=PeerId(report.agent, report.epoch), node=report.node, holds=tuple(report.holds))
+    return Report(
+        job=report.job,
+        peer=PeerId(report.agent, report.epoch),
+        node=report.node,
+        holds=tuple(report.holds),
+        paused=frozenset(report.paused),
+    )
 
 
 def to_status(job: str, shards: list[Progress]) -> ShardStatus:

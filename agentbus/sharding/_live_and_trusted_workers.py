@@ -81,15 +81,17 @@ class WorkerView:
         later = any(other.name == peer.name and other.epoch > peer.epoch for other in self._alive)
         return later or peer in self._seen
 
-    def candidates(self, holds: int) -> list[Candidate]:
-        """Return the workers that are alive, have reported, and are not quarantined. This worker has `holds` shards."""
+    def candidates(self, holds: int, paused: frozenset[int] = frozenset()) -> list[Candidate]:
+        """Return the workers that are alive, have reported, and are not quarantined. The arguments are for `me`."""
         found: list[Candidate] = []
         if self.trusted(self._me):
-            found.append(Candidate(peer=self._me, weight=self._weight(self._me), holds=holds))
+            found.append(Candidate(peer=self._me, weight=self._weight(self._me), holds=holds, paused=paused))
         for report, _ in self._reports.values():
             peer = report.peer
             if peer.name != self._me.name and peer in self._alive and self.trusted(peer):
-                found.append(Candidate(peer=peer, weight=self._weight(peer), holds=len(report.holds)))
+                found.append(
+                    Candidate(peer=peer, weight=self._weight(peer), holds=len(report.holds), paused=report.paused)
+                )
         return found
 
     def _weight(self, peer: PeerId) -> float:

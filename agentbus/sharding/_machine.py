@@ -35,11 +35,13 @@ class Candidate:
     Attributes:
         weight: Its relative share of the work. A normal worker has 1.
         holds: The number of shards that it reports holding.
+        paused: The shards for which it is not a candidate at present. It holds none of them.
     """
 
     peer: PeerId
     weight: float = 1.0
     holds: int = 0
+    paused: frozenset[int] = frozenset()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -100,7 +102,8 @@ class Ownership:
         mine = next((candidate for candidate in look.candidates if candidate.peer == self.me), None)
         if mine is None:
             return self._drop_all(look)
-        rankings = {shard: ranking(self._job.name, shard, look.candidates) for shard in range(self._job.shards)}
+        shards = (shard for shard in range(self._job.shards) if shard not in mine.paused)
+        rankings = {shard: ranking(self._job.name, shard, look.candidates) for shard in shards}
         room = self._config.limit - len(look.held) if self._config.limit else self._job.shards
         effects: list[Effect] = []
         alive = {candidate.peer for candidate in look.candidates}
@@ -183,7 +186,8 @@ class Ownership:
 
 def ranking(job: str, shard: int, candidates: Sequence[Candidate]) -> list[Candidate]:
     """Rank the candidates for a shard. A candidate of weight w ranks first for w / (sum of weights) of all shards."""
-    return sorted(candidates, key=lambda one: (-_score(job, shard, one), one.peer))
+    available = (one for one in candidates if shard not in one.paused)
+    return sorted(available, key=lambda one: (-_score(job, shard, one), one.peer))
 
 
 def _score(job: str, shard: int, candidate: Candidate) -> float:

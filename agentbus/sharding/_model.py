@@ -166,12 +166,13 @@ class Finding(Enum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Report:
-    """A worker's report: it is alive, and holds these shards."""
+    """A worker's report: it is alive, holds some shards, and does not take the `paused` shards."""
 
     job: str
     peer: PeerId
     node: str
     holds: tuple[int, ...]
+    paused: frozenset[int] = frozenset()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

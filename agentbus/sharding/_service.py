@@ -56,8 +56,8 @@ class ShardWorker(Agent):
 
     A new holder discards another worker's unverified segment without a conviction in two cases. Either the segment's
     checkpoint does not match its hash or makes `restore` or a later `step` raise an exception, or the holder has found
-    the segment to be wrong and its author is no longer running. If the exception persists afterwards, the worker's
-    supervision handles it.
+    the segment to be wrong and its author is no longer running. If the exception persists afterwards, the worker
+    pauses that shard (see docs/guides/sharding.md#an-input-that-fails).
 
     The attestations of a convicted worker no longer count, so an old segment can become unverified again. If its author
     is convicted too, that segment and all later segments are processed again.

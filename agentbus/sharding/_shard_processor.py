@@ -26,7 +26,7 @@ from structlog.typing import FilteringBoundLogger
 
 from .._lowlevel.storage import REFUSALS, unguessable_id
 from .._support._validation import check_bytes
-from ..errors import AgentBusError, CheckpointInvalid, Conflict, NotConnected, StorageFailed
+from ..errors import AgentBusError, CheckpointInvalid, Conflict, NotConnected, StorageFailed, error_text
 from ..peers import PeerId
 from ._job_streams import Journal
 from ._model import Claim, Finding, Segment, ShardConfig, digest_of
@@ -120,6 +120,20 @@ class Fenced(AgentBusError):
     """This worker must drop the shard, because it is quarantined or another worker has a later claim."""
 
 
+class StepFailed(Exception):
+    """The user's `step` has raised the exception that is this exception's cause.
+
+    Attributes:
+        sequence: The sequence number of the input.
+    """
+
+    def __init__(self, shard: int, sequence: int, error: Exception) -> None:
+        super().__init__(
+            f"step failed on input {sequence} of shard {shard}: {type(error).__name__}: {error_text(error)}"
+        )
+        self.sequence = sequence
+
+
 class ShardProcessor(Generic[S]):
     """Claims one shard, and commits its segments for as long as this worker holds the lease.
 
@@ -177,10 +191,10 @@ class ShardProcessor(Generic[S]):
         self._waits_for: type[Exception] | None = None  # the kind of error that was logged since the last write
 
     async def run(self) -> None:
-        """Works on the shard until it is cancelled. Raises `Fenced`, and exceptions of the user's code."""
+        """Works on the shard until it is cancelled. Raises `Fenced`, `StepFailed`, and the user's other exceptions."""
         while True:
             try:
-                await self._hold()
+                await self._hold_until_failure()
             except Conflict:
                 await asyncio.sleep(CONFLICT_S)  # then read the log to find the current holder
             except (StorageFailed, NotConnected) as error:
@@ -193,13 +207,27 @@ class ShardProcessor(Generic[S]):
         self._waits_for = type(error)
         await asyncio.sleep(self._config.leases.retry_s)
 
+    async def _hold_until_failure(self) -> None:
+        try:
+            await self._hold()
+        except StepFailed as failure:
+            # The inputs before the failing one still get their results. The failed step may have changed the state.
+            state = await self._take()
+            inputs = await self._next_inputs()
+            if earlier := [(number, body) for number, body in inputs if number < failure.sequence]:
+                await self._commit(state, earlier)
+            raise
+
+    async def _next_inputs(self) -> list[tuple[int, bytes]]:
+        return await self._journal.inputs(self.shard, self._log.position, self._config.segment_inputs)
+
     async def _hold(self) -> None:
         state = await self._take()
         while True:
             self._check()
             if self._rewind() is not None:
                 state = await self._take()
-            inputs = await self._journal.inputs(self.shard, self._log.position, self._config.segment_inputs)
+            inputs = await self._next_inputs()
             if not inputs:
                 await asyncio.sleep(self._config.idle_s)
                 continue
@@ -285,8 +313,11 @@ class ShardProcessor(Generic[S]):
         results: list[bytes] = []
         size = 0
         for number, body in inputs:
-            result = self._work.step(state, body)
-            check_bytes("the result of step", result)
+            try:
+                result = self._work.step(state, body)
+                check_bytes("the result of step", result)
+            except Exception as error:
+                raise StepFailed(self.shard, number, error) from error
             numbers.append(number)
             results.append(result)
             size += len(result)

@@ -2,7 +2,7 @@
 
 State machines (`Ownership`, `SpotCheckQueue`, `ShardLog` and `LeaseMachine`) make the decisions, and this module
 carries them out. `open` starts the tasks, and `close` ends them. `tick` raises the error of a failed task, so that the
-agent's supervision handles it.
+agent's supervision handles it. An error in the processing of a shard only pauses that shard.
 """
 
 from __future__ import annotations
@@ -14,8 +14,10 @@ from typing import Generic, TypeVar
 
 from .._concurrency._retry import repeat
 from .._concurrency._tasks import cancel_and_wait, spawn
+from .._lowlevel import node_local, traced
+from .._lowlevel.telemetry import HistoryWriter
 from ..agents._handler_context import Context
-from ..errors import AgentBusError, Closed, NotConnected
+from ..errors import AgentBusError, Closed, NotConnected, error_text
 from ..peers import PeerId, StandingView
 from ..storage import Bucket
 from ..storage.leases import Holder, Leases
@@ -25,6 +27,7 @@ from ._job_streams import Journal
 from ._live_and_trusted_workers import WorkerView
 from ._machine import Candidate, Drop, Ownership, OwnershipView, Take
 from ._model import Attest, Entry, Finding, Progress, Report, ShardConfig, ShardJob
+from ._paused_shards import PausedShards
 from ._result_log import ShardLog
 from ._shard_processor import Fenced, ShardProcessor, Work
 from ._spot_checker import Accusation, Key, SpotChecker
@@ -72,6 +75,7 @@ class ShardScheduler(Generic[S]):
         self._inspector = SpotChecker(work, ctx, self._journal, self._logs, self._fleet, config, accuse, self._condemn)
         self._ownership = Ownership(self._me, job, config, ctx.now() + config.report_s)
         self._holdings: dict[int, tuple[ShardProcessor[S], asyncio.Task[None]]] = {}
+        self._paused = PausedShards()
         self._tasks: list[asyncio.Task[None]] = []
         self._following: Consumption | None = None
         self._leases: Leases | None = None
@@ -175,7 +179,7 @@ class ShardScheduler(Generic[S]):
 
     def _look(self, now: float) -> None:
         self._fleet.look(now)
-        candidates = self._fleet.candidates(len(self._holdings))
+        candidates = self._fleet.candidates(len(self._holdings), self._paused.at(now))
         if now >= self._ownership.next_deadline() or self._decided:
             self._decide(candidates, now)
         if self._nudged and self._leases is not None:
@@ -204,7 +208,7 @@ class ShardScheduler(Generic[S]):
     def _acquired(self, key: str, token: int) -> None:
         shard = _shard(key)
         ctx = self._ctx
-        if self._closed:  # the lease was requested before closing
+        if self._closed or shard in self._paused.at(ctx.now()):  # the lease was requested earlier
             if self._leases is not None:
                 self._leases.lease(key).leave()
             return
@@ -250,13 +254,29 @@ class ShardScheduler(Generic[S]):
         if self._leases is not None:
             self._leases.lease(_key(shard)).leave()
         self._ownership.released(shard)
-        if task.cancelled():
-            return
-        with suppress(Fenced):
-            task.result()
+        error = None if task.cancelled() else task.exception()
+        if error is not None and not isinstance(error, Fenced | Closed):
+            self._pause(shard, error)
+
+    def _pause(self, shard: int, error: BaseException) -> None:
+        """Report a failed shard. A restart would fail on the same input, and would stop the other shards too."""
+        ctx = self._ctx
+        pause_s = self._paused.add(shard, ctx.now())
+        node_local(ctx, HistoryWriter).failure(
+            "failure", error, ctx.me, f"shard {shard}", details={"decision": "resume"}
+        )
+        ctx.log.error(
+            "a shard is paused because its processing failed",
+            job=self._job.name,
+            shard=shard,
+            error=f"{type(error).__name__}: {error_text(error)}",
+            pause_s=pause_s,
+            remedy="correct the worker's code, and restart it. For an invalid input, `step` must return a result too",
+            **traced(error),
+        )
 
     def _log_task_error(self, task: asyncio.Task[None]) -> None:
-        """Log the error of a finished task if no tick will raise it."""
+        """Log the error of a finished task if no tick will handle it."""
         error = None if task.cancelled() else task.exception()
         looked_at = not self._closed and any(held is task for _, held in self._holdings.values())
         if error is not None and not looked_at and not isinstance(error, Fenced | Closed):
@@ -338,7 +358,9 @@ class ShardScheduler(Generic[S]):
 
     async def _report(self, now: float) -> None:
         self._report_due_s = now + self._config.report_s
-        report = Report(job=self._job.name, peer=self._me, node=self._ctx.node, holds=self.held)
+        report = Report(
+            job=self._job.name, peer=self._me, node=self._ctx.node, holds=self.held, paused=self._paused.at(now)
+        )
         with suppress(NotConnected):
             await self._ctx.publish(to_report(report), topic=f"{self._job.name}.{self._me.name}")
 

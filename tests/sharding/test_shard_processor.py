@@ -79,7 +79,7 @@ class Broken(Chain):
         raise RuntimeError("a defect")
 
 
-def test_a_worker_that_supervision_gives_up_leaves_its_shards_to_others() -> None:
+def test_a_worker_with_a_defect_leaves_its_shards_to_others() -> None:
     inputs = batches(40)
 
     async def scenario(sim: Simulation) -> None:
@@ -91,7 +91,6 @@ def test_a_worker_that_supervision_gives_up_leaves_its_shards_to_others() -> Non
         await sim.until(lambda: sum(shard.committed for shard in other.progress()) == len(inputs), timeout_s=60.0)
         assert (await outcome(node.transport)).results() == plain_loop(inputs)
         assert other.held == tuple(range(JOB.shards))
-        await sim.stop("n0")  # the worker was closed before, and its stop hook closes it again
 
     Simulation(3, limit_s=300.0).run(scenario)
 

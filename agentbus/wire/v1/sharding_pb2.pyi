@@ -54,18 +54,20 @@ class ShardAttest(_message.Message):
     def __init__(self, segment: _Optional[int] = ..., by: _Optional[str] = ..., epoch: _Optional[int] = ...) -> None: ...
 
 class ShardReport(_message.Message):
-    __slots__ = ("job", "agent", "node", "epoch", "holds")
+    __slots__ = ("job", "agent", "node", "epoch", "holds", "paused")
     JOB_FIELD_NUMBER: _ClassVar[int]
     AGENT_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     HOLDS_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_FIELD_NUMBER: _ClassVar[int]
     job: str
     agent: str
     node: str
     epoch: int
     holds: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, job: _Optional[str] = ..., agent: _Optional[str] = ..., node: _Optional[str] = ..., epoch: _Optional[int] = ..., holds: _Optional[_Iterable[int]] = ...) -> None: ...
+    paused: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, job: _Optional[str] = ..., agent: _Optional[str] = ..., node: _Optional[str] = ..., epoch: _Optional[int] = ..., holds: _Optional[_Iterable[int]] = ..., paused: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ShardStatusRequest(_message.Message):
     __slots__ = ()
