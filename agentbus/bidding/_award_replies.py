@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Protocol
 
-from ..errors import AgentBusError
+from ..errors import AgentBusError, NoResponders
 from ..messaging._ports._reply_stream_reader import ChunkQueue, Item
 from ..messaging._requests._pending_calls import RequestCall
 from ._weighted_negotiation import name_of
@@ -38,6 +38,9 @@ class AwardCall(RequestCall):
         self.over = True
         self._buyer.replied(self._bidder, arriving=self.arriving)
         self._buyer.performed(self._bidder, kind, payload)
+
+    def nobody(self, note: str = "") -> None:
+        self.fail(NoResponders(f"agent {self.of!r} has stopped or disconnected since its bid. Offer the job again."))
 
     def fail(self, error: AgentBusError) -> None:
         self.over = True

@@ -24,7 +24,7 @@ from ..limits import Limits, Watcher
 from ..transports._interface import Confirming, FrameGuard, Headers, Subscription, Transport
 from ._encoding._inbound_message import Inbound, Listener
 from ._pipeline._frame_decoder import FrameDecoder, FrameSubscription
-from ._pipeline._frame_sender import FrameSender
+from ._pipeline._frame_sender import REPLY_SUFFIX, FrameSender
 from ._pipeline._large_message_receiver import LargeMessageReceiver
 from ._pipeline._large_message_sender import LargeMessageSender
 from ._pipeline._plain_client_replies import PlainClientReplies
@@ -41,6 +41,8 @@ END_S = 2.0
 """Seconds that each value of `Bus.shared` gets to finish its work when the node stops."""
 MAX_HOPS = 64
 """A longer chain of messages that cause one another is treated as a loop."""
+NAME_PROBES = ("presence", "0")
+"""Enrollers and gateways put these tokens in place of the epoch, to ask the broker whether any run of a node exists."""
 
 
 class Bus(FrameSender):
@@ -64,6 +66,7 @@ class Bus(FrameSender):
         pending: The requests that this node has accepted and not answered yet.
         heartbeats: Monitors the heartbeats of the agents that handle this node's requests.
         host_probes: Finds out which names have only one host.
+        started_s: The loop time at which this run of the node started.
         closed: Whether the node was stopped.
         settled: Set when the node's first agents have started.
         on_unheard: Called with an agent's name and the number of messages to it that had no subscriber.
@@ -97,6 +100,7 @@ class Bus(FrameSender):
         self.max_hops = max_hops
         self.limits = limits
         self.of_identities = False
+        self.started_s = self.loop.time()
         self.closed = False
         self.settled = asyncio.Event()
         self.on_unheard: Callable[[str, int], None] = lambda _agent, _count: None
@@ -168,14 +172,20 @@ class Bus(FrameSender):
         return f"{self.subjects.realm}.in.{node_of(node) if self._shares_names else node}.{epoch:x}"
 
     def open(self) -> None:
-        """Subscribe to the inbox. Raises `ConfigurationError` if the guard belongs to another node."""
+        """Subscribe to the inbox. Raises `ConfigurationError` if the guard belongs to another node.
+
+        Other nodes learn that a run has ended when the broker reports that its inbox has no subscriber. A newer epoch
+        would prove nothing, because two live processes may share a name. No pattern may therefore match the inbox of
+        another run. The reply subjects need a wildcard, so they have more tokens than an inbox.
+        """
         if isinstance(self.transport, Confirming):
             self.transport.count_by(lambda: self.counters.messages_sent)
         if self.guard is not None:
             self.guard.begin(self.transport, realm=self.subjects.realm, node=self.node, clock_us=self.clock_us)
-        patterns = [self.subjects.inbox(self.node)]
+        any_run = self.subjects.inbox(self.node)
+        patterns = [self.inbox, any_run + REPLY_SUFFIX, *(any_run.replace("*", token) for token in NAME_PROBES)]
         if self.of_identities:
-            patterns.append(patterns[0] + BROKER_ONLY)
+            patterns.append(any_run + BROKER_ONLY)
         self._inbox_subscriptions = [self.transport.subscribe(pattern, self.own_inbox.receive) for pattern in patterns]
 
     def watch(self, watcher: Watcher | None) -> None:

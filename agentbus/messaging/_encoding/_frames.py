@@ -71,15 +71,17 @@ class RequestOptions(NamedTuple):
         queue_ms: Milliseconds that a request may wait for its handler. The deadline then counts from the handler's
             start. With 0, it counts from the moment of sending.
         window: The initial credit for a streaming reply; 0 if the reply must be whole.
+        reply_type: The full name of the expected reply type; empty for any type.
     """
 
     queue_ms: int = 0
     window: int = 0
+    reply_type: str = ""
 
 
-@lru_cache(maxsize=64)  # there are four kinds of requests
-def _asking(queue_ms: int, window: int) -> RequestOptions:
-    return RequestOptions(queue_ms, window)
+@lru_cache(maxsize=64)  # The cache is small, because senders choose the strings that it keeps.
+def _asking(queue_ms: int, window: int, reply_type: str) -> RequestOptions:
+    return RequestOptions(queue_ms, window, reply_type)
 
 
 WHOLE = RequestOptions()
@@ -300,8 +302,9 @@ def encode_frame(frame: Frame) -> bytes:
             wire.parts.extend(frame.parts)
             wire.node = frame.node
     if frame.asking is not None:
-        queue_ms, window = frame.asking
+        queue_ms, window, reply_type = frame.asking
         wire.signs = True
+        wire.reply_type = reply_type
         if queue_ms:
             wire.queue_ms = queue_ms
         if window:
@@ -348,7 +351,8 @@ def _constant_fields(
     before = ONE + OneMessage(type=type_name, source=source, epoch=epoch, hops=hops).SerializeToString()
     if asking is None:
         return before, b""
-    return before, OneMessage(signs=True, queue_ms=asking.queue_ms, window=asking.window).SerializeToString()
+    options = OneMessage(signs=True, queue_ms=asking.queue_ms, window=asking.window, reply_type=asking.reply_type)
+    return before, options.SerializeToString()
 
 
 class SingleFrames:
@@ -376,7 +380,7 @@ def _decode_one(body: bytes) -> Frame:
         frame.answers = [answer]
     if wire.signs:
         frame.deadlines_ms = [deadline_ms]
-        frame.asking = _asking(wire.queue_ms, wire.window)
+        frame.asking = _asking(wire.queue_ms, wire.window, wire.reply_type)
     elif deadline_ms:
         frame.deadlines_ms = [deadline_ms]
     return frame
@@ -426,7 +430,7 @@ def decode_frame(body: bytes) -> Frame:
     if size == 1 and not (deadlines or answers) and len(stable_id := wire.stable_id) == STABLE_ID.size:
         frame.stable_id = stable_id
     if deadlines and wire.signs:
-        frame.asking = _asking(wire.queue_ms, wire.window)
+        frame.asking = _asking(wire.queue_ms, wire.window, wire.reply_type)
     if causes := wire.causes:
         frame.causes = [
             (

@@ -33,7 +33,7 @@ ENTRY_BYTES = MESSAGE_BYTES + DEADLINE_BYTES + ANSWER_BYTES + TRACE_BYTES + PART
 PART_ENTRY_BYTES = MESSAGE_BYTES + ANSWER_BYTES + PART_BYTES
 """The maximum bytes that a chunk adds besides its payload."""
 HEAD_BYTES = 160
-"""The maximum bytes of a frame's numbers and one entry of each column, without its type, source and messages."""
+"""The maximum bytes of a frame's numbers and one entry of each column, without its types, source and messages."""
 
 
 class MessageBatch:
@@ -105,7 +105,8 @@ class MessageBatch:
         self.type_name = type_name
         self.source = source
         self.hops = hops
-        self.overhead = len(type_name) + len(source) + len(node) + HEAD_BYTES + sealing
+        reply_type = "" if asking is None else asking.reply_type
+        self.overhead = len(type_name) + len(reply_type) + len(source) + len(node) + HEAD_BYTES + sealing
         self.limit = max(1, min(FRAME_BYTES, max_payload - self.overhead))
         self.room = self.limit - (ENTRY_BYTES - MESSAGE_BYTES)
         self.thread = 0

@@ -32,6 +32,8 @@ T = TypeVar("T")
 
 CROWDED_S = 0.02
 """Seconds of silence after which a burst of requests or replies has ended."""
+REPLY_SUFFIX = ".r"
+"""The last token of a request's reply subject. `Bus.open` explains why that subject is longer than the inbox."""
 
 
 @dataclass(slots=True)
@@ -101,7 +103,7 @@ class FrameSender:
         self.causes = CauseHistory(self.users.user)
         self.gathering: dict[tuple[str, str], MessageBatch] = {}
         self.storing: dict[object, float] = {}
-        self.reply_end = ""
+        self.reply_end = REPLY_SUFFIX
         self._on_malformed = on_malformed
         self._sealed_takers: tuple[Callable[[str, Frame], None], ...] = ()
         self._sequence = 1
@@ -132,6 +134,10 @@ class FrameSender:
         first = self._sequence
         self._sequence = first + count
         return first
+
+    def plain_reply_subject(self, number: int) -> str:
+        """Return the reply subject for a request without a frame. Every responder may publish to this subject."""
+        return f"{self.inbox}_{number}_1{REPLY_SUFFIX}"
 
     def hold(self) -> None:
         """Delay all further messages of this loop iteration until its end, so that they share one write."""

@@ -14,6 +14,7 @@ from .._requests._heartbeat_monitor import HeartbeatMonitor
 from .._requests._pending_calls import WITHOUT_FRAMES, CallRegistry
 from .._requests._quarantine import Standings, discard_quarantined
 from ._frame_decoder import FrameDecoder
+from ._frame_sender import REPLY_SUFFIX
 
 BROKER_ONLY = ".own.r"
 """The suffix of a request's reply subject in a realm with identities. It makes the subject six tokens long, and no role
@@ -101,7 +102,7 @@ class ReplyInbox:
         # Step 2: anything else names its requests only by the subject: the inbox, the first number and the count of
         # one frame. The inbox contains the epoch, so this also leaves out reports for an earlier process.
         prefix, first, count = ("", "", "")
-        parts = subject.removesuffix(BROKER_ONLY).rsplit("_", 2)
+        parts = subject.removesuffix(BROKER_ONLY).removesuffix(REPLY_SUFFIX).rsplit("_", 2)
         if len(parts) == 3:
             prefix, first, count = parts
         if prefix != self._inbox or not (_is_number(first) and _is_number(count)):

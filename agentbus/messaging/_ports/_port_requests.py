@@ -130,6 +130,8 @@ class RequestPort(PortBase):
             asking: What the caller accepts besides one whole reply; None for nothing else.
         """
         name = full_name(message)
+        if asking is not None:
+            asking = asking._replace(reply_type=full_name(reply))
         lane = self.lane(f"{subject}?{asking}", name, hops, subject, asking=asking)
         warn_of_default_package(self.bus.transport, full_name(reply))
         outcomes = self.bus.calls.outcomes.of(to, name)
@@ -298,7 +300,7 @@ class RequestPort(PortBase):
         try:
             sequence = bus.take_numbers(1)
             bus.calls.add(sequence, call)
-            bus.transport.send(subject, serialize(message), f"{bus.inbox}_{sequence}_1", {ANSWER: "whole"})
+            bus.transport.send(subject, serialize(message), bus.plain_reply_subject(sequence), {ANSWER: "whole"})
             type_name, payload = await call.future
             parsed = parse_reply(reply, full_name(reply), type_name, payload)
         except BaseException as error:
@@ -401,8 +403,10 @@ class RequestPort(PortBase):
         lane = route.lane
         payload = serialize(message)
         limit_ms = min(MAX_DEADLINE_MS, int(timeout_s * 1000) or 1) if timeout_s < inf else 0
-        if timeout_s > 2 * LOOK_S and not self.bus.calls.looks:
-            self.bus.calls.look_soon()
+        if timeout_s > 2 * LOOK_S:
+            call.sent_s = self.bus.loop.time()
+            if not self.bus.calls.looks:
+                self.bus.calls.look_soon()
         alone = route.alone
         if route.sampler is not None and (lane.payloads or self.bus.calls.open):
             alone = not route.sampler.may_batch(call, self.bus.loop.time())

@@ -19,8 +19,8 @@ from google.protobuf.message import DecodeError
 from ...errors import AgentBusError, Busy, DeadlineExceeded, SchemaMismatch
 from .._encoding._serialization import FAILURE_TYPE, Credit, LastPart, as_error, is_rejected
 from .._requests._call_outcomes import TargetOutcomes
-from .._requests._request_call import RequestCall, Responder, resume
-from ._port_requests import PATIENT, TIMED
+from .._requests._request_call import RequestCall, Responder, queue_timeout_text, resume
+from ._port_requests import PATIENT, QUEUE_S, TIMED
 from ._sending_port import Port
 
 WINDOW = 64
@@ -202,10 +202,17 @@ class StreamingCall(RequestCall):
         super().signed(responder, 0, begun=begun)
         if parts > responder.got and not responder.over:
             self._missing(responder, parts)
+        elif not begun and self._has_expired_in_queue(responder):
+            self._give_up(responder, DeadlineExceeded(f"{self.what}: {queue_timeout_text(responder.source)}"))
         elif responder.taken:
             # New credit shows the writer that a slow reader still reads. It also replaces a lost message.
             responder.until = max(responder.until, responder.taken + responder.window)
             self._grant(responder)
+
+    def _has_expired_in_queue(self, flow: ResponderStream) -> bool:
+        """The agent checks the limit only when a handler becomes free, which may never happen."""
+        waited_s = flow.heartbeat_s - flow.first_heartbeat_s
+        return self.timeout_s == inf and waited_s >= QUEUE_S and not (flow.over or flow.got)
 
     def _flow(self, source: str) -> ResponderStream:
         responders = (self.responders or {}).values()
@@ -302,6 +309,10 @@ class StreamingCall(RequestCall):
                 self.wait_until(min(following))
 
     def _late(self, why: str) -> None:  # pyright: ignore[reportIncompatibleMethodOverride]
+        for flow in (self.responders or {}).values():
+            if isinstance(flow, ResponderStream) and flow.queued and not flow.got:
+                why += f", because {queue_timeout_text(flow.source)}"
+                break
         self.fail(DeadlineExceeded(f"{self.what}: {why}{self.turn_hint()}"))
 
     def _end_if_all_over(self) -> None:

@@ -1,13 +1,19 @@
 """Detects requests whose responder died before its first heartbeat.
 
 Silence alone proves nothing. An agent of an older release sends no heartbeats, and an agent that blocks its event loop
-sends the first one late. So after three seconds of silence the node pings the agent, and fails the request only if the
-broker reports no subscriber. If other agents have the same name, the request waits until its deadline.
+sends the first one late. So after three seconds of silence the node pings the agent, and fails the request in two cases:
+
+* The broker reports no subscriber.
+* Every host of the name has started after the request was sent, so none of them can have the request. The broker gives
+  each ping to a random host. One reply from a new process therefore proves nothing, but a long series of them does.
+
+If an older process still hosts the name, the request waits until its deadline.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Sequence
 
 from ...errors import AgentBusError, DeadlineExceeded, NoResponders
@@ -23,6 +29,10 @@ LOOK_S = 0.5
 """Seconds between two checks."""
 PATIENCE_S = 2.0
 """Seconds after which an unanswered ping is repeated."""
+ROUNDING_S = 1e-6
+"""A process that has started at the same clock reading as a request must not count as newer through rounding."""
+PINGS_PER_HOST = 24
+"""Consecutive replies that are required for each new process. An older host is missed with a probability of 2**-24."""
 
 
 class FirstHeartbeatTimer:
@@ -59,7 +69,7 @@ class FirstHeartbeatTimer:
             elif now - max(since_s, self._linked_s) >= SILENCE_S and call.of not in self._asked:
                 silent.setdefault(call.of, []).append(call)
         for name, calls in silent.items():
-            self._ask(name, calls)
+            self.ask(name, _LivenessCheck(self, self._calls, calls))
         if self._since:
             self._look_soon()
 
@@ -67,11 +77,12 @@ class FirstHeartbeatTimer:
         self._due_s = self._loop.time() + LOOK_S
         self._deadlines.add(self, self._due_s)
 
-    def _ask(self, name: str, calls: Sequence[RequestCall]) -> None:
-        port = calls[0].port
+    def ask(self, name: str, check: _LivenessCheck) -> None:
+        """Ping an agent, and pass the outcome to `check`."""
+        port = check.calls[0].port
         assert port is not None
         self._asked.add(name)
-        port.ping(PingCall(self._loop.create_future(), name, _LivenessCheck(self, calls), PATIENCE_S))
+        port.ping(PingCall(self._loop.create_future(), name, check, PATIENCE_S))
 
     def answered(self, question: RequestCall) -> None:
         """Clean up after a ping has ended."""
@@ -86,25 +97,41 @@ class FirstHeartbeatTimer:
 
 
 class _LivenessCheck:
-    """Applies the outcome of one ping to the calls that wait for the pinged agent."""
+    """Applies the outcomes of a series of pings to the calls that wait for the pinged agent.
 
-    __slots__ = ("_calls", "_timer")
+    Attributes:
+        calls: The calls that none of the replying processes can have received.
+    """
 
-    def __init__(self, timer: FirstHeartbeatTimer, calls: Sequence[RequestCall]) -> None:
+    __slots__ = ("_epochs", "_registry", "_timer", "calls")
+
+    def __init__(self, timer: FirstHeartbeatTimer, registry: CallRegistry, calls: Sequence[RequestCall]) -> None:
         self._timer = timer
-        self._calls = calls
+        self._registry = registry
+        self._epochs: Counter[int] = Counter()  # the number of replies from each process
+        self.calls = calls
 
     def check_no_more(self) -> None:
         """Stop timing the calls. An agent of an older release may unsubscribe before it replies."""
-        self._timer.forget(self._calls)
+        self._timer.forget(self.calls)
 
-    def answered(self, call: RequestCall, error: AgentBusError | None) -> None:
-        """Fail the calls if the agent has no subscription left."""
+    def answered(self, call: PingCall, error: AgentBusError | None) -> None:
+        """Fail the calls if no process is left that can have them, or ping again if that is still possible."""
         self._timer.answered(call)
-        if not isinstance(error, NoResponders):
-            return
-        self._timer.forget(self._calls)
-        for each in self._calls:
+        if isinstance(error, NoResponders):
+            self._fail()
+        elif call.uptime_s:
+            started_s = call.future.get_loop().time() - call.uptime_s - ROUNDING_S
+            self.calls = [each for each in self.calls if each.sent_s < started_s and not each.future.done()]
+            self._epochs[self._registry.sender_epoch] += 1
+            if self._epochs.total() >= PINGS_PER_HOST * len(self._epochs):
+                self._fail()
+            elif self.calls:
+                self._timer.ask(call.of, self)
+
+    def _fail(self) -> None:
+        self._timer.forget(self.calls)
+        for each in self.calls:
             if not (each.responders or each.arriving):
                 why = f"{each.of!r} has ended without an answer: its process is gone"
                 each.fail(DeadlineExceeded(f"{each.what}: {why}"))

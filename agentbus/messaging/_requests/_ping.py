@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import Protocol
 
+from google.protobuf.message import DecodeError
+
 from ...errors import AgentBusError
-from .._encoding._serialization import FAILURE_TYPE
+from .._encoding._serialization import FAILURE_TYPE, Pace
 from ._request_call import RequestCall
 
 
@@ -17,25 +20,33 @@ class PingListener(Protocol):
         """The agent's node runs an older release, which does not know pings. `answered` is called next."""
         ...
 
-    def answered(self, call: RequestCall, error: AgentBusError | None) -> None:
+    def answered(self, call: PingCall, error: AgentBusError | None) -> None:
         """The ping has ended, with a reply or with `error`."""
         ...
 
 
 class PingCall(RequestCall):
-    """The call of a ping. Any reply counts, because an older node does not know `Pace` and replies with an error."""
+    """The call of a ping. Any reply counts, because an older node does not know `Pace` and replies with an error.
 
-    __slots__ = ("_asker",)
+    Attributes:
+        uptime_s: The seconds for which the replying node has been running; 0 if unknown.
+    """
+
+    __slots__ = ("_asker", "uptime_s")
 
     def __init__(
         self, future: asyncio.Future[tuple[str, bytes]], to: str, asker: PingListener, timeout_s: float
     ) -> None:
         super().__init__(future, f"a ping to {to!r}", timeout_s, to)
         self._asker = asker
+        self.uptime_s = 0.0
 
     def answer(self, kind: str, source: str, payload: bytes) -> None:
         if kind == FAILURE_TYPE:
             self._asker.check_no_more()
+        else:
+            with suppress(DecodeError):
+                self.uptime_s = Pace.FromString(payload).uptime_s
         self._end(None)
 
     def fail(self, error: AgentBusError) -> None:

@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextvars import ContextVar
+from math import inf
 from typing import Protocol, TypeVar
 
 from google.protobuf.message import DecodeError, Message
@@ -73,6 +74,8 @@ class Responder:
         where: The inbox of the agent's node.
         heartbeat_s: The loop time of the last heartbeat.
         begun_s: When the handler was first reported as started; None while the request is queued.
+        first_heartbeat_s: The loop time of the first heartbeat.
+        needs_approval: Whether a note has reported that the request waits for a person.
         waited: Whether any heartbeat reported the request as queued.
         parts: The number of chunks that the agent has produced.
         seen: Whether the view of the peers has listed the agent with this epoch.
@@ -85,7 +88,9 @@ class Responder:
         "begun_s",
         "detached",
         "epoch",
+        "first_heartbeat_s",
         "heartbeat_s",
+        "needs_approval",
         "over",
         "parts",
         "resumed",
@@ -101,12 +106,19 @@ class Responder:
         self.epoch = epoch
         self.where = where
         self.heartbeat_s = now
+        self.first_heartbeat_s = now
+        self.needs_approval = False
         self.begun_s: float | None = None
         self.parts = self.detached = 0
         self.seen = self.waited = False
         self.over = False
         self.turn: Signs.Turn | None = None
         self.resumed: asyncio.Task[None] | None = None
+
+    @property
+    def queued(self) -> bool:
+        """Whether the request was waiting for a free handler at the last heartbeat."""
+        return self.waited and self.begun_s is None and not (self.over or self.needs_approval)
 
 
 class RequestCall:
@@ -119,6 +131,7 @@ class RequestCall:
         bucket: The call's bucket in the node's deadline queue.
         deadlines: The deadline queue, for a call without a port.
         ends_s: The latest possible end of a call whose time in a queue does not count; 0 for other calls.
+        sent_s: When the request was sent. It is not recorded for calls that are too short to be monitored.
         due_s: The deadline while it is not scheduled yet; otherwise 0. Most calls end before it is scheduled.
         until_s: The extended deadline, if heartbeats have moved it; otherwise 0.
         port: The port that sent the request; None if the handler must not be cancelled remotely.
@@ -146,6 +159,7 @@ class RequestCall:
     signer = b""
     receiver = ""
     deadlines: DeadlineQueue | None = None
+    sent_s = inf
     due_s = 0.0
     until_s = 0.0
     responders: dict[tuple[str, int], Responder] | None = None
@@ -218,7 +232,7 @@ class RequestCall:
         if responder.begun_s is not None:
             return f"no answer within {self.timeout_s:g} s after its handler started. Raise timeout_s= to wait longer"
         if self.future.get_loop().time() >= self.ends_s:
-            return f"it has waited in the queue of {responder.source!r} for too long"
+            return queue_timeout_text(responder.source)
         return f"it waited in the queue of {responder.source!r}, which has sent no heartbeat for {self.timeout_s:g} s"
 
     # -- incoming messages -----------------------------------------------------------------------------------------
@@ -279,8 +293,10 @@ class RequestCall:
         if note.HasField("turn") and responder.resumed is None:
             responder.turn = note.turn if note.turn.id else None
             responder.detached = note.turn.detached or responder.detached
-        elif note.HasField("waits_for") and self.on_wait is not None:
-            self.on_wait(self, AwaitedApproval(note.waits_for, note.question_id), False)
+        elif note.HasField("waits_for"):
+            responder.needs_approval = bool(note.waits_for)
+            if self.on_wait is not None:
+                self.on_wait(self, AwaitedApproval(note.waits_for, note.question_id), False)
 
     def lost(self, responder: Responder, why: str) -> None:
         """Handle the loss of a responder."""
@@ -324,6 +340,14 @@ class RequestCall:
         """Handle the broker's "no responders". `note` is appended to the error."""
         self.not_started = not self.future.done()
         self.fail(NoResponders(f"no agent answers {self.what}: is the agent running in this realm?{note}"))
+
+
+def queue_timeout_text(agent: str) -> str:
+    """Return the cause and the remedy for a request that has expired before its handler started."""
+    return (
+        f"it has waited in the queue of {agent!r} for too long. "
+        "Raise the behavior's concurrency=, or run more copies of the agent"
+    )
 
 
 def resume(call: RequestCall, responder: Responder, error: AgentBusError) -> bool:

@@ -2,7 +2,7 @@
 
 A message to an agent's name reaches any node that hosts the name, and reaches no agent whose subscription is withdrawn.
 A buyer therefore sends these messages to the inbox of the bidder's node. Every role that may offer jobs may publish
-there. The workers of one identity share the inbox's subscription, but each of them accepts only its own epoch.
+there. The inbox contains the epoch, so each process that shares a node's name has its own inbox.
 """
 
 from __future__ import annotations

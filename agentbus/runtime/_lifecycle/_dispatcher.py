@@ -298,7 +298,7 @@ class Dispatcher:
             if self._probe is not None:
                 self._probe.received(inbound)
             for index in range(len(inbound.frame.payloads)):
-                answer(host, inbound, index, Pace())
+                answer(host, inbound, index, Pace(uptime_s=inbound.received_s - host.port.bus.started_s))
             return
         if kind == STANDBY_TYPE:  # this agent has started since the caller's request, which can now be sent again
             for index in range(len(inbound.frame.payloads)):

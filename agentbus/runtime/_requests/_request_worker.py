@@ -12,17 +12,19 @@ import contextvars
 from collections.abc import Collection, Hashable, Iterator
 from inspect import iscoroutine
 from itertools import chain
+from sys import intern
 
 from ...agents._agent_and_node_views import AgentView
 from ...agents._behavior_specs import RpcSpec
 from ...agents._handler_context import Context
 from ...agents._middleware import Handler
-from ...errors import ENDING, AgentBusError, Busy, DeadlineExceeded, HandlerFailed, error_text
+from ...errors import ENDING, AgentBusError, Busy, DeadlineExceeded, HandlerFailed, SchemaMismatch, error_text
 from ...limits import Bucket
 from ...messaging._encoding._inbound_message import TIMEOUT_MS, Inbound
 from ...messaging._encoding._serialization import Rejected, full_name
 from ...messaging._ports._sending_port import Port
 from ...messaging._requests._accepted_request_tracking import FIRST_S, LONG_S, Accepted, HandlerTask, key_of
+from ...messaging._requests._request_call import queue_timeout_text
 from ...observability._log_fields import HANDLED
 from .._behaviors._behavior_worker import SLICE_S, BehaviorWorker, answer
 from .._behaviors._keyed_queue import Taken
@@ -48,12 +50,13 @@ def _cut_off(host: AgentView) -> AgentBusError:
 class RequestWorker(BehaviorWorker):
     """Runs an `@rpc` behavior."""
 
-    __slots__ = ("_expired_s", "_queue_timer", "keys", "reply_type", "watched")
+    __slots__ = ("_expired_s", "_queue_timer", "_reply_name", "keys", "reply_type", "watched")
     spec: RpcSpec
 
     def __init__(self, host: AgentView, spec: RpcSpec, handler: Handler) -> None:
         super().__init__(host, spec, handler)
         self.reply_type = spec.reply
+        self._reply_name = intern(full_name(spec.reply))
         self.watched = False
         self._expired_s = 0.0  # the time spent in handlers that their callers gave up on
         self._queue_timer: QueueTimer | None = None
@@ -77,9 +80,26 @@ class RequestWorker(BehaviorWorker):
 
     def let_in(self, inbound: Inbound) -> Inbound | None:
         admitted = BehaviorWorker.let_in(self, inbound)  # quicker than super()
-        if not self.watched and admitted is not None and admitted.frame.asking is not None:
+        if admitted is None or (asking := admitted.frame.asking) is None:
+            return admitted
+        # The result type of an awarded job was checked before the bid.
+        if asking.reply_type != self._reply_name and asking.reply_type and admitted.engagement is None:
+            self._refuse_reply_type(admitted, asking.reply_type)
+            return None
+        if not self.watched:
             self.host.port.bus.pending.watch(self)
         return admitted
+
+    def _refuse_reply_type(self, inbound: Inbound, expected: str) -> None:
+        """Refuses requests that expect another reply type. They may be meant for another agent."""
+        error = SchemaMismatch(
+            f"{self.host.name}.{self.spec.name} was not started, because the reply is a {self._reply_name}, "
+            f"not a {expected[:200]}. Name the intended agent with to=, or correct the reply type."
+        )
+        for index in range(len(inbound.frame.payloads)):
+            self.counters.received += 1
+            self.counters.refused += 1
+            answer(self.host, inbound, index, error)
 
     @property
     def port(self) -> Port:
@@ -213,6 +233,9 @@ class RequestWorker(BehaviorWorker):
         limit_s = frame.deadlines_ms[index] / 1000 if frame.deadlines_ms else 0.0
         if asking is not None and (queue_ms := asking.queue_ms):  # the time in the queue does not count
             late = now >= ends_s + queue_ms / 1000
+            if late:  # The caller would otherwise see only that the heartbeats have stopped.
+                text = f"a request to {self.host.name}.{self.spec.name}: {queue_timeout_text(self.host.name)}"
+                answer(self.host, inbound, index, DeadlineExceeded(text))
             if now - ends_s > WAITED_S:
                 inbound, index = begun_now(inbound, index, now), 0
             ends_s = now
@@ -307,10 +330,7 @@ class RequestWorker(BehaviorWorker):
         answer(self.host, inbound, index, error)
         if not parsed:
             return  # a message that can't be parsed is counted as malformed, not as a failure
-        if isinstance(error, AgentBusError):
-            self.counters.refused += 1
-        else:
-            self.counters.failed += 1
+        self.counters.count_error(error)
         self.failed(error)
 
     def _wrong_type(self, reply: object) -> TypeError:

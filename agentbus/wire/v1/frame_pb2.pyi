@@ -6,7 +6,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Frame(_message.Message):
-    __slots__ = ("type", "source", "epoch", "hops", "sequence", "time_us", "payloads", "deadlines_ms", "traces", "answers", "sources", "signs", "parts", "node", "causes", "queue_ms", "window", "one", "stable_id")
+    __slots__ = ("type", "source", "epoch", "hops", "sequence", "time_us", "payloads", "deadlines_ms", "traces", "answers", "sources", "signs", "parts", "node", "causes", "queue_ms", "window", "one", "stable_id", "reply_type")
     TYPE_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -26,6 +26,7 @@ class Frame(_message.Message):
     WINDOW_FIELD_NUMBER: _ClassVar[int]
     ONE_FIELD_NUMBER: _ClassVar[int]
     STABLE_ID_FIELD_NUMBER: _ClassVar[int]
+    REPLY_TYPE_FIELD_NUMBER: _ClassVar[int]
     type: str
     source: str
     epoch: int
@@ -45,10 +46,11 @@ class Frame(_message.Message):
     window: int
     one: bool
     stable_id: bytes
-    def __init__(self, type: _Optional[str] = ..., source: _Optional[str] = ..., epoch: _Optional[int] = ..., hops: _Optional[int] = ..., sequence: _Optional[int] = ..., time_us: _Optional[int] = ..., payloads: _Optional[_Iterable[bytes]] = ..., deadlines_ms: _Optional[_Iterable[int]] = ..., traces: _Optional[_Iterable[str]] = ..., answers: _Optional[_Iterable[int]] = ..., sources: _Optional[_Iterable[str]] = ..., signs: bool = ..., parts: _Optional[_Iterable[int]] = ..., node: _Optional[str] = ..., causes: _Optional[_Iterable[_Union[Cause, _Mapping]]] = ..., queue_ms: _Optional[int] = ..., window: _Optional[int] = ..., one: bool = ..., stable_id: _Optional[bytes] = ...) -> None: ...
+    reply_type: str
+    def __init__(self, type: _Optional[str] = ..., source: _Optional[str] = ..., epoch: _Optional[int] = ..., hops: _Optional[int] = ..., sequence: _Optional[int] = ..., time_us: _Optional[int] = ..., payloads: _Optional[_Iterable[bytes]] = ..., deadlines_ms: _Optional[_Iterable[int]] = ..., traces: _Optional[_Iterable[str]] = ..., answers: _Optional[_Iterable[int]] = ..., sources: _Optional[_Iterable[str]] = ..., signs: bool = ..., parts: _Optional[_Iterable[int]] = ..., node: _Optional[str] = ..., causes: _Optional[_Iterable[_Union[Cause, _Mapping]]] = ..., queue_ms: _Optional[int] = ..., window: _Optional[int] = ..., one: bool = ..., stable_id: _Optional[bytes] = ..., reply_type: _Optional[str] = ...) -> None: ...
 
 class OneMessage(_message.Message):
-    __slots__ = ("type", "source", "epoch", "hops", "sequence", "time_us", "payload", "deadline_ms", "answer", "signs", "queue_ms", "window")
+    __slots__ = ("type", "source", "epoch", "hops", "sequence", "time_us", "payload", "deadline_ms", "answer", "signs", "queue_ms", "window", "reply_type")
     TYPE_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -61,6 +63,7 @@ class OneMessage(_message.Message):
     SIGNS_FIELD_NUMBER: _ClassVar[int]
     QUEUE_MS_FIELD_NUMBER: _ClassVar[int]
     WINDOW_FIELD_NUMBER: _ClassVar[int]
+    REPLY_TYPE_FIELD_NUMBER: _ClassVar[int]
     type: str
     source: str
     epoch: int
@@ -73,7 +76,8 @@ class OneMessage(_message.Message):
     signs: bool
     queue_ms: int
     window: int
-    def __init__(self, type: _Optional[str] = ..., source: _Optional[str] = ..., epoch: _Optional[int] = ..., hops: _Optional[int] = ..., sequence: _Optional[int] = ..., time_us: _Optional[int] = ..., payload: _Optional[bytes] = ..., deadline_ms: _Optional[int] = ..., answer: _Optional[int] = ..., signs: bool = ..., queue_ms: _Optional[int] = ..., window: _Optional[int] = ...) -> None: ...
+    reply_type: str
+    def __init__(self, type: _Optional[str] = ..., source: _Optional[str] = ..., epoch: _Optional[int] = ..., hops: _Optional[int] = ..., sequence: _Optional[int] = ..., time_us: _Optional[int] = ..., payload: _Optional[bytes] = ..., deadline_ms: _Optional[int] = ..., answer: _Optional[int] = ..., signs: bool = ..., queue_ms: _Optional[int] = ..., window: _Optional[int] = ..., reply_type: _Optional[str] = ...) -> None: ...
 
 class Cause(_message.Message):
     __slots__ = ("message", "first", "budget", "count", "owner", "turn", "keeper", "since_s", "signature", "tab", "user")
@@ -166,8 +170,10 @@ class Credit(_message.Message):
     def __init__(self, agent: _Optional[str] = ..., request: _Optional[int] = ..., until: _Optional[int] = ...) -> None: ...
 
 class Pace(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("uptime_s",)
+    UPTIME_S_FIELD_NUMBER: _ClassVar[int]
+    uptime_s: float
+    def __init__(self, uptime_s: _Optional[float] = ...) -> None: ...
 
 class StandbyQuery(_message.Message):
     __slots__ = ()
