@@ -12,6 +12,7 @@ from ..agents._handler_context import Context
 from ..agents._supervision import Supervision
 from ..errors import NotConnected, PayloadTooLarge
 from ..faults import PEER_EVENT_KIND_LEFT, PeerEvent
+from ._admission import STABLE_EPOCHS, Admission
 from ._codec import Aggregate, EstimateReply, EstimateRequest, decode, encode, encode_estimate
 from ._config import AggregationConfig, lan
 from ._machine import Aggregation
@@ -20,6 +21,8 @@ from ._quantile_sketch import Summary
 
 PATIENCE_S = 0.1
 """The longest wait in one tick, which also bounds the time that the agent needs to stop."""
+STALE_EPOCHS = STABLE_EPOCHS + 2
+"""The estimates are stale if no epoch has settled for this many epochs. A new node may first wait for its admission."""
 
 
 class Aggregator(Agent):
@@ -50,7 +53,10 @@ class Aggregator(Agent):
         self._early: dict[str, Contribute] = {}
         self._ctx: Context | None = None
         self._lives: dict[str, int] = {}
-        self._obstacle = ""
+        self._admission = Admission(self.config)
+        self._crash_loop = False  # Whether the current crash loop has been logged.
+        self._settled_at = 0.0  # The time of the last round of a settled epoch, or of this agent's start.
+        self._obstacle = ""  # The logged reason why the estimates are not updated.
 
     # -- what this node's other agents call ------------------------------------------------------------------------
 
@@ -103,6 +109,7 @@ class Aggregator(Agent):
         """Create the state machine."""
         self._ctx = ctx
         self._machine = Aggregation(ctx.node, ctx.epoch, self.config, ctx.rng, ctx.now())
+        self._settled_at = ctx.now()
         for part in self._early.values():
             self._machine.handle(part, ctx.now())
         self._early.clear()
@@ -117,9 +124,7 @@ class Aggregator(Agent):
         if machine.next_deadline() <= ctx.now():
             self._look_around(machine, ctx)
             await self._send(machine.tick(ctx.now()), ctx)
-            if (obstacle := machine.obstacle) and obstacle != self._obstacle:
-                ctx.log.warning("the estimates are not updated", why=obstacle)
-            self._obstacle = obstacle
+            self._report_staleness(machine, ctx)
 
     @on(PeerEvent, topic="{node}")
     async def note_departure(self, event: PeerEvent, ctx: Context) -> None:
@@ -138,6 +143,7 @@ class Aggregator(Agent):
         if not is_from_node(ctx, packet.source, packet.life):
             ctx.log.debug("ignored a packet that names another node as its source", source=packet.source)
             return
+        self._admission.note_packet(packet.source, packet.life, ctx.now())
         await self._send(self._machine.handle(packet, ctx.now()), ctx)
 
     @rpc(EstimateRequest, EstimateReply)
@@ -152,11 +158,39 @@ class Aggregator(Agent):
         for peer in ctx.peers.alive():  # The latest lifetime of each node counts.
             if peer.id.name == ctx.me and peer.node != ctx.node:
                 lives[peer.node] = max(peer.id.epoch, lives.get(peer.node, 0))
-        if lives != self._lives:
+        admitted = self._admission.admit(lives, ctx.now())
+        if admitted != self._lives:
             for name in self._lives.keys() - {peer.node for peer in ctx.peers.alive()}:
                 machine.handle(Lost(name), ctx.now())
-            self._lives = lives
-            machine.handle(Peers(lives), ctx.now())
+            self._lives = admitted
+            machine.handle(Peers(admitted), ctx.now())
+        if waiting := lives.keys() - admitted.keys():
+            crashed = sorted(set(self._admission.short_lived))
+            for name in waiting.union(crashed):  # The absence of these nodes is no sign of a partition.
+                machine.handle(Left(name), ctx.now())
+            if not self._crash_loop:
+                ctx.log.warning("nodes keep restarting, so the estimates leave out new nodes at first", nodes=crashed)
+            self._crash_loop = True
+        elif not self._admission.short_lived:
+            self._crash_loop = False
+
+    def _report_staleness(self, machine: Aggregation, ctx: Context) -> None:
+        """Log once when the estimates stop being updated, and once when they are updated again."""
+        obstacle = machine.obstacle
+        if machine.settled and not obstacle:
+            if self._obstacle:
+                ctx.log.info("the estimates are updated again")
+            self._settled_at = ctx.now()
+            self._obstacle = ""
+        limit_s = STALE_EPOCHS * self.config.epoch_rounds(len(self._lives) + 1) * self.config.period_s
+        if not (obstacle or self._obstacle) and ctx.now() - self._settled_at > limit_s:
+            obstacle = (
+                f"they are stale, because the nodes have not agreed for {limit_s:.0f} s. "
+                "Check for nodes that restart, and for a slow or broken network"
+            )
+        if obstacle and obstacle != self._obstacle:
+            ctx.log.warning("the estimates are not updated", why=obstacle)
+            self._obstacle = obstacle
 
     async def _send(self, effects: list[Effect], ctx: Context) -> None:
         speak = self._ctx or ctx  # Gossip never ends, so replies must not increase the hop count.
