@@ -37,8 +37,8 @@ export PYTHONDONTWRITEBYTECODE :=
 .PHONY: demo heal test test-all test-slow check format help reference docs site site-search proto coverage oldest \
     released venv release-check bench bench-task-queues pins clean
 
-demo: $(DEMO)/.ready  ## agents in six processes find anomalies in telemetry (options: ARGS=team, ARGS=learn, ARGS=--secure)
-	$(DEMO)/bin/agentbus demo $(ARGS)
+demo: $(DEMO)/.ready  ## five agents find anomalies, and heal two faults by gossip (other demos: ARGS=team, ARGS=learn, ARGS=--secure)
+	$(DEMO)/bin/agentbus demo $(or $(ARGS),heal --short)
 
 heal: $(DEMO)/.ready  ## the network that repairs itself: twelve agents, three brokers, six kinds of faults
 	$(DEMO)/bin/agentbus demo heal $(ARGS)

@@ -22,6 +22,8 @@ many times as long as with one.
 If the machine is short of CPU time, event loops miss the short deadlines of `local()`, and healthy agents are blamed.
 On two cores, this can happen if other programs are busy, or if one agent uses a whole core. No record is lost. `lan()`
 has longer deadlines. ``--secure`` needs more CPU time.
+
+With ``--demo``, the benchmark instead runs ``agentbus demo heal --short`` ten times. See `_short_demo`.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ import signal
 import sys
 import tempfile
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -52,6 +54,7 @@ from agentbus.demos.shuttle._dataset_loading import load
 from agentbus.observability._log_setup import configure
 
 from ._harness import machine
+from ._short_demo import RUNS, DemoRun, run_demo
 
 RECORDS = 12_000
 """The number of Shuttle telemetry records. They are repeated until all faults have been injected."""
@@ -286,11 +289,16 @@ def arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
     parser.add_argument(
         "--faults", type=int, default=FEWEST, metavar="N", help=f"number of faults of each kind (default: {FEWEST})"
     )
+    parser.add_argument(
+        "--demo",
+        action="store_true",
+        help=f"instead run the short demo {RUNS} times, half of them beside two busy processes",
+    )
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--secure", action="store_true", help="run in a realm with identities")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write all measurements to this file")
     parser.add_argument("--check", action="store_true", help="exit with status 1 if a bar is missed")
-    parser.add_argument("--quick", action="store_true", help="smoke test with two faults of each kind")
+    parser.add_argument("--quick", action="store_true", help="smoke test with two faults of each kind, or two demos")
     asked = parser.parse_args(argv)
     asked.arms = [arm for name in asked.kind.split(",") for arm in ARMS if arm.name == name]
     unknown = [name for name in asked.kind.split(",") if name not in names]
@@ -307,6 +315,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     configure("error")
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # stops the run and its processes cleanly
     console = Console(width=None if sys.stdout.isatty() else 220)
+    if asked.demo:
+        return _repeat_demo(asked, console)
     telemetry = load(None, limit=RECORDS)
     plan = HealingPlan(
         records=telemetry.records,
@@ -332,6 +342,20 @@ def main(argv: Sequence[str] | None = None) -> int:
     if asked.quick or asked.faults < FEWEST:
         console.print(f"With fewer than {FEWEST} faults of each kind, this is only a smoke test.", style="yellow")
     return int(failed or (asked.check and any(result.misses() for result in results)))
+
+
+def _repeat_demo(asked: argparse.Namespace, console: Console) -> int:
+    about = machine.description()
+    runs: list[DemoRun] = []
+    for number in range(2 if asked.quick else RUNS):
+        runs.append(run_demo(asked.seed + number, busy=number % 2 == 1, secure=asked.secure))
+        console.print(str(runs[-1]), highlight=False)
+    passed = sum(not run.misses() for run in runs)
+    console.print(f"{passed} of {len(runs)} runs met all bars.", highlight=False)
+    if asked.json is not None:
+        text = json.dumps({"about": about, "runs": [asdict(run) for run in runs]}, indent=1)
+        asked.json.write_text(text + "\n", "utf-8")
+    return int(asked.check and passed < len(runs))
 
 
 def _write(path: Path | None, about: Mapping[str, Any], results: Sequence[Result]) -> None:

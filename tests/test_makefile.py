@@ -117,3 +117,11 @@ def test_the_targets_install_exactly_the_declared_dependency_groups():
     commands = commands_of(*targets, ".venv-peers/.ready", ".venv-clients/.ready")
     commands += (ROOT / "tests/interop/windows/install").read_text()
     assert set(re.findall(r"--group (?:\S+:)?([\w-]+)", commands)) == set(declared)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "command"),
+    [(["demo"], "demo heal --short"), (["demo", "ARGS=--kill"], "demo --kill"), (["heal"], "demo heal")],
+)
+def test_only_make_demo_without_arguments_runs_the_short_demo(arguments, command):
+    assert commands_of(*arguments).strip().endswith(f"/agentbus {command}")

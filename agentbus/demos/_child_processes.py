@@ -14,7 +14,7 @@ import os
 import signal
 import sys
 import threading
-from collections.abc import Callable, Coroutine, Mapping, MutableMapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, MutableMapping, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 from subprocess import PIPE
@@ -54,6 +54,7 @@ class ChildProcesses:
         folder: receives one log file for each child.
         hear: receives the children's messages.
         restart_s: the seconds before a restart; None for no restarts.
+        before_restart: is awaited with a child's name, instead of waiting for `restart_s`.
 
     Attributes:
         failed: a future that gets a `MemberFailed` error when a child is given up, or the error that has ended a
@@ -61,12 +62,19 @@ class ChildProcesses:
     """
 
     def __init__(
-        self, command: Command, folder: Path, hear: EventCallback, *, restart_s: float | None = RESTART_S
+        self,
+        command: Command,
+        folder: Path,
+        hear: EventCallback,
+        *,
+        restart_s: float | None = RESTART_S,
+        before_restart: Callable[[str], Awaitable[object]] | None = None,
     ) -> None:
         self._command = command
         self._folder = folder
         self._hear = hear
         self._restart_s = restart_s
+        self._before_restart = before_restart
         self._running: dict[str, ChildProcess] = {}
         self._inputs: dict[str, asyncio.WriteTransport] = {}
         self._tasks = OwnedTasks()
@@ -149,7 +157,10 @@ class ChildProcesses:
             silent = 0 if line_count else silent + 1
             if silent == MAX_LIVES_WITHOUT_WORD:
                 raise MemberFailed(f"{name} ended {silent} times before it was up. Its log ends:\n{self.tail(name)}")
-            await wait_for_event(self._over, self._restart_s)
+            if self._before_restart is None:
+                await wait_for_event(self._over, self._restart_s)
+            else:
+                await self._before_restart(name)
 
     async def _live(self, name: str) -> int:
         """Run a child until it exits, and return how many lines it has sent."""

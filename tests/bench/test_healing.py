@@ -12,6 +12,7 @@ from agentbus.demos.selfhealing._fault_outcomes import FaultOutcome
 from agentbus.demos.selfhealing._run_result import HealingResult
 from agentbus.demos.selfhealing._run_settings import FAULTS, HealingPlan
 from agentbus.demos.selfhealing._timeline import Injection, RunTimeline
+from bench._short_demo import DemoRun
 from bench.healing import ARMS, Arm, Result, Spread, arguments
 
 
@@ -84,3 +85,19 @@ def test_options(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit):
         arguments(["--kind", "fire"])
     assert "--kind fire is unknown. Choose from kill" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("changes", "busy", "misses"),
+    [
+        ({}, True, []),
+        ({}, False, ["the run took longer than 45 s"]),
+        ({"equal": 1}, True, ["the scores are not exact"]),
+        ({"faults": [{"kind": "kill", "healed": True}]}, True, ["the fault lie was not healed"]),
+        ({"problems": ["false alarm"]}, True, ["false alarm"]),
+    ],
+)
+def test_the_bars_of_the_short_demo(changes: dict[str, Any], busy: bool, misses: list[str]) -> None:
+    answer = ScoreComparison(records=2, equal=2, lost=0, twice=0, differing=0)
+    printed = result("kill", [outcome("kill", 1.0), outcome("lie", 1.0)], answer=answer).verdict.as_json()
+    assert DemoRun(seed=1, busy=busy, elapsed_s=50.0, result=printed | changes).misses() == misses

@@ -3,6 +3,8 @@
 Twelve agents, connected by three brokers, detect anomalies in Space Shuttle telemetry. Meanwhile, the demo kills a
 broker, and kills, pauses, corrupts, slows down and disconnects agents. After about 90 seconds, it checks their result
 against a simple loop over the same data.
+
+Start with --short, in which five agents repair two faults, and each step is explained.
 """
 
 from __future__ import annotations

@@ -21,13 +21,15 @@ except ImportError:
 from agentbus._text._terminal_escaping import json_text
 from agentbus.demos._runner import USAGE, open_console, open_screen, run_demo
 from agentbus.demos.shuttle._dataset_loading import BadData, load
+from agentbus.demos.shuttle._threshold_calibration import choose_threshold
 from agentbus.observability._log_setup import configure
 
 from ._cli_options import parse
 from ._html_report import TimelinePlot, page
 from ._run_result import HealingResult
-from ._run_settings import RUSH, HealingPlan
+from ._run_settings import RUSH, THRESHOLD, HealingPlan
 from ._runner import perform
+from ._story import Story
 from ._terminal_output import HealingLiveView, HealingLog, introduction, show_verdict
 
 
@@ -48,6 +50,8 @@ def run(options: Namespace) -> int:
     plan = HealingPlan(
         records=telemetry.records,
         source=telemetry.source,
+        labels=telemetry.labels,
+        threshold=THRESHOLD if options.data is None else choose_threshold(telemetry.records),
         faults=options.fault,
         agents=options.agents,
         shards=options.shards,
@@ -56,6 +60,9 @@ def run(options: Namespace) -> int:
         rush=max(options.pace, RUSH),
         secure=options.secure,
     )
+    if getattr(options, "short", False):
+        plan = plan.shortened()
+    story = Story(console, plan) if plan.short and not options.json else None
 
     def show_link(link: str) -> None:
         if options.json:
@@ -64,6 +71,9 @@ def run(options: Namespace) -> int:
             console.print(f"Dashboard: {link}", markup=False, soft_wrap=True)
 
     async def work(folder: Path) -> HealingResult:
+        on_link = show_link if getattr(options, "dashboard", False) else None
+        if story is not None:
+            return await perform(plan, folder, story, on_link)
         with open_screen(
             console,
             json=options.json,
@@ -72,7 +82,7 @@ def run(options: Namespace) -> int:
             auto_refresh=False,
             vertical_overflow="crop",
         ) as screen:
-            return await perform(plan, folder, screen, show_link if getattr(options, "dashboard", False) else None)
+            return await perform(plan, folder, screen, on_link)
 
     def finish(result: HealingResult) -> bool:
         if options.report is not None:
@@ -81,11 +91,15 @@ def run(options: Namespace) -> int:
             options.picture.write_text(TimelinePlot(result.timeline, plan.brokers, result.elapsed_s).svg(), "utf-8")
         if options.json:
             print(json_text(result.as_json(), ensure_ascii=True))
+        elif story is not None:
+            story.conclude(result)
         else:
             show_verdict(console, result)
         return result.ok
 
-    if not options.json:
+    if story is not None:
+        story.introduce()
+    elif not options.json:
         console.print(introduction(plan))
     return run_demo("selfhealing", work, finish)
 

@@ -174,6 +174,10 @@ WATCH = WatchConfig(report_s=1.0, probe_s=0.5, stale_s=12.0, latency_floor_s=0.1
 """Limits that are more tolerant than the defaults, because twelve agents and three brokers on two cores are often late.
 """
 
+SHORT_WATCH = replace(WATCH, latency_floor_s=1.0, persist_s=5.0)
+SHORT_MEMBERSHIP = replace(local(), period_s=0.5, timeout_s=0.25, alpha=4.0, lag_s=0.25)
+"""The deadlines of ``--short``. On a busy laptop, a healthy agent can be a second late, and must not be blamed."""
+
 
 class ReportingTransport(NatsTransport):
     """A NATS transport that reports lost connections and rejected writes to the demo.
@@ -250,7 +254,16 @@ async def host(arguments: argparse.Namespace, parent: ParentPipe) -> None:
     """Hosts the agents until SIGTERM, or until the demo is gone."""
     mischief = Misbehavior()
     job = ShardJob(name=arguments.job, shards=arguments.shards, replicas=arguments.replicas)
-    healer = Healer(DemoPolicy(), config=HealingConfig.local(faulty=arguments.liars), on_restart=parent.restart)
+
+    def request_process(agent: str, node: str, reason: str) -> None:
+        parent.tell("rehost", node=node)
+
+    healer = Healer(
+        DemoPolicy(),
+        config=HealingConfig.local(faulty=arguments.liars),
+        on_restart=parent.restart,
+        on_rehost=request_process if arguments.short else None,
+    )
     scorer = Scorer(
         job,
         config=replace(shards(), idle_s=LOOK_S, decide_s=LOOK_S, liars=arguments.liars),
@@ -259,11 +272,13 @@ async def host(arguments: argparse.Namespace, parent: ParentPipe) -> None:
         mischief=mischief,
     )
     detection = Detection(
-        quorum_of(arguments.liars, watch=WATCH), reproducers={LYING: scorer}, speaks_for=arguments.name
+        quorum_of(arguments.liars, watch=SHORT_WATCH if arguments.short else WATCH),
+        reproducers={LYING: scorer},
+        speaks_for=arguments.name,
     )
     scorer.accuse = detection.accuse
     agents = {
-        "membership": Membership(local()),
+        "membership": Membership(SHORT_MEMBERSHIP if arguments.short else local()),
         "detection": detection,
         "healer": healer,
         arguments.name: scorer,
@@ -295,6 +310,7 @@ def main() -> None:
     parser.add_argument("--replicas", type=int, required=True)
     parser.add_argument("--channels", type=int, required=True, help="number of values in a record")
     parser.add_argument("--liars", type=int, required=True, help="how many may lie at once")
+    parser.add_argument("--short", action="store_true", help="use longer deadlines, and request restarts")
     arguments = parser.parse_args()
     configure("info", json=True)
     parent = ParentPipe(arguments.name)

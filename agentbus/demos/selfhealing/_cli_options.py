@@ -10,14 +10,21 @@ from .._option_parsing import parsed
 
 FAULTS = ("kill", "stop", "lie", "slow", "broker", "partition")
 MOST_AGENTS, FEWEST_AGENTS = 64, 4
+DEFAULTS = {"fault": FAULTS, "agents": 12, "shards": 16, "pace": 300.0}
+SHORT_DEFAULTS = {"fault": ("kill", "lie"), "agents": 5, "shards": 10, "pace": 1500.0}
 
 
 def add_options(parser: ArgumentParser) -> None:
     """Add all options except ``--json``, which every command has."""
     parser.add_argument(
+        "--short",
+        action="store_true",
+        help="kill one agent, make another publish wrong scores, and describe the repairs in plain sentences; takes "
+        "about 30 seconds",
+    )
+    parser.add_argument(
         "--fault",
         type=_faults,
-        default=FAULTS,
         metavar="KIND,...",
         help=f"the faults to cause, in order, or 'none'. The kinds are {', '.join(FAULTS)}. 'stop' pauses an agent, "
         "'lie' makes agents report wrong results, 'broker' kills a broker, and 'partition' disconnects agents "
@@ -29,13 +36,12 @@ def add_options(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--dashboard", action="store_true", help="also show the run on a web page; needs the extra 'web'"
     )
-    parser.add_argument("--agents", type=int, default=12, metavar="N", help="number of agents (default 12)")
+    parser.add_argument("--agents", type=int, metavar="N", help="number of agents (default 12, or 5 with --short)")
     parser.add_argument(
         "--shards",
         type=int,
-        default=16,
         metavar="N",
-        help="number of shards into which the work is divided (default 16)",
+        help="number of shards into which the work is divided (default 16, or 10 with --short)",
     )
     parser.add_argument(
         "--seed", type=int, default=1, help="random seed for choosing the agents that the faults affect (default 1)"
@@ -47,13 +53,20 @@ def add_options(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--limit", type=int, metavar="N", help="use only the first N records, and repeat them until the demo ends"
     )
-    parser.add_argument("--pace", type=float, default=300.0, metavar="R", help="records per second (default 300)")
+    parser.add_argument(
+        "--pace", type=float, metavar="R", help="records per second (default 300, or 1500 with --short)"
+    )
     parser.add_argument("--report", type=Path, metavar="FILE", help="write an HTML report with a plot of the run")
     parser.add_argument("--picture", type=Path, metavar="FILE", help="write only the plot, as SVG")
 
 
 def check(options: Namespace) -> None:
-    """Raise `ValueError` if the options are invalid."""
+    """Fill in the defaults that depend on ``--short``, and raise `ValueError` if the options are invalid."""
+    if options.short and options.fault not in (None, SHORT_DEFAULTS["fault"]):
+        raise ValueError("--short always causes the faults kill and lie. Leave out either --short or --fault.")
+    for name, default in (SHORT_DEFAULTS if options.short else DEFAULTS).items():
+        if getattr(options, name) is None:
+            setattr(options, name, default)
     if not FEWEST_AGENTS <= options.agents <= MOST_AGENTS:
         raise ValueError(f"--agents {options.agents}: use {FEWEST_AGENTS} to {MOST_AGENTS}")
     if not 1 <= options.shards <= 1024:

@@ -108,6 +108,8 @@ class RunRecorder:
                 self.add(RunEventKind.UP, who=name)
             case "link":
                 self.add(RunEventKind.LINK_BACK if facts["connected"] else RunEventKind.LINK_LOST, who=name)
+            case "rehost":
+                self.add(RunEventKind.REHOST_REQUESTED, who=name, about=str(facts["node"]))
             case "refused":
                 self.add(RunEventKind.REFUSED, who=name, shard=int(facts["shard"]))
             case "put down" if str(facts["reason"]).endswith(FENCED):

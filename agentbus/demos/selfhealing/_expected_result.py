@@ -207,6 +207,7 @@ class CommitTracker:
                     shard=shard,
                     records=self._records(shard, before, log.committed),
                     right=self._is_right(shard, before, entry),
+                    top_score=float(scores_of(b"".join(entry.results)).max(initial=0.0)),
                 )
             case None:
                 pass

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import asdict, dataclass, field
 from typing import Any
 
+from ._anomalies import Anomalies
 from ._expected_result import ScoreComparison
 from ._fault_outcomes import FaultOutcome
 from ._timeline import RunEventKind, RunTimeline
@@ -33,6 +34,7 @@ class HealingResult:
         timeline: all events.
         outcomes: the measurements of each fault.
         answer: the comparison with the plain loop.
+        anomalies: the anomalies that the agents have found.
         unverified: how many results too few other agents have confirmed.
         calm_alarms: how many nodes were blamed before the first fault.
         problems: any other inconsistencies.
@@ -43,6 +45,7 @@ class HealingResult:
     timeline: RunTimeline
     outcomes: Sequence[FaultOutcome]
     answer: ScoreComparison
+    anomalies: Anomalies = field(default_factory=Anomalies)
     unverified: int = 0
     calm_alarms: int = 0
     problems: Sequence[str] = field(default_factory=tuple[str, ...])
@@ -66,10 +69,15 @@ class HealingResult:
     def sentences(self) -> list[str]:
         """Describe the result in readable lines."""
         answer = self.answer
-        found = [
+        comparison = (
             f"{answer.equal:,} of {answer.records:,} scores are those of a plain loop, bit for bit; "
             f"{answer.differing:,} differ, {answer.lost:,} are lost, {answer.twice:,} were counted twice"
-        ]
+        )
+        return [comparison, *self.problems_found()]
+
+    def problems_found(self) -> list[str]:
+        """Describe the unverified batches, the false alarms and any other inconsistencies."""
+        found: list[str] = []
         if self.unverified:
             found.append(f"{self.unverified:,} batches have not been verified")
         if self.calm_alarms:
@@ -92,7 +100,8 @@ class HealingResult:
             "lost": self.answer.lost,
             "twice": self.answer.twice,
             "unverified": self.unverified,
-            "problems": self.sentences()[1:],
+            "problems": self.problems_found(),
+            "anomalies": asdict(self.anomalies),
         }
 
 

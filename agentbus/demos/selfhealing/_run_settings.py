@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+
+import numpy as np
+from numpy.typing import NDArray
 
 from agentbus.sharding._model import ShardJob
 
@@ -15,6 +18,8 @@ JOB = "telemetry"
 REALM = "selfhealing"
 RUSH = 3000.0
 """The minimum rate, in records per second, after all faults were healed."""
+THRESHOLD = 0.8
+"""The lowest score of an anomaly. It flags about as many records of the telemetry as are labelled as anomalies."""
 AGENTS = ("membership", "detection", "healer")
 """The agents that each node hosts in addition to its scorer."""
 
@@ -43,8 +48,11 @@ class HealingPlan:
     Attributes:
         records: one row for each record.
         source: a readable name for the origin of the records.
+        labels: which records are anomalies, if that is known.
+        threshold: the lowest score of an anomaly.
         faults: the kinds of fault, in order.
         agents: the number of agents. The last third of them connect through the relay.
+        servers: the number of brokers.
         shards: the number of shards.
         batch: records in a batch.
         pace: the records per second while faults remain.
@@ -60,12 +68,16 @@ class HealingPlan:
         settle_s: how long all agents must be up before the next fault, in seconds, so that shards return to their
             preferred owners.
         rest_s: how long no shard may have moved before the next fault, in seconds.
+        short: whether the agents have the longer deadlines of ``--short``, and request a killed agent's restart.
     """
 
     records: Floats
     source: str
+    labels: NDArray[np.bool_] | None = None
+    threshold: float = THRESHOLD
     faults: Sequence[str] = FAULTS
     agents: int = 12
+    servers: int = SERVERS
     shards: int = 16
     batch: int = 40
     pace: float = 300.0
@@ -80,6 +92,11 @@ class HealingPlan:
     patience_s: float = 45.0
     settle_s: float = 4.0
     rest_s: float = 2.0
+    short: bool = False
+
+    def shortened(self) -> HealingPlan:
+        """Return the plan for ``--short``, which saves CPU time with a single broker and larger batches."""
+        return replace(self, short=True, servers=1, batch=125, rush=max(self.rush, 2 * RUSH), settle_s=2.5, rest_s=1.0)
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -94,17 +111,18 @@ class HealingPlan:
     @property
     def brokers(self) -> tuple[str, ...]:
         """The names of the nats-servers."""
-        return tuple(f"server-{index}" for index in range(SERVERS))
+        return tuple(f"server-{index}" for index in range(self.servers))
 
     @property
     def job(self) -> ShardJob:
         """The sharded job that the agents work on."""
-        return ShardJob(name=JOB, shards=self.shards, replicas=SERVERS)
+        return ShardJob(name=JOB, shards=self.shards, replicas=self.servers)
 
     @property
     def about(self) -> str:
         """A one-line description of the run."""
+        brokers = "1 broker" if self.servers == 1 else f"{self.servers} brokers"
         return (
-            f"{self.agents} agents, {SERVERS} brokers, {len(self.records):,} records of {self.source} in "
+            f"{self.agents} agents, {brokers}, {len(self.records):,} records of {self.source} in "
             f"{self.shards} shards; seed {self.seed}{'; with identities' if self.secure else ''}"
         )

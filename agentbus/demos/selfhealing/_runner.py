@@ -16,6 +16,7 @@ from agentbus.demos._runner import Stalled
 from agentbus.sharding._job_streams import Journal
 
 from .._child_processes import ChildProcesses
+from ._anomalies import find_anomalies
 from ._broker_cluster import start_brokers
 from ._event_recorder import HealingObserver, HealingScreen, RunRecorder
 from ._expected_result import CommitTracker, InputBatch, PlainLoop, compare
@@ -75,6 +76,8 @@ class BatchFeeder:
 UP = (State.WELL, State.PROBATION)
 AT_ONCE = 4
 """How many agents start at once, so that running agents still get CPU time."""
+AT_ONCE_SHORT = 6
+"""The same number for ``--short``, whose deadlines tolerate more load."""
 UP_S = 90.0
 """Seconds within which an agent must be ready."""
 FINISH_S = 60.0
@@ -117,7 +120,12 @@ async def perform(
         stack.callback(following.stop)
         urls = {name: relay.lead(cluster.url) if name in plan.behind else cluster.url for name in plan.names}
         crew = await stack.enter_async_context(
-            ChildProcesses(lambda name: [*_command(plan, name, urls[name]), *place.words(name)], folder, recorder.hear)
+            ChildProcesses(
+                lambda name: [*_command(plan, name, urls[name]), *place.words(name)],
+                folder,
+                recorder.hear,
+                before_restart=partial(_wait_for_request, recorder) if plan.short else None,
+            )
         )
         faults = FaultInjector(plan, recorder, crew=crew, cluster=cluster, relay=relay, stream=journal.results_stream)
         feeder = BatchFeeder(plan, plain, journal)
@@ -127,6 +135,19 @@ async def perform(
         finally:
             recorder.closed = True
             relay.heal()
+
+
+async def _wait_for_request(recorder: RunRecorder, name: str) -> None:
+    """Keep a killed agent down until another agent asks for it, so that the restart cannot overtake the detection."""
+    timeline = recorder.timeline
+    kills = [fault for fault in timeline.faults if fault.kind == "kill" and name in fault.victims]
+
+    def is_requested() -> bool:
+        events = timeline.window(kills[-1])
+        return any(event.what is RunEventKind.REHOST_REQUESTED and event.about == name for event in events)
+
+    if kills:
+        await recorder.until(lambda: recorder.closed or is_requested(), UP_S)
 
 
 def _are_up(recorder: RunRecorder, names: Sequence[str]) -> bool:
@@ -141,8 +162,9 @@ async def _work(
     feeder: BatchFeeder,
     ledger: CommitTracker,
 ) -> None:
-    for first in range(0, plan.agents, AT_ONCE):
-        names = plan.names[first : first + AT_ONCE]
+    at_once = AT_ONCE_SHORT if plan.short else AT_ONCE
+    for first in range(0, plan.agents, at_once):
+        names = plan.names[first : first + at_once]
         for name in names:
             crew.start(name)
         if not await recorder.until(partial(_are_up, recorder, names), UP_S):
@@ -180,6 +202,7 @@ def _verdict(
         timeline=timeline,
         outcomes=outcomes(timeline),
         answer=compare(plain, ledger.answer()),
+        anomalies=find_anomalies(plan, plain, ledger.answer()),
         unverified=ledger.committed - ledger.verified(plan.liars),
         calm_alarms=len(calm),
         problems=problems,
@@ -190,4 +213,6 @@ def _command(plan: HealingPlan, name: str, url: str) -> Sequence[str]:
     job = plan.job
     words = [sys.executable, "-m", "agentbus.demos.selfhealing._agent_process", name, "--url", url]
     words += ["--job", job.name, "--shards", str(job.shards), "--replicas", str(job.replicas)]
+    if plan.short:
+        words.append("--short")
     return [*words, "--liars", str(plan.liars), "--channels", str(plan.records.shape[1])]

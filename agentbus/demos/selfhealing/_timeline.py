@@ -29,6 +29,7 @@ class RunEventKind(Enum):
     CONVICTED = "convicted"  # `who` knows of a quorum's verdict on `about`; `text` is its kind
     CLEARED = "cleared"  # `who` knows that the verdict was withdrawn
     ACTED = "acted"  # `who` did something about `about`: `text`
+    REHOST_REQUESTED = "rehost requested"  # `who` has asked the demo for a new process for `about`
     CLAIMED = "claimed"  # `who` has claimed `shard`; `records` were made void
     COMMITTED = "committed"  # `who` has committed `records` of `shard`
     BROKER_DOWN = "broker down"
@@ -52,6 +53,7 @@ SENTENCES = {
     RunEventKind.CONVICTED: "several agents agree that {about} is {verdict}",
     RunEventKind.CLEARED: "{about} no longer counts as {verdict}",
     RunEventKind.ACTED: "{who} acts on {about}",
+    RunEventKind.REHOST_REQUESTED: "{who} requests a new process for {about}",
     RunEventKind.CLAIMED: "{who} now works on shard {shard}",
     RunEventKind.COMMITTED: "{who} stores {records} scores of shard {shard}",
     RunEventKind.BROKER_DOWN: "broker {about} is down",
@@ -95,6 +97,7 @@ class RunEvent:
         shard: the shard's number; -1 if the event has none.
         records: how many records are affected.
         right: for a commit, whether all its scores are correct.
+        top_score: for a commit, its highest score.
         text: a detail, such as the kind of a verdict.
     """
 
@@ -105,6 +108,7 @@ class RunEvent:
     shard: int = -1
     records: int = 0
     right: bool = True
+    top_score: float = 0.0
     text: str = ""
 
     def sentence(self) -> str:
