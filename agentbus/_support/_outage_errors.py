@@ -41,7 +41,6 @@ _SQLSTATES = (
     "57P05",  # idle_session_timeout
 )
 _REJECTED_LOGINS = ("authentication failed", "no password supplied", "does not exist", "pg_hba.conf")
-_CLOSED_CONNECTIONS = ("connection is closed", "connection already closed", "has been released back to the pool")
 
 
 def _mentions(error: BaseException, *phrases: str) -> bool:
@@ -81,7 +80,10 @@ def _is_libpq_outage(error: BaseException) -> bool:
 
 
 def _is_closed_connection(error: BaseException) -> bool:
-    return _mentions(error, *_CLOSED_CONNECTIONS)
+    # asyncpg's pool takes a lost connection back, so the rollback fails as if the handler had released the connection.
+    if _mentions(error, "has been released back to the pool"):
+        return is_outage_error(error.__context__)
+    return _mentions(error, "connection is closed", "connection already closed")
 
 
 def _is_sqlalchemy_outage(error: BaseException) -> bool:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from .._support._failure_classification import FailureKind, classify
 from .._text._strings import clip
 from ..errors import AgentBusError, error_text
-from ..messaging._durable._realm_event_history import HistoryWriter
+from ..messaging._durable._realm_event_history import HistoryWriter, error_fields
 from ..messaging._encoding._serialization import AgentFailed
 from ..observability._loggers import EVERY_S, REMEMBER, Key, LogRateLimiter, traced
 from ..transports._interface import Repeated
@@ -73,13 +73,15 @@ class FailureReporter:
             log.info("behavior declined")
             return
         log.error("behavior failed", **traced(error))
+        # The error of a model can quote a conversation, which must not reach the whole realm.
+        public_text = error_fields(error)["text"] if isinstance(error, AgentBusError) else error_text(error)
         self._publish(
             AgentFailed(
                 agent=agent,
                 node=self._node,
                 behavior=behavior,
                 error_type=type(error).__name__,
-                text=clip(error_text(error), 500),
+                text=clip(public_text, 500),
                 count=count,
                 decision=decision,
             )

@@ -9,10 +9,12 @@ TRAFFIC := .venv-traffic
 OPTIMIZED := .venv-python311
 WINE := .venv-windows
 VALIDATORS := .venv-deployment
-INTEROP_ENVIRONMENTS := $(INTEROP) $(PROGRAMS) $(BROWSER_TOOLS) $(PROMETHEUS) $(GATEWAY_SUITES) $(TRAFFIC) $(VALIDATORS) $(WINE)
+DATABASES := .venv-databases
+INTEROP_ENVIRONMENTS := $(INTEROP) $(PROGRAMS) $(BROWSER_TOOLS) $(PROMETHEUS) $(GATEWAY_SUITES) $(TRAFFIC) $(VALIDATORS) $(WINE) $(DATABASES)
 ENVIRONMENTS += $(INTEROP_ENVIRONMENTS) $(OPTIMIZED)
 INTEROP_PROGRAMS := 'llama.cpp=9222=cpu*' kubo=0.40.1
 INTEROP_TEST = PATH="$(CURDIR)/$(PROGRAMS)/bin:$$PATH" PYTHONPATH=$(CURDIR)/$(INTEROP) HF_HUB_DISABLE_TELEMETRY=1 $(BIN)/python -m pytest
+WITH_DATABASES = PATH="$(CURDIR)/$(DATABASES)/servers/bin:$$PATH" PYTHONPATH=$(CURDIR)/$(DATABASES)/python $(BIN)/python
 NEWEST_TESTS := tests/declared tests/agents tests/messaging tests/runtime tests/observability tests/bidding \
     tests/interop/check_python314.py
 DOWNLOAD_SYSTEMD = apt-get download -qq systemd libsystemd-shared \
@@ -25,7 +27,7 @@ WASI_WORKS = echo 'int main(void) {}' | clang --target=wasm32-wasi -x c - -o $(V
 # The test targets are divided into three lists by CPU usage. A target mostly waits, uses one core, or uses all cores.
 # .ci/run decides which targets run in CI, and which run only in `make release-check`.
 INTEROP_WAITING := sites partitions workers
-INTEROP_ONE_CORE := interop-windows torch clients llama gateways hub traffic prometheus wasi deployment
+INTEROP_ONE_CORE := interop-windows torch clients llama gateways hub traffic prometheus wasi deployment databases
 INTEROP_ALL_CORES := browser python314
 INTEROP_TARGETS := $(INTEROP_WAITING) $(INTEROP_ONE_CORE) $(INTEROP_ALL_CORES)
 
@@ -60,6 +62,13 @@ prometheus: $(READY) $(PROMETHEUS)/.ready  ## the metrics, alert rules and Grafa
 
 deployment: $(VALIDATORS)/.ready  ## the service files of examples/deployment with systemd-analyze and kubernetes-validate
 	$(BIN)/python -m pytest tests/interop/check_deployment.py $(ARGS)
+
+databases: $(DATABASES)/.ready  ## the classification of errors, with PostgreSQL, Redis and their clients (needs micromamba)
+	$(WITH_DATABASES) -m pytest tests/interop/check_databases.py $(ARGS)
+
+.PHONY: bench-database-outage
+bench-database-outage: $(DATABASES)/.ready  ## durable handlers while PostgreSQL stops for two minutes (needs micromamba)
+	$(WITH_DATABASES) -m bench.database_outage $(ARGS)
 
 browser: $(BROWSER_TOOLS)/.ready chromium  ## the dashboard in Chromium, checked by axe-core
 	PYTHONPATH=$(CURDIR)/$(BROWSER_TOOLS) $(BIN)/python -m pytest tests/interop/check_dashboard.py $(ARGS)
@@ -174,6 +183,12 @@ $(VALIDATORS)/.ready: | $(READY)
 	    { $(DOWNLOAD_SYSTEMD) || { apt-get update -qq && $(DOWNLOAD_SYSTEMD); }; } && \
 	    for package in *.deb; do dpkg -x $$package systemd && rm $$package; done ) || \
 	    { echo "systemd could not be fetched with apt-get. Put systemd-analyze on PATH."; exit 1; }
+	@touch $@
+
+$(DATABASES)/.ready: | $(READY)
+	@$(call require_micromamba,PostgreSQL and Redis)
+	micromamba create --quiet --yes --prefix $(CURDIR)/$(DATABASES)/servers --channel conda-forge postgresql=18.6 redis-server=8.8.0
+	$(call install_into,$(DATABASES)/python,databases)
 	@touch $@
 
 $(TRAFFIC)/.ready: | $(READY)

@@ -20,7 +20,6 @@ from agentbus.messaging._durable._retry_policy import (
     RetryPolicy,
     decode_page,
     encode_page,
-    is_external,
 )
 
 NOW = 1_800_000_000.0
@@ -54,7 +53,8 @@ def caused(by: Exception) -> Exception:
     ids=lambda value: type(value).__name__,
 )
 def test_what_has_an_external_cause(failure: Exception, external: bool) -> None:
-    assert is_external(failure) is external
+    last = Attempts(begun=5, charged=5, first_s=NOW)
+    assert BY_DEFAULT.after(last, failure, NOW) == (last.excused() if external else None)
 
 
 def test_a_defect_is_tried_five_times() -> None:

@@ -14,9 +14,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 from struct import Struct, error
-from typing import cast
 
-from ...errors import AgentBusError, Closed, StorageFailed
+from ..._support._failure_classification import classify
+from ...errors import StorageFailed
 
 PATIENCE_S = 86400.0
 """Seconds after the first attempt during which external failures are retried."""
@@ -75,23 +75,9 @@ class RetryPolicy:
 
     def after(self, attempts: Attempts, failure: Exception, now_s: float) -> Attempts | None:
         """Return the attempts to store after a failure, or None if the event must not be retried."""
-        if not self.exact and is_external(failure):
+        if not self.exact and classify(failure).wait_out:
             return attempts.excused() if attempts.patient(now_s) else None
         return None if self.spent(attempts) else attempts
-
-
-def is_external(failure: BaseException) -> bool:
-    """Return whether a failure is due to an unavailable service, and not to the event or its handler.
-
-    That covers `OSError`, `TimeoutError`, retryable agentbus errors, and any error raised ``from`` one of them.
-    """
-    if isinstance(failure, BaseExceptionGroup):
-        return all(is_external(one) for one in cast("BaseExceptionGroup[BaseException]", failure).exceptions)
-    if isinstance(failure, AgentBusError):
-        return failure.retryable or isinstance(failure, Closed)
-    if isinstance(failure, OSError):  # TimeoutError is one
-        return True
-    return failure.__cause__ is not None and is_external(failure.__cause__)
 
 
 def encode_page(page: dict[Event, Attempts]) -> bytes:

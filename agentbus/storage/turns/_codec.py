@@ -8,8 +8,8 @@ from typing import Any
 from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.message import DecodeError, Message
 
-from ...errors import AgentBusError, CheckpointInvalid, revive
-from ...messaging._encoding._serialization import full_name, to_failure
+from ...errors import AgentBusError, CheckpointInvalid
+from ...messaging._encoding._serialization import as_error, full_name, to_failure
 from ...wire.v1.failure_pb2 import Failure
 from ...wire.v1.turns_pb2 import (
     CancelTurn,
@@ -160,4 +160,4 @@ def _entry(wire: TurnRecord.Entry, what: str) -> Entry:
 
 
 def _error(failure: Failure) -> AgentBusError:
-    return revive(failure.kind, failure.text, failure.error_type)
+    return as_error(failure.SerializeToString())

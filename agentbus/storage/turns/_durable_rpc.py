@@ -30,7 +30,15 @@ from ...agents._behavior_specs import TURNS_OF, Backoff, OnSpec, RpcSpec
 from ...agents._decorators import rpc
 from ...agents._handler_context import Context
 from ...agents._instance_behaviors import definition_of
-from ...errors import AgentBusError, Conflict, DefinitionError, SchemaMismatch, StorageFailed, Unauthorized
+from ...errors import (
+    AgentBusError,
+    Conflict,
+    DefinitionError,
+    HandlerFailed,
+    SchemaMismatch,
+    StorageFailed,
+    Unauthorized,
+)
 from ...messaging._durable._realm_event_history import keep_private
 from ...messaging._encoding._serialization import Signs, full_name
 from ...messaging._encoding._user_statements import NOT_SIGNED_IN
@@ -83,6 +91,9 @@ class DurableRpc(Rpc[Q, R]):
                     keep_private(error)
                     if parts.ended:
                         _announce(ctx, Signs.Turn())
+                        if turn and isinstance(error, HandlerFailed):
+                            # A request with the same id gets the same stored failure, even after an outage has ended.
+                            error.retryable = HandlerFailed(error_type=error.error_type).retryable
                     raise
 
         super().__init__(ask, replace(spec, concurrency=READERS), request, reply)

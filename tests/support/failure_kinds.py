@@ -1,0 +1,25 @@
+"""Checks how the exception of a block is classified."""
+
+from contextlib import contextmanager
+
+import pytest
+
+from agentbus._support._failure_classification import FailureKind, classify
+from agentbus.messaging._encoding._serialization import as_error, to_failure
+
+OUTAGE, REFUSAL, BUG = FailureKind.OUTAGE, FailureKind.REFUSAL, FailureKind.BUG
+
+
+def behind_request(error):
+    """Return the error that a caller receives."""
+    return as_error(to_failure(error).SerializeToString())
+
+
+@contextmanager
+def raises_kind(kind, match=None):
+    """Expect an exception of this kind, which is waited out only if it is an outage, also behind a request."""
+    with pytest.raises(Exception, match=match) as caught:
+        yield
+    for error in (caught.value, behind_request(caught.value)):
+        assert classify(error).kind is kind, repr(error)
+        assert classify(error).wait_out is (kind is OUTAGE), repr(error)

@@ -1,0 +1,87 @@
+"""A failure keeps its kind through groups, causes and requests."""
+
+import errno
+import socket
+import sqlite3
+
+import pytest
+
+from agentbus import errors
+from agentbus._support._failure_classification import Classification, classify
+from agentbus.agents._cross_thread_calls import OtherLoop
+from tests.support.failure_kinds import BUG, OUTAGE, REFUSAL, behind_request
+
+
+class SoldOut(errors.AgentBusError):
+    pass
+
+
+def grouped(*members):
+    return ExceptionGroup("tasks", members)
+
+
+def caused(cause, kind=RuntimeError):
+    error = kind("wrapped")
+    error.__cause__ = cause
+    return error
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        ConnectionResetError(),
+        TimeoutError(),
+        BlockingIOError(),
+        OSError(errno.EHOSTUNREACH, "no route"),
+        socket.gaierror(),
+        sqlite3.OperationalError("database is locked"),
+        errors.NoResponders(),
+        errors.ModelUnavailable(),
+        errors.Closed(),
+    ],
+    ids=repr,
+)
+def test_outage_stays_an_outage(error):
+    wrappers = (grouped, caused, behind_request)
+    for wrapped in (error, *(outer(inner(error)) for outer in wrappers for inner in wrappers)):
+        assert classify(wrapped).kind is OUTAGE
+        assert classify(wrapped).wait_out
+
+
+@pytest.mark.parametrize("error", [FileNotFoundError(), PermissionError(), OSError(), OtherLoop()], ids=repr)
+def test_local_error_is_waited_out_but_not_behind_a_request(error):
+    for wrapped in (error, caused(error), grouped(error, TimeoutError())):
+        assert classify(wrapped).kind is BUG
+        assert classify(wrapped).wait_out
+        assert not classify(behind_request(wrapped)).wait_out
+
+
+@pytest.mark.parametrize(
+    ("error", "without_caller", "with_caller", "from_agentbus"),
+    [
+        (KeyError(), BUG, BUG, False),
+        (type("ConnectionError", (Exception,), {})(), BUG, BUG, False),
+        (errors.DefinitionError(), BUG, BUG, True),
+        (errors.SchemaMismatch(), BUG, REFUSAL, True),
+        (errors.HandlerFailed(error_type="KeyError"), BUG, REFUSAL, True),
+        (SoldOut(), REFUSAL, REFUSAL, True),
+        (caused(TimeoutError(), errors.Refused), REFUSAL, REFUSAL, True),
+        (caused(errors.Refused()), BUG, BUG, False),
+        (grouped(errors.Busy(), grouped(errors.Refused())), REFUSAL, REFUSAL, True),
+        (grouped(errors.Busy(), KeyError()), BUG, BUG, False),
+    ],
+    ids=repr,
+)
+def test_refusals_and_bugs_are_not_waited_out(error, without_caller, with_caller, from_agentbus):
+    assert classify(error) == Classification(without_caller, from_agentbus, wait_out=False)
+    assert classify(error, answered=True).kind is with_caller
+    assert not behind_request(error).retryable
+
+
+def test_cyclic_and_very_long_chains_of_causes_end():
+    error = KeyError()
+    error.__cause__ = grouped(error, error)
+    assert classify(error).kind is BUG
+    for _ in range(2000):
+        error = caused(error)
+    assert classify(error).kind is BUG
