@@ -118,6 +118,7 @@ class CommandConnection:
         body: bytes = b"",
         *,
         timeout_s: float,
+        headers: Headers | None = None,
         census: Census | None = None,
         quiet_s: float | None = None,
         required: bool = False,
@@ -135,21 +136,27 @@ class CommandConnection:
         """
         if required and isinstance(self.transport, NatsTransport):
             self.transport.expect_denial(subject, self.next_inbox)
-        answers = await self._gather(subject, body, timeout_s, census, quiet_s)
-        for _, headers in answers:
-            if isinstance(headers, Denial):
+        answers = await self._gather(subject, body, timeout_s, census, quiet_s, headers)
+        for _, reply_headers in answers:
+            if isinstance(reply_headers, Denial):
                 raise Unauthorized(
-                    f"{headers.get('Nats-Service-Error', subject).rstrip('.')}. Use an operator's identity"
+                    f"{reply_headers.get('Nats-Service-Error', subject).rstrip('.')}. Use an operator's identity"
                 )
         return [body for body, headers in answers if "Status" not in headers]
 
     async def _gather(
-        self, subject: str, body: bytes, timeout_s: float, census: Census | None, quiet_s: float | None = None
+        self,
+        subject: str,
+        body: bytes,
+        timeout_s: float,
+        census: Census | None,
+        quiet_s: float | None = None,
+        headers: Headers | None = None,
     ) -> list[tuple[bytes, Headers]]:
         loop = asyncio.get_running_loop()
         answers: list[tuple[bytes, Headers]] = []
         deadline = loop.time() + timeout_s
-        with self._asked(subject, body, None) as inbox:
+        with self._asked(subject, body, headers) as inbox:
             while len(answers) < MAX_ANSWERS and not (answers and "Status" in answers[-1][1]):
                 more = census is not None and not census.complete
                 left_s = timeout_s if more else deadline - loop.time()

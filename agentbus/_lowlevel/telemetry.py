@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ..bidding._decision_history import JOB_OVERVIEW, RECENT_JOBS
 from ..messaging._durable._dead_letters import DeadLetter
 from ..messaging._durable._realm_event_history import (
     HistoryEntry,
@@ -17,6 +18,8 @@ from ..runtime._problem_reporter import ProblemReporter
 
 __all__ = [
     "IDENTITY_EXPIRED",
+    "JOB_OVERVIEW",
+    "RECENT_JOBS",
     "AgentRunner",
     "AgentStatistics",
     "Backlog",

@@ -1,4 +1,4 @@
-"""The history of decisions about jobs, for ``agentbus why JOB``.
+"""The history of decisions about jobs, for ``agentbus why JOB`` and the dashboard.
 
 A node keeps the last `KEPT` decisions of its buyers and bidders in memory until it stops. The audit log
 (`agentbus.ledger`) can subscribe to decisions to store them for longer.
@@ -7,7 +7,7 @@ A node keeps the last `KEPT` decisions of its buyers and bidders in memory until
 from __future__ import annotations
 
 import json
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from logging import DEBUG
 from sys import float_info
@@ -25,7 +25,15 @@ TOLD = 1000
 """The maximum number of decisions that one query returns. The newest are returned."""
 LONGEST = 500
 """The maximum length of a reason in characters."""
+JOB_OVERVIEW = "Agentbus-Job-Overview"
+"""The header of a query for `DecisionHistory.overview`. Earlier releases ignore it, and send their newest decisions."""
+RECENT_JOBS = 200
+"""The number of jobs of each type that an overview covers."""
+MAX_OVERVIEW = 4000
+"""The maximum number of decisions in an overview."""
 
+_OUTCOMES = frozenset({"done", "not done", "took it", "passed on", "not passed on"})
+"""The decisions in an overview. The first fact of each is the job's type or the bidder's behavior."""
 _PLAIN = frozenset({int, float, bool, type(None)})
 """Types that are stored without conversion, as short strings are."""
 
@@ -145,6 +153,27 @@ class DecisionHistory:
         """Yield up to `TOLD` decisions about a job, oldest first. An empty `job` selects all jobs."""
         found = [entry for entry in self._kept if not job or job_id(entry[0]) == job]
         yield from map(_decided, found[-TOLD:])
+
+    def overview(self) -> Iterator[DecisionRecord]:
+        """Yield the decisions that show who did the recent jobs of each type, newest first.
+
+        The newest award is included too. It shows that this node's buyers are running, even if no job has ended yet.
+        A subcontract is marked by a decision that follows its outcome, so a truncated overview never lacks the mark.
+        """
+        found: list[_Kept] = []
+        counts: Counter[object] = Counter()
+        for entry in reversed(self._kept):
+            _, _, agent, what, _, values = entry
+            if what in _OUTCOMES:
+                group, limit = (what, agent, values[0]), RECENT_JOBS
+            elif what == "awarded":
+                group, limit = what, 1
+            else:
+                continue
+            if counts[group] < limit:
+                counts[group] += 1
+                found.append(entry)
+        yield from map(_decided, found[:MAX_OVERVIEW])
 
 
 def written(node: str, entry: DecisionRecord) -> bytes:

@@ -19,7 +19,8 @@ from .._support._subjects import Subjects
 from ..agents._agent import policy_of
 from ..agents._behavior_specs import PolicySpec
 from ..agents._instance_behaviors import definition_of
-from ..bidding._decision_history import DecisionHistory, written
+from ..bidding._decision_history import JOB_OVERVIEW, DecisionHistory, DecisionRecord, written
+from ..bidding._job_records import JobRecords
 from ..errors import AgentBusError
 from ..messaging._encoding._serialization import EPOCH_CHANCE_BITS, full_name
 from ..messaging._pipeline._causality_log import CauseHistory
@@ -303,6 +304,25 @@ class DiscoveryService:
             if self._explainer is not None:
                 self._explainer.answer(body, reply)
             return
+        if headers and JOB_OVERVIEW in headers:
+            entries = (*self._bidders(), *self._decisions.overview())
+        else:
+            entries = self._decisions.of(body.decode("utf-8", "replace"))
         with suppress(AgentBusError):  # the connection is lost, and replies are best effort
-            for entry in self._decisions.of(body.decode("utf-8", "replace")):
+            for entry in entries:
                 self._transport.send(reply, written(self._node, entry))
+
+    def _bidders(self) -> Iterator[DecisionRecord]:
+        """Describes each running behavior that bids, in the format of a decision."""
+        for name in self._living:
+            cell = self._cells[name]
+            bus = cell.port.bus
+            for spec in definition_of(cell.agent).behaviors.rpc:
+                if (bidder := bus.shared(JobRecords).bidders.get((name, spec.name))) is not None:
+                    facts = {
+                        "behavior": spec.name,
+                        "type": full_name(spec.type),
+                        "policy": policy_of(cell.agent, spec.name).word,
+                        "backlog": bidder.backlog,
+                    }
+                    yield DecisionRecord((name, self._epoch, 0), bus.clock_us(), name, "bidder", facts)

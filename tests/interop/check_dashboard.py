@@ -20,10 +20,12 @@ import pytest
 from playwright.async_api import async_playwright, expect
 
 from agentbus import Node
+from agentbus.bidding._job_records import JobRecords
 from agentbus.cli.commands._dashboard import _approval_options
 from agentbus.messaging._durable._realm_event_history import HistoryWriter
 from agentbus.monitoring._dashboard import Dashboard
 from bench._harness.nats_server import NatsServer
+from tests.monitoring.dashboard.couriers import couriers, offer, trade
 from tests.monitoring.dashboard.shop import fail, troubled_shop
 
 AXE = Path(__file__).parents[2] / ".venv-browser/node_modules/axe-core/axe.min.js"
@@ -221,6 +223,39 @@ async def show_hostile_text(page, shop):
         )
         assert await page.locator("main img, main b").count() == 0
         assert await page.evaluate("document.documentElement.scrollWidth <= innerWidth")
+
+
+@pytest.mark.timeout(300)
+async def test_the_view_of_jobs(server, tmp_path):
+    async with (
+        browser_page() as page,
+        Node(server.url, realm="shop", name="checkout") as buyer,
+        Dashboard(buyer, folder=tmp_path) as dashboard,
+    ):
+        await page.goto(dashboard.link)
+        await follow(page, "Jobs")
+        await expect(page.locator("main")).to_contain_text("No agent bids for jobs")
+        bike = page.get_by_role("row", name="bike").get_by_role("cell")
+        async with Node(server.url, realm="shop", agents=couriers(), drain_s=0.1):
+            await expect(bike).to_have_text(["bike", "cooperative", "0%", "\N{EN DASH}", "0"])
+            await trade(buyer)
+            held = asyncio.create_task(offer(buyer, 1, held=True))
+            await expect(bike.last).to_have_text("1")
+            await expect(page.locator(".prices circle")).to_have_count(148)
+            await expect(page.locator(".prices svg .failed")).to_have_count(2)
+            await expect(bike.nth(2)).to_have_text(f"{await page.locator('circle.series-0').count() / 148:.0%}")
+            await expect(page.locator(".failed-jobs li").last).to_contain_text("NoBids")
+            await check_view(page, "jobs", "hybrid 0.5")
+            held.cancel()
+        await expect(bike.nth(1)).to_have_text("no reply")
+
+        decisions = buyer.bus.shared(JobRecords).decisions
+        decisions.note(buyer.log, (HOSTILE, 1, 1), "checkout", "not done", ("type", "reason"), (HOSTILE, HOSTILE * 9))
+        await page.get_by_role("searchbox").fill("IMG")
+        await page.keyboard.press("Enter")
+        await expect(page.locator("main")).not_to_contain_text("Delivery")
+        await check_view(page, "", "<img src=x")
+        assert await page.locator("main img, main b").count() == 0
 
 
 @pytest.mark.extended

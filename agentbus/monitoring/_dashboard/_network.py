@@ -61,6 +61,7 @@ SEARCH_S = 60.0
 
 NEEDS = {
     "Agents": ("observer", "operator"),
+    "Jobs": ("agent", "observer", "operator"),
     "Broker": ("operator",),
     "History": ("operator",),
     "Dead letters": ("operator",),

@@ -26,6 +26,7 @@ from ._history_index import (
     matches,
     put_newest,
 )
+from ._jobs_view import JobsView
 from ._network import ANSWER_S, NetworkFacts
 from ._pending import LetterSummary
 from ._problems import ProblemList
@@ -59,11 +60,13 @@ class PageViews:
         self._descriptions: dict[str, Service] = {}
         self._trees: dict[str, tuple[float, list[tuple[str, str, str, str]]]] = {}
         self._letters: dict[LetterSummary, tuple[float, Json]] = {}
+        self._jobs_view = JobsView(facts)
         self.by_name: dict[str, Callable[[Query, list[Problem]], Awaitable[Json]]] = {
             "problems": self._problems,
             "broker": self._broker,
             "nodes": self._nodes,
             "agent": self._agent,
+            "jobs": self._jobs,
             "conversations": self._conversations,
             "conversation": self._conversation,
             "turn": self._turn,
@@ -205,6 +208,9 @@ class PageViews:
             "samples": list(fleet.samples[name].points(time.time() - HOUR_S)) if name in fleet.samples else [],
             "failures": [_entry(entry) for entry in failures],
         }
+
+    async def _jobs(self, query: Query, _: list[Problem]) -> Json:
+        return await self._jobs_view.render(query.get("q", ""))
 
     def _running(self) -> list[Json]:
         services = self._facts.fleet.services.values()

@@ -11,13 +11,14 @@ from typing import Any
 from agentbus._concurrency._tasks import OwnedTasks
 from agentbus._inspection._cause_tree import COLUMNS, CauseTree, records, rows
 from agentbus._inspection._chain_search import Chain
+from agentbus._inspection._job_decisions import read_decisions
 from agentbus._inspection._queries import CommandConnection, find_chain
 from agentbus._support._subjects import Subjects
 from agentbus.errors import NoResponders
 
 from ..._broker_connection import linked
 from ..._output import LiveTable, line, note
-from ._job_decisions import read_decisions, show_decisions
+from ._job_decisions import show_decisions
 
 GUIDES = str.maketrans("├└│─", "|`|-")
 """ASCII replacements for the lines of a tree, for encodings that lack box-drawing characters."""

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import json
 from argparse import Namespace
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
-from typing import Any, cast
+from typing import Any
 
+from agentbus._inspection._job_decisions import read_decisions
 from agentbus._support._subjects import Subjects
 from agentbus.errors import NoResponders
 
@@ -63,26 +63,6 @@ def show_decisions(entries: Sequence[Mapping[str, Any]], *, as_json: bool) -> No
             screen.records(entries)
         else:
             screen.rows([[_time(entry), _who(entry), entry["node"], entry["what"], _facts(entry)] for entry in entries])
-
-
-def read_decisions(bodies: Iterable[bytes]) -> list[dict[str, Any]]:
-    """Parse decisions and sort them by time. Skip anything else, because other programs may use the subject."""
-    found: list[dict[str, Any]] = []
-    for body in bodies:
-        try:
-            value: object = json.loads(body)
-        except (ValueError, RecursionError):
-            continue
-        if isinstance(value, dict) and _is_decision(entry := cast("dict[str, Any]", value)):
-            found.append(entry)
-    return sorted(found, key=lambda entry: entry["at_us"])
-
-
-def _is_decision(entry: Mapping[str, Any]) -> bool:
-    words = all(isinstance(entry.get(name), str) for name in ("job", "node", "agent", "what"))
-    at_us = entry.get("at_us")
-    in_time = isinstance(at_us, int) and not isinstance(at_us, bool) and 0 <= at_us < 1 << 57
-    return words and in_time and isinstance(entry.get("facts"), dict)
 
 
 def _time(entry: Mapping[str, Any]) -> str:

@@ -9,7 +9,7 @@ const REFRESH_MS = 1000;
 const TIMEOUT_MS = 30000;
 const FRESH_S = 10;
 const NAVIGATION = {
-  problems: "Problems", broker: "Broker", nodes: "Nodes", conversations: "Conversations", approvals: "Approvals",
+  problems: "Problems", broker: "Broker", nodes: "Nodes", jobs: "Jobs", conversations: "Conversations", approvals: "Approvals",
   "dead-letters": "Dead letters", history: "History",
 };
 const element = (id) => document.getElementById(id);

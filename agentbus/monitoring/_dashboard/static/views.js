@@ -4,6 +4,7 @@ import { broker } from "./broker.js";
 import { chart, rangeLinks } from "./charts.js";
 import { deadLetter, deadLetters } from "./dead-letters.js";
 import { h } from "./dom.js";
+import { jobs } from "./jobs.js";
 import {
   address, agentLink, ago, badge, block, clock, control, duration, empty, failure, figures, heading, latency,
   link, number, plural, searchForm, section, table, time,
@@ -198,6 +199,7 @@ export const VIEWS = {
   broker: [broker, "broker"],
   nodes: [nodes, "nodes"],
   agent: [agent, "nodes"],
+  jobs: [jobs, "jobs"],
   conversations: [conversations, "conversations"],
   conversation: [conversation, "conversations"],
   turn: [turn, "conversations"],

@@ -1,0 +1,167 @@
+"""Derive the recent jobs of each type, and their bidders, from the nodes' decisions. This module does no I/O.
+
+The buyer's decision ``done`` or ``not done`` is the outcome of a job. Two cases need more than that:
+
+* A busy winner may offer its job again. That offer has its own id and outcome, but it is not another job.
+* A buyer's decisions are lost when its process ends, as `agentbus load` does. The bidder's decision ``took it`` then
+  stands in for the outcome, although it does not show whether the job succeeded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from ..._lowlevel.telemetry import RECENT_JOBS
+from ._history_index import put_newest
+
+Json = Mapping[str, Any]
+
+MAX_TYPES = 100
+"""The number of job types that are stored."""
+MAX_FAILURES = 10
+"""The number of failed jobs that are stored for each type, even if they are not among its recent jobs."""
+MAX_BIDDERS = 100
+"""The number of bidders that are shown for each type."""
+
+
+class Award(NamedTuple):
+    agent: str
+    price: float
+
+
+class Job(NamedTuple):
+    """An ended job. A failed job has a `reason` and no awards. `confirmed` is whether its buyer has reported it."""
+
+    id: str
+    at_s: float
+    awards: list[Award]
+    reason: str
+    confirmed: bool
+
+
+class BidderCopy(NamedTuple):
+    """A running copy of a bidder. Nodes of earlier releases do not report their `backlog`."""
+
+    policy: str
+    backlog: int | None
+
+
+@dataclass(slots=True)
+class JobType:
+    """The newest jobs and failures of one type, by id and oldest first, and its running bidders by name and node."""
+
+    jobs: dict[str, Job] = field(default_factory=dict[str, Job])
+    failures: dict[str, Job] = field(default_factory=dict[str, Job])
+    bidders: dict[str, dict[str, BidderCopy]] = field(default_factory=dict[str, dict[str, BidderCopy]])
+
+    def add(self, jobs: Iterable[Job]) -> None:
+        for job in jobs:
+            if job.confirmed or job.id not in self.jobs:
+                self.jobs[job.id] = job
+            if job.reason:
+                self.failures[job.id] = job
+        self.jobs = _newest(self.jobs.values(), RECENT_JOBS)
+        self.failures = _newest(self.failures.values(), MAX_FAILURES)
+
+    def view(self) -> Json:
+        prices: dict[str, list[float]] = {name: [] for name in self.bidders}
+        for job in self.jobs.values():
+            for agent, price in job.awards:
+                prices.setdefault(agent, []).append(price)
+        total = sum(map(len, prices.values()))
+        shown = sorted(prices, key=lambda name: (-len(prices[name]), name))[:MAX_BIDDERS]
+        return {
+            "jobs": [{"at_s": job.at_s, "awards": job.awards} for job in self.jobs.values()],
+            "unconfirmed": sum(not job.confirmed for job in self.jobs.values()),
+            "bidders": [self._bidder(name, prices[name], total) for name in sorted(shown)],
+            "more_bidders": len(prices) - len(shown),
+            "failures": [job._asdict() for job in reversed(self.failures.values())],
+        }
+
+    def _bidder(self, name: str, prices: Sequence[float], total: int) -> Json:
+        copies = self.bidders.get(name, {}).values()
+        backlogs = [copy.backlog for copy in copies if copy.backlog is not None]
+        return {
+            "name": name,
+            "copies": len(copies),
+            "policies": sorted({copy.policy for copy in copies}),
+            "share": len(prices) / max(1, total),
+            "mean_price": sum(prices) / len(prices) if prices else None,
+            "backlog": sum(backlogs) if backlogs else None,
+        }
+
+
+class JobIndex:
+    """The job types of a realm, by name. Reading the same decisions again changes nothing."""
+
+    def __init__(self) -> None:
+        self.types: dict[str, JobType] = {}
+
+    def observe(self, decisions: Sequence[Json]) -> None:
+        """Add the replies of all nodes to one query, oldest first."""
+        for name, jobs in _jobs_by_type(decisions).items():
+            self._type(name).add(jobs.values())
+        for known in self.types.values():
+            known.bidders = {}
+        type_of_job = {job: known for known in self.types.values() for job in known.jobs}
+        for decision in decisions:
+            if decision["what"] == "bidder":
+                known = self._type(_text(decision, "type"))
+                copy = BidderCopy(_text(decision, "policy"), int(_number(decision, "backlog")))
+            elif decision["what"] == "bid" and decision["job"] in type_of_job:  # Only earlier releases send their bids.
+                known, weight = type_of_job[decision["job"]], _number(decision, "weight")
+                copy = BidderCopy({0.0: "cooperative", 1.0: "competitive"}.get(weight, f"hybrid {weight:g}"), None)
+            else:
+                continue
+            known.bidders.setdefault(decision["agent"], {})[decision["node"]] = copy
+        self.types = {name: known for name, known in self.types.items() if known.jobs or known.bidders}
+
+    def _type(self, name: str) -> JobType:
+        put_newest(self.types, name, self.types.get(name) or JobType(), MAX_TYPES)
+        return self.types[name]
+
+
+def _jobs_by_type(decisions: Sequence[Json]) -> dict[str, dict[str, Job]]:
+    original_of = {_text(each, "offered_as"): each["job"] for each in decisions if "offered_as" in each["facts"]}
+    running = {_epoch(each["job"]) for each in decisions if each["what"] in ("awarded", "done", "not done")}
+    type_of_behavior = {_behavior(each): _text(each, "type") for each in decisions if each["what"] == "bidder"}
+    found: dict[str, dict[str, Job]] = {}
+    for decision in decisions:
+        what, job_id = decision["what"], original_of.get(decision["job"], decision["job"])
+        if what in ("done", "not done") and job_id == decision["job"]:
+            name, agent = _text(decision, "type"), _text(decision, "by") or _text(decision, "winner")
+        elif what == "took it" and _epoch(job_id) not in running and _behavior(decision) in type_of_behavior:
+            name, agent = type_of_behavior[_behavior(decision)], decision["agent"]
+        else:
+            continue
+        job = Job(job_id, decision["at_us"] / 1e6, [], _text(decision, "reason"), confirmed=what != "took it")
+        job = found.setdefault(name, {}).setdefault(job_id, job)  # A job has a decision for each of its winners.
+        if what != "not done":
+            job.awards.append(Award(agent, _number(decision, "price")))
+    return found
+
+
+def _newest(jobs: Iterable[Job], count: int) -> dict[str, Job]:
+    return {job.id: job for job in sorted(jobs, key=lambda job: (job.at_s, job.id))[-count:]}
+
+
+def _epoch(job_id: str) -> str:
+    """Return the part of a job's id that identifies the buyer's process."""
+    return job_id.partition(":")[2].partition(":")[0]
+
+
+def _behavior(decision: Json) -> tuple[str, str, str]:
+    return decision["node"], decision["agent"], _text(decision, "behavior")
+
+
+def _text(decision: Json, name: str) -> str:
+    fact = decision["facts"].get(name)
+    return fact[:1000] if isinstance(fact, str) else ""
+
+
+def _number(decision: Json, name: str) -> float:
+    """Return a fact that is not negative. It is capped, so that sums stay finite."""
+    fact = decision["facts"].get(name)
+    return float(min(fact, 1e300)) if isinstance(fact, int | float) and fact >= 0 else 0.0
