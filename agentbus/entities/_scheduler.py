@@ -25,6 +25,7 @@ from ..messaging._encoding._inbound_message import Inbound
 from ..messaging._encoding._serialization import decode_frame, full_name
 from ..runtime._behaviors._behavior_worker import BehaviorWorker
 from ..runtime._behaviors._task_errors import failure_of
+from ..runtime._durable._handler_exit import HandlerExit
 from ..runtime._durable._retry_delays import RetryDelays
 from ..transports._interface import Repeated
 from ._codec import decode_entry, reminder_message
@@ -296,7 +297,9 @@ class Scheduler:
             await self._give_up(lane, reminder, None, SchemaMismatch(f"the entity has no @reminder for {frame.type}"))
             return
         job = self._job_of(lane, reminder)
-        self._bus.causes.sent(job.subject, frame)
+        # The job's subject has the key in base64, so `agentbus why` gets a description instead.
+        activity = f"sets the reminder {reminder.name!r} of key {lane.key!r}: {frame.type}"
+        self._bus.causes.sent(f"{self._bus.subjects.realm}.does.{activity}", frame)
         await self._attempt(lane, reminder, [worker], Inbound(frame, job.subject, "", self._bus.loop.time(), job=job))
 
     def _job_of(self, lane: Lane, reminder: Reminder) -> CommittedJob:
@@ -313,7 +316,7 @@ class Scheduler:
         sequence, time_s, entry = _start_of(lane, work)
         before = _attempts_at(lane, sequence, first.policy)
         if first.policy.spent(before):
-            text = f"attempt {before.begun} was cancelled, or its process died or was disconnected"
+            text = f"attempt {before.begun} exited or was cancelled, or its process died or was disconnected"
             await self._give_up(lane, work, first, HandlerFailed(text, error_type="Lost"))
             return
         async with first.slots.hold(lane), AsyncExitStack() as attempt:
@@ -339,6 +342,10 @@ class Scheduler:
                     await call_handler(worker, inbound, transaction, (attempts.begun, first.policy.spent(attempts)))
                     transaction.prepare()
                     worker.counters.handled += 1
+            except SystemExit as raised:
+                self._end_attempt(lane, sequence, worker, attempts)
+                await self._bus.shared(HandlerExit).after(self._committed(lane), worker, raised)
+                return
             except BaseException as raised:
                 if (error := failure_of(raised)) is None:
                     self._cancelled(lane, sequence, worker, attempts)
@@ -369,13 +376,17 @@ class Scheduler:
         if not lane.partition.active or (charged is None and not self._host.running):
             worker.counters.dropped += 1
             return
-        lane.attempts, lane.attempted, lane.running = attempts, sequence, False
-        lane.retry_s = self._delays(worker).after_attempt(attempts)
+        self._end_attempt(lane, sequence, worker, attempts)
         if charged is False:
             lane.attempts = replace(attempts.excused(), cancelled=True)
             worker.counters.dropped += 1
             return
         count_failure(worker, HandlerFailed(f"the handler of key {lane.key!r} was cancelled", error_type="Cancelled"))
+
+    def _end_attempt(self, lane: Lane, sequence: int, worker: KeyedEventWorker, attempts: Attempts) -> None:
+        """Charge an interrupted attempt. If it was the last one, the retry makes the dead letter."""
+        lane.attempts, lane.attempted, lane.running = attempts, sequence, False
+        lane.retry_s = self._delays(worker).after_attempt(attempts)
 
     async def _record_attempt(self, lane: Lane, sequence: int, attempts: Attempts) -> None:
         lane.attempts, lane.attempted, lane.running = attempts, sequence, True

@@ -82,14 +82,18 @@ class AttemptStore:
         """
         if job.attempt == 1:
             return Attempts()
-        page = self._page(job)
-        async with page.lock:
-            await self._read(job, page)
-        known = page.entries.get(_event(job))
+        known = await self.stored(job)
         if known is None and job.attempt >= LONG_AGO:
             # Its entry was pushed off the page. One more attempt is allowed, so that the event comes to an end.
             return Attempts(begun=limit - 1, charged=limit - 1)
         return known or Attempts()
+
+    async def stored(self, job: Job) -> Attempts | None:
+        """Return the event's entry, even in a first delivery. Raises as `of` does."""
+        page = self._page(job)
+        async with page.lock:
+            await self._read(job, page)
+        return page.entries.get(_event(job))
 
     async def save(self, job: Job, attempts: Attempts) -> None:
         """Store the attempts so far. Raises `StorageFailed`, `NotConnected`."""

@@ -1,7 +1,9 @@
 """The worker of a durable `@on`. It handles each event at least once, and acknowledges it after the handler returns.
 
 * If the handler raises, the event is retried later, or becomes a dead letter after the last attempt.
+* If the handler calls `sys.exit`, the attempt is stored as failed, and then the process exits.
 * If the handler is cancelled, the event is retried at once, because a stop or restart is not the event's fault.
+  A cancellation by the application counts as a failed attempt.
 * If the event cannot be parsed, it becomes a dead letter at once.
 * If the handler raises `Superseded`, nothing is done, because another member has taken over the event.
 
@@ -62,6 +64,7 @@ from .._singletons._catch_up import EventSource
 from .._singletons._reader_group import HOLD_BACK_S, ReaderGroup
 from .._singletons._stream_reader import StreamReader
 from .._singletons._unsaved_events import PositionedEvents, UnsavedEvents
+from ._handler_exit import HandlerExit
 from ._retry_delays import RetryDelays
 
 T = TypeVar("T")
@@ -77,6 +80,9 @@ SETTLED_S = 600.0
 use of a worker with little traffic grows for hours."""
 EXCUSE_S = 1.0
 """The time limit in seconds for recording that a handler was cancelled."""
+STOP_NOTICE_S = 0.1
+"""The seconds to wait for a stop after an unexplained cancellation. When `asyncio.run` ends, it cancels the handlers
+just before the node starts to stop."""
 RECORD_AGAIN_S = 1.0
 """The pause in seconds after a singleton has failed to record an attempt."""
 CONTENT_POLL_S = (0.05, 5.0)
@@ -105,6 +111,7 @@ class DurableWorker(BehaviorWorker):
     __slots__ = (
         "_attempts",
         "_consumer",
+        "_exit",
         "_first",
         "_held",
         "_notes",
@@ -115,7 +122,9 @@ class DurableWorker(BehaviorWorker):
         "_settled",
         "_settled_before",
         "_settled_until_s",
+        "_stopping",
         "_unsaved",
+        "_unsaved_attempts",
         "_watching",
         "backlog",
         "delays",
@@ -134,6 +143,7 @@ class DurableWorker(BehaviorWorker):
         self._retries_s: deque[float] = deque(maxlen=SETTLED)  # when events that failed once are delivered again
         self._patience = RetryPolicy(spec.max_deliver, spec.exact)
         self.delays = RetryDelays(spec.backoff, host.rng.random)
+        self._exit = host.port.bus.shared(HandlerExit)
         self._first = (1, self._patience.spent(_FIRST))
         self._attempts: AttemptStore | None = None
         self._consumer = self.subscriber = self.position_name = ""
@@ -141,12 +151,14 @@ class DurableWorker(BehaviorWorker):
         self.source: EventSource | None = None
         self._held: dict[Hashable, Job] = {}
         self._unsaved: dict[Hashable, Job] = {}  # the handled events that no checkpoint contains yet
+        self._unsaved_attempts: dict[Hashable, tuple[Job, Attempts]] = {}  # the unsaved events with a stored attempt
         self._prepared: set[Hashable] = set()  # the running events whose attempt `prepare_cancel` has stored
         self.returned = 0
         self._settled: set[Hashable] = set()
         self._settled_before: set[Hashable] = set()
         self._settled_until_s = 0.0
         self._watching = False
+        self._stopping = False
         self._reported_s = 0.0  # the last report of progress
         self._notes = OwnedTasks()  # the tasks that return events of cancelled handlers
 
@@ -158,6 +170,10 @@ class DurableWorker(BehaviorWorker):
         super().reset()
         self._settled, self._settled_before, self.backlog = set(), set(), Backlog()
         self._held.clear()
+        self._stopping = False
+
+    def begin_stop(self) -> None:
+        self._stopping = True
 
     @property
     def held(self) -> Collection[Job]:
@@ -174,6 +190,11 @@ class DurableWorker(BehaviorWorker):
         """Ties this worker's events to the agent's checkpoints. A durable turn has its own journal instead."""
         unsaved = self.host.unsaved
         return None if unsaved is None or self.spec.name.startswith(TURNS_OF) else unsaved
+
+    @property
+    def _is_torn(self) -> bool:
+        """See `PositionedEvents.torn`."""
+        return isinstance(unsaved := self.unsaved, PositionedEvents) and unsaved.torn
 
     @property
     def max_in_flight(self) -> int:
@@ -278,7 +299,10 @@ class DurableWorker(BehaviorWorker):
             clean = context.copy()
             self.tasks[task] = inbound
             try:
-                await self._handle(inbound, job, known, ctx)
+                if order is not None and self._is_torn:  # No attempt is spent on a result that cannot be saved.
+                    self._retry(job, self.on_spec.backoff.max_s)
+                else:
+                    await self._handle(inbound, job, known, ctx)
             finally:
                 self.tasks[task] = None
                 if self._prepared:
@@ -329,12 +353,13 @@ class DurableWorker(BehaviorWorker):
                 saved = await unsaved.handle(self.position_name, job, handler, last=attempt[1])
         except Superseded:
             self.counters.dropped += 1
+        except SystemExit as raised:
+            await self._exit.after(self._charge(job, attempts), self, raised)
         except BaseException as raised:
             error = failure_of(raised)
             # A library may have replaced healing's `CancelledError` with its own error.
             if error is None or (known in self._prepared and is_cancelling()):
-                self.counters.dropped += 1
-                self._cut_off(job, attempts)
+                self._interrupted(job, attempts, raised)
                 raise (raised if error is None else asyncio.CancelledError()) from None
             if unsaved is not None and unsaved.closed:  # the handler could not save, which is not the event's fault
                 self._cut_off(job, attempts)
@@ -345,9 +370,7 @@ class DurableWorker(BehaviorWorker):
             if unsaved is None:
                 self._acknowledge(job, known, attempts)
             else:
-                self._unsaved[known] = job
-                capacity = 1 if job.sequence == self.returned else self.max_in_flight
-                unsaved.hold(job, partial(self._saved, job, known, attempts), saved=saved, capacity=capacity)
+                self._hold(unsaved, job, known, attempts, saved=saved)
         finally:
             inbound.subscriber = ""  # A context that is kept publishes new events from now on.
 
@@ -357,9 +380,19 @@ class DurableWorker(BehaviorWorker):
         if attempts is not _FIRST:
             self._log.forget(job)
 
+    def _hold(self, unsaved: UnsavedEvents, job: Job, known: Hashable, attempts: Attempts, *, saved: bool) -> None:
+        """Delays the acknowledgement of a handled event until a checkpoint contains the event."""
+        self._unsaved[known] = job
+        if attempts is not _FIRST:
+            self._unsaved_attempts[known] = job, attempts
+        capacity = 1 if job.sequence == self.returned else self.max_in_flight
+        unsaved.hold(job, partial(self._saved, job, known, attempts), saved=saved, capacity=capacity)
+
     def _saved(self, job: Job, known: Hashable, attempts: Attempts, saved: bool) -> None:
         """Acknowledges an event that a checkpoint contains, or returns an event that this instance will never save."""
         self._unsaved.pop(known, None)
+        if attempts is not _FIRST:
+            self._unsaved_attempts.pop(known, None)
         if saved:
             self._acknowledge(job, known, attempts)
         else:
@@ -429,6 +462,7 @@ class DurableWorker(BehaviorWorker):
         # The last attempt never finished, because otherwise it would have settled the event.
         if self._patience.spent(before):
             text = f"attempt {before.begun} did not finish because its process died or was disconnected"
+            text += ", or its handler exited or was cancelled"
             text += ", or its handler exceeded stuck_after_s" if self.spec.stuck_after_s else ""
             await self._give_up(job, HandlerFailed(text, error_type="Lost"), before.begun)
             return None
@@ -453,6 +487,37 @@ class DurableWorker(BehaviorWorker):
         text = f"an attempt was postponed because it cannot be recorded, or its event cannot be read: {error}"
         self.host.failed(self.spec.name, StorageFailed(text))
 
+    @property
+    def _keeps_running(self) -> bool:
+        return self.host.running and not self._stopping and not self._exit.requested
+
+    def _interrupted(self, job: Job, attempts: Attempts, raised: BaseException) -> None:
+        """Returns the event of a cancelled handler, and charges the attempt if the application has cancelled it."""
+
+        async def charge_unless_stopping() -> None:
+            await asyncio.sleep(STOP_NOTICE_S)
+            if not self._keeps_running:
+                self.counters.dropped += 1
+                await self._return_with(job, attempts if self.on_spec.exact else attempts.excused())
+                return
+            with suppress(AgentBusError):
+                await self._charge(job, attempts)
+            error = HandlerFailed("the task of the handler was cancelled", error_type="Cancelled")
+            self.counters.count_error(error)
+            self.failed(error)
+            if self._is_torn:  # Only a new instance can save again.
+                self.host.task_failed(error)
+
+        if (
+            isinstance(raised, asyncio.CancelledError)
+            and self._keeps_running
+            and identity_of(job) not in self._prepared
+        ):
+            self._notes.spawn(charge_unless_stopping(), f"{self.spec.name}: cancelled", context=self.contexts.fresh())
+        else:
+            self.counters.dropped += 1
+            self._cut_off(job, attempts)
+
     def _cut_off(self, job: Job, attempts: Attempts) -> None:
         """Returns an event whose handler was cancelled by a stop or restart. This does not count as a failure."""
         # A first attempt is not stored, and `exact` charges every attempt.
@@ -460,6 +525,16 @@ class DurableWorker(BehaviorWorker):
             self._excuse(job, attempts.excused())
         else:
             self._retry(job, 0.0)
+
+    async def _charge(self, job: Job, attempts: Attempts) -> None:
+        """Charges an attempt that exited or was cancelled. The next delivery makes the dead letter, if any."""
+        try:
+            # Later attempts are stored already. A singleton that could not save repeats its first delivery.
+            if attempts is _FIRST:
+                attempts = (await self._log.stored(job) or Attempts()).next(self._now_s())
+                await self._log.save(job, attempts)
+        finally:
+            self._retry(job, self.delays.after_attempt(attempts))
 
     async def was_cancelled(self, job: Job) -> bool:
         """See `AgentRunner.was_cancelled`."""
@@ -479,27 +554,27 @@ class DurableWorker(BehaviorWorker):
         await self._log.note_cancelled(job)
 
     def after_handlers(self) -> Collection[asyncio.Task[None]]:
+        if self._is_torn and not self.on_spec.exact:
+            # These handlers have succeeded, and are repeated only because another handler was interrupted.
+            for job, attempts in self._unsaved_attempts.values():
+                self._excuse(job, attempts.excused())
         return list(self._notes)
 
     def _excuse(self, job: Job, attempts: Attempts) -> None:
         """Tries briefly to record that the attempt does not count, and then returns the event to the stream."""
+        self._notes.spawn(self._return_with(job, attempts), f"{self.spec.name}: cut off", context=self.contexts.fresh())
 
-        async def note() -> None:
-            try:
-                with suppress(AgentBusError, TimeoutError):
-                    async with asyncio.timeout(EXCUSE_S):
-                        await self._log.save(job, attempts)
-            finally:
-                self._retry(job, 0.0)
-
-        self._notes.spawn(note(), f"{self.spec.name}: cut off", context=self.contexts.fresh())
+    async def _return_with(self, job: Job, attempts: Attempts) -> None:
+        try:
+            with suppress(AgentBusError, TimeoutError):
+                async with asyncio.timeout(EXCUSE_S):
+                    await self._log.save(job, attempts)
+        finally:
+            self._retry(job, 0.0)
 
     async def _failed(self, job: Job, error: Exception, attempts: Attempts) -> None:
         """Retries an event whose handler raised, or stores it as a dead letter."""
-        if isinstance(error, AgentBusError):
-            self.counters.refused += 1
-        else:
-            self.counters.failed += 1
+        self.counters.count_error(error)
         if attempts.begun > 1:
             self.counters.note_retry(error)
         now_s = self._now_s()

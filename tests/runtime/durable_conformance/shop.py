@@ -1,0 +1,133 @@
+"""Hosts one handler in any kind of agent, and records its calls."""
+
+import asyncio
+from dataclasses import dataclass
+
+from agentbus import Agent, Message, on, on_stop, rpc
+from agentbus.entities import Entity
+from agentbus.storage import CheckpointedAgent
+
+KINDS = ("ordinary", "singleton", "entity")
+
+
+class Order(Message, package="conformance"):
+    key: str
+    number: int
+
+
+class Invoice(Message, package="conformance"):
+    number: int
+
+
+class Tally(Message, package="conformance"):
+    calls: int
+
+
+@dataclass(frozen=True)
+class Call:
+    number: int
+    attempt: int
+    last: bool
+    message_id: str
+    at_s: float
+
+
+class Ordinary(Agent):
+    def __init__(self):
+        self.tally = Tally()
+
+
+class Singleton(CheckpointedAgent):
+    singleton = True
+
+    def __init__(self):
+        self.tally = Tally()
+
+    def snapshot(self):
+        return self.tally
+
+    def restore(self, state):
+        self.tally = Tally.FromString(state)
+
+
+class Keyed(Entity):
+    state = Tally
+
+
+class Shop:
+    """An agent class that counts each call in its state, and then awaits `handler`. `options` are passed to `on`."""
+
+    def __init__(self, kind, handler, **options):
+        self.calls = []
+        self.done = []
+        self.stops = 0
+        shop = self
+        keyed = {"key": "key"} if kind == "entity" else {}
+
+        class Hosted({"ordinary": Ordinary, "singleton": Singleton, "entity": Keyed}[kind]):
+            @on(Order, **(keyed or {"durable": "shop"}), **options)
+            async def take(self, order, ctx):
+                delivery = ctx.delivery
+                shop.calls.append(Call(order.number, delivery.attempt, delivery.last, ctx.message_id, ctx.now()))
+                (ctx.state if keyed else self.tally).calls += 1
+                await handler(order, ctx)
+                shop.done.append(order.number)
+
+            @rpc(Order, Tally, **keyed)
+            async def read(self, order, ctx):
+                return ctx.state if keyed else self.tally
+
+            @on_stop
+            async def stopped(self, ctx):
+                shop.stops += 1
+
+        self.agent = Hosted
+
+    async def start(self, sim, orders=1, **options):
+        """Host the agent on the node "shop", place the orders, and return a client node."""
+        client = await sim.node("client")
+        self.node = await sim.node("shop", agents={"shop": self.agent()}, **options)
+        await place(client, orders)
+        return client
+
+    @property
+    def attempts(self):
+        return [call.attempt for call in self.calls]
+
+
+async def place(node, orders):
+    for number in range(orders):
+        await node.publish(Order(key=str(number), number=number), durable=True)
+
+
+async def calls_in_state(node):
+    return (await node.request(Order(key="0"), Tally, to="shop")).calls
+
+
+async def invoice_ids(sim):
+    """Return a list that receives the message id of each invoice."""
+    ids = []
+
+    class Books(Agent):
+        @on(Invoice, durable="books")
+        async def book(self, invoice, ctx):
+            ids.append(ctx.message_id)
+
+    await sim.node("books", agents=[Books()])
+    return ids
+
+
+def raising(error, times=float("inf")):
+    """Return a handler whose first calls raise `error`."""
+
+    async def handler(order, ctx):
+        nonlocal times
+        times -= 1
+        if times >= 0:
+            raise error("failed")
+
+    return handler
+
+
+def sleeping(seconds):
+    return lambda order, ctx: asyncio.sleep(seconds)
