@@ -13,6 +13,7 @@ from .._lowlevel.storage import NameLease
 from ..agents._agent import Agent
 from ..agents._decorators import lifespan
 from ..agents._handler_context import Context
+from ..agents._supervision import Supervision
 from ..errors import AgentBusError, BudgetExceeded, Refused, SchemaMismatch, StorageFailed, error_text
 from ._audit_counts import AuditCounts
 from ._csv_file import Summary
@@ -31,6 +32,8 @@ class BudgetOwner(Agent):
     """The base of `TableOwner` and `ListOwner`."""
 
     named_after_node: ClassVar[bool] = True
+    # Restarts are limited, so that `watch_lease` can end the agent.
+    supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
     _counts: AuditCounts
     _totals: SpentTotals
 

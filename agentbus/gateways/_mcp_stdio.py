@@ -19,6 +19,7 @@ from .._concurrency._tasks import background, restarting
 from ..agents._agent import Agent
 from ..agents._decorators import lifespan
 from ..agents._handler_context import Context
+from ..agents._supervision import Supervision
 from ._calls import Caller, CallFactory
 from ._catalog import Catalog
 from ._clients import Client
@@ -49,6 +50,8 @@ async def _input_lines() -> AsyncIterator[str]:
 
 class StdioGateway(Agent):
     """Serves agents to the MCP client that has started this process, and stops the process when its input ends."""
+
+    supervision = Supervision(on_failure="resume")  # A broken pipe never recovers, so restarts are limited.
 
     def __init__(self, agents: Sequence[str]) -> None:
         self._agents = served_names(agents)

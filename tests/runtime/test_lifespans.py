@@ -429,7 +429,8 @@ def test_a_loop_that_fails_begins_again_and_the_agent_is_given_up_in_the_end() -
         raise OSError("address in use")
 
     async def scenario(sim: Simulation) -> None:
-        node = await sim.node("a", agents=[Loop(serve)])
+        node = await sim.node("a")
+        await node.add(Loop(serve), supervision=Supervision(on_failure="resume"))
         with pytest.raises(AgentStopped, match="address in use"):
             await node.run()
         assert node.statistics().agents["loop"].restarts == 0
