@@ -26,6 +26,7 @@ class Problem:
         key: The kind, a slash and the subject. The key stays the same while the problem lasts, and so does the title
             unless the scope changes.
         scope: How far an incident has spread, or an empty string. Each new scope gets a notification.
+        escalations: How often an incident has worsened. Each escalation gets a notification.
         since_s: When the problem started, or 0 if only the tracker can know that.
         count: How often it has occurred, or how much it affects.
         error, stack: The latest error, or other details.
@@ -46,6 +47,7 @@ class Problem:
     stack: str = ""
     agent: str = ""
     scope: str = ""
+    escalations: int = 0
     own_remedy: str = ""
     own_for_s: float = 0.0
     causes: tuple[str, ...] = ()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from statistics import mode
 
@@ -47,6 +47,7 @@ def with_reports(
     for report in reports:
         groups.setdefault(_key(report), []).append(report)
     problems = [*others, *(_merged(key, group, now_s, *details(group[0])) for key, group in groups.items())]
+    problems = _with_failed_nodes(problems, groups)
     keys: dict[tuple[str, str], list[str]] = {}  # by kind and agent
     for each in problems:
         keys.setdefault((each.kind, each.agent), []).append(each.key)
@@ -109,17 +110,48 @@ def _merged(key: str, group: Sequence[NodeProblem], now_s: float, text: str, sta
 def _incident(key: str, group: Sequence[NodeProblem], now_s: float) -> Problem:
     """Every node lists the fleet's incidents, so take the version that most nodes have."""
     usual = mode((each.scope, each.detail) for each in group)
-    report = next(each for each in group if (each.scope, each.detail) == usual)
+    agreeing = (each for each in group if (each.scope, each.detail) == usual)
+    report = max(agreeing, key=lambda each: (each.escalations, bool(each.reading)))  # Earlier releases send neither.
     alarm, scope = _ALARMS.get(report.outcome, "has an alarm"), _SCOPES.get(report.scope, "on some nodes")
     return Problem(
         key=key,
         title=f"The metric {report.subject} {alarm} {scope}",
         since_s=now_s - report.for_s,
         count=report.count,
-        error=report.detail,
+        error=". ".join(filter(None, (report.detail, report.reading))),
+        escalations=report.escalations,
         scope=report.scope,
         view=("nodes", {}),
     )
+
+
+def _with_failed_nodes(problems: Sequence[Problem], groups: Mapping[str, Sequence[NodeProblem]]) -> list[Problem]:
+    """Give the silent metrics of failed nodes one common cause, so that they get one notification."""
+    by_key = {each.key: each for each in problems}
+    silenced: dict[str, list[str]] = {}  # the keys of the incidents, by failed nodes
+    for key, group in groups.items():
+        if failed := [each.failed_nodes for each in group if each.failed_nodes]:
+            silenced.setdefault(mode(failed), []).append(key)
+    for names, keys in silenced.items():
+        nodes, metrics = names.split(", "), sorted(groups[key][0].subject for key in keys)
+        causes = tuple(key for node in nodes for key in (f"vanished/{node}", f"fault/{node}", f"crash/{node}/"))
+        # A cause that is reported late must not get a second notification.
+        delay_s = max((by_key[key].own_for_s for key in causes if key in by_key), default=0.0)
+        common = Problem(
+            key=f"incident/failed/{names}",
+            title=f"The metrics of the failed node{'s' * (len(nodes) > 1)} {names} have no readings",
+            since_s=min(by_key[key].since_s for key in keys),
+            count=len(nodes),
+            error=f"Metrics: {', '.join(metrics[:MAX_LINES])}" + ", ..." * (len(metrics) > MAX_LINES),
+            scope=by_key[keys[0]].scope,
+            view=("nodes", {}),
+            own_for_s=delay_s,
+            causes=causes,
+        )
+        by_key[common.key] = common
+        for key in keys:
+            by_key[key] = replace(by_key[key], causes=(common.key, *causes), own_for_s=delay_s)
+    return list(by_key.values())
 
 
 def _title(report: NodeProblem) -> str:

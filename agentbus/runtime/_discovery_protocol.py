@@ -49,6 +49,8 @@ class NodeProblem:
             clock is wrong.
         outcome, calls, caller, responder: See `FailingCalls` and `TargetOutcomes`.
         scope, detail: The scope and the nodes of an incident. Its metric is the subject, and its kind is the outcome.
+        reading, escalations: The value and the usual range of an incident as a sentence, and how often it has worsened.
+        failed_nodes: The nodes whose failure explains the whole incident, separated by a comma and a space.
         node, realm: The reader of a reply sets these.
     """
 
@@ -63,6 +65,9 @@ class NodeProblem:
     responder: str = ""
     scope: str = ""
     detail: str = ""
+    reading: str = ""
+    escalations: int = 0
+    failed_nodes: str = ""
     node: str = ""
     realm: str = ""
 
@@ -195,7 +200,9 @@ def grouped_responses(
 
 def problems_response(metadata: Mapping[str, str], problems: Sequence[NodeProblem]) -> bytes:
     """Builds the reply with a node's problems. Failing calls and incidents come last, because they may be effects."""
-    first = sorted(problems, key=lambda each: (each.kind == "incident", each.kind == "calls", -each.count))
+    first = sorted(
+        problems, key=lambda each: (each.kind == "incident", each.failed_nodes, each.kind == "calls", -each.count)
+    )
     listed = [{name: value for name, value in asdict(each).items() if value} for each in first[:MAX_PROBLEMS]]
     return json.dumps({"metadata": metadata, "problems": listed}).encode()
 

@@ -6,15 +6,17 @@ last two epochs.
 
 For incidents, five nodes replay eight days of synthetic request rates with a daily cycle, 5% noise, gaps and NaN. The
 faults are a shift of 50% on one node, a shift on all nodes, and a stuck sensor. The detector was tuned on similar data.
+
+For outages, one node watches synthetic rates that lose 80% suddenly or gradually, and healthy rates.
 """
 
 from __future__ import annotations
 
 import argparse
 
-from . import aggregates, incidents
+from . import aggregates, incidents, outages
 
-PARTS = ("moving", "scale", "incidents")
+PARTS = ("moving", "scale", "incidents", "outages")
 
 
 def main() -> int:
@@ -23,13 +25,14 @@ def main() -> int:
     )
     parser.add_argument("--only", choices=PARTS, help="run only this part")
     parser.add_argument("--seed", type=int, default=1, help="the first seed")
-    parser.add_argument("--runs", type=int, help="the number of seeds (default: 5 for moving, 20 for incidents)")
+    parser.add_argument("--runs", type=int, help="the number of seeds (default: 5 for moving, otherwise 20)")
     parser.add_argument("--nodes", type=int, nargs="+", default=[8, 32, 128], help="the sizes of the fleet for scale")
     options = parser.parse_args()
     parts = {
         "moving": aggregates.moving_values(range(options.seed, options.seed + (options.runs or 5))),
         "scale": aggregates.step_and_traffic(options.nodes, options.seed),
         "incidents": incidents.run(range(options.seed, options.seed + (options.runs or 20))),
+        "outages": outages.run(range(options.seed, options.seed + (options.runs or 20))),
     }
     missed = False
     for name in [options.only] if options.only else PARTS:

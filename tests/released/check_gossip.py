@@ -1,7 +1,11 @@
-"""Aggregates, shared scores and incidents beside a node of abe12dce: ``make released``."""
+"""Aggregates, shared scores and incidents beside released nodes: ``make released``."""
 
+import os
+from itertools import count
 from math import inf
+from pathlib import Path
 
+import pytest
 from structlog.testing import capture_logs
 
 from agentbus import Node
@@ -10,7 +14,7 @@ from agentbus.detection import Alarms, Detection, DetectionConfig
 from agentbus.membership import Membership
 from bench._harness.nats_server import NatsServer
 from bench._harness.waiting import until
-from tests.cli.commands import finish, line_with, python, start
+from tests.cli.commands import environment, finish, line_with, python, start
 
 from .check_rollups import RELEASE
 
@@ -64,5 +68,50 @@ async def test_new_nodes_keep_their_estimate_while_an_old_node_takes_part(tmp_pa
                     listed = await finish(await start("-m", "agentbus", *words, cwd=tmp_path, env=RELEASE))
                     assert "a" in {each["node"] for each in listed.objects}
                 await until(lambda: has_total(13), within_s=60)
+    finally:
+        server.stop(kill=True)
+
+
+WATCHER = """
+import sys, agentbus
+from agentbus.detection import Alarms
+from agentbus.membership import Membership
+
+alarms = Alarms()
+alarms.watch("rate", silent_s=float("inf"))
+
+class Reader(agentbus.Agent):
+    @agentbus.every(0.2)
+    async def read(self, ctx):
+        for each in alarms.incidents():
+            print(each.state, flush=True)
+
+agentbus.run(Membership(), alarms, Reader(), url=sys.argv[1], name="old")
+"""
+
+
+@pytest.mark.parametrize(("name", "states"), [("new", {36: "started", 1: "grown"}), ("young", {36: "started"})])
+async def test_alarms_are_shared_with_the_last_release_whichever_node_reports(tmp_path, name, states):
+    release = environment(PYTHONPATH=str(Path(os.environ["AGENTBUS_RELEASED"], os.environ["AGENTBUS_LAST_RELEASE"])))
+    alarms, server = Alarms(), NatsServer(tmp_path).start()
+    alarms.watch("rate", silent_s=inf)
+    seconds = count()
+
+    def observe(level):
+        for _ in range(100):
+            alarms.observe("rate", level, timestamp_s=next(seconds))
+
+    observe(33)
+    try:
+        async with (
+            Node(server.url, name=name, agents=[Membership(), alarms]),
+            python("-c", WATCHER, server.url, cwd=tmp_path, env=release) as old,
+        ):
+            await until(lambda: len(alarms.status("rate").watchers) == 2, within_s=60)
+            for level, state in states.items():
+                observe(level)
+                await line_with(old.stdout, state)
+                await until(alarms.incidents, within_s=60)
+                assert [(each.state, each.value) for each in alarms.incidents()] == [(state, level)]
     finally:
         server.stop(kill=True)

@@ -14,8 +14,8 @@ A notification has the fields text, realm, status ('firing' or 'resolved'), kind
 cause, explanation, remedy and link. The link contains no token. The effect of another problem is posted only if it
 outlasts its cause, but lost events are always posted. A failed post is retried, and a restart repeats no posts. Posts
 use no HTTP proxy, and follow no redirects. Zero-width spaces in 'text' prevent mentions and links, so copy commands
-from 'remedy' or the dashboard. A metric's incident also has the field 'scope', and is posted again when its scope
-changes.
+from 'remedy' or the dashboard. A metric's incident also has the fields 'scope' and 'escalations', and is posted again
+when it spreads or gets much worse.
 
 The metrics have the prefix agentbus_realm_ and the label realm. They are, with their further labels: problem (kind,
 title), whose value is the problem's count; connected; nodes; readable (source), which is 0 while a source's metrics are

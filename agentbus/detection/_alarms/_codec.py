@@ -4,9 +4,21 @@ from __future__ import annotations
 
 from dataclasses import asdict
 from math import isfinite
+from typing import Any
 
 from ...wire.v1.alarms_pb2 import AlarmGossip, Incident, MetricAlarm, NodeAlarms
-from ._model import KINDS, LEARNING, MAX_METRICS, SCOPES, STATES, IncidentRecord, NodeEntry, Packet, StreamState
+from ._model import (
+    KINDS,
+    LEARNING,
+    MAX_METRICS,
+    SCOPES,
+    STATES,
+    IncidentRecord,
+    NodeEntry,
+    Packet,
+    Reading,
+    StreamState,
+)
 
 __all__ = ["AlarmGossip", "Incident", "decode", "decode_incident", "encode", "encode_incident"]
 
@@ -15,12 +27,14 @@ MAX_REVISION = 1 << 62
 
 
 def encode_incident(record: IncidentRecord) -> Incident:
-    return Incident(**asdict(record))
+    fields = asdict(record)
+    del fields["reading"]
+    return Incident(**fields, **_encode_reading(record.reading))
 
 
 def decode_incident(message: Incident) -> IncidentRecord | None:
     known = message.kind in KINDS and message.scope in SCOPES and message.state in STATES
-    if not known or not isfinite(message.started_s) or message.revision > MAX_REVISION:
+    if not known or not isfinite(message.started_s) or max(message.revision, message.escalations) > MAX_REVISION:
         return None
     return IncidentRecord(
         revision=message.revision,
@@ -32,6 +46,11 @@ def decode_incident(message: Incident) -> IncidentRecord | None:
         nodes=tuple(message.nodes),
         watchers=message.watchers,
         started_s=message.started_s,
+        escalations=message.escalations,
+        rise=abs(_finite(message.rise)),
+        fall=abs(_finite(message.fall)),
+        value_node=message.value_node,
+        reading=_decode_reading(message),
     )
 
 
@@ -66,15 +85,36 @@ def decode(message: AlarmGossip) -> Packet | None:
 
 
 def _encode_entry(node: str, entry: NodeEntry) -> NodeAlarms:
-    metrics = [MetricAlarm(metric=name, kind=each.kind, hold_s=each.hold_s) for name, each in entry.metrics.items()]
+    metrics = [
+        MetricAlarm(
+            metric=name, kind=each.kind, hold_s=each.hold_s, severity=each.severity, **_encode_reading(each.reading)
+        )
+        for name, each in entry.metrics.items()
+    ]
     return NodeAlarms(node=node, life=entry.version[0], revision=entry.version[1], metrics=metrics)
 
 
 def _decode_entry(message: NodeAlarms) -> NodeEntry:
     metrics = {
         each.metric: StreamState(
-            each.kind if each.kind in (*KINDS, LEARNING) else "", each.hold_s if isfinite(each.hold_s) else 0.0
+            each.kind if each.kind in (*KINDS, LEARNING) else "",
+            _finite(each.hold_s),
+            severity=_finite(each.severity),
+            reading=_decode_reading(each),
         )
         for each in message.metrics[:MAX_METRICS]
     }
     return NodeEntry((message.life, message.revision), metrics)
+
+
+def _encode_reading(reading: Reading | None) -> dict[str, Any]:
+    return reading._asdict() if reading else {}
+
+
+def _decode_reading(message: Incident | MetricAlarm) -> Reading | None:
+    reading = Reading(message.value, message.usual_low, message.usual_high)
+    return reading if message.HasField("value") and all(map(isfinite, reading)) else None
+
+
+def _finite(number: float) -> float:
+    return number if isfinite(number) else 0.0

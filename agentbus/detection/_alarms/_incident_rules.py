@@ -21,6 +21,21 @@ from ._model import (
     Subject,
 )
 
+WORSE = 2.0
+"""An incident has worsened if a severity is this many times the reported severity."""
+WORSE_AT_START = 4.0
+"""The factor for a new alarm, whose severity comes from few readings."""
+
+
+def with_reading(incident: IncidentRecord, streams: Mapping[str, StreamState]) -> IncidentRecord:
+    """Return the incident with the latest reading of its `value_node`, or else of the most affected node."""
+
+    def rank(node: str) -> tuple[bool, bool, float]:
+        return streams[node].kind == incident.kind, node == incident.value_node, abs(streams[node].severity)
+
+    node = max((node for node in incident.nodes if node in streams and streams[node].reading), key=rank, default="")
+    return replace(incident, value_node=node, reading=streams[node].reading) if node else incident
+
 
 def scope_of(kind: str, streams: Mapping[str, StreamState]) -> str:
     """Return the scope of the alarms of one kind.
@@ -65,13 +80,19 @@ class IncidentRules:
         }
         earlier = self._changed_at if changes and self._table.has_quorum(now) else {}
         self._changed_at = {key: earlier.get(key, now) for key in changes}
-        return [change for key, change in changes.items() if now - self._changed_at[key] >= self._settle_s]
+        return [
+            with_reading(change, self._table.streams(change.metric))
+            for key, change in changes.items()
+            if now - self._changed_at[key] >= self._settle_s
+        ]
 
     def _change(self, subject: Subject, now: float, clock_s: float) -> IncidentRecord | None:
         metric, kind = subject
         streams, known = self._table.streams(metric), self._table.incidents.get(subject)
         nodes = {node for node, each in streams.items() if each.kind == kind}
         scope, shrunk_at = scope_of(kind, streams), self._shrunk_at.pop(subject, now)
+        severities = {node: streams[node].severity for node in sorted(nodes)}
+        rise, fall = max([0.0, *severities.values()]), abs(min([0.0, *severities.values()]))
         if known is None or known.state == ENDED:
             return IncidentRecord(
                 revision=known.revision + 1 if known else 1,
@@ -83,19 +104,38 @@ class IncidentRules:
                 nodes=tuple(sorted(nodes)),
                 watchers=len(streams),
                 started_s=clock_s,
+                escalations=known.escalations + bool(_worsened_node(known, severities)) if known else 0,
+                rise=rise,
+                fall=fall,
             )
         ended = replace(known, revision=known.revision + 1, state=ENDED)
         growth = SCOPES.index(scope) - SCOPES.index(known.scope)
         if nodes.isdisjoint(known.nodes):
             return ended
+        affected = tuple(sorted(nodes.union(known.nodes)))
+        changed = replace(ended, state=known.state, nodes=affected, watchers=max(len(streams), len(affected)))
+        if growth > 0:
+            changed = replace(changed, state=GROWN, scope=scope, value_node="")
+        if node := _worsened_node(known, severities):
+            return replace(
+                changed, state=GROWN, escalations=known.escalations + 1, rise=rise, fall=fall, value_node=node
+            )
         if growth < 0:
             # The nodes recover one after another. A node that does not recover gets an incident of its own, because it
             # would otherwise keep this incident open, and hide the next one.
             self._shrunk_at[subject] = shrunk_at
             hold_s = max(self._window_s, *(streams[node].hold_s for node in nodes))
             return ended if now - shrunk_at >= hold_s else None
-        if not growth and nodes.issubset(known.nodes):
-            return None
-        affected = tuple(sorted(nodes.union(known.nodes)))
-        state, watchers = GROWN if growth else known.state, max(len(streams), len(affected))
-        return replace(ended, state=state, scope=scope, nodes=affected, watchers=watchers)
+        # An improvement is recorded without an event, so that a relapse is reported.
+        has_improved = WORSE * rise < known.rise or WORSE * fall < known.fall
+        return replace(changed, rise=rise, fall=fall) if growth or has_improved or affected != known.nodes else None
+
+
+def _worsened_node(known: IncidentRecord, severities: Mapping[str, float]) -> str:
+    """Return the node that deviates most among those that are much worse than reported, or an empty string."""
+
+    def is_worse(node: str) -> bool:
+        factor = WORSE if node in known.nodes else WORSE_AT_START
+        return not -factor * known.fall <= severities[node] <= factor * known.rise
+
+    return max(filter(is_worse, severities), key=lambda node: abs(severities[node]), default="")

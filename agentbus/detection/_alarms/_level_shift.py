@@ -13,6 +13,7 @@ from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
 from math import inf, sqrt
+from operator import mul
 from statistics import fmean, median
 from typing import NamedTuple
 
@@ -31,6 +32,10 @@ HISTORY = 300
 """The approximate number of records from which the usual interval and the usual jump are learned."""
 NORMAL_RECORDS, NORMAL_S = 120, 6 * 3600.0
 """A level that has lasted for both of these counts as normal."""
+
+
+def has_become_normal(records: int, lasted_s: float) -> bool:
+    return records >= NORMAL_RECORDS and abs(lasted_s) >= NORMAL_S
 
 
 class LineEnd(NamedTuple):
@@ -77,6 +82,7 @@ class LevelShift:
         self._count = self._quiet_until = 0
         self._timestamp_s = self._interval_s = self._jump_variance = 0.0
         self._resolution = inf
+        self._jumped_at = -inf  # the number of the last record that revealed a clear jump
         self._shift: OpenShift | None = None
         self._faded: OpenShift | None = None  # A daily cycle may have hidden it, so its real end may still come.
         self._range = UsualRange()
@@ -86,6 +92,11 @@ class LevelShift:
     def is_learning(self) -> bool:
         return self._count < WARM_UP
 
+    @property
+    def has_jumped(self) -> bool:
+        """Whether the latest records contain a clear jump, even during a shift."""
+        return self._count - self._jumped_at < BEFORE + AFTER
+
     def is_shifted(self, timestamp_s: float, value: float) -> bool:
         """Learn from a record, and return whether the stream is away from its normal level."""
         self._append(timestamp_s, value)
@@ -94,8 +105,10 @@ class LevelShift:
         values = list(self._values)
         before, after = median(values[-2 * AFTER : -AFTER]), median(values[-AFTER:])
         (jump, strength), shift = self._jump(values), self._shift
+        clear = strength >= (FAST_START if self._interval_s < FAST_S else START) and (after - before) / jump > 0.4
+        if clear:
+            self._jumped_at = self._count
         if shift is None:
-            clear = strength >= (FAST_START if self._interval_s < FAST_S else START) and (after - before) / jump > 0.4
             ready = self._excursion is None and self._count >= max(WARM_UP, self._quiet_until)
             if clear and ready and not self._range.is_recovery(before, after):
                 self._start(OpenShift(before, jump, self._count, timestamp_s))
@@ -131,7 +144,7 @@ class LevelShift:
             # A long excursion that ebbs away is part of a cycle, such as the first working day after a weekend.
             if lasted_s >= NORMAL_S / 6 and abs(before - after) < abs(away.peak - after) / 2:
                 self._range.accept(away.peak)
-        elif self._count - away.record >= NORMAL_RECORDS and lasted_s >= NORMAL_S:
+        elif has_become_normal(self._count - away.record, lasted_s):
             self._excursion = None
             self._range.accept(away.peak)
 
@@ -185,8 +198,8 @@ class LevelShift:
 def _fit(places: Sequence[float], values: Sequence[float], place: float) -> LineEnd:
     """Fit a line by least squares, and extend it to `place`."""
     centre, mean = fmean(places), fmean(values)
-    points = [(x - centre, y - mean) for x, y in zip(places, values, strict=True)]
-    spread = sum(x * x for x, _ in points)
-    slope = sum(x * y for x, y in points) / spread
-    residuals = sum((y - slope * x) ** 2 for x, y in points)
-    return LineEnd(mean + slope * (place - centre), 1 / len(points) + (place - centre) ** 2 / spread, residuals, slope)
+    xs, ys = [x - centre for x in places], [y - mean for y in values]
+    spread, covariance = sum(map(mul, xs, xs)), sum(map(mul, xs, ys))
+    slope = covariance / spread
+    residuals = max(0.0, sum(map(mul, ys, ys)) - slope * covariance)
+    return LineEnd(mean + slope * (place - centre), 1 / len(xs) + (place - centre) ** 2 / spread, residuals, slope)

@@ -48,6 +48,7 @@ class AlarmTable:
         self._reported_absent: set[str] = set()
         self._confirmed: dict[str, int] = {}
         self._round = 0
+        self._pushed: tuple[str, Version] | None = None  # the last receiver and version of `push_readings`
 
     @property
     def is_reporter(self) -> bool:
@@ -80,8 +81,7 @@ class AlarmTable:
         }
 
     def set_own(self, metrics: Mapping[str, StreamState]) -> None:
-        known = self._entries[self._name].metrics
-        if known.keys() != metrics.keys() or any(known[name].kind != each.kind for name, each in metrics.items()):
+        if metrics != self._entries[self._name].metrics:
             self._revise(self._name, metrics)
 
     def set_members(self, nodes: Iterable[str], now: float) -> None:
@@ -103,6 +103,15 @@ class AlarmTable:
         self._revise(self._name, {})
         packet = replace(self._packet(4, self._round), entries={self._name: self._entries[self._name]})
         return [(node, packet) for node in sorted(self._live - {self._name})]
+
+    def push_readings(self) -> list[tuple[str, Packet]]:
+        """Send a changed entry directly to the reporter, because nodes of earlier releases relay it without values."""
+        reporter, entry = min(self._live), self._entries[self._name]
+        if self.is_reporter or self._pushed == (reporter, entry.version):
+            return []
+        self._pushed = reporter, entry.version
+        packet = replace(self._packet(4, self._round), entries={self._name: entry})
+        return [(reporter, packet)] if entry.has_readings else []
 
     def record(self, incident: IncidentRecord) -> None:
         known = self.incidents.get(incident.subject)
@@ -145,7 +154,7 @@ class AlarmTable:
 
     def _merge(self, node: str, entry: NodeEntry) -> None:
         known = self._entries.get(node)
-        if known is not None and entry.version <= known.version:
+        if known is not None and (entry.version, entry.has_readings) <= (known.version, known.has_readings):
             return
         self._entries[node], self._digest = entry, b""
         if known is not None and node == self._name:  # The others have given this node up, so it refutes that.
@@ -172,12 +181,14 @@ class AlarmTable:
         for node, entry in self._entries.items():
             if size < PACKET_BYTES and (entry.version > versions[node] if node in versions else entry.metrics):
                 found[node] = entry
-                size += sum(len(metric.encode()) + 24 for metric in entry.metrics)
+                size += sum(
+                    len(metric.encode()) + (60 if each.reading else 24) for metric, each in entry.metrics.items()
+                )
         return found
 
     def _some_incidents(self) -> list[IncidentRecord]:
         known = list(self.incidents.values())
-        size = sum(80 + len(each.metric) + len(", ".join(each.nodes)) for each in known)
+        size = sum(130 + len(each.metric + each.value_node) + len(", ".join(each.nodes)) for each in known)
         return known if size <= PACKET_BYTES else self._rng.sample(known, 1 + len(known) * PACKET_BYTES // size)
 
 

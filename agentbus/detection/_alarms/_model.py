@@ -20,12 +20,29 @@ Version = tuple[int, int]
 """The epoch of a node, and the number of changes to its entry."""
 
 
+class Reading(NamedTuple):
+    """A value of a stream, and the range of its normal values."""
+
+    value: float
+    usual_low: float
+    usual_high: float
+
+
 class StreamState(NamedTuple):
-    """The kind of a stream's alarm, which is empty if there is none, and the minimum duration of an alarm."""
+    """The alarm of one stream.
+
+    Attributes:
+        kind: The kind of the alarm, which is empty if there is none.
+        hold_s: The minimum duration of an alarm.
+        severity: The size and the direction of an anomaly, as `_deviation` defines it.
+        reading: A recent reading during an alarm, or the reading at the end of the last alarm.
+    """
 
     kind: str
     hold_s: float = 0.0
     node_failed: bool = False
+    severity: float = 0.0
+    reading: Reading | None = None
 
 
 class NodeEntry(NamedTuple):
@@ -34,10 +51,17 @@ class NodeEntry(NamedTuple):
     version: Version
     metrics: Mapping[str, StreamState]
 
+    @property
+    def has_readings(self) -> bool:
+        return any(each.reading for each in self.metrics.values())
+
 
 @dataclass(frozen=True, slots=True, kw_only=True, order=True)
 class IncidentRecord:
-    """The fields of an `Incident`. Of two records for one subject, the greater record wins."""
+    """The fields of an `Incident`. Of two records for one subject, the greater record wins.
+
+    A node of an earlier release passes a record on without the fields that have defaults. Such a copy is the lesser.
+    """
 
     revision: int
     id: str
@@ -48,10 +72,19 @@ class IncidentRecord:
     nodes: tuple[str, ...]
     watchers: int
     started_s: float
+    escalations: int = 0
+    rise: float = 0.0
+    fall: float = 0.0
+    value_node: str = ""
+    reading: Reading | None = field(default=None, compare=False)
 
     @property
     def subject(self) -> Subject:
         return self.metric, self.kind
+
+    def is_news_after(self, known: IncidentRecord) -> bool:
+        """Return whether the change is published. Other changes only spread by gossip."""
+        return (self.state, self.scope, self.escalations) != (known.state, known.scope, known.escalations)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from math import inf, isfinite, nan
 from typing import ClassVar, NamedTuple
 
 from ..._lowlevel import is_from_node, knows_other_nodes, node_local
-from ..._lowlevel.telemetry import NodeProblem, ProblemReporter
+from ..._lowlevel.telemetry import ProblemReporter
 from ..._support._validation import number, shown, text
 from ...agents._agent import Agent
 from ...agents._decorators import every, on, on_start, on_stop
@@ -20,7 +19,8 @@ from ..detectors import Detector, make
 from ._codec import AlarmGossip, Incident, decode, decode_incident, encode, encode_incident
 from ._incident_rules import IncidentRules
 from ._machine import AlarmTable
-from ._model import ENDED, KINDS, MAX_METRICS, MAX_NAME, AlarmStatus, IncidentRecord
+from ._model import KINDS, MAX_METRICS, MAX_NAME, AlarmStatus, IncidentRecord
+from ._reports import open_incidents, problems, some_names
 from ._stream import WatchedStream
 
 ROUND_S = 0.5
@@ -41,14 +41,16 @@ class Alarms(Agent):
     """Watches your metrics on this node, and finds out whether a problem affects one node, several or the fleet.
 
     See docs/guides/incidents.md. Use the same agent names on all nodes. The nodes exchange only their alarms. One node
-    publishes an `Incident` when an incident starts, grows in scope and ends. If that node fails, another takes over.
+    publishes an `Incident` when an incident starts, spreads, gets much worse and ends. If that node fails, another
+    takes over.
 
     The streams of a failed node count as silent for an hour. A node that stops gracefully causes no incident. If a
     majority fails at once, the others assume for 5 minutes that they are cut off, and report nothing. If the network
     splits into equal halves, both halves report. The agent trusts the other nodes.
 
-    Each metric has its own incidents, so a failed node causes one for each of its metrics. A stream that was stuck
-    learns its level again. A sawtooth, such as the size of a heap, needs another detector.
+    Each metric has its own incidents, so a failed node causes one for each of its metrics. The dashboard combines
+    them. A stream that was stuck learns its level again. A sawtooth, such as the size of a heap, needs another
+    detector.
 
     Args:
         window_s: How long an alarm stays active after the record that raised it, at least 5 s. An anomaly also
@@ -106,7 +108,9 @@ class Alarms(Agent):
             detector: A detector for this stream alone, or its name. By default, an anomaly is a level shift (see
                 docs/guides/incidents.md#kinds-and-scopes), which ends when the level returns or becomes normal. A level
                 1.5 widths outside its usual range counts even without a jump. This needs 130 records, and also a day of
-                data if the records are 20 s or more apart.
+                data if the records are 20 s or more apart. A fall to a third of the normal level for the time of day
+                counts too. With a chosen detector, only its scores start an anomaly, which then lasts until the
+                level returns or becomes normal.
             threshold: The lowest score of `detector` that is an alarm.
             silent_s: The stream is silent after this many seconds without a reading. The default is ten usual
                 intervals, but at least `window_s`, and at least 15 minutes for the first readings. ``math.inf``
@@ -151,16 +155,15 @@ class Alarms(Agent):
         return AlarmStatus(tuple(streams), {node: each.kind for node, each in streams.items() if each.kind in KINDS})
 
     def incidents(self) -> list[Incident]:
-        """Return the fleet's open incidents, oldest first."""
-        known = self._running.table.incidents.values() if self._running else ()
-        return [encode_incident(each) for each in sorted(known, key=lambda each: each.started_s) if each.state != ENDED]
+        """Return the fleet's open incidents, oldest first. Their values are renewed every 10 s."""
+        return [encode_incident(each) for each in open_incidents(self._running.table)] if self._running else []
 
     @on_start
     async def _start(self, ctx: Context) -> None:
         table = AlarmTable(ctx.node, ctx.epoch, ctx.rng)
         rules = IncidentRules(table, SETTLE_S, self._window_s, lambda: f"{ctx.rng.getrandbits(64):016x}")
         self._running = RunningAlarms(ctx, table, rules)
-        node_local(ctx, ProblemReporter).sources[ctx.me] = lambda: self._problems(ctx.clock())
+        node_local(ctx, ProblemReporter).sources[ctx.me] = lambda: problems(table, ctx.clock())
 
     @on_stop
     async def _stop(self, ctx: Context) -> None:
@@ -185,7 +188,7 @@ class Alarms(Agent):
         with suppress(NotConnected, DeadlineExceeded):  # The next round tries again.
             for incident in rules.due(now, ctx.clock()):
                 await self._report(incident, table, ctx)
-            for node, packet in table.start_round(confirm=rules.has_changes):
+            for node, packet in table.push_readings() + table.start_round(confirm=rules.has_changes):
                 await ctx.publish(encode(packet), topic=node, timeout_s=ROUND_S)
 
     @on(AlarmGossip, topic="{node}", mailbox=1_024, overflow="drop_oldest")
@@ -205,24 +208,8 @@ class Alarms(Agent):
 
     async def _report(self, incident: IncidentRecord, table: AlarmTable, ctx: Context) -> None:
         known = table.incidents.get(incident.subject)
-        if known is None or (known.state, known.scope) != (incident.state, incident.scope):
+        if known is None or incident.is_news_after(known):
             await ctx.publish(encode_incident(incident), timeout_s=ROUND_S)
             details = {"metric": incident.metric, "kind": incident.kind, "scope": incident.scope}
-            ctx.log.info(f"an incident has {incident.state}", **details, nodes=_some(incident.nodes))
+            ctx.log.info(f"an incident has {incident.state}", **details, nodes=some_names(incident.nodes))
         table.record(incident)
-
-    def _problems(self, clock_s: float) -> Iterator[NodeProblem]:
-        for each in self.incidents():
-            yield NodeProblem(
-                kind="incident",
-                subject=each.metric,
-                outcome=each.kind,
-                count=len(each.nodes),
-                for_s=max(0.0, clock_s - each.started_s),
-                scope=each.scope,
-                detail=f"{len(each.nodes)} of {each.watchers} nodes: {_some(each.nodes)}",
-            )
-
-
-def _some(nodes: Sequence[str]) -> str:
-    return ", ".join(nodes[:8]) + ", ..." * (len(nodes) > 8)

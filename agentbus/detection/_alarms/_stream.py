@@ -8,8 +8,8 @@ from statistics import median_high
 
 from ..detectors._interface import Detector
 from ..detectors._univariate_base import HUGE
-from ._level_shift import LevelShift
-from ._model import ANOMALY, LEARNING, SILENT, STUCK, StreamState
+from ._anomaly import AnomalyTracker
+from ._model import ANOMALY, KINDS, LEARNING, SILENT, STUCK, Reading, StreamState
 
 HOLD_RECORDS = 8
 """An alarm lasts for at least this many records, because the nodes notice one change at different records."""
@@ -19,6 +19,8 @@ MIN_CHANGES = 24
 SILENT_INTERVALS = 10
 FIRST_SILENCE_S = 900.0
 """The permitted silence while the usual interval is unknown."""
+REFRESH_S = 10.0
+"""How often the value of an anomaly is renewed. Each new value must spread to all nodes."""
 
 
 class WatchedStream:
@@ -32,9 +34,12 @@ class WatchedStream:
         silent_s: float | None,
         stuck_records: float | None,
     ) -> None:
-        self._window_s, self._detector, self._threshold = window_s, detector, threshold
+        self._window_s = window_s
         self._silent_s, self._stuck_records = silent_s, stuck_records
-        self._level = LevelShift()
+        self._anomalies = AnomalyTracker(detector, threshold)
+        self._state = StreamState("")  # the result of `poll`
+        self._refreshed_at = -inf
+        self._alarm_value: float = nan  # the last anomalous reading, which may be a spike between two polls
         self._value: float = nan
         self._extremes: dict[float, bool] = {}  # whether the stream has rested at its minimum and at its maximum
         self._anomalous = self._stuck = False
@@ -52,17 +57,34 @@ class WatchedStream:
         self._arrivals += 1
         self._records_left -= 1
         if self._stuck and value != self._value:
-            self._level = LevelShift()  # The jump from the stuck value to the real one is no anomaly.
+            self._anomalies.relearn_level()  # The jump from the stuck value to the real one is no anomaly.
         # A rate that has dropped to 0 stays one anomaly.
         self._stuck = self._is_stuck(value) and (not self._anomalous or self._stuck_records is not None)
-        self._anomalous = not self._stuck and self._is_anomalous(timestamp_s, value)
+        self._anomalous = not self._stuck and self._anomalies.is_anomalous(timestamp_s, value)
         if self._stuck:
             self._alarm, self._alarm_at, self._records_left = STUCK, now, 1
         elif self._anomalous:
             self._alarm, self._alarm_at, self._records_left = ANOMALY, now, HOLD_RECORDS
+            self._alarm_value = value
+        elif not self._alarm_lasts(now):
+            self._anomalies.end_alarm()
 
     def poll(self, now: float) -> StreamState:
-        """Return the state. Pauses are measured between polls, so that a batch of records counts as one arrival."""
+        """Return the state. It changes rarely, because each change causes gossip."""
+        state, known = self._alarm_state(now), self._state
+        has_changed = (state.kind, state.severity) != (known.kind, known.severity)
+        if has_changed or (state.kind == ANOMALY and now - self._refreshed_at >= REFRESH_S):
+            self._state = state._replace(reading=self._reading(state.kind))
+            self._refreshed_at = now
+        return self._state
+
+    def _reading(self, kind: str) -> Reading | None:
+        if isnan(self._value) or (kind not in KINDS and self._state.kind not in KINDS):
+            return None
+        return self._anomalies.reading(self._alarm_value if kind == ANOMALY else self._value)
+
+    def _alarm_state(self, now: float) -> StreamState:
+        """Pauses are measured between polls, so that a batch of records counts as one arrival."""
         if self._arrivals or self._active_at is None:
             if self._has_records and self._active_at is not None:
                 self._pauses_s.append(now - self._active_at)
@@ -74,14 +96,13 @@ class WatchedStream:
         if now - self._active_at > (self._silent_s or usual_s):
             self._records_left = 0
             return StreamState(SILENT, hold_s)
-        lasts = self._records_left > 0 or now - self._alarm_at < self._window_s
-        calm = LEARNING if self._detector is None and self._level.is_learning else ""
-        return StreamState(self._alarm, hold_s) if lasts else StreamState(calm)
+        if not self._alarm_lasts(now):
+            self._anomalies.end_alarm()
+            return StreamState(LEARNING if self._anomalies.is_learning else "")
+        return StreamState(self._alarm, hold_s, severity=self._anomalies.severity if self._alarm == ANOMALY else 0.0)
 
-    def _is_anomalous(self, timestamp_s: float, value: float) -> bool:
-        if self._detector is None:
-            return self._level.is_shifted(timestamp_s, value)
-        return self._detector.score(timestamp_s, value) >= self._threshold
+    def _alarm_lasts(self, now: float) -> bool:
+        return self._records_left > 0 or now - self._alarm_at < self._window_s
 
     def _is_stuck(self, value: float) -> bool:
         # A coarse sensor repeats its values, so the limit grows with the longest run that was no alarm.

@@ -98,7 +98,7 @@ class WebhookNotifier:
             for problem in problems if self._facts.polled else ():
                 if problem.key in self._seen_s:
                     self._seen_s[problem.key] = now_s
-                    if self._has_new_scope(problem):
+                    if self._has_grown(problem):
                         self._queued[problem.key] = self._message(problem, problems)
                 elif problem.reported and len(self._queued) < MAX_QUEUED:
                     self._queued[problem.key], self._seen_s[problem.key] = self._message(problem, problems), now_s
@@ -110,9 +110,12 @@ class WebhookNotifier:
                     self._end(key)
             await asyncio.sleep(CHECK_S)
 
-    def _has_new_scope(self, problem: Problem) -> bool:
+    def _has_grown(self, problem: Problem) -> bool:
         posted = self._posted.get(problem.key)
-        return problem.key not in self._queued and isinstance(posted, dict) and posted.get("scope", "") != problem.scope
+        if problem.key in self._queued or not isinstance(posted, dict):
+            return False
+        is_worse = problem.escalations not in (0, posted.get("escalations"))
+        return is_worse or posted.get("scope", "") != problem.scope
 
     def _end(self, key: str) -> None:
         if self._resolved and isinstance(posted := self._posted[key], dict):
@@ -168,7 +171,7 @@ class WebhookNotifier:
             "cause": cause,
             "explanation": problem.definition.explanation,
             "remedy": remedy,
-            **({"scope": problem.scope} if problem.scope else {}),
+            **({"scope": problem.scope, "escalations": problem.escalations} if problem.scope else {}),
         }
 
     def _post(self, body: bytes) -> str:

@@ -6,7 +6,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Incident(_message.Message):
-    __slots__ = ("id", "metric", "kind", "state", "scope", "nodes", "watchers", "started_s", "revision")
+    __slots__ = ("id", "metric", "kind", "state", "scope", "nodes", "watchers", "started_s", "revision", "value", "usual_low", "usual_high", "value_node", "escalations", "rise", "fall")
     ID_FIELD_NUMBER: _ClassVar[int]
     METRIC_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
@@ -16,6 +16,13 @@ class Incident(_message.Message):
     WATCHERS_FIELD_NUMBER: _ClassVar[int]
     STARTED_S_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    USUAL_LOW_FIELD_NUMBER: _ClassVar[int]
+    USUAL_HIGH_FIELD_NUMBER: _ClassVar[int]
+    VALUE_NODE_FIELD_NUMBER: _ClassVar[int]
+    ESCALATIONS_FIELD_NUMBER: _ClassVar[int]
+    RISE_FIELD_NUMBER: _ClassVar[int]
+    FALL_FIELD_NUMBER: _ClassVar[int]
     id: str
     metric: str
     kind: str
@@ -25,17 +32,32 @@ class Incident(_message.Message):
     watchers: int
     started_s: float
     revision: int
-    def __init__(self, id: _Optional[str] = ..., metric: _Optional[str] = ..., kind: _Optional[str] = ..., state: _Optional[str] = ..., scope: _Optional[str] = ..., nodes: _Optional[_Iterable[str]] = ..., watchers: _Optional[int] = ..., started_s: _Optional[float] = ..., revision: _Optional[int] = ...) -> None: ...
+    value: float
+    usual_low: float
+    usual_high: float
+    value_node: str
+    escalations: int
+    rise: float
+    fall: float
+    def __init__(self, id: _Optional[str] = ..., metric: _Optional[str] = ..., kind: _Optional[str] = ..., state: _Optional[str] = ..., scope: _Optional[str] = ..., nodes: _Optional[_Iterable[str]] = ..., watchers: _Optional[int] = ..., started_s: _Optional[float] = ..., revision: _Optional[int] = ..., value: _Optional[float] = ..., usual_low: _Optional[float] = ..., usual_high: _Optional[float] = ..., value_node: _Optional[str] = ..., escalations: _Optional[int] = ..., rise: _Optional[float] = ..., fall: _Optional[float] = ...) -> None: ...
 
 class MetricAlarm(_message.Message):
-    __slots__ = ("metric", "kind", "hold_s")
+    __slots__ = ("metric", "kind", "hold_s", "severity", "value", "usual_low", "usual_high")
     METRIC_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     HOLD_S_FIELD_NUMBER: _ClassVar[int]
+    SEVERITY_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    USUAL_LOW_FIELD_NUMBER: _ClassVar[int]
+    USUAL_HIGH_FIELD_NUMBER: _ClassVar[int]
     metric: str
     kind: str
     hold_s: float
-    def __init__(self, metric: _Optional[str] = ..., kind: _Optional[str] = ..., hold_s: _Optional[float] = ...) -> None: ...
+    severity: float
+    value: float
+    usual_low: float
+    usual_high: float
+    def __init__(self, metric: _Optional[str] = ..., kind: _Optional[str] = ..., hold_s: _Optional[float] = ..., severity: _Optional[float] = ..., value: _Optional[float] = ..., usual_low: _Optional[float] = ..., usual_high: _Optional[float] = ...) -> None: ...
 
 class NodeAlarms(_message.Message):
     __slots__ = ("node", "life", "revision", "metrics")

@@ -15,6 +15,7 @@ from agentbus.security import Identity, KeyPair
 from agentbus.security.realm import Layout, Wanted, create
 from agentbus.testing import RealmCluster
 from agentbus.testing._nats_cluster import free_ports
+from bench._harness.nats_server import NatsServer
 from bench._harness.waiting import until
 from tests.monitoring.dashboard.test_broker import webhook
 from tests.monitoring.dashboard.test_dashboard import opened, problems, view
@@ -35,7 +36,9 @@ async def test_an_incident_is_posted_when_it_starts_grows_and_ends(tmp_path, mon
         return Identity(realm.enroll(pair, wanted, int(time.time()), 3600))
 
     def posted():
-        return [(post["status"], post["scope"], post["error"]) for post in posts if post["key"] == KEY]
+        return [
+            (post["status"], post["scope"], post["error"].partition(".")[0]) for post in posts if post["key"] == KEY
+        ]
 
     fleet = {name: (Alarms(), Aggregator()) for name in ("a", "b")}
     async with RealmCluster(realm), webhook() as (url, posts), AsyncExitStack() as stack:
@@ -62,3 +65,23 @@ async def test_an_incident_is_posted_when_it_starts_grows_and_ends(tmp_path, mon
         ("firing", "fleet", "2 of 2 nodes: a, b"),
         ("resolved", "fleet", "2 of 2 nodes: a, b"),
     ]
+
+
+@pytest.mark.slow
+async def test_a_worse_deviation_is_posted_with_its_value(tmp_path):
+    def posted():
+        return [post["error"] for post in posts if post["key"] == KEY]
+
+    alarms, server = Alarms(), NatsServer(tmp_path).start()
+    alarms.watch(METRIC, silent_s=inf)
+    async with AsyncExitStack() as stack:
+        stack.callback(server.stop, kill=True)
+        url, posts = await stack.enter_async_context(webhook())
+        await stack.enter_async_context(Node(server.url, name="a", agents=[Membership(), alarms]))
+        await stack.enter_async_context(opened(tmp_path, url=server.url, notify=url))
+        for count, level in enumerate((33, 36, 1)):
+            for number in range(100):
+                alarms.observe(METRIC, level, timestamp_s=100 * count + number)
+            await until(lambda count=count: len(posted()) >= count, within_s=60)
+    text = "1 of 1 nodes: a. The value on a is {}, and the usual range is 33 to 33."
+    assert posted() == [text.format(36), text.format(1)]

@@ -1,0 +1,91 @@
+"""Tell one node's fault from the fleet's.
+
+Three web nodes call a backend, and pass the measured latency to `Alarms`. Nobody sets a threshold. The backend first
+becomes slow for one node, and then for all nodes. The nodes compare their alarms by gossip, and publish one incident
+whose scope grows. The run takes about half a minute.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+from agentbus import Agent, Context, Node, every, on, rpc
+from agentbus.detection import Alarms, Incident
+from agentbus.membership import Membership
+
+if not __package__:  # Run as a file, so make the `examples` package importable.
+    sys.path[0] = str(Path(__file__).resolve().parents[1])
+
+from examples.hello.v1.hello_pb2 import HelloReply, HelloRequest
+from examples.starting import start
+
+NODES = ("web-1", "web-2", "web-3")
+
+
+class Backend(Agent):
+    """Works for 20 to 100 ms on a request, and for much longer if it comes from a node in `slow_for`."""
+
+    slow_for: tuple[str, ...] = ()
+
+    @rpc(HelloRequest, HelloReply, concurrency=len(NODES))
+    async def greet(self, request: HelloRequest, ctx: Context) -> HelloReply:
+        """Reply after the delay."""
+        await asyncio.sleep(ctx.rng.uniform(0.02, 0.1) + (0.5 if request.name in self.slow_for else 0.0))
+        return HelloReply(text=f"Hello, {request.name}!")
+
+
+class Web(Agent):
+    """Measures the latency of the backend."""
+
+    def __init__(self, alarms: Alarms) -> None:
+        self.alarms = alarms
+
+    @every(0.1)
+    async def measure(self, ctx: Context) -> None:
+        """Each request gives one reading."""
+        started = ctx.now()
+        await ctx.request(Backend.greet, HelloRequest(name=ctx.node), to="backend")
+        self.alarms.observe("latency_ms", 1000 * (ctx.now() - started))
+
+
+class Pager(Agent):
+    """Prints the incidents. It needs no `Alarms` on its own node."""
+
+    def __init__(self) -> None:
+        self.scopes = {scope: asyncio.Event() for scope in ("node", "several", "fleet")}
+
+    @on(Incident)
+    async def page(self, incident: Incident, ctx: Context) -> None:
+        """An incident arrives once, however many nodes have raised an alarm."""
+        print(
+            f"  {incident.state}, scope {incident.scope} ({', '.join(incident.nodes)}): {incident.metric} is "
+            f"{incident.value:.0f}, usually {incident.usual_low:.0f} to {incident.usual_high:.0f}"
+        )
+        self.scopes[incident.scope].set()
+
+
+async def main(url: str | None) -> None:
+    """Let the nodes learn the normal latency, and then cause the two faults."""
+    backend, pager = Backend(), Pager()
+    async with AsyncExitStack() as nodes, asyncio.timeout(120):
+        await nodes.enter_async_context(Node(url, realm="e09", name="office", agents=[backend, pager]))
+        for name in NODES:
+            alarms = Alarms()
+            await nodes.enter_async_context(
+                Node(url, realm="e09", name=name, agents=[Membership(), alarms, Web(alarms)])
+            )
+        print("The nodes learn the normal latency.")
+        await asyncio.sleep(12)
+        print("The backend becomes slow for web-2.")
+        backend.slow_for = ("web-2",)
+        await pager.scopes["node"].wait()
+        print("The backend becomes slow for all nodes.")
+        backend.slow_for = NODES
+        await pager.scopes["fleet"].wait()
+
+
+if __name__ == "__main__":
+    start(main)
