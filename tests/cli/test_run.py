@@ -127,8 +127,9 @@ async def test_told_to_stop_while_it_starts_it_stops(house: Path) -> None:
         ),
         (["house:Doomed", "--set", "doomed.x=1"], 2, "--set doomed.x=1: Doomed takes none"),
         (["house:ready", "--set", "hut.x=1"], 2, "--set hut.x=1: there is no agent 'hut' here"),
+        (["house:Thermostat", "--set", "target=cold"], 2, "cannot use this value for target. Write a number"),
         (
-            ["house:Thermostat", "--set", "target=cold"],
+            ["house:Thermostat", "--set", 'target="cold"'],
             1,
             "ConfigurationError: Thermostat(target='cold') raised ValueError",
         ),

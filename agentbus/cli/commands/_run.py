@@ -4,7 +4,9 @@ MODULE is a Python module that is installed or in the current folder, and AGENT 
 in it.
 
 --set KEY=VALUE applies to every agent that accepts KEY, and NAME.KEY=VALUE only to the agent NAME. VALUE is parsed as
-JSON if possible, and is otherwise a string.
+the argument's annotated type: bool (true, yes, on, 1, or false, no, off, 0), a number, str, a path, an enum, a Literal,
+or a collection, which is written as JSON. A value that does not fit is an error. null is always None, and a quoted JSON
+string is always a string. With any other annotation or none, VALUE is parsed as JSON if possible, or else is a string.
 
 docs/guides/workers.md explains --workers, --heal and --reload.
 
@@ -33,14 +35,13 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import json
 import os
 from argparse import SUPPRESS, ArgumentParser, ArgumentTypeError, Namespace
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from agentbus._concurrency._platform import require_unix
 from agentbus._support._subjects import check_name
@@ -56,6 +57,7 @@ from .._common_options import add_link, count, port, seconds
 from .._error_output import UsageError
 from .._joining import enroll, joining
 from .._output import record
+from .._setting_values import setting_value
 from .._user_module_imports import check_here, import_here, module_of
 
 if TYPE_CHECKING:
@@ -251,7 +253,7 @@ class Setting:
 
     agent: str
     key: str
-    value: Any
+    text: str
     word: str
 
 
@@ -345,11 +347,14 @@ def _setting(word: str, named: Mapping[str, object]) -> Setting:
         raise UsageError(f"--set {word}: write KEY=VALUE or NAME.KEY=VALUE")
     if agent and agent not in named:
         raise UsageError(f"--set {word}: there is no agent {agent!r} here. The agents are {_listed(named)}")
+    return Setting(agent=agent, key=own, text=text, word=word)
+
+
+def _value(setting: Setting, target: type[Agent]) -> object:
     try:
-        value: Any = json.loads(text)
-    except (ValueError, RecursionError):
-        value = text
-    return Setting(agent=agent, key=own, value=value, word=word)
+        return setting_value(target, setting.key, setting.text)
+    except ValueError as error:
+        raise UsageError(f"--set {setting.word}: {error}") from None
 
 
 def _make(name: str, target: type[Agent] | Agent, given: Sequence[Setting], used: set[str]) -> Agent:
@@ -366,7 +371,8 @@ def _make(name: str, target: type[Agent] | Agent, given: Sequence[Setting], used
         if setting.key not in parameters and not takes_any:
             raise UsageError(f"--set {setting.word}: {target.__name__} takes {_listed(parameters)}")
         used.add(setting.word)
-    values = {setting.key: setting.value for setting in meant}
+    latest = {setting.key: setting for setting in meant}
+    values = {key: _value(setting, target) for key, setting in latest.items()}
     missing = [key for key, p in parameters.items() if _required(p) and key not in values]
     if missing:
         remedy = " ".join(f"--set {key}=VALUE" for key in missing)
