@@ -17,6 +17,8 @@ from google.protobuf import runtime_version
 
 from agentbus.errors import AgentNotFound, ConfigurationError
 
+from ._import_conflicts import files_to_write
+
 PROTOC_S = 120.0
 """The time limit for one run of protoc, in seconds."""
 _GENERATED_BY = re.compile(r"^# Protobuf Python Version: (\d+)\.(\d+)\.(\d+)(\S*)", re.MULTILINE)
@@ -51,11 +53,12 @@ def compile_python(folder: Path, out: Path) -> list[Path]:
     """Compile the .proto files in `folder` to Python modules and stubs, and return their paths relative to `out`.
 
     Nothing is written unless every file compiles and works with the installed protobuf. Package folders get an
-    ``__init__.py`` if they lack one.
+    ``__init__.py`` if they lack one, except for installed namespace packages such as ``google``.
 
     Raises:
         AgentNotFound: protoc or the .proto files are missing.
-        ConfigurationError: a file does not compile, or the version of protoc does not fit the installed protobuf.
+        ConfigurationError: a file does not compile, the version of protoc does not fit the installed protobuf, or the
+            generated code would shadow another module.
     """
     files = proto_files(folder)
     with tempfile.TemporaryDirectory(prefix="agentbus-proto-") as aside:
@@ -109,17 +112,14 @@ def _protoc(folder: Path, files: Sequence[str], options: Sequence[str]) -> None:
 
 
 def _install(aside: Path, made: Sequence[Path], out: Path) -> list[Path]:
-    written = list(made)
     try:
-        for path in made:
+        written = files_to_write(made, out)
+        for path in written:
             (out / path).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copyfile(aside / path, out / path)
-        packages = sorted({package for path in made for package in path.parents if package.parts})
-        for package in packages:
-            marker = package / "__init__.py"
-            if not (out / marker).exists():
-                (out / marker).touch()
-                written.append(marker)
+            if path.name == "__init__.py":
+                (out / path).touch()
+            else:
+                shutil.copyfile(aside / path, out / path)
     except OSError as error:
         raise ConfigurationError(f"can't write to {error.filename or out}: {error.strerror}") from error
-    return sorted(written)
+    return written

@@ -4,6 +4,9 @@ Compiling DIR writes Python modules, type stubs and any missing __init__.py. Not
 compiles and works with the installed protobuf version. Compiling needs protoc, which comes with pip install
 "agentbus-network[proto]".
 
+The command refuses to create a package or a module that would shadow a standard or installed one. An installed
+namespace package such as google gets no __init__.py, and installed modules of google and agentbus are not generated.
+
 The command looks for protoc next to the Python interpreter, on the PATH, and in grpcio-tools.
 """
 
