@@ -11,6 +11,7 @@ from agentbus.faults import LYING, SLOW, Fault
 from agentbus.healing import Healer, HealingConfig
 from agentbus.healing._codec import HealingAction
 from agentbus.membership import Membership, local
+from agentbus.messaging._encoding._serialization import PLAIN, SEALED, full_name
 from bench._harness.nats_server import NatsServer
 from bench._harness.waiting import until
 from tests.cli.commands import agentbus, line, running
@@ -109,3 +110,14 @@ async def test_where_no_healer_is_that_is_told(server: NatsServer, realm: str) -
     ended = await agentbus("heal", "dry-run", "--agent", "w", "--url", server.url, "--realm", realm)
     assert (ended.status, ended.out) == (1, "")
     assert "NoResponders" in ended.err
+
+
+@pytest.mark.parametrize(("body", "options"), [(b"junk", ()), (SEALED, ("--json",)), (PLAIN + b"\xff", ())])
+async def test_an_unreadable_entry_fails_the_log_but_hides_no_other(server, realm, body, options):
+    async with Node(server.url, realm=realm) as publisher:
+        await publisher.publish(HealingAction(action="restart"), topic="one", durable=True)
+        publisher.transport.send(publisher.subjects.durable(full_name(HealingAction), "one"), body, "", None)
+        await publisher.publish(HealingAction(action="rehost"), topic="one", durable=True)
+    ended = await agentbus("heal", "log", *options, "--url", server.url, "--realm", realm)
+    assert (ended.status, "restart" in ended.out, "rehost" in ended.out) == (1, True, True)
+    assert "step 2 of the log can't be read" in ended.err

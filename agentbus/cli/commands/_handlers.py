@@ -62,7 +62,9 @@ async def _ask(arguments: Namespace) -> list[HandlerListing]:
         if identity is not None:
             signer = {"source": identity.node, "epoch": time.time_ns(), "durable": False}
             query += identity.guard.seal(HANDLERS, subject=subject, reply=link.next_inbox, **signer)
-        return read_handlers(await link.collect(subject, query, timeout_s=arguments.timeout), arguments.realm)
+        return read_handlers(
+            await link.collect(subject, query, timeout_s=arguments.timeout, required=True), arguments.realm
+        )
 
 
 def _show(copy: HandlerListing, arguments: Namespace) -> None:

@@ -1,6 +1,7 @@
 """Show the self-healing log, or preview the actions for a fault.
 
-'log' lists each action once, oldest first, with its fault, reason, confirming nodes and outcome.
+'log' lists each action once, oldest first, with its fault, reason, confirming nodes and outcome. If an entry cannot be
+read, the command lists the others, and exits with status 1.
 
 'dry-run' shows the actions that the running nodes would take if a fault occurred now. It changes nothing.
 """
@@ -9,10 +10,10 @@ from __future__ import annotations
 
 import asyncio
 from argparse import ArgumentParser, Namespace
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import Any
+from typing import Any, NoReturn
 
 from google.protobuf.message import DecodeError
 
@@ -84,8 +85,7 @@ def execute(arguments: Namespace) -> int:
     if arguments.what == "log":
         if arguments.fault or arguments.agent or arguments.node:
             raise UsageError("--fault, --agent and --node go with dry-run: agentbus heal dry-run --fault lying")
-        asyncio.run(show_log(arguments))
-        return 0
+        return asyncio.run(show_log(arguments))
     if arguments.follow:
         raise UsageError("--follow goes with log: agentbus heal log --follow")
     if not (arguments.agent or arguments.node):
@@ -103,21 +103,21 @@ class _LogLine:
     by: list[str]
 
 
-async def show_log(arguments: Namespace) -> None:
-    """Print the stored log. With ``--follow``, continue until the task is cancelled."""
+async def show_log(arguments: Namespace) -> int:
+    """Print the stored log, and return the exit status. With ``--follow``, continue until the task is cancelled."""
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:
         if arguments.follow:
             await _follow(link, arguments)
-            return
-        steps = await _stored(link, arguments)
+        steps, complete = await _stored(link, arguments)
         if arguments.json:
             for at_s, action in steps:
                 output.record(_as_json(action, at_s))
-            return
-        output.table(COLUMNS, [_row(line) for line in _merged(steps)], NUMBERS)
+        else:
+            output.table(COLUMNS, [_row(line) for line in _merged(steps)], NUMBERS)
+    return 0 if complete else 1
 
 
-async def _follow(link: CommandConnection, arguments: Namespace) -> None:
+async def _follow(link: CommandConnection, arguments: Namespace) -> NoReturn:
     queue: asyncio.Queue[StoredMessage] = asyncio.Queue(WAITING)
     try:
         await _receive(link, arguments, queue)
@@ -126,7 +126,7 @@ async def _follow(link: CommandConnection, arguments: Namespace) -> None:
         await retry(lambda: _receive(link, arguments, queue), ApiError, only_if=_is_missing, delay_s=1.0)
     while True:
         stored = await queue.get()
-        for action in _actions(stored, arguments.identity):
+        for action in _actions(stored, arguments.identity) or ():
             if arguments.json:
                 output.record(_as_json(action, stored.time_s))
             else:
@@ -145,27 +145,30 @@ def _report_missing_log(error: ApiError, realm: str) -> None:
     output.note(f"realm {realm!r} has not stored any healing actions yet")
 
 
-async def _stored(link: CommandConnection, arguments: Namespace) -> list[tuple[float, HealingAction]]:
-    """Read the stored log. Raises `StorageFailed` or `DeadlineExceeded`."""
+async def _stored(link: CommandConnection, arguments: Namespace) -> tuple[list[tuple[float, HealingAction]], bool]:
+    """Return the stored actions, and whether all were readable. Raises `StorageFailed` or `DeadlineExceeded`."""
     stream, patterns = log_place(link.transport, arguments.realm)
     try:
         newest = [await link.transport.last(stream, one, timeout_s=arguments.timeout) for one in patterns]
     except ApiError as error:
         _report_missing_log(error, arguments.realm)
-        return []
+        return [], True
     end = max((message.sequence for message in newest if message is not None), default=0)
     steps: list[tuple[float, HealingAction]] = []
     if not end:
-        return steps
+        return steps, True
+    complete = True
     queue: asyncio.Queue[StoredMessage] = asyncio.Queue(WAITING)
     await _receive(link, arguments, queue)
     try:
         async with asyncio.timeout(arguments.timeout):
             while True:
                 stored = await queue.get()
-                steps.extend((stored.time_s, action) for action in _actions(stored, arguments.identity))
+                actions = _actions(stored, arguments.identity)
+                complete &= actions is not None
+                steps.extend((stored.time_s, action) for action in actions or ())
                 if stored.sequence >= end:
-                    return steps
+                    return steps, complete
     except TimeoutError:
         text = (
             f"the log of realm {arguments.realm!r} was not read within {arguments.timeout:g} s: use a larger --timeout"
@@ -183,12 +186,13 @@ async def _receive(link: CommandConnection, arguments: Namespace, queue: asyncio
     await link.transport.follow(stream, patterns, receive, after=0, timeout_s=arguments.timeout)
 
 
-def _actions(stored: StoredMessage, identity: NodeIdentity | None) -> Iterator[HealingAction]:
-    """Yield the actions in a stored frame. Report and skip a frame that is unreadable or not authentic."""
+def _actions(stored: StoredMessage, identity: NodeIdentity | None) -> list[HealingAction] | None:
+    """Return the actions in a stored frame. If it is unreadable or not authentic, print why, and return None."""
     try:
-        yield from read_events(HealingAction, stored.subject, stored.body, identity, durable=True)
+        return read_events(HealingAction, stored.subject, stored.body, identity, durable=True)
     except (SchemaMismatch, DecodeError, Unauthorized) as error:
         output.note(f"step {stored.sequence} of the log can't be read: {error}")
+        return None
 
 
 def _merged(steps: list[tuple[float, HealingAction]]) -> list[_LogLine]:

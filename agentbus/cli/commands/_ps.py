@@ -200,7 +200,7 @@ async def _sample(link: CommandConnection, arguments: Namespace) -> Sample:
     censuses = Census(), Census()
     infos, statistics = await asyncio.gather(
         *(
-            link.collect(subject, body, timeout_s=arguments.timeout, census=census)
+            link.collect(subject, body, timeout_s=arguments.timeout, census=census, required=True)
             for subject, body, census in zip(("$SRV.INFO", "$SRV.STATS"), (b"", PROBLEMS), censuses, strict=True)
         )
     )
