@@ -26,6 +26,7 @@ from ._assemblies import assemblies_of, assembly_key, chromosome_key, chromosome
 from ._beacon_queries import VariantQuestion
 from ._codec import AlleleAnswer, AskAllele, AskRange, DataOffer, DescribeData
 from ._genome_owner import needs_check
+from ._range_index import may_be_untrimmed
 from ._vcf import Allele
 
 PORT = 5050
@@ -66,7 +67,8 @@ class Beacon(Agent):
     * With `start=A,B` and `end=C,D`, it matches each allele with `A <= start < B` and `C <= end < D`.
     * `referenceBases`, `alternateBases`, `variantType`, `variantMinLength` and `variantMaxLength` are optional, and
       narrow the query. `GenomeOwner` defines the extent and the length of an allele.
-    * Bases are compared with the trimmed allele, so give both parameters to find an untrimmed spelling. The placeholder
+    * Bases are compared with the trimmed allele, so give both parameters to find an untrimmed spelling. If the bases
+      cannot be trimmed and may spell an allele in the range, the status is 400 instead of a no. The placeholder
       `referenceBases=N` matches every allele, and so does `alternateBases=N` together with a `variantType`.
     * The types are `SNP` or `SNV`, `MNP` or `MNV`, `INS`, `DEL`, `INDEL`, `DUP`, `INV`, `BND`, and `CNV`, which
       includes `DEL` and `DUP`. `EFO:0030067` and `SO:0001743` mean `DEL`. `EFO:0030070` and `SO:0001742` mean `DUP`.
@@ -172,7 +174,20 @@ class Beacon(Agent):
             missing = ", ".join(f"{owner} ({kind})" for owner, kind in sorted(failures.items()))
             raise Busy(f"the answer is unknown, because these owners have not answered: {missing}. Try again later")
         self._check_denial(question, answers)
+        if isinstance(question, AskRange) and may_be_untrimmed(question):
+            await self._check_no_other_spelling(ctx, question)
         return False
+
+    async def _check_no_other_spelling(self, ctx: Context, question: AskRange) -> None:
+        """Raise `Refused` if an allele meets all conditions but the bases. Any client could ask for that itself."""
+        without_bases = copy(question)
+        without_bases.ClearField("reference")
+        without_bases.ClearField("alternate")
+        if await self._exists(ctx, without_bases):
+            raise Refused(
+                "the answer is unknown, because these bases may be an untrimmed spelling of an allele in the range. "
+                "Give both referenceBases and alternateBases, without N"
+            )
 
     def _check_denial(self, question: VariantQuestion, answers: Sequence[AlleleAnswer]) -> None:
         """Raise `Refused` unless the answers of all owners, none of which is yes, amount to a no."""

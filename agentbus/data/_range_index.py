@@ -59,6 +59,19 @@ class RangeIndex:
         return False
 
 
+def may_be_untrimmed(query: AskRange) -> bool:
+    """Return whether the query's bases may spell an allele that the index stores in a shorter form.
+
+    Trimming needs both sides, without wildcards. A side of one base cannot be trimmed, and N alone spells no allele.
+    """
+    wanted = _wanted_bases(query)
+    sides = [bases for bases in (wanted.reference, wanted.alternate) if bases]
+    if not "".join(sides).strip("N") or min(map(len, sides)) == 1:
+        return False
+    ends = ({bases[at] for bases in sides} for at in (0, -1))
+    return any(len(letters - {"N"}) <= 1 for letters in ends)
+
+
 def _wanted_bases(query: AskRange) -> Allele:
     """Return the query's bases, without the single N that clients send if they do not know the bases."""
     reference, alternate = query.reference.upper(), query.alternate.upper()

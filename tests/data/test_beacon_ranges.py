@@ -179,3 +179,13 @@ async def test_multi_base_variant_is_not_denied_in_either_spelling(tmp_path):
             assert await get(session, start=start, referenceBases=reference, alternateBases=alternate) is exists
         refusal = await get(session, start=299, referenceBases="AC", alternateBases="GT")
         assert (refusal[:3], "each base separately" in refusal) == ("400", True)
+
+
+async def test_range_refuses_bases_that_it_cannot_trim(tmp_path):
+    async with client_of({"north": owner(tmp_path, "2 400 AT ACCT . 1 1 0")}) as session:
+        for reference, alternate in [("", "ACCT"), ("N", "acct"), ("AT", ""), ("AT", "ANCT")]:
+            bases = {"referenceBases": reference, "alternateBases": alternate}
+            assert "Give both referenceBases" in str(await query(session, 0, 999, **bases))
+            assert await query(session, 500, 999, **bases) is False
+        for reference, alternate in [("AT", "AGGT"), ("AT", "GC"), ("A", "ANG"), ("AT", "GNC")]:
+            assert await query(session, 0, 999, referenceBases=reference, alternateBases=alternate) is False
