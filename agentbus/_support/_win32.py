@@ -11,7 +11,7 @@ import ctypes
 import os
 from collections.abc import Generator
 from contextlib import contextmanager, suppress
-from ctypes import byref, c_int, c_ssize_t, c_uint32, c_void_p, c_wchar_p
+from ctypes import byref, c_int, c_size_t, c_ssize_t, c_uint32, c_void_p, c_wchar_p
 from functools import cache
 from importlib import import_module
 from typing import Any
@@ -43,6 +43,10 @@ class _AccessEntry(ctypes.Structure):
     _fields_ = (("type", ctypes.c_uint8), ("header", ctypes.c_uint8 * 3), ("rights", c_uint32))  # The SID follows.
 
 
+class _MemoryCounters(ctypes.Structure):
+    _fields_ = (("header", c_uint32 * 2), ("peak", c_size_t), ("working_set", c_size_t), ("others", c_size_t * 6))
+
+
 @cache
 def _function(name: str, returns_handle: bool) -> Any:
     library, _, name = name.rpartition(".")
@@ -58,6 +62,13 @@ def call(name: str, *arguments: object, returns_handle: bool = False, check: boo
     if check and result in (0, -1):
         raise _ctypes.WinError(_ctypes.get_last_error())
     return result
+
+
+def working_set_bytes() -> int:
+    """Return the resident memory of this process."""
+    counters = _MemoryCounters()
+    call("K32GetProcessMemoryInfo", _CURRENT_PROCESS, byref(counters), ctypes.sizeof(counters))
+    return counters.working_set
 
 
 def handle_of(descriptor: int) -> int:

@@ -18,7 +18,7 @@ class ProcessUsage:
     Attributes:
         host: The machine's name. It is empty if the node reports no usage.
         cpu_s: The CPU time of all threads since the process started, without child processes.
-        memory_bytes: The resident memory. On macOS, this is its peak. On Windows, it is 0.
+        memory_bytes: The resident memory. On macOS, this is its peak.
     """
 
     host: str = ""
@@ -32,7 +32,11 @@ def process_usage() -> ProcessUsage:
 
 
 def _memory_bytes() -> int:
-    with suppress(OSError, AttributeError):  # Wine has this file, but Windows has no `sysconf`.
+    if sys.platform == "win32":
+        from .._support._win32 import working_set_bytes
+
+        return working_set_bytes()
+    with suppress(OSError):
         return int(Path("/proc/self/statm").read_bytes().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     with suppress(ImportError):
         import resource

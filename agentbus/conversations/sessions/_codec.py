@@ -88,6 +88,14 @@ def encode_head(head: Head) -> bytes:
     ).SerializeToString()
 
 
+def is_head(value: bytes) -> bool:
+    """Return whether a stored value is a session's head, in the format of any release."""
+    try:
+        return parse_message(SessionHead, value, CheckpointInvalid, "not a session").format > 0
+    except CheckpointInvalid:
+        return False
+
+
 def decode_head(value: bytes, what: str) -> Head:
     """Decode a stored head. Raises `CheckpointInvalid` with a message that starts with `what`."""
     problem = f"{what}: the stored value is not a session. Delete it, or use another name"

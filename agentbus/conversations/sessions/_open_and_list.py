@@ -28,12 +28,13 @@ from ...errors import (
     ConfigurationError,
     Conflict,
     SubjectError,
+    Unauthorized,
 )
 from ...storage import Bucket, Delete
 from ...transports._interface import Transport
 from .._chat_types import Said
 from .._wire_messages import Ask
-from ._codec import decode, decode_head
+from ._codec import decode, decode_head, is_head
 from ._files import deletions, files_of, is_blob
 from ._history_store import FORGOTTEN_S, HistoryStore, MemoryHistory, read_rest, removed
 from ._image_attachments import remove_everywhere, watch_removals
@@ -253,8 +254,21 @@ async def delete_session(transport: Transport, realm: str, agent: str, name: str
         Unauthorized: This node is not enrolled for the agent's name.
         StorageFailed: The storage did not respond.
     """
-    bucket, key = await _bucket(transport, realm), key_of(agent, check_session(name))
+    try:
+        return await _delete(await _bucket(transport, realm), agent, name)
+    except Unauthorized as error:
+        raise Unauthorized(
+            f"this identity may not delete the sessions of the agent {agent!r}. Use an identity that was enrolled with "
+            f"`--agent {agent}`, such as the identity of the agent's node."
+        ) from error
+
+
+async def _delete(bucket: Bucket, agent: str, name: str) -> bool:
+    key = key_of(agent, check_session(name))
     while (entry := await get_confirmed(bucket, key)) is not None:
+        if not is_head(entry.value):  # The segments of a damaged head are unknown, and expire.
+            await bucket.commit([Delete(key, entry.revision, ttl_s=FORGOTTEN_S)])
+            return True
         head = decode_head(entry.value, f"session {name!r}")
         messages: Sequence[Said] = ()
         with suppress(CheckpointInvalid):  # the images of a damaged session expire

@@ -10,6 +10,7 @@ import pytest
 from agentbus import Agent, Context, Node, on_start
 from agentbus.conversations._chat_types import Call, Image, Said
 from agentbus.conversations.sessions import delete_session, read_session, session
+from agentbus.conversations.sessions._open_and_list import key_of
 from agentbus.errors import StorageFull
 from agentbus.storage import Bucket
 from bench._harness.nats_server import NatsServer
@@ -129,3 +130,13 @@ async def test_a_full_storage_names_the_command_that_makes_room(server: NatsServ
         assert (await agentbus("session", "rm", "clerk", "anna", "--url", server.url, "--realm", "full")).status == 0
         async with session(clerk.ctx, "bert") as conversation:
             await conversation.add(Said("user", "x" * 3000))
+
+
+async def test_a_damaged_session_can_be_deleted_as_its_error_advises(server: NatsServer) -> None:
+    async with Node(server.url, realm="damaged") as node:
+        bucket = await Bucket.open(node.transport, "checkpoints", realm="damaged")
+        await bucket.put(key_of("clerk", "anna"), b"\xff")
+        words = ("clerk", "anna", "--url", server.url, "--realm", "damaged")
+        assert "Delete it" in (await agentbus("session", "show", *words)).err
+        assert (await agentbus("session", "rm", *words)).status == 0
+        assert await read_session(node, "clerk", "anna") is None

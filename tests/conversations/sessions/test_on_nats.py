@@ -68,3 +68,16 @@ async def test_a_realm_without_room_for_sessions_says_how_to_make_it(tmp_path: P
                     pass
     finally:
         world.stop()
+
+
+@pytest.mark.slow
+async def test_refused_deletion_names_the_identity_to_use(world: World) -> None:
+    clerk = Clerk()
+    async with world.enroller(), world.node("one", {"clerk": clerk}, names=("clerk",)) as host:
+        async with session(clerk.ctx, "anna") as conversation:
+            await conversation.add(Said("user", "Hello"))
+        for role in ("agent", "operator", "observer"):
+            async with world.node(f"other-{role}", role=role, names=()) as node:
+                with pytest.raises(Unauthorized, match="enrolled with `--agent clerk`"):
+                    await delete_session(node, "clerk", "anna")
+        assert await delete_session(host, "clerk", "anna")

@@ -171,7 +171,7 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Diagnosis]:
         if realm.state.machines:
             for finding in findings_beside_machines(realm, settings.values(), {each.node for each in services}):
                 yield finding
-        async for finding in enroller_findings(link, realm, services):
+        async for finding in enroller_findings(realm, services):
             yield finding
         async for finding in member_findings(realm, now_s):
             yield finding

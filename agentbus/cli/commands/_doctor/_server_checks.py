@@ -6,14 +6,13 @@ from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any
 
 from agentbus._inspection._discovery import Service
-from agentbus._inspection._queries import CommandConnection
 from agentbus._text._terminal_escaping import shell_command
 from agentbus.errors import ConnectionFailed
-from agentbus.transports.nats._transport import NatsTransport
 
+from .._realm._older_enrollers import any_enroller_runs
 from ._diagnosis import Diagnosis
 
 if TYPE_CHECKING:
@@ -56,19 +55,15 @@ async def register_findings(realm: RealmFolder, now_s: int, push: str) -> AsyncI
             yield Diagnosis("permissions", "The enrollers have not received all changes to the realm's folder.", push)
 
 
-async def enroller_findings(
-    link: CommandConnection, realm: RealmFolder, services: Sequence[Service]
-) -> AsyncIterator[Diagnosis]:
+async def enroller_findings(realm: RealmFolder, services: Sequence[Service]) -> AsyncIterator[Diagnosis]:
     """Find out whether an enroller runs, and whether a cluster with machine files depends on a single enroller."""
     from agentbus.security.enroller._enrolment_decisions import machine_node
-    from agentbus.security.realm._permissions import ENROL_TYPE
-    from agentbus.security.realm._server_push_and_drift import has_responders
 
     machines = realm.state.machines
     remedy = "Run agentbus server FILE without --no-enroller on each machine." if machines else "Start the enroller."
     own = {machine_node(number): name for number, name in realm.state.machine_files.items()}
     nodes = {each.node for each in services if each.name == "enroller"}
-    if not await has_responders(cast("NatsTransport", link.transport), f"{realm.public.realm}.any.{ENROL_TYPE}"):
+    if not await any_enroller_runs(realm):
         yield Diagnosis("node", "No enroller answers, so no node can join, and identities will expire.", remedy)
     elif nodes & own.keys():
         for node in sorted(own.keys() - nodes):

@@ -1,4 +1,4 @@
-"""Find enrollers of earlier releases, which know nothing of a join token's expiry or revocation.
+"""Find running enrollers, including older ones that know nothing of a join token's expiry or revocation.
 
 Any member can claim a version in service discovery, and could so block a revocation. The probe is therefore an
 enrolment request, which ordinary members cannot receive. An older enroller rejects the probe as malformed.
@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
-from agentbus.errors import NotConnected, Refused
+from agentbus.errors import AgentBusError, NoResponders, NotConnected, Refused
 from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node
 
@@ -22,6 +22,22 @@ if TYPE_CHECKING:
 CONNECT_S = 3.0
 PROBE_S = 2.0
 """Seconds for which the enrollers' replies are collected."""
+
+
+async def any_enroller_runs(realm: RealmFolder) -> bool:
+    """Send the probe to one enroller, which would log an unsigned probe as malformed. Raises `NotConnected`."""
+    from agentbus.security.enroller._codec import EnrolmentGrant, EnrolmentRequest
+    from agentbus.security.enroller._model import PROBE
+
+    node = Node(identity=temporary_operator(realm, PROBE_S))
+    await node.start(timeout_s=CONNECT_S)
+    try:
+        await node.request(EnrolmentRequest(admission=PROBE), EnrolmentGrant, timeout_s=PROBE_S)
+    except AgentBusError as error:  # An enroller that is slow or rejects the probe is still running.
+        return not isinstance(error, NoResponders)
+    finally:
+        await node.stop()
+    return True
 
 
 async def older_enroller_answers(realm: RealmFolder, timeout_s: float | None = None) -> bool:
