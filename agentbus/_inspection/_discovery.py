@@ -166,7 +166,7 @@ def _problems(reply: Mapping[str, Any]) -> Iterator[NodeProblem]:
         named = each | {"node": origin.node, "realm": origin.realm}
         texts = {key: printable(value[:200]) for key, value in named.items() if isinstance(value, str)}
         problem = _value(NodeProblem, each | texts | {key: _number(each, key) for key in ("count", "calls")})
-        if problem.kind in ("calls", "stuck", "blocked", "clock", "incident") and 0 <= problem.for_s < 1e9:
+        if problem.kind in ("calls", "stuck", "blocked", "clock", "incident", "forked") and 0 <= problem.for_s < 1e9:
             yield problem
 
 

@@ -344,6 +344,14 @@ DEFINITIONS = {
         alert="AgentbusWrongClock",
         source="Agents",
     ),
+    "forked": ProblemDefinition(
+        label="Forked log",
+        condition="The clerk's log of decisions contradicts the records that a voter has already verified.",
+        explanation="The voter casts no votes and enacts no new decisions, and its node is not ready.",
+        remedy="Restore the clerk's original log and restart the voter, or agree on a new charter and log.",
+        alert="AgentbusLogForked",
+        source="Agents",
+    ),
     "cannot_store": ProblemDefinition(
         label="Storage",
         condition="A node is connected, but its writes to a stream or a bucket have failed for 15 s.",

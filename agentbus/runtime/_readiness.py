@@ -10,12 +10,13 @@ from ._clock_check import ClockCheck
 from ._lifecycle._agent_runner import AgentRunner
 from ._lifecycle._singleton_runner import SingletonRunner
 from ._node_identity_interface import IDENTITY_EXPIRED, NodeIdentity
+from ._problem_reporter import ProblemReporter
 
 
 def why_not_ready(bus: Bus, identity: NodeIdentity | None, runners: Iterable[AgentRunner]) -> str:
     """Return the reason, or an empty string. It quotes no errors, because ``/readyz`` needs no authentication."""
     if bus.transport.connected:
-        return bus.shared(ClockCheck).problem or _cannot_sign(bus) or _idle_agents(runners)
+        return bus.shared(ClockCheck).problem or _cannot_sign(bus) or _halted_voter(bus) or _idle_agents(runners)
     if getattr(identity, "expired", False):
         return IDENTITY_EXPIRED
     if getattr(bus.transport, "refusal", None) is not None:
@@ -29,6 +30,13 @@ def _cannot_sign(bus: Bus) -> str:
             bus.guard.vouch(bus.node)
     except Unauthorized:
         return "the node's identity is not valid at the time that its clock shows"
+    return ""
+
+
+def _halted_voter(bus: Bus) -> str:
+    for problem in bus.shared(ProblemReporter).current():
+        if problem.kind == "forked":
+            return f"the voter {problem.agent!r} has stopped, because its log has forked"
     return ""
 
 

@@ -26,8 +26,9 @@ from google.protobuf.message import DecodeError, Message
 
 from .._concurrency._backoff import backoff_s
 from .._concurrency._tasks import wait_for_event
-from .._lowlevel import close_gate, run_drained
+from .._lowlevel import close_gate, node_local, run_drained
 from .._lowlevel.decorators import check_brackets, check_method
+from .._lowlevel.telemetry import NodeProblem, ProblemReporter
 from .._support._validation import plain, shown
 from ..agents._agent import Agent
 from ..agents._decorators import lifespan, on, on_start
@@ -293,9 +294,16 @@ class _VoterSession:
         """Stop voting, and keep reporting the fork. Raising would restart the voter, and so erase its history."""
         self._cannot_read(error)
         self._drop_opinions(keep=())
-        while True:
-            self._ctx.log.error("the log has forked, and the voter has stopped", error=str(error))
-            await asyncio.sleep(REPORT_S)
+        ctx = self._ctx
+        since_s = ctx.now()
+        sources = node_local(ctx, ProblemReporter).sources
+        sources[ctx.me] = lambda: [NodeProblem(kind="forked", agent=ctx.me, count=1, for_s=ctx.now() - since_s)]
+        try:
+            while True:
+                ctx.log.error("the log has forked, and the voter has stopped", error=str(error))
+                await asyncio.sleep(REPORT_S)
+        finally:
+            sources.pop(ctx.me, None)
 
     def _drop_opinions(self, keep: Collection[str]) -> None:
         for proposal_id in [each for each in self._considered if each not in keep]:

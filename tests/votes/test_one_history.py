@@ -7,8 +7,12 @@ import asyncio
 import pytest
 
 from agentbus import Context
+from agentbus._inspection._discovery import read_problems
+from agentbus._inspection._queries import CommandConnection
+from agentbus._inspection._reported_problems import with_reports
 from agentbus.ledger import InBucket
 from agentbus.ledger._merkle import inclusion_ranges, leaf_hash, root_before, root_of
+from agentbus.runtime._discovery_protocol import PROBLEMS
 from agentbus.testing import Simulation
 from agentbus.votes import Clerk, enacts, propose, votes
 from agentbus.votes._ballots import Ballot
@@ -93,7 +97,7 @@ def test_a_voter_stops_at_a_fork(length, restarted):
     async def scenario(sim):
         hall = await sim.node("hall")
         await sim.node("old", agents={**witnesses(), "clerk": clerk()})
-        await sim.node("north", agents=[north := Member("north")])
+        node = await sim.node("north", agents=[north := Member("north")])
         for version in range(2):
             await propose(hall, CHARTER, Undo(version=version), key=NORTH)
         await sim.until(lambda: north.enacted == 1)
@@ -109,13 +113,23 @@ def test_a_voter_stops_at_a_fork(length, restarted):
             sim.crash("north")
             north = Member("north")
             north.enacted, north.enacted_root = 1, root
-            await sim.node("again", agents=[north])
+            node = await sim.node("again", agents=[north])
         else:
             sim.thaw("north")
         await sim.sleep(10)
         assert (north.enacted, north.enacted_root, 50 in north.asked) == (1, root, False)
         expected = "has lost records" if restarted and length == 1 else "has forked"
         assert [entry["level"] for entry in logged(sim, expected)] == ["error"]
+        if expected == "has forked":
+            assert "has forked" in node.not_ready
+            replies = await CommandConnection(hall.transport, "ps", hall.subjects.realm).collect(
+                "$SRV.STATS", PROBLEMS, timeout_s=1
+            )
+            (problem,) = [each for each in with_reports((), read_problems(replies), 0) if each.kind == "forked"]
+            assert "has forked" in problem.title
+            assert "original log" in problem.remedy
+            await node.remove(problem.agent)
+            assert not node.not_ready
 
     Simulation(seed=1).run(scenario)
 

@@ -316,6 +316,13 @@ groups:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "Signed messages to or from the node are refused."
           remedy: "Synchronize the clocks of the node and the servers, for example with NTP."
+      - alert: AgentbusLogForked
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"forked\"}[2m]))"
+        labels: {"severity": "critical", "scope": "realm"}
+        annotations:
+          summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
+          description: "The voter casts no votes and enacts no new decisions, and its node is not ready."
+          remedy: "Restore the clerk's original log and restart the voter, or agree on a new charter and log."
       - alert: AgentbusCannotStore
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"cannot_store\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
