@@ -100,10 +100,13 @@ def order_agents(route: str, engine: AsyncEngine | None) -> dict[str, Agent]:
 
 
 async def publish(node: Node, numbers: range, interval_s: float) -> None:
-    started_s = time.monotonic()
-    for count, number in enumerate(numbers, 1):
+    """Publish on a fixed schedule, so that slow acknowledgements do not prolong the outage."""
+
+    async def publish_later(number: int) -> None:
+        await asyncio.sleep((number + 1 - numbers.start) * interval_s)
         await node.publish(Order(id=str(number)), durable=True)
-        await asyncio.sleep(started_s + count * interval_s - time.monotonic())
+
+    await asyncio.gather(*map(publish_later, numbers))
 
 
 async def catch_up(engine: AsyncEngine, agents: int, orders: int) -> tuple[Counter[str], dict[str, float]]:
@@ -136,15 +139,17 @@ async def measure(server: Postgres, driver: str, orders: int, outage_s: float) -
     ):
         await publish(shop, range(before), interval_s)
         await asyncio.to_thread(server.stop)
+        stopped_s = time.monotonic()
         await publish(shop, range(before, orders), interval_s)
         await asyncio.to_thread(server.start)
+        down_s = time.monotonic() - stopped_s
         rows, finished_s = await catch_up(observer, len(agents), orders)
         letters = len(await shop.dead_letters.ls())
     for engine in (direct, behind_request, observer):
         await engine.dispose()
     for name in agents:
         print(f"{name:18} {rows[name]} of {orders} orders, {finished_s.get(name, CATCH_UP_S):.0f} s after the return")
-    print(f"{letters} dead letters after an outage of {outage_s:g} s, with {driver}")
+    print(f"{letters} dead letters after an outage of {down_s:.0f} s, with {driver}")
     return not letters and len(finished_s) == len(agents)
 
 

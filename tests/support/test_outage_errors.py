@@ -71,11 +71,10 @@ def test_refused_connection_of_a_blocking_client_is_an_outage(get, monkeypatch):
 
 
 def test_host_whose_addresses_all_fail_is_an_outage(monkeypatch):
-    protocols = (socket.IPPROTO_TCP, socket.IPPROTO_UDP)  # The addresses fail in different ways, as IPv4 and IPv6 do.
-    addresses = [(socket.AF_INET, socket.SOCK_STREAM, each, "", ("127.0.0.1", free_port())) for each in protocols]
+    addresses = [(socket.AF_INET, socket.SOCK_STREAM, 0, "", ("127.0.0.1", free_port())) for _ in range(2)]
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_: addresses)
     with raises_kind(OUTAGE, "Multiple exceptions"):
-        asyncio.run(asyncio.open_connection("localhost", free_port()))
+        asyncio.run(asyncio.open_connection("localhost", 0))
 
 
 def test_sqlite_lock_is_an_outage_and_wrong_sql_is_a_bug(tmp_path):
