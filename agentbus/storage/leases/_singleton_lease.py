@@ -21,10 +21,11 @@ the request. ``agentbus ps`` and the dashboard show the holder as ``running``, a
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import Context as Variables
 from functools import partial
+from typing import Any
 
 from ..._concurrency._tasks import cancel, spawn
 from ..._support._storage_defaults import STORAGE_S
@@ -113,9 +114,10 @@ class SingletonLease:
             return
         cancel(*self._tasks)
         host = host_of(self._ctx)
+        watch: Coroutine[Any, Any, None] = election.watch(partial(self._changed, election))
         self._tasks = [
             spawn(work, f"{host.name}: watch the lease", context=Variables(), on_failure=host.task_failed)
-            for work in (election.watch(partial(self._changed, election)), self._check_expiry())
+            for work in (watch, self._check_expiry())
         ]
 
     @property
