@@ -8,9 +8,12 @@
 * ``welfare``: the value of the completed jobs minus their cost, as a function of the weight from 0 to 1, averaged over
   the seeds. Agents have different markups (0 to 2), and jobs have different values (0.5 to 1.5) and costs (0.3 to 1.3).
   The two extremes are also run with `@cooperative` and `@competitive`.
+* ``prices``: the bill, the profit and the efficiency of the default strategy in several markets, next to a step rule
+  (`bench._figures.prices`).
+* ``bursts``: the time that three agents need for 30 jobs that are offered at once (`bench._figures.bursts`).
 
-The last two figures run the library's policies, award rules and contract net without a network. With ``--check``, the
-exit status is 1 if a bar is missed.
+``assignment`` and ``welfare`` run without a network, and ``prices`` and ``bursts`` in the simulation. With ``--check``,
+the exit status is 1 if a bar is missed.
 
 The rates have no target, and are lower than the reference. The reference sends a few bytes of text, and does not parse
 protobuf messages, validate bids, enforce deadlines or record its decisions. agentbus spends most of its time in the
@@ -34,6 +37,7 @@ from math import sqrt
 from pathlib import Path
 from random import Random
 from statistics import mean, stdev
+from tempfile import TemporaryDirectory
 from typing import Any
 
 from rich.console import Console
@@ -46,14 +50,18 @@ from agentbus.bidding._award_rules import Bid
 from agentbus.bidding._contract_net import Accept, Declined, Fell, Negotiation, Performed, Proposed, Terms
 from agentbus.errors import Refused
 from agentbus.observability import Canvas
+from agentbus.policies import adaptive
 from examples.bench.v1.bench_pb2 import Answer, Question
 
-from ._figures.contracts import FIGURE
+from ._figures import bursts, prices
+from ._figures.contracts import FIGURE, against
 from ._harness import machine, table
 from ._harness.broker import nats_server
+from ._harness.checkout import extract
 from ._harness.frame import Ground, measure
 
 RESULTS = Path(__file__).parent / "results" / "negotiation.json"
+PARTS = ("rate", "assignment", "welfare", "prices", "bursts")
 SIZES = (10, 50, 200)
 AGENTS, JOBS = 5, 40
 MARKUPS = (0.0, 2.0)
@@ -71,17 +79,18 @@ Values = list[list[float]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Row:
-    """One figure. `bar` is the required minimum, or None if the figure is only reported."""
+    """One figure. `bar` is the required minimum, or with `at_most` the maximum. None sets no bar."""
 
     what: str
     value: float
     bar: float | None = None
+    at_most: bool = False
     note: str = ""
 
     @property
     def missed(self) -> bool:
         """Whether the bar is missed."""
-        return self.bar is not None and not self.value >= self.bar
+        return self.bar is not None and not (self.value <= self.bar if self.at_most else self.value >= self.bar)
 
 
 def delegated(
@@ -293,13 +302,44 @@ def picture(curve: Sequence[tuple[float, float, float]]) -> str:
     return canvas.svg()
 
 
+def price_rows(*, jobs: int, seeds: int) -> Iterator[Row]:
+    """Run each market with the default strategy and with the step rule."""
+    ours, steps = (
+        {name: prices.mean_score(costs, strategy, jobs, seeds) for name, costs in prices.MARKETS.items()}
+        for strategy in (adaptive, prices.step_rule)
+    )
+    for name, score in ours.items():
+        note = f"winners' costs {score.costs:.3f}, profit {score.profit:.2f}"
+        yield Row(what=f"bill with {name}", value=score.bill, note=note)
+
+    def row(what: str, figure: Callable[[dict[str, prices.Score]], float], bar: float, *, at_most: bool = False) -> Row:
+        return Row(what=what, value=figure(ours), bar=bar, at_most=at_most, note=f"step rule: {figure(steps):.3f}")
+
+    yield row("bill, worst market", lambda scores: max(each.bill for each in scores.values()), 1.1, at_most=True)
+    yield row("costs, worst market", lambda scores: max(each.costs for each in scores.values()), 1.05, at_most=True)
+    yield row("profit, varying costs", lambda scores: mean(scores[name].profit for name in prices.VARYING), 0.4)
+    yield row("profit, costs of 10 and 12", lambda scores: scores["costs of 10 and 12"].profit, 0.6)
+
+
+def burst_rows(*, seeds: int) -> Iterator[Row]:
+    """Report the slowest burst of any team and seed, relative to the optimum."""
+    for buyers, bar in ((1, 1.25), (2, 1.25), (3, 1.25), (30, None)):
+        slowest = {
+            name: max(bursts.relative_duration(team, buyers, seed) for seed in range(seeds))
+            for name, team in bursts.TEAMS.items()
+        }
+        note = ", ".join(f"{name} {duration:.2f}" for name, duration in slowest.items())
+        yield Row(what=f"burst, buyers: {buyers}", value=max(slowest.values()), bar=bar, at_most=True, note=note)
+
+
 def arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m bench.negotiation", description=__doc__)
-    parser.add_argument("--only", nargs="+", choices=["rate", "assignment", "welfare"], help="run only these figures")
+    parser.add_argument("--only", nargs="+", choices=PARTS, help="run only these figures")
     parser.add_argument(
         "--seeds", type=int, default=200, help="number of seeds for welfare, and for assignment at n = 10"
     )
     parser.add_argument("--rounds", type=int, help="number of rounds for rate (default: 5)")
+    parser.add_argument("--against", metavar="COMMIT", help="compare the rate with this commit instead of nats-py")
     parser.add_argument("--quick", action="store_true", help="smoke test with few seeds and jobs")
     parser.add_argument(
         "--json",
@@ -319,21 +359,26 @@ def show(console: Console, rows: Sequence[Row]) -> None:
         shown.add_column(heading, overflow="fold")
     for row in rows:
         verdict = "" if row.bar is None else "[bold red]missed[/]" if row.missed else "[green]met[/]"
-        shown.add_row(row.what, f"{row.value:.4f}", "" if row.bar is None else f">= {row.bar:g}", verdict, row.note)
+        bar = "" if row.bar is None else f"{'<=' if row.at_most else '>='} {row.bar:g}"
+        shown.add_row(row.what, f"{row.value:.4f}", bar, verdict, row.note)
     console.print(shown)
 
 
-async def _rate(quick: bool, rounds: int | None, console: Console) -> Any:
+async def _rate(quick: bool, rounds: int | None, commit: str | None, console: Console) -> Any:
     async with nats_server() as url:
-        with console.status("starting") as status:
+        with console.status("starting") as status, TemporaryDirectory(prefix="bench-negotiation-") as folder:
+            figure = FIGURE
+            if commit:
+                extract(commit, Path(folder))
+                figure = against(commit, Path(folder))
             ground = Ground(url, quick, machine.python_with)
-            return await measure(FIGURE, ground, rounds or (1 if quick else FIGURE.rounds), status.update)
+            return await measure(figure, ground, rounds or (1 if quick else figure.rounds), status.update)
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the benchmark. Return 1 if a side failed, or if ``--check`` was given and a bar was missed."""
     asked = arguments(argv)
-    wanted = asked.only or ["rate", "assignment", "welfare"]
+    wanted = asked.only or PARTS
     seeds = 4 if asked.quick else asked.seeds
     console = Console(width=None if sys.stdout.isatty() else 200)
     about = machine.description()
@@ -348,10 +393,14 @@ def main(argv: Sequence[str] | None = None) -> int:
         rows.extend(found)
         document["welfare"] = curve
         asked.json.with_suffix(".svg").write_text(picture(curve))
+    if "prices" in wanted:
+        rows.extend(price_rows(jobs=200, seeds=1) if asked.quick else price_rows(jobs=2000, seeds=5))
+    if "bursts" in wanted:
+        rows.extend(burst_rows(seeds=1 if asked.quick else 5))
     if rows:
         show(console, rows)
     if "rate" in wanted:
-        outcome = asyncio.run(_rate(asked.quick, asked.rounds, console))
+        outcome = asyncio.run(_rate(asked.quick, asked.rounds, asked.against, console))
         busy = machine.busy(about) or asked.quick
         table.show(console, [outcome], about, busy)
         document["rate"] = table.document([outcome], about, busy)

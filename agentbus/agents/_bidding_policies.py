@@ -23,7 +23,7 @@ import inspect
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import fields, replace
-from typing import Any, Literal, NamedTuple, Protocol, TypeVar, cast
+from typing import Any, Literal, NamedTuple, TypeVar, cast
 
 from google.protobuf.message import Message
 
@@ -31,6 +31,10 @@ from .. import _upward as upward
 from .._support._validation import signature_of
 from ..bidding._award_rules import from_fields
 from ..bidding._contract_net import Terms, invalid
+from ..bidding._strategies import FIRST_MARKUP as FIRST_MARKUP  # noqa: PLC0414
+from ..bidding._strategies import RAISE as RAISE  # noqa: PLC0414
+from ..bidding._strategies import REMEMBER, BidHistory, Past, Strategy, adaptive
+from ..bidding._strategies import truthful as truthful  # noqa: PLC0414
 from ..errors import ENDING, AgentBusError, ConfigurationError, DefinitionError, HandlerFailed, Refused, error_text
 from ..limits import Rate
 from ._behavior_collection import Answer, Rpc
@@ -42,69 +46,10 @@ A = TypeVar("A")
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
 
-REMEMBER = 64
-"""The number of past bids that a policy stores. It is small so that a strategy follows a changing market."""
-FIRST_MARKUP = 0.1
-RAISE = 1.05
 CATCH_UP = 0.5
-"""The parameters of the default strategy, `adaptive`."""
+"""Has no effect. Released programs may import it, like `FIRST_MARKUP` and `RAISE`."""
 
 Weight = float | Callable[[Q], float]
-
-
-class Past(NamedTuple):
-    """The outcome of one bid.
-
-    Attributes:
-        cost: the agent's cost, including its backlog.
-        price: the price at which the job was awarded.
-        second_price: as for `Terms`.
-    """
-
-    cost: float
-    bid: float
-    won: bool
-    price: float
-    second_price: bool = False
-
-
-class Strategy(Protocol):
-    """A function that computes the bid for a weight of 1.
-
-    It receives the cost, the terms of the call for proposals, and the outcomes of earlier bids, oldest first.
-    """
-
-    def __call__(self, cost: float, terms: Terms, history: Sequence[Past], /) -> float:
-        """Returns the bid. It must not block. If it raises an exception, the agent refuses the job."""
-        ...
-
-
-def truthful(cost: float, terms: Terms, history: Sequence[Past], /) -> float:
-    """Bids the true cost, which is optimal in a second-price auction (Vickrey 1961)."""
-    return cost
-
-
-def adaptive(cost: float, terms: Terms, history: Sequence[Past], /) -> float:
-    """The default strategy. It bids the cost plus a markup that it learns from the outcomes of earlier bids.
-
-    The markup grows by 5% after each win. After a loss, it moves halfway towards the markup that would have matched the
-    price. This is a minimal form of the zero-intelligence-plus rule (D. Cliff, HP Laboratories report HPL-97-91).
-
-    The bid is capped at the job's value, but is never below the cost. In a second-price auction, it is the true cost.
-    """
-    if terms.second_price:
-        return cost
-    markup = FIRST_MARKUP
-    for past in history:
-        if past.second_price or past.cost <= 0:
-            continue
-        if past.won:
-            markup *= RAISE
-        else:
-            price = min(past.price, past.bid)  # a loss never raises the markup
-            markup = max(0.0, markup + CATCH_UP * (price / past.cost - 1 - markup))
-    bid = cost * (1 + markup)
-    return bid if terms.value is None else min(bid, max(cost, terms.value))
 
 
 class Decision(NamedTuple):
@@ -136,7 +81,7 @@ class PolicyState:
         self._spec = spec
         self._weight: Weight[Any] = spec.weight if callable(spec.weight) else float(spec.weight)
         self._strategy = spec.strategy
-        self.history: deque[Past] = deque(maxlen=REMEMBER)
+        self.history: deque[Past] = BidHistory(maxlen=REMEMBER)
 
     @property
     def weight(self) -> Weight[Any]:
@@ -178,12 +123,21 @@ class PolicyState:
             return "hybrid by the job"
         return {0.0: "cooperative", 1.0: "competitive"}.get(self._weight, f"hybrid {self._weight:g}")
 
-    def decide(self, job: Message, terms: Terms, own_cost: Callable[[Any], float | None], queue: float) -> Decision:
+    def decide(
+        self,
+        job: Message,
+        terms: Terms,
+        own_cost: Callable[[Any], float | None],
+        queue: float,
+        *,
+        may_probe: bool = True,
+    ) -> Decision:
         """Decides whether to bid, and how much. Never raises an `Exception`.
 
         Args:
             own_cost: the agent's cost method. It returns None if the agent can't do the job.
             queue: the cost of the jobs that are still to be done.
+            may_probe: whether `adaptive` may try a markup that has not won yet.
         """
         name, value = self._spec.name, terms.value
         cost = weight = None
@@ -209,6 +163,9 @@ class PolicyState:
             bid = cost
             if weight:
                 step = "strategy"
+                if isinstance(self.history, BidHistory):  # A program may have assigned a deque of its own.
+                    self.history.weight = weight
+                    self.history.may_probe = may_probe
                 asked = self._strategy(cost, terms, self.history)
                 bid = asked if weight == 1 else cost + weight * (asked - cost)
             if wrong := invalid("the bid by the strategy of", bid, None, name):
@@ -220,6 +177,10 @@ class PolicyState:
             failed.__cause__ = error
             return Decision(cost=cost, weight=weight, refusal=failed)
         if (value is not None or weight == 1) and (why := reluctance(cost, bid, weight, value)):
+            if queue and value is not None and bid * float(own) / cost <= value < bid:
+                busy = Refused(f"it is busy, and with its backlog {why}")
+                busy.retryable = True
+                return Decision(cost=cost, weight=weight, refusal=busy)
             return Decision(cost=cost, weight=weight, refusal=Refused(why))
         return from_fields(Decision, (float(own), cost, weight, float(bid), None))
 
@@ -301,8 +262,11 @@ def cooperative(
     * If a job that the agent has won must wait, its cost is calculated again. If the agent then refuses, the next best
       bidder gets the job.
     * If a waiting job has become more expensive, the agent tries once to subcontract it, for at most the new cost. A
-      competitive or hybrid agent also pays no more than its own payment. The buyer never pays more. A job is never
-      subcontracted twice, after it has started, or if its reply is streamed.
+      competitive or hybrid agent also pays no more than its own payment. Subcontracting never raises the
+      buyer's payment. A job is never subcontracted twice, after it has started, or if its reply is streamed.
+    * If a less busy agent cannot be a subcontractor because of its price or a streamed reply, the winner refers the
+      buyer to that agent, which wins the job with its original bid. Jobs under the award rule `best` are not
+      referred.
     * The behavior stores up to 4,096 open bids and 64 MiB of their jobs. Beyond that, it discards its oldest bids, and
       refuses the job if a discarded bid wins.
 

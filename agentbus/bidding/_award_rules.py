@@ -115,6 +115,11 @@ def _cheapness(bid: Bid) -> float:
 _LOWEST_BID = AwardRule(score=_cheapness)
 
 
+def ranks_by_price(rule: AwardRule) -> bool:
+    """Return whether a rule prefers the lowest bids, regardless of who made them."""
+    return type(rule) is AwardRule and rule.score is _cheapness
+
+
 def lowest_bid() -> AwardRule:
     """Award the job to the lowest bid, and pay that bid."""
     return _LOWEST_BID

@@ -44,9 +44,11 @@ from ._buyer_decisions import BuyerDecisions
 from ._codec import (
     CANCELLATION,
     PROPOSAL,
+    REFERRAL,
     SUBCONTRACTED,
     Award,
     Cancellation,
+    Referral,
     Subcontracted,
     award,
     bid_of,
@@ -116,6 +118,7 @@ class Delegation(RequestCall, Generic[R]):
         cause: The length and the last message of the chain that caused the job.
         stream_timeouts: For a streaming result, the timeout between chunks and the total timeout. Otherwise None.
         spoken: The released name of `stream_timeouts`.
+        limit: See `WeightedNegotiation`.
     """
 
     def __init__(
@@ -134,6 +137,7 @@ class Delegation(RequestCall, Generic[R]):
         cause: tuple[int, Cause | str],
         stream_timeouts: tuple[float, float] | None = None,
         spoken: tuple[float, float] | None = None,
+        limit: float | None = None,
     ) -> None:
         loop = port.bus.loop
         self._time = loop.time
@@ -165,6 +169,7 @@ class Delegation(RequestCall, Generic[R]):
             deadline_s=deadline_s,
             patience_s=SILENCE_S if self._patient else patience_s,
         )
+        self._machine.limit = limit
         self._nodes: dict[str, str] = {}
         self._awards: dict[str, _SentAward] = {}
         self._epochs: dict[str, int] = {}  # the epoch from which each result came
@@ -282,6 +287,11 @@ class Delegation(RequestCall, Generic[R]):
         """The buyer's name."""
         return self._port.source
 
+    @property
+    def above_limit(self) -> dict[str, float]:
+        """The bids that `limit` has excluded, by the bidder's key, best first."""
+        return {bidder: bid.bid for bidder, bid, _ in self._machine.above_limit}
+
     def stream_of(self, winner: str) -> StreamingCall:
         """Return the call that receives the streaming result of the winner with this name."""
         return next(self._streams[key] for key in self._machine.done if name_of(key) == winner)
@@ -377,6 +387,9 @@ class Delegation(RequestCall, Generic[R]):
         if kind == FAILURE_TYPE:
             self.failed(bidder, as_error(payload))
             return
+        if kind == REFERRAL:
+            self._refer(bidder, payload)
+            return
         try:
             if kind == SUBCONTRACTED:
                 kind, payload = self._subcontracted(bidder, payload)
@@ -400,6 +413,9 @@ class Delegation(RequestCall, Generic[R]):
         if isinstance(chunk, AgentBusError):
             self.failed(bidder, chunk)
             return
+        if kind == REFERRAL:
+            self._refer(bidder, chunk or b"")
+            return
         if kind == LARGE_TYPE and (arrivals := self._port.bus.arrivals) is not None:
             arrivals.resolve(chunk or b"", partial(self.first_chunk, bidder))
             return
@@ -417,6 +433,18 @@ class Delegation(RequestCall, Generic[R]):
     def nobody(self, note: str = "") -> None:
         """Handle the broker's report that no agent bids for this type."""
         self.handle(Nobody(hint=note))
+
+    def _refer(self, bidder: str, payload: bytes) -> None:
+        """Handle a busy winner's referral to other bidders."""
+        try:
+            referral = Referral.FromString(payload)
+        except DecodeError as error:
+            self.failed(bidder, SchemaMismatch(f"not a {REFERRAL}: {error}"))
+            return
+        if bidder in self._machine.doing:
+            self._port.bus.calls.remove(self._awards.pop(bidder).call)
+            self._records.end(bidder, self)
+            self._apply(self._machine.refer(bidder, referral.bidders, referral.price, self._time()))
 
     def _subcontracted(self, bidder: str, payload: bytes) -> tuple[str, bytes]:
         """Record the name and payment of a subcontractor, and return the type and bytes of its result.
@@ -440,7 +468,7 @@ class Delegation(RequestCall, Generic[R]):
             now = self._time()
             lives = self._records.audience(self._name, self._peers, now).lives
             for bidder in tuple(self._machine.doing):
-                if bidder in self._lives and bidder not in lives:
+                if bidder in self._lives and bidder not in lives and self._is_silent(bidder, now):
                     self.handle(Lost(bidder))
                 elif bidder in self._machine.doing:
                     self._check(bidder, now)
@@ -452,6 +480,15 @@ class Delegation(RequestCall, Generic[R]):
         self._machine.extend(now, partial(self._audience.is_behind, self.sequence))
         self._apply(self._machine.handle(Tick(), now))
         self._tick_at(self._next())
+
+    def _is_silent(self, bidder: str, now: float) -> bool:
+        """Return whether a winner has sent no heartbeat for `SILENCE_S`.
+
+        The peer view holds only the newest process of a node name, so it can drop a winner that is still working.
+        """
+        sent = self._awards[bidder]
+        last_s = max((each.heartbeat_s for each in (sent.call.responders or {}).values()), default=sent.sent_s)
+        return now - last_s >= SILENCE_S
 
     def _check(self, bidder: str, now: float) -> None:
         """Check the standing and the heartbeats of a winner that is working."""
@@ -537,6 +574,10 @@ class Delegation(RequestCall, Generic[R]):
             return
         self._decisions().awarded(effect)
         message = award(self.sequence, effect.ranked, name, patient=self._patient)
+        if bidder in self._machine.referred:
+            message.referred = True
+        elif not self._terms.again:
+            message.referable = self._machine.may_refer(bidder)
         what, timeout_s, asking = f"{self._name} to {name!r}", effect.timeout_s, TIMED
         self._records.begin(bidder, self)
         if self._stream_timeouts is None:

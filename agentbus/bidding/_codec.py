@@ -19,7 +19,15 @@ from google.protobuf.message import DecodeError, Message
 from .._support._subjects import check_length, check_name
 from ..errors import SubjectError
 from ..messaging._encoding._serialization import full_name
-from ..wire.v1.negotiation_pb2 import Award, CallForProposals, Cancellation, Proposal, Rejection, Subcontracted
+from ..wire.v1.negotiation_pb2 import (
+    Award,
+    CallForProposals,
+    Cancellation,
+    Proposal,
+    Referral,
+    Rejection,
+    Subcontracted,
+)
 from ._award_rules import Bid, Ranked, from_fields
 from ._contract_net import Terms
 
@@ -28,6 +36,7 @@ __all__ = [
     "CALL",
     "CANCELLATION",
     "PROPOSAL",
+    "REFERRAL",
     "REJECTION",
     "SUBCONTRACTED",
     "Award",
@@ -36,6 +45,7 @@ __all__ = [
     "ClosedCall",
     "DecodedCall",
     "Proposal",
+    "Referral",
     "Rejection",
     "Subcontracted",
     "award",
@@ -51,6 +61,7 @@ __all__ = [
 CALL: str = full_name(CallForProposals)
 PROPOSAL: str = full_name(Proposal)
 AWARD: str = full_name(Award)
+REFERRAL: str = full_name(Referral)
 REJECTION: str = full_name(Rejection)
 CANCELLATION: str = full_name(Cancellation)
 SUBCONTRACTED: str = full_name(Subcontracted)

@@ -363,12 +363,22 @@ class Negotiation:
             reasons = "; ".join(f"{name}: {why}" for name, why in list(refusals.items())[:3])
             silence = "no other agent answered" if ranked else "no agent answered"
             silence += f" within {self.window_s:g} s. Increase bid_window_s= to wait longer for bids."
-            return self._end(NoBids(f"{few}: {reasons or silence}", refusals=refusals))
+            return self._end(NoBids(f"{few}: {reasons or silence}{self._busy_remedy()}", refusals=refusals))
         if now >= self._ends_s:  # the buyer's process was stalled
             return self._late("it was still being bid for")
         self.phase = "doing"
         self._next = ranked[wanted:]
         return [self._accept(winner, now) for winner in ranked[:wanted]]
+
+    def _busy_remedy(self) -> str:
+        """Return advice if bidders refused only because of their backlogs. These are the retryable refusals."""
+        busy = sum(isinstance(why, Refused) and why.retryable for why in self.refusals.values())
+        if not busy:
+            return ""
+        return (
+            f". {busy} of {len(self.answered)} bidders {'is' if busy == 1 else 'are'} too busy to bid. "
+            "Raise value= to let jobs queue, retry later, or add bidders or concurrency."
+        )
 
     # -- doing -----------------------------------------------------------------------------------------------------
 

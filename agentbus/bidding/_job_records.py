@@ -6,7 +6,8 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 from functools import cached_property
 from random import Random
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
+from weakref import WeakValueDictionary
 
 from .._support._subjects import check_name
 from ..errors import SubjectError
@@ -26,11 +27,17 @@ WINDOW_S = 0.5
 """The default bid window in seconds. A buyer that knows no bidders waits for the whole window."""
 
 
+class HasBacklog(Protocol):
+    @property
+    def backlog(self) -> int: ...
+
+
 class JobRecords:
     """The job state that all agents of a node share. Get it with ``bus.shared(JobRecords)``.
 
     Attributes:
         decisions: The decisions of the node's buyers and bidders.
+        bidders: The node's own bidders, by agent and behavior.
         audiences: The known bidders, by job type.
         at_work: The jobs in progress, by the winner's key. Change it only with `begin` and `end`.
         awards_by_name: Whether awards go to the bidders' names, because this node may not publish to inboxes.
@@ -39,6 +46,7 @@ class JobRecords:
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
         self.decisions = DecisionHistory(bus.clock_us)
+        self.bidders: WeakValueDictionary[tuple[str, str], HasBacklog] = WeakValueDictionary()
         self.audiences: dict[str, KnownBidders] = {}
         self.at_work: dict[str, list[Delegation[Any]]] = {}
         self.awards_by_name = False

@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 from functools import partial
+from pathlib import Path
 
 from .._harness.frame import Comparison, Figure, Ground, Measures, Side
 from .._harness.pairs import answered
+from .._harness.processes import ROOT
 
 SIDE = "bench._sides.contracts"
 
 
-async def ours(ground: Ground, *, width: int, full: int, apart: bool) -> Measures:
+async def ours(
+    ground: Ground, *, width: int, full: int, apart: bool, weight: float = 0.0, packages: Path = ROOT
+) -> Measures:
     """Measure `delegate` with bidding agents in another process."""
     common = {"url": ground.url, "realm": ground.fresh("deal")}
     asking = {"count": ground.count(full, 100), "width": width}
-    return await answered(f"{SIDE}:bid", {**common, "apart": apart}, f"{SIDE}:delegate", {**common, **asking})
+    bidding = {**common, "apart": apart, "weight": weight}
+    return await answered(f"{SIDE}:bid", bidding, f"{SIDE}:delegate", {**common, **asking}, packages=packages)
 
 
 async def raw(ground: Ground, *, width: int, full: int, apart: bool) -> Measures:
@@ -54,3 +59,24 @@ FIGURE = Figure(
     sides=tuple(side for sides, _ in _PAIRS for side in sides),
     comparisons=tuple(comparison for _, comparison in _PAIRS),
 )
+
+
+def against(commit: str, packages: Path) -> Figure:
+    """Return the figure with another version of agentbus as its reference. `packages` contains that version."""
+    sides: list[Side] = []
+    comparisons: list[Comparison] = []
+    for policy, weight in (("cooperative", 0.0), ("competitive", 1.0)):
+        for how, width, full in (("one at a time", 1, 1000), ("64 at once", 64, 3000)):
+            what = f"{policy}, {how}"
+            run = partial(ours, width=width, full=full, apart=False, weight=weight)
+            sides += (Side(what, run), Side(f"{commit}, {what}", partial(run, packages=packages)))
+            comparisons.append(
+                Comparison(title=what, measure="rate", unit="jobs/s", ours=what, theirs=sides[-1].name, bar=0.95)
+            )
+    return Figure(
+        name="contracts",
+        title=f"Delegated jobs, 8 bidders and one buyer, against {commit}",
+        method="The buyer runs in one process, and the 8 bidders share one connection in another.",
+        sides=tuple(sides),
+        comparisons=tuple(comparisons),
+    )

@@ -35,14 +35,15 @@ WINDOW_S = 2.5
 
 def cost_of(bidder: int, job: int) -> float:
     """Return a bidder's cost for a job. The costs are chosen so that all bidders win equally often."""
-    return float((bidder * 5 + job * 3) % BIDDERS)
+    return 1.0 + (bidder * 5 + job * 3) % BIDDERS
 
 
 class Bidder(Agent):
-    """Bids its cost, and does a job by returning the job's number."""
+    """Bids with a weight, and does a job by returning the job's number."""
 
-    def __init__(self, number: int) -> None:
+    def __init__(self, number: int, weight: float = 0.0) -> None:
         self.number = number
+        self.policy("do").weight = weight
 
     @cooperative(Question, Answer, concurrency=64)
     async def do(self, job: Question, ctx: Context) -> Answer:
@@ -57,13 +58,13 @@ def _quietly() -> None:
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.INFO))
 
 
-async def bid(channel: Channel, *, url: str, realm: str, apart: bool) -> dict[str, Any]:
+async def bid(channel: Channel, *, url: str, realm: str, apart: bool, weight: float = 0.0) -> dict[str, Any]:
     """Eight agents, on one node or on a node each."""
     _quietly()
     async with AsyncExitStack() as nodes:
         groups = [[number] for number in range(BIDDERS)] if apart else [list(range(BIDDERS))]
         for group in groups:
-            agents = {f"b{number}": Bidder(number) for number in group}
+            agents = {f"b{number}": Bidder(number, weight) for number in group}
             await nodes.enter_async_context(Node(url, realm=realm, agents=agents))
         channel.tell("ready")
         await channel.told()

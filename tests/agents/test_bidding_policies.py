@@ -297,9 +297,9 @@ def test_the_default_strategy_asks_more_after_winning_and_meets_the_price_after_
     assert adaptive(10.0, Terms(), []) == pytest.approx(11.0)
     assert adaptive(10.0, Terms(), won) == pytest.approx(10 * (1 + 0.1 * RAISE))
     lost = [Past(cost=1.0, bid=1.1, won=False, price=1.0 + share) for share in (0.02, 0.02, 0.02, 0.02, 0.02, 0.02)]
-    assert adaptive(10.0, Terms(), lost) == pytest.approx(10.2, rel=1e-2)
+    assert adaptive(10.0, Terms(), lost) == pytest.approx(10.1)
     beaten = [Past(cost=1.0, bid=1.0, won=False, price=0.5)] * 10
-    assert adaptive(10.0, Terms(), beaten) == 10.0
+    assert adaptive(10.0, Terms(), beaten) == pytest.approx(10.1)
     lied_to = [Past(cost=1.0, bid=1.1, won=False, price=1e306)] * 40
     assert adaptive(10.0, Terms(), lied_to) <= 11.0, "who asked less than the price learns nothing from it"
     assert adaptive(10.0, Terms(value=10.5), won) == 10.5

@@ -10,6 +10,7 @@ from xml.etree import ElementTree
 import pytest
 
 from bench import negotiation
+from bench._figures import bursts, prices
 from bench.negotiation import Helper, Mixed, Trader, delegated, policy_of, welfare
 from examples.bench.v1.bench_pb2 import Question
 
@@ -39,6 +40,21 @@ def test_who_is_offered_all_at_once_takes_one_and_the_rest_goes_on() -> None:
 def test_one_agent_is_always_at_the_optimum(offered: Callable[[list[list[float]]], float]) -> None:
     assert negotiation.ratio(1, 0, offered) == pytest.approx(1.0)
     assert 0.5 < negotiation.ratio(8, 1, offered) <= 1.0 + 1e-12
+
+
+def test_market_score_matches_a_calculation_by_hand() -> None:
+    """In hindsight, agent 0 earns 5 with a markup of 50%, and agent 1 earns 2 by matching the bid of 13."""
+    auctions = [prices.Auction([10, 12], [11, 15], winner=0), prices.Auction([10, 11], [13, 12], winner=1)]
+    assert prices.score(auctions) == pytest.approx((23 / 23, 21 / 20, 2 / 7))
+
+
+def test_simulated_market_records_every_bid() -> None:
+    (auction,) = prices.simulate(prices.constant(20, 10), prices.step_rule, jobs=1, seed=0)
+    assert (auction.bids, auction.winner) == (pytest.approx([22, 11]), 1)
+
+
+def test_burst_at_a_lone_agent_takes_its_jobs_and_a_bid_window() -> None:
+    assert bursts.relative_duration([(1, 10)], buyers=1, seed=0) == pytest.approx(30.5 / 30, abs=0.01)
 
 
 def test_the_picture_holds_the_curve() -> None:

@@ -20,13 +20,14 @@ from google.protobuf.message import DecodeError
 
 from ...agents._agent_and_node_views import AgentView
 from ...agents._behavior_specs import PolicySpec
-from ...agents._bidding_policies import Decision, Past
+from ...agents._bidding_policies import Decision
 from ...bidding._award_rules import from_fields
 from ...bidding._awarded_jobs import ActiveContract, Contract
 from ...bidding._codec import AWARD, CANCELLATION, Award, Cancellation, DecodedCall, call_of, proposal, rejection_of
 from ...bidding._contract_net import Terms, invalid
 from ...bidding._decision_history import JobKey, job_id
 from ...bidding._job_records import JobRecords
+from ...bidding._strategies import PROBE_INTERVAL, Past
 from ...bidding._weighted_negotiation import QUARANTINED
 from ...errors import Busy, HandlerFailed, Refused, SchemaMismatch
 from ...messaging._encoding._inbound_message import Inbound
@@ -79,7 +80,9 @@ class Bidder:
     orders = frozenset(_KINDS)
 
     __slots__ = (
+        "__weakref__",
         "_awards",
+        "_calls",
         "_decisions",
         "_engagements",
         "_filling",
@@ -117,8 +120,15 @@ class Bidder:
         self._short_jobs = (False, False)
         self._filling = False
         self._awards = 0
+        self._calls = 0
         self._held = 0
         self._reoffers = Subcontractor(host, spec, self._decide, self._keep)
+        host.port.bus.shared(JobRecords).bidders[host.name, spec.name] = self
+
+    @property
+    def backlog(self) -> int:
+        """The number of jobs that wait or run here. A subcontracted job counts for the subcontractor."""
+        return len(self._kept) + len(self._reoffers.deferred)
 
     @property
     def tasks(self) -> set[asyncio.Task[None]]:
@@ -164,6 +174,10 @@ class Bidder:
             self._held -= len(known.job)
         return known
 
+    def _reopen(self, key: JobKey, bid: OpenBid) -> None:
+        self._open[key] = bid
+        self._held += len(bid.job)
+
     def _consider(self, call: DecodedCall, queue: float) -> Decision:
         """Returns the agent's decision about a call for proposals."""
         payload, terms, result, broken, _ = call
@@ -171,7 +185,9 @@ class Bidder:
             return Decision(refusal=SchemaMismatch(f"not a call for proposals: {broken}"))
         if result and result != self._returns:
             return Decision(refusal=SchemaMismatch(f"it returns a {self._returns}, not a {result}"))
-        return self._decide(payload, terms, queue)
+        self._calls += 1
+        may_probe = not self._open or self._calls % PROBE_INTERVAL == 0
+        return self._decide(payload, terms, queue, may_probe=may_probe)
 
     def _answer(
         self, inbound: Inbound, index: int, key: JobKey, call: DecodedCall, decision: Decision, at_us: int
@@ -206,7 +222,7 @@ class Bidder:
     def _note(self, key: JobKey, what: str, names: tuple[str, ...], values: tuple[object, ...]) -> None:
         self._decisions.note(self._host.log, key, self._host.name, what, names, values)
 
-    def _decide(self, payload: bytes, terms: Terms, queue: float | None = None) -> Decision:
+    def _decide(self, payload: bytes, terms: Terms, queue: float | None = None, *, may_probe: bool = False) -> Decision:
         """Returns the agent's current decision about a job."""
         host, spec = self._host, self._spec
         if not host.running or host.holds_back:
@@ -215,7 +231,8 @@ class Bidder:
             job = spec.type.FromString(payload)
         except DecodeError as error:
             return Decision(refusal=SchemaMismatch(f"not a job of type {self._name}: {error}"))
-        return self._policy.decide(job, terms, host.cost_of(spec), self.queue() if queue is None else queue)
+        queue = self.queue() if queue is None else queue
+        return self._policy.decide(job, terms, host.cost_of(spec), queue, may_probe=may_probe)
 
     def queue(self) -> float:
         """The cost of all jobs that were awarded and have not ended, divided by the concurrency."""
@@ -229,8 +246,9 @@ class Bidder:
         frame = inbound.frame
         source, epoch = frame.source, frame.epoch
         for call, price in inbound.read(rejection_of):
-            known = self._taken_back((source, epoch, call))
-            if known is None or price is None:
+            key = (source, epoch, call)
+            known = self._taken_back(key)
+            if known is None or price is None or key in self._taken:  # A referred job already counts as won.
                 continue
             value = known.terms.value
             if value is None or price <= value:  # a price above the job's value is invalid
@@ -246,7 +264,7 @@ class Bidder:
             return True
         key = (frame.source, frame.epoch, word.call)
         if isinstance(word, Award):
-            return self._awarded(inbound, index, key, word, self._taken_back(key))
+            return self._awarded(inbound, index, key, word)
         self._taken_back(key)
         if (engagement := self._engagements.get(key)) is not None:
             engagement.cancel()
@@ -257,13 +275,16 @@ class Bidder:
         if inbound.frame.type == AWARD:
             answer(self._host, inbound, index, Refused("it has no open bid: it has expired, or was lost"))
 
-    def _awarded(self, inbound: Inbound, index: int, key: JobKey, award: Award, known: OpenBid | None) -> bool:
+    def _awarded(self, inbound: Inbound, index: int, key: JobKey, award: Award) -> bool:
         frame = inbound.frame
         number = frame.sequence + index
         # Step 1: find the open bid. A repeated award is ignored, and a different award for the same job is refused.
+        taken = self._taken.get(key)
+        if taken == number:
+            return True
+        known = self._taken_back(key)
         if known is None:
-            taken = self._taken.get(key)
-            if taken is not None and taken != number:
+            if taken is not None:
                 answer(self._host, inbound, index, Refused("this job was awarded to it before"))
             return taken is not None
         # Step 2: check the award against the bid.
@@ -275,6 +296,9 @@ class Bidder:
             return True
         if award.payment < known.bid:
             answer(self._host, inbound, index, Refused(f"it bid {known.bid:g}, and would be paid {award.payment:g}"))
+            return True
+        if award.referred and (decision := self._decide(known.job, known.terms)).cost is None:
+            answer(self._host, inbound, index, decision.refusal or Refused(""))
             return True
         # Step 3: create the contract, and turn the job into a request whose reply answers the award.
         contract = Contract(
@@ -292,7 +316,8 @@ class Bidder:
         self._taken[key] = number
         if len(self._taken) > OPEN:
             self._taken.popitem(last=False)
-        self._learn(known, won=True, price=award.price)
+        if not award.referred:  # A referral shows that the winner was busy, and not that this bid was low.
+            self._learn(known, won=True, price=award.price)
         deadlines = frame.deadlines_ms[index : index + 1]
         traces = frame.traces[index : index + 1]
         job = Frame(
@@ -312,13 +337,15 @@ class Bidder:
         order = Inbound(job, self._subject, inbound.reply, inbound.received_s)
         order.engagement, order.call_cause = engagement, known.cause
         order.opened = inbound.opened
-        until_s = inbound.received_s + deadlines[0] / 1000 if deadlines else known.expires_s
-        won = WonJob(key, order, engagement, known.cost, known.weight, until_s, award.patient)
+        # The award of a streaming job may have no deadline.
+        until_s = inbound.received_s + deadlines[0] / 1000 if any(deadlines) else known.expires_s
+        reopen = partial(self._reopen, key, known) if award.referable else None
+        won = WonJob(key, order, engagement, known.cost, known.weight, until_s, award.patient, reopen)
         # Step 4: do the job here, unless other awards since the bid have made this agent busy. In that case the job
         # costs more than was bid, and another agent may do it for less.
-        in_parts = frame.asking is not None and frame.asking.window  # a streaming job cannot be subcontracted
+        is_final = award.referred or (reopen is None and won.streams)
         overtakes = bool(self._reoffers.deferred)  # A steady flow of such jobs would starve the deferred jobs.
-        if in_parts or (not overtakes and (self._awards == known.awards or not self._busy())):
+        if is_final or (not overtakes and (self._awards == known.awards or not self._busy())):
             self._keep(won)
         elif any(self._short_jobs) or overtakes:
             self._reoffers.defer(won)

@@ -9,15 +9,20 @@ in one queue, from which both the free handlers and the offers take the oldest. 
 its jobs faster than it could offer them. An offer without other bidders lasts the whole bid window, so an agent that
 has found none offers only jobs that have already waited for that long.
 
+A competitive or hybrid winner pays a subcontractor no more than its own payment, which rarely covers a bid that
+includes a backlog. It still collects these bids, and refers the buyer to the agents that ask less than it would by now.
+Streaming jobs are shared in the same way. The winner decides this, because it alone sees the awards of all buyers, and
+knows whether its handlers keep up.
+
 Invariants: at most `WAITING` jobs wait to be offered, and the agent does any others itself. Every job is done here,
-passed on, or answered with an error. The original buyer never pays more than its award stated.
+passed on, referred, or answered with an error. The original buyer never pays more than its award stated.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from math import inf
 from typing import NamedTuple, Self
@@ -31,12 +36,12 @@ from ...agents._bidding_policies import Decision
 from ...bidding._award_rules import lowest_bid
 from ...bidding._awarded_jobs import ActiveContract, Deal
 from ...bidding._buyer import Delegation
-from ...bidding._codec import subcontracted
+from ...bidding._codec import Referral, subcontracted
 from ...bidding._contract_net import Terms, invalid
 from ...bidding._decision_history import JobKey, job_id
 from ...bidding._job_records import WINDOW_S, JobRecords
-from ...bidding._weighted_negotiation import key_of
-from ...errors import AgentBusError, DeadlineExceeded, HandlerFailed, Refused, SchemaMismatch
+from ...bidding._weighted_negotiation import key_of, name_of
+from ...errors import AgentBusError, DeadlineExceeded, HandlerFailed, NoBids, Refused, SchemaMismatch
 from ...messaging._encoding._inbound_message import Inbound
 from ...messaging._encoding._serialization import full_name
 from ...messaging._ports._sending_port import Port
@@ -45,6 +50,9 @@ from .._behaviors._behavior_worker import answer
 
 WAITING = 1024
 """The number of jobs that may wait to be subcontracted."""
+
+MAX_REFERRED = 16
+"""The number of bidders that a referral names."""
 
 SHORT_S = 0.0015
 """The approximate time that an offer takes. Subcontracting cannot speed up jobs that end at shorter intervals."""
@@ -64,6 +72,7 @@ class WonJob(NamedTuple):
         weight: the weight used for the bid.
         until_s: the event loop time at which the buyer stops waiting.
         patient: whether the buyer replaces a winner only if it fails or stops sending heartbeats.
+        reopen: opens the bid again for a referral. It is None if the buyer accepts no referral.
     """
 
     key: JobKey
@@ -73,6 +82,17 @@ class WonJob(NamedTuple):
     weight: float
     until_s: float
     patient: bool = False
+    reopen: Callable[[], None] | None = None
+
+    @property
+    def streams(self) -> bool:
+        """Whether the buyer expects a streaming reply, which a subcontractor cannot send."""
+        asking = self.order.frame.asking
+        return asking is not None and bool(asking.window)
+
+    def price_at(self, cost: float) -> float:
+        """Returns the price for another cost, with the markup of the bid."""
+        return cost * max(1.0, self.engagement.contract.bid / self.cost) if self.cost else cost
 
 
 class Subcontractor:
@@ -96,6 +116,7 @@ class Subcontractor:
         "_host",
         "_jobs",
         "_keep",
+        "_last_referred",
         "_offering",
         "_resumed",
         "_spec",
@@ -123,6 +144,7 @@ class Subcontractor:
         self.deferred: deque[WonJob] = deque()
         self._resumed = 0  # the number of deferred jobs that were resumed since the last check
         self._bidding: set[JobKey] = set()  # the offered jobs whose bidding has not closed
+        self._last_referred = ""  # the first bidder of the last referral
         self._checking = self._offering = self._found_nobody = False
 
     @property
@@ -250,15 +272,18 @@ class Subcontractor:
             answer(host, won.order, 0, error)
             return
         engagement.stop = None
-        if deal is not None:
+        if isinstance(deal, Referral):
+            engagement.end()
+            self._refer(won, deal)
+        elif deal is not None:
             engagement.end()
             self._pass_on(won, *deal)
         elif not engagement.cancelled:
             self._keep(won)
 
-    async def _offered(self, won: WonJob) -> tuple[Deal[Message], float] | None:
-        """Offers the job to other agents. Returns the deal and the job's cost on this agent, or None if it must be done
-        here.
+    async def _offered(self, won: WonJob) -> tuple[Deal[Message], float] | Referral | None:
+        """Offers the job to other agents. Returns the deal and the job's cost on this agent, a referral, or None if the
+        job must be done here.
 
         Raises `Refused` if neither this agent nor another one can do the job.
         """
@@ -279,6 +304,10 @@ class Subcontractor:
             # Step 2: offer it to others, for less than that.
             frame = won.order.frame
             worth = min(now.cost, contract.payment) if won.weight else now.cost  # cooperative agents ignore the payment
+            limit = None
+            if won.reopen is not None and (won.weight or won.streams):
+                limit = -inf if won.streams else worth
+                worth = won.price_at(now.cost)
             offer = Delegation(
                 host.port,
                 self._spec.type.FromString(payload),
@@ -291,14 +320,36 @@ class Subcontractor:
                 deadline_s=left_s,
                 patience_s=inf if won.patient else None,
                 cause=(frame.hops + 1, won.order.caused(0)),
+                limit=limit,
             )
             try:
                 return await offer.run(closed=partial(self._bidding_closed, won, turn)), now.cost
-            except DeadlineExceeded:  # the first buyer has the same deadline, so it is too late to do it here
-                raise
             except AgentBusError as error:
                 self._note(won, "not passed on", value=now.cost, offered_as=job_id(offer.key), reason=error)
-                return None
+                if isinstance(error, DeadlineExceeded):  # The buyer has the same deadline, so it is too late.
+                    raise
+                return self._referral(won, offer.above_limit) if isinstance(error, NoBids) else None
+
+    def _referral(self, won: WonJob, bids: Mapping[str, float]) -> Referral | None:
+        """Returns a referral to the bidders that are cheaper than this agent, if there are any."""
+        if not bids:
+            return None
+        # The backlog may have disappeared during the offer.
+        cost = self._decide(won.order.frame.payloads[0], won.engagement.contract.terms).cost
+        if cost is not None and cost <= won.cost:
+            return None
+        price = inf if cost is None else won.price_at(cost)
+        cheaper = [bidder for bidder, bid in bids.items() if bid < price]
+        # The last referral travels through the buyer, so its job is not yet part of these bids.
+        cheaper.sort(key=lambda bidder: bidder == self._last_referred)
+        return Referral(bidders=cheaper[:MAX_REFERRED], price=price) if cheaper else None
+
+    def _refer(self, won: WonJob, referral: Referral) -> None:
+        assert won.reopen is not None
+        won.reopen()
+        self._last_referred = referral.bidders[0]
+        self._note(won, "referred", to=name_of(self._last_referred))
+        answer(self._host, won.order, 0, referral)
 
     def _bidding_closed(self, won: WonJob, turn: _ReleasableLock) -> None:
         self._found_nobody = self._is_alone()

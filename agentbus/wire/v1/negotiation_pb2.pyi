@@ -1,6 +1,7 @@
+from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Optional as _Optional
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Optional as _Optional
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -33,18 +34,30 @@ class Proposal(_message.Message):
     def __init__(self, bid: _Optional[float] = ..., weight: _Optional[float] = ..., node: _Optional[str] = ...) -> None: ...
 
 class Award(_message.Message):
-    __slots__ = ("call", "price", "payment", "agent", "patient")
+    __slots__ = ("call", "price", "payment", "agent", "patient", "referable", "referred")
     CALL_FIELD_NUMBER: _ClassVar[int]
     PRICE_FIELD_NUMBER: _ClassVar[int]
     PAYMENT_FIELD_NUMBER: _ClassVar[int]
     AGENT_FIELD_NUMBER: _ClassVar[int]
     PATIENT_FIELD_NUMBER: _ClassVar[int]
+    REFERABLE_FIELD_NUMBER: _ClassVar[int]
+    REFERRED_FIELD_NUMBER: _ClassVar[int]
     call: int
     price: float
     payment: float
     agent: str
     patient: bool
-    def __init__(self, call: _Optional[int] = ..., price: _Optional[float] = ..., payment: _Optional[float] = ..., agent: _Optional[str] = ..., patient: bool = ...) -> None: ...
+    referable: bool
+    referred: bool
+    def __init__(self, call: _Optional[int] = ..., price: _Optional[float] = ..., payment: _Optional[float] = ..., agent: _Optional[str] = ..., patient: bool = ..., referable: bool = ..., referred: bool = ...) -> None: ...
+
+class Referral(_message.Message):
+    __slots__ = ("bidders", "price")
+    BIDDERS_FIELD_NUMBER: _ClassVar[int]
+    PRICE_FIELD_NUMBER: _ClassVar[int]
+    bidders: _containers.RepeatedScalarFieldContainer[str]
+    price: float
+    def __init__(self, bidders: _Optional[_Iterable[str]] = ..., price: _Optional[float] = ...) -> None: ...
 
 class Subcontracted(_message.Message):
     __slots__ = ("result", "type", "payment", "by", "by_epoch")

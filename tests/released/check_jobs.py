@@ -1,0 +1,58 @@
+"""Buyers and bidders of the last release trade with this version: ``make released``."""
+
+import json
+
+import pytest
+
+from bench._harness.nats_server import NatsServer
+from tests.cli.commands import line_with, python
+
+from .check_last_release import LAST, package_of
+
+PROGRAM = """
+import asyncio, json, math, sys, agentbus
+class Parcel(agentbus.Message, package="jobs"):
+    started: int
+class Courier(agentbus.Agent):
+    started = 0
+    @agentbus.competitive(Parcel, Parcel)
+    async def deliver(self, parcel, ctx):
+        self.started += 1
+        await asyncio.sleep(0.3)
+        return Parcel(started=self.started)
+    @deliver.cost
+    def cost(self, parcel):
+        return {"cheap": 10.0, "dear": 12.0}[sys.argv[2]]
+async def buy():
+    async with agentbus.Node(sys.argv[1]) as node:
+        options = dict(deadline_s=60, bid_window_s=2, patience_s=math.inf)
+        deals = await asyncio.gather(*(node.negotiate(Parcel(), Parcel, **options) for _ in range(10)))
+    print(json.dumps([(deal.winners[0].by, deal.result.started, deal.bidders, len(deal.failures)) for deal in deals]))
+if sys.argv[2] == "buyer":
+    asyncio.run(buy())
+else:
+    agentbus.run({sys.argv[2]: Courier()}, url=sys.argv[1])
+"""
+
+
+@pytest.mark.parametrize(("released", "workers"), [("buyer", 1), ("cheap", 1), ("dear", 2)])
+async def test_burst_is_done_once_and_is_shared_if_buyer_and_winner_are_new(tmp_path, released, workers):
+    server = NatsServer(tmp_path).start()
+
+    def party(role):
+        env = {"PYTHONPATH": str(package_of(LAST).parent)} if role == released else {}
+        return python("-c", PROGRAM, server.url, role, cwd=tmp_path, env=env)
+
+    try:
+        async with party("cheap") as cheap, party("dear") as dear:
+            for courier in (cheap, dear):
+                await line_with(courier.stderr, "node started")
+            async with party("buyer") as buyer:
+                output, errors = await buyer.communicate()
+    finally:
+        server.stop(kill=True)
+    assert buyer.returncode == 0, errors
+    deals = json.loads(output.splitlines()[-1])
+    starts = {courier: started for courier, started, _, _ in sorted(deals)}
+    assert (len(starts), sum(starts.values())) == (workers, 10)
+    assert [deal[2:] for deal in deals] == [[2, 0]] * 10
