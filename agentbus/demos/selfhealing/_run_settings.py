@@ -65,6 +65,8 @@ class HealingPlan:
         cut_s: how long a partition lasts, in seconds.
         down_s: seconds until a dead broker is started again.
         patience_s: seconds that a fault may take to be healed.
+        warm_up_s: the shortest time before the first fault, in seconds. The first agent to start may take all shards,
+            and hands them over after three seconds.
         settle_s: how long all agents must be up before the next fault, in seconds, so that shards return to their
             preferred owners.
         rest_s: how long no shard may have moved before the next fault, in seconds.
@@ -90,13 +92,23 @@ class HealingPlan:
     cut_s: float = 8.0
     down_s: float = 3.0
     patience_s: float = 45.0
+    warm_up_s: float = 0.0
     settle_s: float = 4.0
     rest_s: float = 2.0
     short: bool = False
 
     def shortened(self) -> HealingPlan:
         """Return the plan for ``--short``, which saves CPU time with a single broker and larger batches."""
-        return replace(self, short=True, servers=1, batch=125, rush=max(self.rush, 2 * RUSH), settle_s=2.5, rest_s=1.0)
+        return replace(
+            self,
+            short=True,
+            servers=1,
+            batch=125,
+            rush=max(self.rush, 2 * RUSH),
+            warm_up_s=4.5,
+            settle_s=2.0,
+            rest_s=1.0,
+        )
 
     @property
     def names(self) -> tuple[str, ...]:

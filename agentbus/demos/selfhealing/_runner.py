@@ -172,6 +172,7 @@ async def _work(
             raise Stalled(f"these agents were not ready within {UP_S:g} s: {', '.join(missing)}")
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(feeder.run(), name="feed")
+        await asyncio.sleep(plan.warm_up_s)
         await faults.run()
         feeder.last.set()
 

@@ -105,8 +105,8 @@ class Story:
         if len(self._ready) < plan.agents:
             return
         yield "ready", f"All {plan.agents} agents are running."
-        if len(recorder.holders) == plan.shards:
-            yield "divided", f"They have divided the work among themselves in {plan.shards} parts, called shards."
+        if len(recorder.holders) == plan.shards and len(set(recorder.holders.values())) > 1:
+            yield "divided", f"The agents share the work in {plan.shards} parts, called shards."
         if event.what is RunEventKind.COMMITTED:
             yield "scoring", "They give each record an anomaly score, and recompute each other's scores as a check."
             if event.top_score >= plan.threshold:
