@@ -160,6 +160,8 @@ def _title(report: NodeProblem) -> str:
         return f"{place} is stuck"
     if report.kind == "blocked":
         return f"{place or f'Code on node {report.node}'} has blocked the event loop"
+    if report.kind == "forked":
+        return f"The voter {report.agent} has stopped, because its log has forked"
     if report.kind == "clock":
         return f"The clock of node {report.node} differs from the broker's by {report.count:,} s"
     if report.agent:

@@ -43,7 +43,7 @@ class NodeProblem:
     """A problem that a node has found itself.
 
     Attributes:
-        kind: ``calls``, ``stuck``, ``blocked``, ``clock`` or ``incident``.
+        kind: ``calls``, ``stuck``, ``blocked``, ``clock``, ``forked`` or ``incident``.
         agent, subject: The target and the type of the calls, or else the agent and the behavior. They may be empty.
         count: The number of failed calls, of handlers that are still stuck, of blocks, or of seconds by which the
             clock is wrong.

@@ -60,6 +60,8 @@ class OutageDetector:
         blocks = self._history.blocks
         if baseline.lowest_share <= 0 or blocks[-1].level > END_SHARE * baseline.assured_level(blocks[-1]):
             return False
+        if min(each.level for each in blocks) < -0.05 * max(each.level for each in blocks):
+            return False  # A share of a signed quantity, such as a temperature, means nothing.
         share = min(self._start_share(baseline), 0.55 * baseline.lowest_share)
         for size in WINDOWS:
             window = merged(blocks[-size:])

@@ -47,7 +47,8 @@ def events(means, *, interval_s=1.0, noise=0.2, detector=None):
     for number, mean in enumerate(means):
         stream.observe(interval_s * number, rng.gauss(mean, noise), number)
         tables.set("a", rate=stream.poll(number))
-        found |= {number: each for each in tables.events()}
+        for each in tables.events():
+            found[number] = each
     return found
 
 
@@ -94,6 +95,11 @@ def test_the_daily_cycle_does_not_escalate_a_step(start, factor):
 def test_the_absence_of_the_surge_of_yesterday_is_no_outage():
     found = events(daily([1] * 360 + [20] * 80 + [1] * 350), interval_s=300, noise=1)
     assert states(found) == ["started", "ended"]
+
+
+def test_a_colder_day_is_no_outage():
+    celsius = [4 + 8 * sin(tau * number / 288) - max(0, number - 600) / 40 for number in range(900)]
+    assert events(celsius, interval_s=300) == {}
 
 
 def test_quiet_weekends_are_learned():
