@@ -31,7 +31,7 @@ async def buy():
 if sys.argv[2] == "buyer":
     asyncio.run(buy())
 else:
-    agentbus.run({sys.argv[2]: Courier()}, url=sys.argv[1])
+    agentbus.run(type(sys.argv[2].title(), (Courier,), {})(), url=sys.argv[1])
 """
 
 
