@@ -75,7 +75,7 @@ def order_agents(route: str, engine: AsyncEngine | None) -> dict[str, Agent]:
         singleton = True
 
         def __init__(self) -> None:
-            self.latest = Order()
+            self.latest = Order(id="")
 
         def snapshot(self) -> Order:
             return self.latest
