@@ -1,7 +1,7 @@
 """Detects requests whose responder died before its first heartbeat.
 
 Silence alone proves nothing. An agent of an older release sends no heartbeats, and an agent that blocks its event loop
-sends the first one late. So after three seconds of silence the node pings the agent, and fails the request in two cases:
+sends the first one late. So after three seconds of silence the node pings the agent, and fails the request if:
 
 * The broker reports no subscriber.
 * Every host of the name has started after the request was sent, so none of them can have the request. The broker gives
