@@ -233,6 +233,7 @@ async def test_the_view_of_jobs(server, tmp_path):
         Dashboard(buyer, folder=tmp_path) as dashboard,
     ):
         await page.goto(dashboard.link)
+        await expect(page.locator("h1")).to_have_text("Problems")
         await follow(page, "Jobs")
         await expect(page.locator("main")).to_contain_text("No agent bids for jobs")
         bike = page.get_by_role("row", name="bike").get_by_role("cell")
