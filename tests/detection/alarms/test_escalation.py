@@ -9,6 +9,7 @@ import pytest
 from agentbus._inspection._problem_tracking import Problem, ProblemTracker
 from agentbus._inspection._reported_problems import with_reports
 from agentbus.detection._alarms._codec import decode, encode, encode_incident
+from agentbus.detection._alarms._daily_profile import DailyProfile
 from agentbus.detection._alarms._incident_rules import IncidentRules
 from agentbus.detection._alarms._machine import AlarmTable
 from agentbus.detection._alarms._model import NodeEntry, Reading, StreamState
@@ -100,6 +101,18 @@ def test_the_absence_of_the_surge_of_yesterday_is_no_outage():
 def test_a_colder_day_is_no_outage():
     celsius = [4 + 8 * sin(tau * number / 288) - max(0, number - 600) / 40 for number in range(900)]
     assert events(celsius, interval_s=300) == {}
+
+
+def test_the_first_morning_does_not_escalate_a_step():
+    assert states(events(daily([1] * 100 + [1.2] * 300, 0.7, day=1440), interval_s=60)) == ["started"]
+
+
+def test_the_profile_expects_the_quiet_days_of_the_last_week():
+    profile, week, expected = DailyProfile(), [9, 9, 9, 9, 9, 2, 2], []
+    for day, level in enumerate(week * 2):
+        expected.append(profile.expected(86_400 * day))
+        profile.learn(level)
+    assert expected[7:] == week
 
 
 def test_quiet_weekends_are_learned():

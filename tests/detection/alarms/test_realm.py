@@ -77,7 +77,7 @@ async def test_a_worse_deviation_is_posted_with_its_value(tmp_path):
     async with AsyncExitStack() as stack:
         stack.callback(server.stop, kill=True)
         url, posts = await stack.enter_async_context(webhook())
-        await stack.enter_async_context(Node(server.url, name="a", agents=[Membership(), alarms]))
+        await stack.enter_async_context(Node(server.url, realm="shop", name="a", agents=[Membership(), alarms]))
         await stack.enter_async_context(opened(tmp_path, url=server.url, notify=url))
         for count, level in enumerate((33, 36, 1)):
             for number in range(100):
