@@ -113,12 +113,13 @@ def test_referred_job_is_one_outcome_in_the_winners_history():
     Simulation(1).run(scenario)
 
 
-def test_duplicated_messages_start_no_referred_job_twice():
+def test_late_duplicate_of_an_award_does_not_start_a_referred_job():
     async def scenario(sim):
-        traders = [Trader(10) for _ in range(3)]
+        traders = [Trader(10), Trader(11), Trader(12)]
         buyer = await market(sim, traders)
-        sim.link(delay_s=(0.001, 0.05), duplicate=0.5)
-        await burst([buyer])
+        sim.link("buyer", "depot0", delay_s=(0, 0.4), duplicate=1.0, reorder=1.0)
+        for _ in range(5):
+            await burst([buyer], 6)
         assert sum(trader.started for trader in traders) == 30
 
     Simulation(1).run(scenario)

@@ -336,8 +336,6 @@ class Subcontractor:
             return None
         # The backlog may have disappeared during the offer.
         cost = self._decide(won.order.frame.payloads[0], won.engagement.contract.terms).cost
-        if cost is not None and cost <= won.cost:
-            return None
         price = inf if cost is None else won.price_at(cost)
         cheaper = [bidder for bidder, bid in bids.items() if bid < price]
         # The last referral travels through the buyer, so its job is not yet part of these bids.
