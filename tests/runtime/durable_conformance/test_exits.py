@@ -82,6 +82,7 @@ def test_exit_counts_against_its_own_event_only(manager, kind, bad, options, goo
     limit = options.get("max_deliver", 5)
     assert sorted((letter.sequence - 1, letter.attempts) for letter in letters) == [(number, limit) for number in bad]
     assert set(shop.done) == set(range(6)) - set(bad)
+    assert "max_deliver" in options or {call.number for call in shop.calls if call.last} <= set(bad)
     assert set(manager.codes) == {7}
     assert limit <= len(manager.codes) <= limit * len(bad)
     assert shop.stops == len(manager.codes) + 1
