@@ -113,14 +113,20 @@ def test_referred_job_is_one_outcome_in_the_winners_history():
     Simulation(1).run(scenario)
 
 
-def test_late_duplicate_of_an_award_does_not_start_a_referred_job():
+def test_late_duplicate_of_an_award_does_not_win_a_referred_job_again(monkeypatch):
     async def scenario(sim):
-        traders = [Trader(10), Trader(11), Trader(12)]
+        traders = [Trader(10), Trader(12)]
         buyer = await market(sim, traders)
-        sim.link("buyer", "depot0", delay_s=(0, 0.4), duplicate=1.0, reorder=1.0)
-        for _ in range(5):
-            await burst([buyer], 6)
-        assert sum(trader.started for trader in traders) == 30
+        send = type(buyer.transport).send
+
+        def repeat_awards(transport, subject, *rest):
+            if transport is buyer.transport and ".in.depot0." in subject:
+                asyncio.get_running_loop().call_later(1.2, send, transport, subject, *rest)
+            return send(transport, subject, *rest)
+
+        monkeypatch.setattr(type(buyer.transport), "send", repeat_awards)
+        await burst([buyer], 2)
+        assert [trader.started for trader in traders] == [1, 1]
 
     Simulation(1).run(scenario)
 
