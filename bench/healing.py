@@ -23,7 +23,7 @@ If the machine is short of CPU time, event loops miss the short deadlines of `lo
 On two cores, this can happen if other programs are busy, or if one agent uses a whole core. No record is lost. `lan()`
 has longer deadlines. ``--secure`` needs more CPU time.
 
-With ``--demo``, the benchmark instead runs ``agentbus demo heal --short`` ten times. See `_short_demo`.
+With ``--demo``, it instead runs ``agentbus demo heal --short`` ten times. See `bench._figures.short_demo`.
 """
 
 from __future__ import annotations
@@ -53,8 +53,8 @@ from agentbus.demos.selfhealing._runner import perform
 from agentbus.demos.shuttle._dataset_loading import load
 from agentbus.observability._log_setup import configure
 
+from ._figures.short_demo import RUNS, DemoRun, run_demo
 from ._harness import machine
-from ._short_demo import RUNS, DemoRun, run_demo
 
 RECORDS = 12_000
 """The number of Shuttle telemetry records. They are repeated until all faults have been injected."""

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from .._harness.frame import Comparison, Figure, Ground, Measures, Side
 from .._harness.pairs import delivered
+from .._harness.processes import ROOT
 from .._sides.samples import SAMPLE_BYTES
 
 OURS = "bench._sides.ours"
@@ -11,10 +14,12 @@ RAW = "bench._sides.raw_nats"
 WIDTH = 64
 
 
-async def ours(ground: Ground) -> Measures:
+async def ours(ground: Ground, packages: Path = ROOT) -> Measures:
     """agentbus: ``publish(durable=True)`` to ``@on(durable=...)``."""
     common = {"url": ground.url, "realm": ground.fresh("durable"), "count": ground.count(10_000, 500)}
-    return await delivered(f"{OURS}:hear_stored", common, f"{OURS}:store_events", {**common, "width": WIDTH})
+    return await delivered(
+        f"{OURS}:hear_stored", common, f"{OURS}:store_events", {**common, "width": WIDTH}, packages=packages
+    )
 
 
 async def raw(ground: Ground) -> Measures:

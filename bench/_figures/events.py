@@ -7,20 +7,24 @@ The handler therefore has ``mailbox=524288``, which is also the limit of nats-py
 from __future__ import annotations
 
 from functools import partial
+from pathlib import Path
 
 from .._harness.frame import Comparison, Figure, Ground, Measures, Side
 from .._harness.pairs import delivered
+from .._harness.processes import ROOT
 from .._sides.samples import SAMPLE_BYTES
 
 OURS = "bench._sides.ours"
 RAW = "bench._sides.raw_nats"
 
 
-async def ours(ground: Ground, built: bool = False) -> Measures:
+async def ours(ground: Ground, built: bool = False, packages: Path = ROOT) -> Measures:
     """Measure agentbus. With `built`, a new message is built for each event."""
     realm, count = ground.fresh("events"), ground.count(300_000, 20_000)
     common = {"url": ground.url, "realm": realm, "count": count}
-    return await delivered(f"{OURS}:hear_events", common, f"{OURS}:publish_events", {**common, "built": built})
+    return await delivered(
+        f"{OURS}:hear_events", common, f"{OURS}:publish_events", {**common, "built": built}, packages=packages
+    )
 
 
 async def raw(ground: Ground) -> Measures:

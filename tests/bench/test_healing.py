@@ -12,7 +12,7 @@ from agentbus.demos.selfhealing._fault_outcomes import FaultOutcome
 from agentbus.demos.selfhealing._run_result import HealingResult
 from agentbus.demos.selfhealing._run_settings import FAULTS, HealingPlan
 from agentbus.demos.selfhealing._timeline import Injection, RunTimeline
-from bench._short_demo import DemoRun
+from bench._figures.short_demo import DemoRun
 from bench.healing import ARMS, Arm, Result, Spread, arguments
 
 
