@@ -34,6 +34,8 @@ REMEMBER = 64
 
 FIRST_MARKUP = 0.1
 MIN_MARKUP = 0.01
+TIE_BREAK = 1e-9
+"""Is added to the minimum markup for each win, so that agents with equal costs take turns."""
 RAISE = 1.05
 """The factor by which each stored outcome raises the ceiling. After `REMEMBER` wins, the markup is 227%."""
 SHARE_EXPONENT = 1.25
@@ -42,12 +44,14 @@ PRIOR_WINS = 0.1
 """Is added to the wins and to the jobs, so that the share is 1 at the start and never 0."""
 
 UNDERCUT = 0.8
-"""The fraction of a competitor's matching markup that the agent asks for."""
+"""The fraction of a competitor's matching markup that the agent asks for. A dominant agent asks for less if it has
+missed jobs at different prices, because it would otherwise lose a job at each step of a falling price."""
 
 REGRET = 12.0
-REGRET_EXPONENT = 6
-"""The weight of a missed profit is `REGRET` times the share of winnable jobs, raised to this power. It is thus large
-only for an agent that is almost always the cheapest, and for agents in a price war, which it shortens."""
+"""The weight of a missed profit for a dominant agent."""
+DOMINANCE_EXPONENT = 6
+"""An agent's dominance is the share of jobs that it could have won, raised to this power. It is near 1 only for an
+agent that is almost always the cheapest, and for agents in a price war, which the regret shortens."""
 
 PROBE_INTERVAL = 48
 """Among overlapping bids, one in this many may exceed the highest markup that has won."""
@@ -108,7 +112,7 @@ def adaptive(cost: float, terms: Terms, history: Sequence[Past], /) -> float:
     """
     if terms.second_price:
         return cost
-    bid = cost * (1 + max(MIN_MARKUP, _markup(history)))
+    bid = cost * (1 + _markup(history))
     return bid if terms.value is None else min(bid, max(cost, terms.value))
 
 
@@ -130,26 +134,29 @@ def _markup(history: Sequence[Past]) -> float:
     ceiling = FIRST_MARKUP * RAISE ** min(jobs, REMEMBER) * share**SHARE_EXPONENT
     if winning and isinstance(history, BidHistory) and not history.may_probe:
         ceiling = min(ceiling, max(winning) / history.weight)
+    floor = MIN_MARKUP + TIE_BREAK * len(winning)
     if not missed:
-        return ceiling
-    regret_weight = REGRET * ((len(winning) + len(missed)) / jobs) ** REGRET_EXPONENT
-    return _best_response(sorted(winning), sorted(missed), ceiling, regret_weight)
+        return max(floor, ceiling)
+    dominance = ((len(winning) + len(missed)) / jobs) ** DOMINANCE_EXPONENT
+    return max(floor, _best_response(sorted(winning), sorted(missed), ceiling, dominance))
 
 
-def _best_response(winning: list[float], missed: list[float], ceiling: float, regret_weight: float) -> float:
+def _best_response(winning: list[float], missed: list[float], ceiling: float, dominance: float) -> float:
     """Returns the markup with the highest expected profit minus regret.
 
     Args:
         winning: the markups that won, in ascending order.
         missed: for each job that a lower markup would have won, the markup that matches its price, in ascending order.
     """
+    spread = sum([matching - missed[0] for matching in missed])
+    undercut = UNDERCUT / (1 + dominance * spread)
     best_markup = 0.0
     best_utility = 0.0
     win_probability = 1.0
     regret = 0.0
     observations = len(winning) + len(missed)
     for lower_losses, matching in enumerate(missed):
-        markup = UNDERCUT * matching
+        markup = undercut * matching
         if markup >= ceiling:
             break
         utility = markup * win_probability - regret
@@ -160,5 +167,5 @@ def _best_response(winning: list[float], missed: list[float], ceiling: float, re
         at_risk = observations - lower_losses - bisect_right(winning, matching)
         loss_probability = win_probability / at_risk
         win_probability -= loss_probability
-        regret += regret_weight * loss_probability * matching
+        regret += REGRET * dominance * loss_probability * matching
     return ceiling if ceiling * win_probability - regret > best_utility else best_markup

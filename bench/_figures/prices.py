@@ -61,6 +61,7 @@ MARKETS: dict[str, Costs] = {
     "costs of 10 and 25": constant(10, 25),
     **VARYING,
     "costs that swap every 250 jobs": lambda rng, job: (10, 20) if job // 250 % 2 else (20, 10),
+    "two costs in opposite cycles": lambda rng, job: (10 + 5 * sin(job / 30), 10 - 5 * sin(job / 30)),
     "three drifting costs": lambda rng, job: [15 + 5 * sin(job / 60 + 2 * agent) for agent in range(3)],
 }
 

@@ -1,7 +1,8 @@
 """The prices of the default strategy settle, and follow the market."""
 
 import asyncio
-from collections import deque
+from collections import Counter, deque
+from math import sin
 from random import Random
 from statistics import fmean
 
@@ -95,6 +96,20 @@ def test_random_market_is_cheap_efficient_and_profitable(seed):
     spent = sum(costs[winner] for costs, winner, _ in deals)
     assert spent <= 1.05 * sum(min(costs) for costs, _, _ in deals)
     assert 1.03 * spent <= sum(payment for *_, payment in deals) <= 1.1 * sum(sorted(costs)[1] for costs, *_ in deals)
+
+
+@pytest.mark.parametrize("agents", [2, 3, 5])
+def test_agents_with_equal_costs_take_turns(agents):
+    auctions = Auctions([1] * agents)
+    winners = Counter([auctions.run([10] * agents)[0] for _ in range(500)][200:])
+    assert [winners[agent] for agent in range(agents)] == pytest.approx([300 / agents] * agents, rel=0.2)
+
+
+@pytest.mark.parametrize(("amplitude", "pace", "phase"), [(8, 20, 1.57), (8, 50, 1.57), (5, 40, 3.14)])
+def test_cheapest_agent_wins_while_costs_rise_and_fall(amplitude, pace, phase):
+    auctions = Auctions([1, 1])
+    table = [[10 + amplitude * sin(job / pace + shift) for shift in (0, phase)] for job in range(1000)]
+    assert sum(costs[auctions.run(costs)[0]] for costs in table) <= 1.05 * sum(map(min, table))
 
 
 def test_cheapest_agent_does_not_gamble_its_jobs_away():
