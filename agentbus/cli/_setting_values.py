@@ -10,11 +10,12 @@ import inspect
 import json
 from collections import abc
 from contextlib import suppress
+from dataclasses import InitVar
 from decimal import Decimal
 from enum import Enum
 from pathlib import PurePath
-from types import NoneType, SimpleNamespace, UnionType
-from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
+from types import NoneType, UnionType
+from typing import Annotated, Any, Final, Literal, Union, cast, get_args, get_origin, get_type_hints
 
 from agentbus._support._validation import signature_of
 
@@ -88,7 +89,7 @@ def _annotation(agent: type, key: str) -> object:
 
 def _resolve(annotation: object, constructor: Any) -> object:
     """Evaluate one annotation. A name that is imported only for type checkers stands for an unknown type."""
-    holder = SimpleNamespace(__annotations__={"value": annotation})
+    holder = type("Holder", (), {"__annotations__": {"value": annotation}})  # `Final` is valid only in a class.
     names = {**vars(abc), **getattr(inspect.unwrap(constructor), "__globals__", {})}
     while True:
         try:
@@ -106,7 +107,9 @@ def _alternatives(annotation: Any) -> list[Any]:
     origin = get_origin(annotation)
     if origin in (Union, UnionType):
         return [kind for member in get_args(annotation) for kind in _alternatives(member)]
-    if origin is Annotated:
+    if type(annotation) is InitVar:
+        return _alternatives(cast("Any", annotation).type)
+    if origin in (Annotated, Final):
         return _alternatives(get_args(annotation)[0])
     with suppress(NameError):  # A `type` statement is evaluated on first use.
         if aliased := getattr(annotation, "__supertype__", None) or getattr(annotation, "__value__", None):

@@ -1,11 +1,11 @@
 """``agentbus run --set`` converts each value to the annotated type."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import InitVar, dataclass
 from decimal import Decimal
 from enum import Enum
 from pathlib import Path
-from typing import Annotated, Any, Literal, NewType
+from typing import Annotated, Any, Final, Literal, NewType
 
 import pytest
 
@@ -27,6 +27,10 @@ def converted(annotation, text):
     ("annotation", "text", "expected"),
     [
         (bool, "False", False),
+        (InitVar[bool], "False", False),
+        ("InitVar[bool]", "False", False),
+        (Final[bool], "False", False),
+        ("Final[bool]", "False", False),
         (bool, "0", False),
         ("bool | None", "OFF", False),
         (Annotated[bool, ""], "yes", True),
