@@ -243,18 +243,3 @@ async def test_backlog_without_a_subscriber_has_a_row(server: NatsServer, realm:
         table, as_json = await agentbus(*words), await agentbus(*words, "--json")
     assert " ".join(table.out.splitlines()[-1].split()) == f"archive - {realm} unsubscribed durable - - - - 3 -"
     assert [each["name"] for each in as_json.objects] == ["echo"]
-
-
-@pytest.mark.parametrize(
-    ("command", "denied"), [("ps", "$SRV.>"), ("ps --json", "$SRV.STATS"), ("handlers a", "$SRV.>")]
-)
-async def test_denied_discovery_is_an_error(tmp_path, command, denied):
-    user = {"user": "viewer", "password": "x", "permissions": {"publish": {"deny": [denied]}}}
-    server = NatsServer(tmp_path, extra=f"authorization: {json.dumps({'users': [user]})}").start()
-    try:
-        ended = await agentbus(*command.split(), "--url", f"nats://viewer:x@{server.where}")
-    finally:
-        server.stop()
-    assert (ended.status, ended.out) == (1, "")
-    assert "Unauthorized" in ended.err
-    assert "$SRV." in ended.err

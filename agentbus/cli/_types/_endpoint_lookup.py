@@ -41,7 +41,8 @@ async def find_endpoint(
         SubjectError: the agent's name is invalid.
     """
     subject = f"$SRV.INFO.{check_name(agent, 'agent')}" if agent else "$SRV.INFO"
-    services = _of_realm(read_services(await link.collect(subject, timeout_s=DISCOVERY_S, census=Census()), ()), realm)
+    replies = await link.collect(subject, timeout_s=DISCOVERY_S, census=Census(), required=not untold)
+    services = _of_realm(read_services(replies, ()), realm)
     endpoints = [endpoint for service in services for endpoint in service.endpoints]
     if (endpoint := _choose(endpoints, kind)) is not None:
         return replace(endpoint, subject=endpoint.any_subject or endpoint.subject) if not agent else endpoint
@@ -100,7 +101,7 @@ def _of_realm(services: list[Service], realm: str) -> list[Service]:
 
 
 async def _absent(link: CommandConnection, realm: str, agent: str) -> str:
-    services = read_services(await link.collect("$SRV.PING", timeout_s=DISCOVERY_S, census=Census()), ())
+    services = read_services(await link.collect("$SRV.PING", timeout_s=DISCOVERY_S, census=Census(), required=True), ())
     names = {service.name for service in _of_realm(services, realm)}
     here = (", ".join(sorted(names)) or "no other agent") + meant(agent, names)
     if not agent:

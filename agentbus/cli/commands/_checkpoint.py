@@ -118,7 +118,7 @@ async def _list(arguments: Namespace) -> None:
 async def _check_stopped(arguments: Namespace, site: str) -> None:
     """A copy that does not answer is fenced by the restore, and cannot save again."""
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:
-        replies = await link.collect("$SRV.INFO", timeout_s=DISCOVERY_S, census=Census())
+        replies = await link.collect("$SRV.INFO", timeout_s=DISCOVERY_S, census=Census(), required=True)
     nodes = {
         each.node
         for each in read_services(replies, ())

@@ -72,20 +72,29 @@ def _backlog(durable: DurableStatus) -> str:
     return f"{durable.waiting:,} unhandled event{'s' * (durable.waiting != 1)}"
 
 
-async def _read(link: CommandConnection, realm: str) -> list[tuple[DurableStatus, list[str]]]:
+async def _read(
+    link: CommandConnection, realm: str, *, needs_subscribers: bool = True
+) -> list[tuple[DurableStatus, list[str]]]:
     """Return each durable name, and its subscribers as ``AGENT@NODE``."""
     broker = BrokerObserver(link, realm, None)
     await broker.read(("Servers", "Durable names"))
     if error := broker.unreadable.get("Durable names"):
         raise (Unauthorized if broker.denied else StorageFailed)(f"the durable names could not be read: {error}")
-    replies = await link.collect("$SRV.STATS", timeout_s=DISCOVERY_S, census=Census()) if broker.durables else ()
+    replies: list[bytes] = []
+    try:
+        if broker.durables:
+            replies = await link.collect("$SRV.STATS", timeout_s=DISCOVERY_S, census=Census(), required=True)
+    except Unauthorized as denial:
+        if needs_subscribers:
+            raise
+        note(f"Warning: the subscribers are not listed. {denial}")
     found = subscribers((each for each in read_services((), replies) if each.realm == realm), broker.site)
     return [(each, [f"{one.name}@{one.node}" for one in found.get(each.name, ())]) for each in broker.durables]
 
 
 async def _list(arguments: Namespace) -> None:
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:
-        durables = await _read(link, arguments.realm)
+        durables = await _read(link, arguments.realm, needs_subscribers=False)
     rows: list[list[str]] = []
     for each, agents in durables:
         age_s = None if each.oldest_s is None else round(max(0.0, time() - each.oldest_s), 3)

@@ -14,11 +14,11 @@ from ..electorate._voter_set_follower import epochs_stream, epochs_subject
 from ..realm._identity_issuer import VALID_S
 from ..realm._machine_files import machine_names
 from ..realm._operator_folder import RealmFolder
-from ..realm._permissions import ENROL_TYPE, ROLES
+from ..realm._permissions import ROLES
 from ..realm._registry_file import RegistryFile, open_books, read_register_file
 from ..realm._server_config import for_machine, with_client_pings
 from ..realm._server_folders import ServerFolders
-from ..realm._server_push_and_drift import connect_as, has_responders
+from ..realm._server_push_and_drift import connect_as
 from ._voter_set_publisher import with_seats
 
 
@@ -36,7 +36,7 @@ async def convert(realm: RealmFolder, now_s: int, *, other: Path | None = None, 
         and the one-time tokens were dropped, because they may have been used.
 
     Raises:
-        ConfigurationError: An enroller answers, or a server's configuration cannot be converted.
+        ConfigurationError: A server's configuration cannot be converted.
         NotConnected: No server is reachable.
     """
     public, servers, stored = realm.public, ServerFolders(realm.folder / "servers"), b""
@@ -51,11 +51,6 @@ async def convert(realm: RealmFolder, now_s: int, *, other: Path | None = None, 
             "a server.conf was rewritten in another syntax. Keep each setting on one line of the form `name: JSON`."
         ) from None
     async with connect_as(realm, "operator", now_s, timeout_s) as transport:
-        if await has_responders(transport, f"{public.realm}.any.{ENROL_TYPE}"):
-            raise ConfigurationError(
-                "the realm's enroller is still running, and would keep its own register. Stop the enroller, but not "
-                "the servers. If it runs on another machine, pass a copy of its register.json with --register."
-            )
         with suppress(StorageFailed):  # No enroller has ever run.
             found = await transport.last(epochs_stream(public.realm), epochs_subject(public.realm), timeout_s=timeout_s)
             stored = found.body if found is not None else b""

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from ...errors import ConfigurationError, NotConnected, ServerFailed, StorageFailed, Unauthorized
 from ...messaging._durable._realm_event_history import history_spec
-from ...transports._interface import NO_RESPONDERS, Headers
+from ...transports._interface import Headers
 from ...transports.nats._transport import Endpoint, NatsTransport
 from .._credentials import read_secret, trusting
 from .._nkeys import KeyPair, Kind
@@ -268,21 +268,6 @@ async def ask(
             f"no server answered within {timeout_s:g} s. Check that {transport.url} belongs to this realm."
         )
     return answers
-
-
-async def has_responders(transport: NatsTransport, subject: str) -> bool:
-    """Return whether anybody subscribes to a subject. The subscriber gets an empty message."""
-    statuses: list[str] = []
-    reply = f"{transport.inbox}.{secrets.token_hex(4)}"
-    listening = transport.subscribe(
-        reply, lambda _s, _b, _r, headers: statuses.append((headers or {}).get("Status", ""))
-    )
-    try:
-        transport.send(subject, b"", reply)
-        await transport.flush()  # The server reports a lack of subscribers before it answers the flush.
-    finally:
-        listening.unsubscribe()
-    return NO_RESPONDERS["Status"] not in statuses
 
 
 class Drift(NamedTuple):

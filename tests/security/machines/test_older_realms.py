@@ -38,13 +38,14 @@ async def test_conversion_keeps_members_tokens_quotas_and_the_renewal_of_operato
     used, unused = (NewcomerEvidence(token=read_token(tmp_path / node)[0]) for node in ("used", "unused"))
     admin = fleet.by_hand("admin", "operator")
     async with serve_realm(fleet.realm, now_s=now()):
-        async with enroller_of(fleet.realm.enroller):
+        async with enroller_of(fleet.realm.enroller) as enroller:
             member, guest = await fleet.admitted("member"), await fleet.admitted("used", evidence=used)
             before = await fleet.until_voters("member", "used")
             assert (await agentbus("realm", "push", folder)).status == 0
             refused = await agentbus("realm", "push", folder, "--machines")
             assert (refused.status, "enroller is still running" in refused.err) == (1, True)
             assert not RealmFolder(folder).state.machines
+            assert not any(each.counters.malformed for each in enroller.cells["enroller"].workers.values())
         converted = await agentbus("realm", "push", folder, "--machines", "--json")
         assert converted.objects[0]["machines"] == [f"{folder}/127.0.0.1.server"], converted.err
         assert "warning" not in converted.err

@@ -221,6 +221,8 @@ async def _check_broker(
         return
     broker = BrokerObserver(link, realm, realm_file, max(arguments.timeout, LIST_S))
     services, _ = await asyncio.gather(_services(link, arguments.timeout, "STATS"), broker.read(PARTS[:3]))
+    if link.transport.was_denied("$SRV.STATS"):
+        yield _not_permitted("The subscribers of durable names", "$SRV.STATS", realm_folder=False)
     for error, parts in broker.blind_spots().items():
         if broker.denied:
             yield _not_permitted(parts, "the JetStream API", realm_folder=bool(arguments.folder))
@@ -295,15 +297,17 @@ async def _has_agents(link: CommandConnection, realm: str, timeout_s: float) -> 
 
 
 async def _services(link: CommandConnection, timeout_s: float, verb: str = "PING") -> list[Service]:
-    with suppress(Unauthorized):  # `_check_nodes` reports this
-        return read_services((), await link.collect(f"$SRV.{verb}", timeout_s=timeout_s, census=Census()))
+    with suppress(Unauthorized):  # `_check_nodes` and `_check_broker` report this
+        return read_services(
+            (), await link.collect(f"$SRV.{verb}", timeout_s=timeout_s, census=Census(), required=True)
+        )
     return []
 
 
 async def _check_nodes(link: CommandConnection, realm: str, timeout_s: float) -> AsyncIterator[Diagnosis]:
     """Find nodes of an older version. Only nodes that host an agent answer."""
     try:
-        answers = await link.collect("$SRV.PING", timeout_s=timeout_s, census=Census())
+        answers = await link.collect("$SRV.PING", timeout_s=timeout_s, census=Census(), required=True)
     except Unauthorized:
         yield _not_permitted("The versions of the nodes", "$SRV.PING", realm_folder=False)
         return

@@ -107,10 +107,8 @@ class TargetResolver:
         return found
 
     async def _services(self) -> list[Service]:
-        answers: list[bytes] = []
         subject = f"$SRV.INFO.{self._agent}" if self._agent else "$SRV.INFO"
-        with suppress(Unauthorized):  # An identity that may not use discovery may still send.
-            answers = await self._link.collect(subject, timeout_s=DISCOVERY_S, census=Census())
+        answers = await self._link.collect(subject, timeout_s=DISCOVERY_S, census=Census(), required=True)
         return [service for service in read_services(answers, ()) if service.realm in ("", self._arguments.realm)]
 
     # -- requests --------------------------------------------------------------------------------------------------

@@ -11,7 +11,7 @@ from argparse import ArgumentParser, Namespace
 from pathlib import Path
 from time import time
 
-from agentbus.errors import AgentBusError
+from agentbus.errors import AgentBusError, ConfigurationError
 from agentbus.observability._log_setup import configure as configure_logs
 
 from ..._common_options import (
@@ -232,12 +232,19 @@ def _push(arguments: Namespace) -> int:
     from agentbus.security.realm._operator_folder import RealmFolder
     from agentbus.security.realm._server_push_and_drift import add_history
 
+    from ._older_enrollers import any_enroller_runs
+
     realm = RealmFolder(arguments.folder)
     now_s = int(time())
     there = take_over(realm, now_s)
     converts = arguments.machines and not realm.state.machines
     if arguments.register and not converts:
         raise UsageError("--register is only for the conversion of an older realm with --machines")
+    if converts and asyncio.run(any_enroller_runs(realm)):
+        raise ConfigurationError(
+            "the realm's enroller is still running, and would keep its own register. Stop the enroller, but not "
+            "the servers. If it runs on another machine, pass a copy of its register.json with --register."
+        )
     if converts and not asyncio.run(convert(realm, now_s, other=arguments.register)):
         note(
             "warning: register.json was older than the realm's voter set. The missing members were taken from the "

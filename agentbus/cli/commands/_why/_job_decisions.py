@@ -25,7 +25,9 @@ NEWEST = 50
 async def show_newest(arguments: Namespace) -> None:
     """List the newest jobs of all nodes. Raises `NoResponders` if no node knows a job."""
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:
-        known = read_decisions(await link.collect(Subjects(arguments.realm).why(), timeout_s=arguments.timeout))
+        known = read_decisions(
+            await link.collect(Subjects(arguments.realm).why(), timeout_s=arguments.timeout, required=True)
+        )
     entries = [entry for entry in known if entry["what"] in ENDS][-NEWEST:]
     if not entries:
         text = f"no node of realm {arguments.realm!r} knows of any job. Only running nodes remember recent jobs"
@@ -50,7 +52,9 @@ async def show(arguments: Namespace) -> None:
         return
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:
         subject = Subjects(arguments.realm).why()
-        known = read_decisions(await link.collect(subject, arguments.job.encode(), timeout_s=arguments.timeout))
+        known = read_decisions(
+            await link.collect(subject, arguments.job.encode(), timeout_s=arguments.timeout, required=True)
+        )
     if not known:
         raise NoResponders(f"no node of realm {arguments.realm!r} knows of job {arguments.job!r}")
     show_decisions(known, as_json=arguments.json)
