@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import IntEnum
+from traceback import walk_tb
 from typing import cast
 
 from .. import errors
@@ -46,6 +47,8 @@ _MISTAKES = (errors.ConfigurationError, errors.HopLimitExceeded, errors.NotShari
 """The agentbus errors that are bugs in every kind of handler."""
 _DELIBERATE = (errors.Refused, errors.Unauthorized, errors.Conflict, errors.TurnCancelled)
 """The agentbus errors that are refusals in every kind of handler."""
+REMOTE_REFUSAL = "__agentbus_refusal__"
+"""The attribute that marks a `HandlerFailed` as another agent's refusal, whose class cannot be sent."""
 _MAX_DEPTH = 100
 """The number of nested causes and groups that are examined."""
 
@@ -88,9 +91,17 @@ def _kind_of_agentbus_error(error: errors.AgentBusError, answered: bool) -> Fail
         return FailureKind.BUG if isinstance(error, RuntimeError) else FailureKind.OUTAGE
     if error.retryable or (isinstance(error, errors.HandlerFailed) and error.error_type == errors.Closed.__name__):
         return FailureKind.OUTAGE
-    if isinstance(error, _MISTAKES):
+    if isinstance(error, _MISTAKES) or (not answered and _lacks_permission(error)):
         return FailureKind.BUG
     defined_by_application = not type(error).__module__.startswith("agentbus.")
-    if answered or defined_by_application or isinstance(error, _DELIBERATE):
+    if answered or defined_by_application or isinstance(error, _DELIBERATE) or hasattr(error, REMOTE_REFUSAL):
         return FailureKind.REFUSAL
     return FailureKind.BUG
+
+
+def _lacks_permission(error: errors.AgentBusError) -> bool:
+    """Return whether the broker has denied this node. An `Unauthorized` that a handler raises is a decision instead."""
+    return isinstance(error, errors.Unauthorized) and any(
+        str(frame.f_globals.get("__name__")).startswith(("agentbus.transports.", "agentbus.storage._store_access"))
+        for frame, _ in walk_tb(error.__traceback__)
+    )

@@ -8,6 +8,7 @@ codes decide. An error's message is read only where a driver provides no code.
 from __future__ import annotations
 
 import errno
+import re
 from collections.abc import Callable, Mapping
 from traceback import walk_tb
 
@@ -41,6 +42,7 @@ _SQLSTATES = (
     "57P05",  # idle_session_timeout
 )
 _REJECTED_LOGINS = ("authentication failed", "no password supplied", "does not exist", "pg_hba.conf")
+_WRONG_OPTION = re.compile(r"invalid (\w+ value|port number)")
 
 
 def _mentions(error: BaseException, *phrases: str) -> bool:
@@ -71,12 +73,16 @@ def _sqlstate(error: BaseException) -> object:
 
 
 def _has_outage_sqlstate(error: BaseException) -> bool:
+    if _sqlstate(error) == "55000":  # object_not_in_prerequisite_state, which also reports mistakes
+        return _mentions(error, "is not currently accepting connections")
     return _sqlstate(error) in _SQLSTATES
 
 
 def _is_libpq_outage(error: BaseException) -> bool:
     """libpq reports no SQLSTATE for a connection that fails, even if the server has rejected the login."""
-    return _has_outage_sqlstate(error) if _sqlstate(error) else not _mentions(error, *_REJECTED_LOGINS)
+    if _sqlstate(error):
+        return _has_outage_sqlstate(error)
+    return not (_mentions(error, *_REJECTED_LOGINS) or _WRONG_OPTION.search(str(error)))
 
 
 def _is_closed_connection(error: BaseException) -> bool:
@@ -97,6 +103,7 @@ _RULES: Mapping[str, Mapping[str, bool | Callable[[BaseException], bool]]] = {
         "OSError": _is_network_error,
         "TimeoutError": True,
     },
+    "http": {"IncompleteRead": True},
     "socket": {"gaierror": True},
     "ssl": {"SSLEOFError": True, "SSLZeroReturnError": True},
     "urllib": {"URLError": lambda error: is_outage_error(getattr(error, "reason", None))},
@@ -117,6 +124,7 @@ _RULES: Mapping[str, Mapping[str, bool | Callable[[BaseException], bool]]] = {
         "Error": _has_outage_sqlstate,
         "InterfaceError": _is_closed_connection,
         "OperationalError": _is_libpq_outage,
+        "PoolError": lambda error: _mentions(error, "exhausted"),
     },
     "psycopg_pool": {"PoolClosed": False},
     "redis": {
@@ -124,13 +132,14 @@ _RULES: Mapping[str, Mapping[str, bool | Callable[[BaseException], bool]]] = {
         "AuthorizationError": False,
         "ClusterDownError": True,
         "ConnectionError": True,
-        "LockError": True,
+        "LockError": lambda error: not _mentions(error, "Cannot release", "Cannot extend", "Cannot reacquire"),
+        "LockNotOwnedError": True,  # The lock has expired.
         "RedisClusterUnreachableError": True,
         "TimeoutError": True,
         "TryAgainError": True,
         "WatchError": True,
     },
-    "requests": {"ConnectionError": True, "Timeout": True},
+    "requests": {"ChunkedEncodingError": True, "ConnectionError": True, "Timeout": True},
     "sqlalchemy": {"DBAPIError": _is_sqlalchemy_outage, "DisconnectionError": True, "TimeoutError": True},
 }
 """Whether an error is an outage, by package and class. The rule of the error's nearest base class applies."""

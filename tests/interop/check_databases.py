@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, closing
 import asyncpg
 import psycopg
 import psycopg2
+import psycopg2.pool
 import psycopg_pool
 import pytest
 import redis
@@ -133,6 +134,27 @@ async def test_exhausted_pool_is_an_outage(server):
     engine.dispose()
 
 
+def test_psycopg2_pool_errors(server):
+    pool = psycopg2.pool.SimpleConnectionPool(1, 1, server.url())
+    pool.getconn()
+    with raises_kind(OUTAGE):
+        pool.getconn()
+    pool.closeall()
+    with raises_kind(BUG):
+        pool.getconn()
+
+
+@pytest.mark.parametrize("option", ["sslmode", "target_session_attrs", "keepalives"])
+def test_wrong_connection_option_is_a_bug(server, option):
+    for driver in (psycopg, psycopg2):
+        with raises_kind(BUG):
+            driver.connect(server.url(), **{option: "wrong"})
+
+
+async def test_database_that_accepts_no_connections_is_an_outage(server, connect):
+    await assert_cannot_connect(connect, f"{server.url().rpartition('/')[0]}/template0", OUTAGE, "not currently")
+
+
 async def test_asyncpg_connection_that_its_pool_took_back(server):
     async with asyncpg.create_pool(server.url(), min_size=1) as pool:
         with raises_kind(OUTAGE):
@@ -158,6 +180,10 @@ def test_redis_errors(tmp_path):
                 client.execute_command("MISSING")
             with client.lock("a"), raises_kind(OUTAGE), client.lock("a", blocking=False):
                 pass
+            with raises_kind(BUG, "Cannot release"):
+                client.lock("a").release()
+            with raises_kind(OUTAGE, "no longer owned"), client.lock("a"):
+                client.delete("a")
             with raises_kind(OUTAGE, "Timeout"):
                 client.execute_command("BLPOP", "empty", 5)
         finally:

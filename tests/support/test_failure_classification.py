@@ -85,3 +85,9 @@ def test_cyclic_and_very_long_chains_of_causes_end():
     for _ in range(2000):
         error = caused(error)
     assert classify(error).kind is BUG
+
+
+@pytest.mark.parametrize("error", [SoldOut("no"), errors.Conflict("no"), ExceptionGroup("", [errors.Refused("no")])])
+def test_refusal_stays_a_refusal_behind_requests(error):
+    assert classify(behind_request(error)).kind is REFUSAL
+    assert classify(behind_request(behind_request(error))).kind is REFUSAL

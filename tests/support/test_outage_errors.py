@@ -26,6 +26,15 @@ async def get_with_aiohttp(url, timeout_s=30.0):
         await response.read()
 
 
+async def get_with_requests(url):
+    (await asyncio.to_thread(requests.get, url)).raise_for_status()
+
+
+async def get_with_urllib(url):
+    with await asyncio.to_thread(urllib.request.urlopen, url) as response:
+        await asyncio.to_thread(response.read)
+
+
 CLIENTS = pytest.mark.parametrize("get", [get_with_httpx, get_with_aiohttp])
 
 
@@ -50,6 +59,13 @@ async def test_http_responses(get, response, kind):
     async with await asyncio.start_server(serve, "127.0.0.1", port):
         with raises_kind(kind):
             await get(f"http://127.0.0.1:{port}")
+
+
+@pytest.mark.parametrize("get", [get_with_requests, get_with_urllib])
+@pytest.mark.parametrize("rest", [b"Content-Length: 9\r\n\r\nhalf", b"Transfer-Encoding: chunked\r\n\r\n9\r\nhalf"])
+async def test_truncated_body_of_a_blocking_client_is_an_outage(get, rest, monkeypatch):
+    monkeypatch.setenv("no_proxy", "*")
+    await test_http_responses(get, b"HTTP/1.1 200 OK\r\n" + rest, OUTAGE)
 
 
 @CLIENTS

@@ -14,7 +14,7 @@ from google.protobuf import json_format
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import DecodeError, EncodeError, Message
 
-from ..._support._failure_classification import FailureKind, classify
+from ..._support._failure_classification import REMOTE_REFUSAL, FailureKind, classify
 from ..._text._strings import clip
 from ...errors import (
     FINER,
@@ -179,6 +179,8 @@ def to_failure(error: BaseException, room: int = 1 << 20) -> Failure:
         failure.needs_stream = True
     if isinstance(error, NotStarted):
         failure.not_started = True
+    if kind == "HandlerFailed" and classify(error).kind is FailureKind.REFUSAL:
+        failure.refusal = True
     return failure
 
 
@@ -196,6 +198,8 @@ def as_error(payload: bytes) -> AgentBusError:
     error = revive(failure.kind, failure.text, failure.error_type)
     if failure.HasField("retryable"):
         error.retryable = failure.retryable
+    if failure.refusal:
+        setattr(error, REMOTE_REFUSAL, True)
     if isinstance(error, SchemaMismatch):
         # Older nodes do not set the field, and send only these words.
         error.needs_stream = failure.needs_stream or "ask it by `stream`" in failure.text

@@ -5,20 +5,22 @@ from typing import ClassVar as _ClassVar, Optional as _Optional
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Failure(_message.Message):
-    __slots__ = ("kind", "text", "error_type", "retryable", "needs_stream", "not_started")
+    __slots__ = ("kind", "text", "error_type", "retryable", "needs_stream", "not_started", "refusal")
     KIND_FIELD_NUMBER: _ClassVar[int]
     TEXT_FIELD_NUMBER: _ClassVar[int]
     ERROR_TYPE_FIELD_NUMBER: _ClassVar[int]
     RETRYABLE_FIELD_NUMBER: _ClassVar[int]
     NEEDS_STREAM_FIELD_NUMBER: _ClassVar[int]
     NOT_STARTED_FIELD_NUMBER: _ClassVar[int]
+    REFUSAL_FIELD_NUMBER: _ClassVar[int]
     kind: str
     text: str
     error_type: str
     retryable: bool
     needs_stream: bool
     not_started: bool
-    def __init__(self, kind: _Optional[str] = ..., text: _Optional[str] = ..., error_type: _Optional[str] = ..., retryable: bool = ..., needs_stream: bool = ..., not_started: bool = ...) -> None: ...
+    refusal: bool
+    def __init__(self, kind: _Optional[str] = ..., text: _Optional[str] = ..., error_type: _Optional[str] = ..., retryable: bool = ..., needs_stream: bool = ..., not_started: bool = ..., refusal: bool = ...) -> None: ...
 
 class AgentFailed(_message.Message):
     __slots__ = ("agent", "node", "behavior", "error_type", "text", "count", "decision")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from agentbus._support._failure_classification import FailureKind, classify
 from agentbus.errors import Unauthorized
 from agentbus.ledger import Ed25519, InBucket, Kind, Ledger, Record
 from agentbus.storage import Bucket
@@ -53,3 +54,13 @@ async def test_a_log_writes_one_checkpoint_after_the_other_and_drops_its_journal
                 bucket = await Bucket.open(node.transport, "ledger", realm="plant")
                 assert [key for key in await bucket.keys() if key.startswith("ledger.journal/")] == []
                 assert "permission" not in node.transport.statistics().errors  # type: ignore[attr-defined]
+
+
+@pytest.mark.parametrize("bucket", ["undeclared", "checkpoints"])
+async def test_a_missing_permission_is_a_bug_unless_a_caller_receives_it(worlds: Worlds, bucket: str) -> None:
+    world = worlds()
+    async with world.enroller(), world.node("shop", names=("shop",)) as node:
+        with pytest.raises(Unauthorized) as caught:
+            await (await Bucket.open(node, bucket)).put("other", b"")
+    assert classify(caught.value).kind is FailureKind.BUG
+    assert classify(caught.value, answered=True).kind is FailureKind.REFUSAL
