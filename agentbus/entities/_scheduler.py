@@ -85,6 +85,7 @@ class Scheduler:
         workers = [each for each in host.workers.values() if isinstance(each, KeyedEventWorker)]
         self._reminders = {full_name(each.spec.type): each for each in workers if each.is_reminder}
         self._any_worker = next(iter(host.workers.values()))
+        self._exit = self._bus.shared(HandlerExit)
         self._warned_s: dict[str, float] = {}
         self._loading: list[Lane] = []
         self._load_wanted, self.hungry, self._suspects = asyncio.Event(), asyncio.Event(), SuspectGroups()
@@ -107,7 +108,7 @@ class Scheduler:
         partition = lane.partition
         if lane.busy or not partition.active or not self._host.running or (lane.uncommitted and partition.congested):
             return
-        if partition.lanes.get(lane.key) is not lane:
+        if partition.lanes.get(lane.key) is not lane or self._exit.program.raised is not None:
             return
         if lane.key == NO_KEY:
             lane.entry = ABSENT
@@ -344,7 +345,7 @@ class Scheduler:
                     worker.counters.handled += 1
             except SystemExit as raised:
                 self._end_attempt(lane, sequence, worker, attempts)
-                await self._bus.shared(HandlerExit).after(self._committed(lane), worker, raised)
+                await self._exit.after(self._committed(lane), worker, raised)
                 return
             except BaseException as raised:
                 if (error := failure_of(raised)) is None:
@@ -454,6 +455,7 @@ class Scheduler:
         letter = partial(bury, port, job, consumer=consumer, behavior=behavior, attempts=attempts, error=error)
         await self._store.persist(partial(letter, event_id=event_id, notes=notes))
         (worker or self._any_worker).counters.dead_lettered += 1
+        self._host.reporting.dead_lettered(name, worker.spec.name if worker else "reminder", error)
         self._skip(lane, work)
 
     def _skip(self, lane: Lane, work: LogEvent | Reminder) -> None:

@@ -93,6 +93,11 @@ class FailureReporter:
             ("dropped", agent, behavior), count, "messages dropped", agent=agent, behavior=behavior, why=why
         )
 
+    def dead_lettered(self, agent: str, behavior: str, error: Exception) -> None:
+        """Logs a dead letter. The refusal or outage that has caused it may have been logged only at level info."""
+        key, text = ("dead letter", agent, behavior), "events became dead letters"
+        self._count_loss(key, 1, text, agent=agent, behavior=behavior, error=type(error).__name__)
+
     def dropped_at_stop(self, agent: str, behavior: str, count: int) -> None:
         """Logs the number of live events that a stop has dropped from one behavior."""
         self._log.warning("messages dropped", agent=agent, behavior=behavior, count=count, why="its agent is stopping")
@@ -105,7 +110,7 @@ class FailureReporter:
             behavior=behavior,
             concurrency=concurrency,
             waited_s=round(waited_s, 1),
-            remedy="raise @rpc(concurrency=...), or host the agent on more nodes",
+            remedy="raise concurrency= in the behavior's decorator, or host the agent on more nodes",
         )
 
     def stream_unread(self, agent: str, behavior: str, reader: str, blocked_s: float, *, ended: bool) -> None:

@@ -48,6 +48,7 @@ from ..peers import Electorate, PeerProvider, PeerView
 from ..transports import open_transport
 from ..transports._interface import FrameGuard, LinkState, StreamLimits, Transport
 from ..transports._restore_check import refuse_partial_restore
+from ._behaviors._program_exit import ProgramExit
 from ._clock_check import ClockCheck
 from ._discovery_protocol import AgentInfo
 from ._discovery_service import DiscoveryService
@@ -346,6 +347,7 @@ class Node(Speaker):
         problems.open(self.log, self.cells)
         self._presence.problems = problems.current
         connection.open(self._key_holders)
+        self.bus.shared(ProgramExit)  # It must exist before an exit.
         self.bus.shared(NodeTasks).on_failure = self._task_failed
         self.bus.shared(Withdrawal).runners = self.cells
         self.bus.shared(ClockCheck).begin(self.cells, self.streams.log, self.log)
@@ -404,6 +406,7 @@ class Node(Speaker):
         self._presence.close()
         if hasattr(self, "bus"):
             self.bus.shared(ProblemReporter).close()
+            self.bus.shared(ProgramExit).close()
         if self._identity is not None:
             await self._identity.end()
         await self._connection.close(crash=crash)

@@ -146,4 +146,5 @@ class NodeState:
             "new": "start it first with `async with` or `await node.start()`",
             "starting": "wait until it has started",
         }.get(self.state, "it was stopped, so create and start a new one")
-        return Closed(f"node {self.node!r} is not running: {remedy}")
+        cause = "" if self.given_up is None else f". The cause was: {self.given_up}"
+        return Closed(f"node {self.node!r} is not running: {remedy}{cause}")

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable, Coroutine, Generator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from functools import cache, partial
 from typing import Any
 
 from .. import _upward as upward
 from .._concurrency._platform import raise_open_file_limit
-from .._concurrency._tasks import background, spawn
+from .._concurrency._tasks import background, cancel, spawn
 from ..agents._agent import Agent
 from ..collector import short_pauses
 from ..errors import AgentStopped, ConfigurationError, NotConnected, ServerFailed, StorageFailed
@@ -204,11 +204,27 @@ def on_best_loop(work: Coroutine[Any, Any, None]) -> None:
     try:
         import uvloop
     except ImportError:
-        run_loop = asyncio.run  # Running it in this block would add the ImportError to every traceback.
+        new_loop = None  # Running the loop in this block would add the ImportError to every traceback.
     else:
         _open_standard_files()
-        run_loop = uvloop.run
-    run_loop(work)
+        new_loop = uvloop.new_event_loop
+    with asyncio.Runner(loop_factory=new_loop) as runner:
+        try:
+            runner.run(work)
+        except SystemExit:
+            _finish_tasks(runner.get_loop())
+            raise
+
+
+def _finish_tasks(loop: asyncio.AbstractEventLoop) -> None:
+    """Cancels and awaits all tasks as `asyncio.run` does, but a further `sys.exit` does not skip the stop hooks."""
+    tasks = asyncio.all_tasks(loop)
+    cancel(*tasks)
+    if tasks:
+        ended = asyncio.gather(*tasks, return_exceptions=True)
+        while not ended.done():
+            with suppress(SystemExit):
+                loop.run_until_complete(ended)
 
 
 def _open_standard_files() -> None:

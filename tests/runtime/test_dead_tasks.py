@@ -6,7 +6,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Agent, Supervision, every, on
-from agentbus.errors import AgentStopped
+from agentbus.errors import AgentStopped, Closed
 from agentbus.messaging._durable._durable_stream_monitor import StreamMonitor
 from agentbus.runtime._behaviors._background_tasks import PeriodicTask
 from agentbus.runtime._durable._backlog_poller import BacklogPoller
@@ -102,6 +102,8 @@ def test_node_stops_when_its_own_task_dies(monkeypatch, healing):
         assert node.not_ready
         with pytest.raises(AgentStopped, match="must be restarted" if healing else "internal task"):
             await node.run()
+        with pytest.raises(Closed, match="ZeroDivisionError"):
+            await node.publish(Int64Value())
 
     fail_once(monkeypatch, Withdrawal, "_run")
     run_with_defect(scenario)

@@ -172,3 +172,29 @@ threading.Timer(2, os._exit, [0]).start()
 exit_within(1, lambda: {extension_s})
 """
     assert subprocess.run([sys.executable, "-c", program], check=False).returncode in statuses
+
+
+def test_hook_whose_cleanup_hangs_does_not_prevent_the_next_hook():
+    began = []
+
+    async def hang(name):
+        began.append(name)
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.Event().wait()
+
+    class Hanging(Agent):
+        @on_stop
+        async def first(self, ctx):
+            await hang("first")
+
+        @on_stop
+        async def second(self, ctx):
+            await hang("second")
+
+    async def scenario(sim):
+        await (await sim.node("a", agents=[Hanging()])).stop()
+        assert sorted(began) == ["first", "second"]
+
+    Simulation(seed=1).run(scenario)

@@ -36,6 +36,7 @@ from ._contextvar_isolation import CleanContexts
 from ._fair_mailbox import FairMailbox
 from ._keyed_queue import KeyedQueue
 from ._mailbox import Mailbox, part
+from ._program_exit import ProgramExit
 from ._running_handlers import Run, RunHistory, RunningHandlers
 from ._start_gate import StartGate
 
@@ -256,7 +257,13 @@ class BehaviorWorker(ABC):
         task = cast("asyncio.Task[None]", asyncio.current_task())
         if self._fresh:
             self._fresh.discard(task)
-        await self._run(context)
+        exited = None
+        try:
+            await self._run(context)
+        except SystemExit as raised:
+            exited = raised
+        if exited is not None and self.host.port.bus.shared(ProgramExit).propagating() is None:
+            raise exited
         # Free the slot now, not in `_ended`. Otherwise a message that arrives in between would be overtaken by later
         # messages to other behaviors.
         self.tasks.pop(task, None)

@@ -172,6 +172,10 @@ class DurableWorker(BehaviorWorker):
         self._held.clear()
         self._stopping = False
 
+    def resume(self) -> None:
+        if self._exit.program.raised is None:  # Another exit would end the loop before the first one is counted.
+            super().resume()
+
     def begin_stop(self) -> None:
         self._stopping = True
 
@@ -274,7 +278,7 @@ class DurableWorker(BehaviorWorker):
         start = now = time()
         order, task = self.order, asyncio.current_task()
         assert task is not None
-        while host.running:
+        while host.running and self._exit.program.raised is None:
             if self._reported_s < now - self.on_spec.ack_wait_s:  # inlines the check of `_let_go` for speed
                 self._let_go(now)
             if not mailbox.size:
@@ -353,9 +357,10 @@ class DurableWorker(BehaviorWorker):
                 saved = await unsaved.handle(self.position_name, job, handler, last=attempt[1])
         except Superseded:
             self.counters.dropped += 1
-        except SystemExit as raised:
-            await self._exit.after(self._charge(job, attempts), self, raised)
         except BaseException as raised:
+            if exited := (raised if isinstance(raised, SystemExit) else self._exit.program.caused_by_this_handler()):
+                await self._exit.after(self._charge(job, attempts), self, exited)
+                return
             error = failure_of(raised)
             # A library may have replaced healing's `CancelledError` with its own error.
             if error is None or (known in self._prepared and is_cancelling()):
@@ -676,6 +681,7 @@ class DurableWorker(BehaviorWorker):
             self._held.pop(known, None)
             self._settle(known)
             self.counters.dead_lettered += 1
+            self.host.reporting.dead_lettered(self.host.name, self.spec.name, error)
             if (unsaved := self.unsaved) is not None:
                 unsaved.dead_lettered()
 

@@ -2,6 +2,9 @@
 
 `SystemExit` ends the event loop at once, and asyncio then cancels all tasks. If the attempt were not stored before
 that, one event could end every process that a service manager starts.
+
+The exit of a handler's child task cannot be delayed, so that attempt is stored while the node stops. An entity cannot
+commit then, and its next holder treats the exit as a crash.
 """
 
 from __future__ import annotations
@@ -14,9 +17,12 @@ from ...errors import AgentBusError
 from ...messaging._bus import Bus
 from ...observability._loggers import traced
 from .._behaviors._behavior_worker import BehaviorWorker
+from .._behaviors._program_exit import ProgramExit
 
 RECORD_S = 2.0
 """The longest time in seconds for which an exit waits for the broker."""
+LOOP_END_S = 0.01
+"""uvloop runs one more iteration after the exit of a child task. A write that began then would be cancelled."""
 
 
 class HandlerExit:
@@ -24,10 +30,13 @@ class HandlerExit:
 
     Attributes:
         requested: whether a handler has called `sys.exit`.
+        program: the exit that is already ending the program.
     """
 
-    def __init__(self, _: Bus) -> None:
+    def __init__(self, bus: Bus) -> None:
         self.requested = False
+        self.program = bus.shared(ProgramExit)
+        self.program.watch()
 
     async def after(self, record: Awaitable[None], worker: BehaviorWorker, raised: SystemExit) -> None:
         """Await `record`, which stores the attempt, and then raise the exit, even if the task is cancelled.
@@ -42,10 +51,12 @@ class HandlerExit:
             behavior=worker.spec.name,
             **traced(raised),
         )
+        with suppress(asyncio.CancelledError):
+            await asyncio.sleep(LOOP_END_S)
         try:
             with suppress(AgentBusError, TimeoutError):
                 async with asyncio.timeout(RECORD_S):
                     await record
         finally:
-            if is_first:
+            if is_first and self.program.raised is None:
                 raise raised

@@ -24,12 +24,12 @@ class RetryDelays:
     def after_failure(self, attempts: Attempts, remaining: Attempts, now_s: float) -> float:
         """Return the delay after a handler has raised. `remaining` is the result of `RetryPolicy.after`."""
         delay_s = self.after_attempt(attempts)
-        if remaining.charged == attempts.charged:
-            return delay_s
         # An event that draws short delays reaches a high attempt number early, and could then wait for many times the
         # length of the outage. The limit is the delay that a schedule without jitter has at the same age.
         age_s = max(0.0, now_s - attempts.first_s)
         limit_s = self.backoff.first_s + max(0.0, self.backoff.factor - 1) * age_s
+        if remaining.charged == attempts.charged:  # Only an earlier outage lets the limit take effect.
+            return min(delay_s, max(limit_s, self.backoff.delay_s(attempts.charged)))
         return self._with_jitter(min(delay_s, limit_s))
 
     def after_attempt(self, attempts: Attempts) -> float:

@@ -323,7 +323,8 @@ class LifecycleHooks:
         self._due_s = self._loop.time() + limit_s
         timer = asyncio.timeout(limit_s)
         try:
-            async with timer:
+            # A cleanup that hangs is cancelled again just before `_watch` would abandon the remaining methods.
+            async with asyncio.timeout(limit_s + 0.9 * self._hook_s), timer:
                 await work
         except Exception as error:
             self._on_failure(name, TimeoutError(f"not done within {limit_s:g} s") if timer.expired() else error)

@@ -8,6 +8,7 @@ import pytest
 
 from agentbus import Node
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
+from tests.runtime.test_exits import in_grandchild, in_task, in_task_group
 from tests.virtual_loop import VirtualLoop
 
 from .shop import Shop, calls_in_state, place
@@ -116,3 +117,27 @@ def test_exit_elsewhere_in_the_program_is_no_failure_of_a_running_handler(manage
         await asyncio.sleep(20)
 
     assert manager.serve(Shop(kind, handler), 1) == ([], 1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("leave", [in_grandchild, in_task_group])
+def test_exit_in_a_child_task_counts_against_its_own_event_only(manager, kind, leave):
+    async def handler(order, ctx):
+        await (leave() if order.number == 1 else asyncio.sleep(2))
+
+    shop = Shop(kind, handler, concurrency=8)
+    letters, _ = manager.serve(shop, 3)
+    assert [(letter.sequence - 1, letter.attempts) for letter in letters] == [(1, 5)]
+    assert set(shop.done) == {0, 2}
+    assert manager.codes == [7] * (
+        8 if kind == "entity" else 5
+    )  # An entity first has to find the key, as after a crash.
+    assert shop.stops == len(manager.codes) + 1
+
+
+@pytest.mark.slow
+def test_exits_in_the_child_tasks_of_consecutive_events_are_all_counted(manager, kind):
+    shop = Shop(kind, lambda order, ctx: in_task(), concurrency=1)
+    letters, _ = manager.serve(shop, 2)
+    assert len(letters) == 2
+    assert shop.stops == len(manager.codes) + 1

@@ -6,7 +6,7 @@ from itertools import pairwise
 
 import pytest
 
-from agentbus import Backoff
+from agentbus import Backoff, Supervision
 from agentbus.errors import Busy, Refused
 from agentbus.messaging._durable import _retry_policy
 from tests.entities.journal import simulated
@@ -113,3 +113,39 @@ async def test_dead_letter_of_an_unreadable_event_has_no_attempts(sim, kind):
     await sim.sleep(5)
     assert [letter.attempts for letter in await client.dead_letters.ls()] == [0]
     assert len(shop.calls) == 1
+
+
+@pytest.mark.parametrize("error", [Refused, Busy, KeyError])
+@simulated
+async def test_dead_letters_are_counted_in_warnings(sim, kind, error):
+    await Shop(kind, raising(error), max_deliver=1).start(sim, 3)
+    await sim.sleep(5)
+    warnings = [line for line in sim.logs if line["level"] == "warning" and "dead letters" in line["event"]]
+    assert sum(line["count"] for line in warnings) == 3
+
+
+@simulated
+async def test_jitter_of_an_outage_does_not_lengthen_the_delay_after_a_later_bug(sim, kind):
+    async def handler(order, ctx):
+        if ctx.delivery.attempt <= 5:
+            raise Busy("down") if ctx.delivery.attempt < 5 else KeyError
+
+    shop = Shop(kind, handler, backoff=Backoff(first_s=1, factor=2))
+    await shop.start(sim)
+    await sim.sleep(40)
+    first, *_, bug, last = (call.at_s for call in shop.calls)
+    assert last - bug == pytest.approx(1 + bug - first, abs=0.5)
+
+
+@pytest.mark.slow
+@simulated
+async def test_supervision_of_the_manual_outlasts_an_outage(sim, kind):
+    async def handler(order, ctx):
+        if sim.now() < 90:
+            raise ConnectionError
+
+    shop = Shop(kind, handler, backoff=Backoff(max_s=1))
+    shop.agent.supervision = Supervision(max_restarts=20)
+    await shop.start(sim, 3)
+    await sim.sleep(130)
+    assert set(shop.done) == {0, 1, 2}
