@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import asynccontextmanager
+from math import inf
 from typing import NamedTuple
 
 from google.protobuf.message import Message
@@ -49,7 +50,9 @@ class Jobs(Target[Message]):
     async def act(self, sending: ScheduledMessage) -> None:
         job, offer = self.messages(sending.number), self._offer
         try:
-            deal = await self.node.negotiate(job, offer.result, value=offer.value, deadline_s=offer.deadline_s)
+            deal = await self.node.negotiate(
+                job, offer.result, value=offer.value, deadline_s=offer.deadline_s, patience_s=inf
+            )
         except AgentBusError as error:
             self._outcomes.add_error(error)
             raise
@@ -63,7 +66,7 @@ class StreamingJobs(StreamingRequests):
     what = "jobs with streaming results"
 
     def __init__(self, node: Node, messages: Messages[Message], offer: JobOffer) -> None:
-        super().__init__(node, messages, offer.result, "", offer.deadline_s)
+        super().__init__(node, messages, offer.result, "", offer.deadline_s, patience_s=inf)
         self._value = offer.value
         self.jobs = self._outcomes = JobOutcomes(offer.policies)
 
@@ -74,6 +77,7 @@ class StreamingJobs(StreamingRequests):
             self._reply,
             award=lowest_bid(),
             value=self._value,
+            patience_s=inf,
             deadline_s=self._timeout_s,
             idle_s=self._timeout_s,
             timeout_s=LONGEST_S,

@@ -115,3 +115,13 @@ async def test_conflicting_job_options_are_refused(command, words, remedy):
     ended = await agentbus(*command, *words)
     assert ended.status == 2
     assert remedy in ended.err
+
+
+@pytest.mark.slow
+async def test_a_job_that_takes_most_of_its_deadline_runs_once(server, realm, command):
+    runner_up = []
+    async with Node(server.url, realm=realm, agents={"near": Cab(3), "far": Cab(900, runner_up)}):
+        words = ("--rate", "1", "--duration", "1", "--timeout", "5", "--json")
+        ended = await agentbus(*command, *words, "--jobs", "Ride", '{"takes_s": 3}')
+    assert ended.objects[0]["answered"] == 1
+    assert runner_up == []

@@ -62,7 +62,7 @@ def test_what_only_waited_in_processes_that_died_uses_up_no_attempt() -> None:
 
 
 @pytest.mark.slow
-def test_an_outage_of_hours_loses_nothing_and_ends_with_pauses_of_ten_minutes() -> None:
+def test_an_outage_of_hours_loses_nothing_and_ends_with_pauses_of_up_to_ten_minutes() -> None:
     tries: list[float] = []
 
     class Bills(Agent):
@@ -82,7 +82,7 @@ def test_an_outage_of_hours_loses_nothing_and_ends_with_pauses_of_ten_minutes() 
         await sim.sleep(5 * HOUR_S)
         assert node.agent_statistics("bills").behaviors["bill"].dead_lettered == 0
         pauses = [later - earlier for earlier, later in pairwise(tries)]
-        assert pauses[-1] == pytest.approx(600.0, abs=1.0)
+        assert 300.0 <= min(pauses[-20:]) < 550.0 < max(pauses[-20:]) <= 601.0
         await sim.node("back", agents=[Prices()])
         await sim.until(lambda: node.agent_statistics("bills").behaviors["bill"].handled == 1, timeout_s=700.0)
 

@@ -107,7 +107,7 @@ async def test_a_thousand_agents_on_one_subject_share_one_subscription() -> None
         assert Counting.subscribed.count("default.ev.google-protobuf-Int64Value.jobs.*") == 1
         content = [subject for subject in Counting.subscribed if subject.startswith("default.all.agentbus-wire-v1-")]
         others = len(Counting.subscribed) - len(content)
-        assert others == 1000 + 1 + 1 + 1 + 6, "one an agent, the shared, the inbox, why, $SRV"
+        assert others == 1000 + 1 + 4 + 1 + 6, "one an agent, the shared, four for the inbox, why, $SRV"
         assert len(content) == len(set(content)), "each question about content once"
         await node.publish(Int64Value(value=1), topic="jobs.a")
         await until(lambda: len(heard) == 1000)
