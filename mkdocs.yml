@@ -101,6 +101,7 @@ nav:
       - guides/backup.md
       - guides/operating-entities.md
       - upgrading.md
+      - upgrading-from-0.2-second.md
       - upgrading-from-0.2.md
       - upgrading-from-0.1.md
   - Add-ons:
