@@ -1,4 +1,4 @@
-"""Tell one node's fault from the fleet's.
+"""Distinguish a fault on one node from a fault on all nodes.
 
 Three web nodes call a backend, and pass the measured latency to `Alarms`. Nobody sets a threshold. The backend first
 becomes slow for one node, and then for all nodes. The nodes compare their alarms by gossip, and publish one incident

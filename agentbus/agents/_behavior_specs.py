@@ -41,8 +41,8 @@ class Backoff:
     """The delay between attempts to handle a durable event.
 
     The delay is ``min(max_s, first_s * factor ** (attempt - 1))`` seconds. Without `max_deliver`, a delay after an
-    outage is shortened at random (jitter). It is also at most `first_s` plus ``factor - 1`` times the time since the
-    event's first attempt.
+    outage is shortened by a random amount (jitter). That delay is also at most ``first_s + (factor - 1) * elapsed``,
+    where ``elapsed`` is the time since the event's first attempt.
 
     Attributes:
         first_s: the delay after the first attempt.

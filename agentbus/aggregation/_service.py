@@ -169,7 +169,7 @@ class Aggregator(Agent):
             for name in waiting.union(crashed):  # The absence of these nodes is no sign of a partition.
                 machine.handle(Left(name), ctx.now())
             if not self._crash_loop:
-                ctx.log.warning("nodes keep restarting, so the estimates leave out new nodes at first", nodes=crashed)
+                ctx.log.warning("nodes keep restarting, so new nodes join the estimates after a delay", nodes=crashed)
             self._crash_loop = True
         elif not self._admission.short_lived:
             self._crash_loop = False

@@ -68,7 +68,7 @@ class Beacon(Agent):
     * `referenceBases`, `alternateBases`, `variantType`, `variantMinLength` and `variantMaxLength` are optional, and
       narrow the query. `GenomeOwner` defines the extent and the length of an allele.
     * Bases are compared with the trimmed allele, so give both parameters to find an untrimmed spelling. If the bases
-      cannot be trimmed and may spell an allele in the range, the status is 400 instead of a no. The placeholder
+      cannot be trimmed and may match an allele in the range, the query fails with status 400. The placeholder
       `referenceBases=N` matches every allele, and so does `alternateBases=N` together with a `variantType`.
     * The types are `SNP` or `SNV`, `MNP` or `MNV`, `INS`, `DEL`, `INDEL`, `DUP`, `INV`, `BND`, and `CNV`, which
       includes `DEL` and `DUP`. `EFO:0030067` and `SO:0001743` mean `DEL`. `EFO:0030070` and `SO:0001742` mean `DUP`.

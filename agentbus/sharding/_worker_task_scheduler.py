@@ -271,7 +271,7 @@ class ShardScheduler(Generic[S]):
             shard=shard,
             error=f"{type(error).__name__}: {error_text(error)}",
             pause_s=pause_s,
-            remedy="correct the worker's code, and restart it. For an invalid input, `step` must return a result too",
+            remedy="fix the worker's code, and restart it. `step` must return a result even for an invalid input",
             **traced(error),
         )
 

@@ -6,7 +6,8 @@ in it.
 --set KEY=VALUE applies to every agent that accepts KEY, and NAME.KEY=VALUE only to the agent NAME. VALUE is parsed as
 the argument's annotated type: bool (true, yes, on, 1, or false, no, off, 0), a number, str, a path, an enum, a Literal,
 or a collection, which is written as JSON. A value that does not fit is an error. null is always None, and a quoted JSON
-string is always a string. With any other annotation or none, VALUE is parsed as JSON if possible, or else is a string.
+string is always a string. If the argument has another annotation or no annotation, VALUE is parsed as JSON if possible,
+and is otherwise passed as a string.
 
 docs/guides/workers.md explains --workers, --heal and --reload.
 

@@ -48,8 +48,8 @@ class Story:
         plan = self._plan
         self._print(
             f"{plan.agents} agents search {len(plan.records):,} records of {plan.source} for anomalies. Each agent "
-            "runs in its own process, and none is in charge. They monitor each other by gossip: each passes what it "
-            "knows to a few others. The demo will break two agents, and the rest must repair the damage."
+            "runs in its own process, and none is in charge. They monitor each other by gossip, in which each agent "
+            "passes what it knows to a few others. The demo will break two agents, and the rest must repair the damage."
         )
         self._heading("The agents start")
 
@@ -77,7 +77,7 @@ class Story:
         else:
             check += f" {answer.differing:,} differ, {answer.lost:,} are lost, and {answer.twice:,} were counted twice."
         if answer.records > len(self._plan.records):
-            check += " The records were repeated until the repairs were over."
+            check += " The records were repeated until the repairs had finished."
         self._print(check, prefix="  Check      ")
         for problem in result.problems_found():
             self._print(problem, prefix="  Problem    ", style="yellow")
@@ -164,7 +164,9 @@ def _reported_steps(recorder: RunRecorder, fault: Injection, event: RunEvent) ->
         case RunEventKind.ENDED, "lie" if who == victim:
             yield "restart", f"{victim} exits, because the others have asked it to restart."
         case RunEventKind.CLAIMED, _ if who != victim and event.shard in fault.shards:
-            how = f", and redoes {event.records:,} untrusted scores" if event.records else " from its last checkpoint"
+            how = (
+                f", and recomputes {event.records:,} untrusted scores" if event.records else " from its last checkpoint"
+            )
             yield f"shard {event.shard}", f"{who} takes over shard {event.shard}{how}."
         case _:
             pass

@@ -75,7 +75,7 @@ class StartOrder:
             served = interest.group is not None and not self._waiting.issuperset(names)
             if missed and not served:
                 log.warning(
-                    "a message has missed agents of this node that have not started yet",
+                    "some agents of this node missed a message, because they have not started yet",
                     agents=missed[:MAX_NAMES],
                     sender=frame.source,
                     type=interest.type_name,

@@ -173,7 +173,7 @@ class TargetResolver:
                     by_type.setdefault(endpoint.request, {}).setdefault(service.name, set()).add(policy)
         job_type = only(self._kind, by_type)
         if job_type is None:
-            remedy = "Start an agent with a policy for it, and check --realm. With identities, use an operator."
+            remedy = "Start an agent that bids for it, and check --realm. With identities, use an operator's identity."
             if by_type:
                 remedy = f"Write --jobs TYPE [JSON] with one of these types: {', '.join(sorted(by_type))}."
             raise AgentNotFound(f"no agent bids for jobs of type {self._kind!r}. {remedy}")
