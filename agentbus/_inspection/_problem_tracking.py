@@ -96,6 +96,8 @@ class _Symptom:
         if self.explained is None or problem.kind == "lost":
             return False
         at_s, count = self.explained
+        if problem.kind == "incident" and problem.count > count:
+            return False  # It has spread to a node that the cause does not explain.
         return now_s - at_s < RECOVERY_S or (problem.definition.remembered and problem.count <= count)
 
 

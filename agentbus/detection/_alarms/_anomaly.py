@@ -2,11 +2,12 @@
 
 By default, a level shift or an outage is an anomaly. If the user has chosen a detector, only that detector starts an
 anomaly. Such a detector soon gets used to a new level, so the anomaly continues until the level has returned.
+It may also notice a gradual change before the level has clearly moved, so an anomaly that has just ended can resume.
 """
 
 from __future__ import annotations
 
-from math import inf
+from math import inf, sqrt
 from statistics import median
 
 from ..detectors._interface import Detector
@@ -15,6 +16,9 @@ from ._deviation import Deviation
 from ._level_shift import HISTORY, LevelShift, has_become_normal
 from ._model import Reading
 from ._outage import OutageDetector
+
+RESUME_RECORDS = 200
+"""The anomaly of a chosen detector can resume for this many records after the detector's last alarm."""
 
 
 class AnomalyTracker:
@@ -27,7 +31,10 @@ class AnomalyTracker:
         self._level = LevelShift()
         self._outage = OutageDetector(self._history)
         self._deviation: Deviation | None = None  # It exists for as long as the alarm does.
-        self._started_s = 0.0
+        self._ended: Deviation | None = None  # the previous anomaly, unless its level has become normal
+        self._worsened = 0, 0.0  # the record and the time at which the anomaly started or last became worse
+        self._down_at = -inf  # the last record of an outage
+        self._detected = -inf  # the last record for which the chosen detector raised an alarm
         self._ignored_shift = -inf  # the last record of a shift for which the chosen detector raised no alarm
         self._lower_bound = 0.0  # of the usual range, until a reading is negative
 
@@ -49,17 +56,26 @@ class AnomalyTracker:
         if value < 0:
             self._lower_bound = -inf
         is_shifted, is_down = self._level.is_shifted(timestamp_s, value), self._outage.is_down()
+        if is_down:
+            self._down_at = history.count
+            self._level.expect_recovery()
         if self._detector is None:
             anomalous = is_shifted or is_down
         else:
-            continues = self._continues(is_shifted=is_shifted, is_down=is_down)
-            anomalous = self._detector.score(timestamp_s, value) >= self._threshold or continues
-        if anomalous and deviation is None:
-            self._deviation = Deviation(history, median(history.values) if self._detector is None else value)
-            self._started_s = timestamp_s
-        elif anomalous and deviation is not None and history.has_new_block:
-            deviation.review(has_jumped=self._level.has_jumped, is_down=is_down)
-        return anomalous
+            anomalous = self._continues(is_shifted=is_shifted, is_down=is_down)
+            if self._detector.score(timestamp_s, value) >= self._threshold:
+                self._detected = history.count
+                anomalous = True
+        if not anomalous:
+            return False
+        if deviation is None:
+            self._deviation = Deviation(history, value if self._detected == history.count else median(history.values))
+            self._worsened = history.count, timestamp_s
+        elif history.has_new_block and deviation.review(has_jumped=self._level.has_jumped, is_down=is_down):
+            self._worsened = history.count, timestamp_s
+            self._level.prolong()
+            self._outage.prolong()
+        return True
 
     def end_alarm(self) -> None:
         """Close the anomaly, if there is one. The next anomaly gets a new baseline."""
@@ -67,16 +83,37 @@ class AnomalyTracker:
         if deviation is None:
             return
         self._deviation = None
-        records = history.count - deviation.record
-        is_normal = has_become_normal(records, history.latest.timestamp_s - self._started_s)
-        if abs(deviation.severity) > 0.5 and not is_normal:  # A large fault would widen the usual range.
-            history.forget_since(deviation.record)
+        record, timestamp_s = self._worsened
+        is_normal = has_become_normal(history.count - record, history.latest.timestamp_s - timestamp_s)
+        self._ended = None if is_normal or deviation.record < MIN_BLOCKS * BLOCK / 2 else deviation
+        if deviation.worst > 0.5 and not is_normal:  # A large fault would widen the usual range.
+            history.forget_since(deviation.record, deviation.baseline)
+            # An outage with a sudden repair was no quiet weekend, and must not be expected again.
+            if self._down_at >= deviation.record and self._level.has_jumped and history.blocks:
+                history.unlearn_since(history.blocks[-1].timestamp_s)
 
     def reading(self, value: float) -> Reading:
         """Return a value with the range of normal readings at this time of day."""
         baseline = self._deviation.baseline if self._deviation else self._history.baseline()
         latest = self._history.latest
-        normal, margin = baseline.level(latest), baseline.spread + 2 * baseline.noise(latest)
+        return self._with_range(value, baseline.level(latest), baseline.spread + 2 * baseline.noise(latest))
+
+    def evidence(self, value: float) -> Reading:
+        """Return an anomalous reading with its usual range, or else the average that shows the anomaly."""
+        single, history = self.reading(value), self._history
+        if single.is_unusual or self._deviation is None:
+            return single
+        baseline = self._deviation.baseline
+        normal, noise = baseline.level(history.latest), baseline.noise(history.latest)
+        averages = [
+            self._with_range(history.average(size), normal, max(baseline.spread, 2 * noise / sqrt(size)))
+            for size in (BLOCK, 3 * BLOCK)
+        ]
+        if shift := self._level.shift:  # A jump within the daily range is unusual only for the level before it.
+            averages.append(self._with_range(history.average(BLOCK), shift.level, 2 * noise / sqrt(BLOCK)))
+        return next((each for each in averages if each.is_unusual), single)
+
+    def _with_range(self, value: float, normal: float, margin: float) -> Reading:
         return Reading(value, max(self._lower_bound, normal - margin), normal + margin)
 
     def _continues(self, *, is_shifted: bool, is_down: bool) -> bool:
@@ -84,7 +121,9 @@ class AnomalyTracker:
         if deviation is None:
             if is_shifted:
                 self._ignored_shift = self._history.count
-            return False
+            if self._ended is None or self._history.count - self._detected > RESUME_RECORDS:
+                return False
+            return is_down or self._ended.has_resumed()
         if deviation.has_become_normal or deviation.record < MIN_BLOCKS * BLOCK / 2:
             return False
         # Shifts mean nothing on a stream that has them all the time, such as a sawtooth.

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Sequence
-from math import isnan, nan, sqrt
+from itertools import pairwise
+from math import isnan, log, nan, sqrt
 from statistics import fmean, median
 from typing import NamedTuple
 
@@ -61,7 +62,8 @@ class Baseline:
         ratios = [each.level / each.expected_level for each in blocks if each.expected_level > 0]
         self._scale = median(ratios) if 2 * len(ratios) > len(blocks) and levels[0] >= 0 else 1.0
         self.spread = _quantile([abs(each.level - self.level(each)) for each in blocks], 0.9)
-        shares = [each.level / self.level(each) for each in blocks if self.level(each) > 0]
+        least = max(0.0, *map(self.level, blocks)) / 20  # The shares of an almost empty night are mere noise.
+        shares = [each.level / self.level(each) for each in blocks if self.level(each) > least]
         self.lowest_share = _quantile(shares or [0.0], 0.1)
         self.steady_level = _steady_level(blocks, sqrt(self._variance))
 
@@ -80,6 +82,13 @@ class Baseline:
         """Return the normal standard deviation of one reading at the time of a block."""
         return sqrt(block.expected_variance if self.knows_cycle(block) else self._variance)
 
+    def wander(self, blocks: Sequence[Block]) -> float:
+        """Return the usual logarithmic step between blocks that neither the noise nor the daily cycle explains."""
+        known = [(each, self.level(each)) for each in blocks if self.knows_cycle(each) and each.level > 0]
+        shares = [(log(each.level) - log(normal), self.noise(each) / normal) for each, normal in known if normal > 0]
+        steps = [abs(after - before) - noise * sqrt(2 / BLOCK) for (before, _), (after, noise) in pairwise(shares)]
+        return max(0.0, median(steps or [0.0]))
+
 
 class StreamHistory:
     """The past of one stream. A running median of three keeps single glitches out of the blocks and the profiles.
@@ -94,6 +103,7 @@ class StreamHistory:
     def __init__(self) -> None:
         self.count = 0
         self.values: deque[float] = deque(maxlen=5)
+        self._recent_levels: deque[float] = deque(maxlen=3 * BLOCK)
         self.latest = Block(nan, nan, nan, nan, nan)
         self.blocks: list[Block] = []
         self._pending: list[Block] = []  # the readings of the next block
@@ -109,6 +119,7 @@ class StreamHistory:
         self.count += 1
         self.values.append(value)
         level = median(list(self.values)[-3:])
+        self._recent_levels.append(level)
         step = level - self.latest.level if self.count > 1 else 0.0
         variance = VARIANCE_PER_STEP * step * step
         expected = self._levels.expected(timestamp_s), self._variances.expected(timestamp_s)
@@ -117,13 +128,16 @@ class StreamHistory:
             self._levels.learn(level)
             self._variances.learn(variance)
         elif self.blocks:  # The surge began before it was found.
-            for profile in (self._levels, self._variances):
-                profile.forget_since(self.blocks[-2:][0].timestamp_s)
+            self.unlearn_since(self.blocks[-2:][0].timestamp_s)
         self._pending.append(self.latest)
         if len(self._pending) == BLOCK:
             self.blocks.append(merged(self._pending))
             del self.blocks[:-MAX_BLOCKS]
             self._pending.clear()
+
+    def average(self, readings: int) -> float:
+        """Return the level of the latest readings, which may fill up to three blocks."""
+        return fmean(list(self._recent_levels)[-readings:])
 
     def baseline(self) -> Baseline:
         profiled = [each for each in self.blocks if not isnan(each.expected_level)]
@@ -133,9 +147,19 @@ class StreamHistory:
         older = self.blocks[:-1][: max(MIN_BLOCKS, len(self.blocks) - recent)]
         return Baseline(older or self.blocks or self._pending or [self.latest])
 
-    def forget_since(self, count: int) -> None:
-        """Drop the blocks of a fault that has ended."""
-        del self.blocks[-2 - (self.count - count) // BLOCK :]
+    def forget_since(self, count: int, baseline: Baseline) -> None:
+        """Drop the blocks of a fault that has ended, including its gradual start before it was found."""
+        blocks = self.blocks
+        del blocks[-2 - (self.count - count) // BLOCK :]
+        for _ in range(min(RECENT_BLOCKS, len(blocks) - MIN_BLOCKS)):
+            if abs(blocks[-1].level - baseline.level(blocks[-1])) <= baseline.spread:
+                break
+            blocks.pop()
+
+    def unlearn_since(self, timestamp_s: float) -> None:
+        """Remove a fault from the daily profiles."""
+        for profile in (self._levels, self._variances):
+            profile.forget_since(timestamp_s)
 
     def forget_before(self, count: int) -> None:
         """Drop the blocks before a change that has become normal."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import asdict
 from math import isfinite
 from typing import Any
@@ -11,6 +12,7 @@ from ._model import (
     KINDS,
     LEARNING,
     MAX_METRICS,
+    NO_DEVIATION,
     SCOPES,
     STATES,
     IncidentRecord,
@@ -47,8 +49,8 @@ def decode_incident(message: Incident) -> IncidentRecord | None:
         watchers=message.watchers,
         started_s=message.started_s,
         escalations=message.escalations,
-        rise=abs(_finite(message.rise)),
-        fall=abs(_finite(message.fall)),
+        rise=_decode_deviations(message.rise),
+        fall=_decode_deviations(message.fall),
         value_node=message.value_node,
         reading=_decode_reading(message),
     )
@@ -114,6 +116,10 @@ def _encode_reading(reading: Reading | None) -> dict[str, Any]:
 def _decode_reading(message: Incident | MetricAlarm) -> Reading | None:
     reading = Reading(message.value, message.usual_low, message.usual_high)
     return reading if message.HasField("value") and all(map(isfinite, reading)) else None
+
+
+def _decode_deviations(sizes: Sequence[float]) -> tuple[float, ...]:
+    return tuple(abs(_finite(each)) for each in sizes) if len(sizes) == len(SCOPES) else NO_DEVIATION
 
 
 def _finite(number: float) -> float:

@@ -31,6 +31,7 @@ class Deviation:
     Attributes:
         baseline: The normal behavior before the anomaly.
         record: The number of the reading that started the anomaly.
+        worst: The greatest absolute severity so far.
     """
 
     def __init__(self, history: StreamHistory, value: float) -> None:
@@ -40,6 +41,7 @@ class Deviation:
         self._rated = history.latest._replace(level=value)  # the block from which the severity was computed
         self._rated_record = history.count
         self.severity = self._severity(self._rated)
+        self.worst = abs(self.severity)
         self._peak = 0.0  # the greatest distance from the baseline, relative to the baseline
 
     @property
@@ -58,28 +60,43 @@ class Deviation:
         distance = abs(median(self._history.values) - baseline.level(latest))
         relative = distance / (abs(baseline.level(latest)) or 1.0)
         self._peak = max(self._peak, relative)
-        return distance > 1.5 * baseline.spread + 2 * baseline.noise(latest) and relative > min(self._peak / 4, 0.5)
+        is_far = distance > 1.5 * baseline.spread + 2 * baseline.noise(latest)
+        # The start of a gradual change is within the noise of single readings.
+        drift = abs(self._history.average(BLOCK) - baseline.level(latest))
+        has_drifted = min(drift, 2 * distance) > 1.5 * baseline.spread + baseline.noise(latest) / 2
+        return (is_far or has_drifted) and relative > min(self._peak / 4, 0.5)
 
-    def review(self, *, has_jumped: bool, is_down: bool) -> None:
-        """Update the severity after a new block. The arguments are the findings of the detectors."""
+    def has_resumed(self) -> bool:
+        """Return whether the level has doubled or halved after the anomaly seemed to be over."""
+        blocks = self._history.blocks[-WINDOW:]
+        is_far = len(blocks) == WINDOW and all(
+            abs(self._severity(each)) > 1 and self._is_clear(each) for each in blocks
+        )
+        return is_far and self.persists() and self._exceeds_cycle(merged(blocks))
+
+    def review(self, *, has_jumped: bool, is_down: bool) -> bool:
+        """Update the severity after a new block, given the detectors' findings. Return whether it has become worse."""
         blocks = self._history.blocks
         age = (self._history.count - self._rated_record) // BLOCK
         if min(age, len(blocks)) < WINDOW:
-            return
+            return False
         if all(map(self._is_worse, blocks[-WINDOW:])):
             window = merged(blocks[-WINDOW:])
             starts_outage = is_down and self.severity > -1.5
             is_clear = all(map(self._is_clear, blocks[-WINDOW:]))
             if starts_outage or (is_clear and (has_jumped or self._exceeds_cycle(window))):
                 self._rate(blocks[-1], self._severity(blocks[-1]))
+                return True
         elif age >= BETTER_BLOCKS and all(map(self._is_better, blocks[-BETTER_BLOCKS:])):
             severity = self._severity(blocks[-1])
             self._rate(blocks[-1], severity if severity * self.severity > 0 else 0.0)
+        return False
 
     def _rate(self, block: Block, severity: float) -> None:
         self._rated = block
         self._rated_record = self._history.count
         self.severity = severity
+        self.worst = max(self.worst, abs(severity))
 
     def _severity(self, block: Block) -> float:
         normal = self.baseline.level(block)

@@ -25,6 +25,8 @@ WORSE = 2.0
 """An incident has worsened if a severity is this many times the reported severity."""
 WORSE_AT_START = 4.0
 """The factor for a new alarm, whose severity comes from few readings."""
+WORSE_ELSEWHERE, SEVERE = 4.0, 0.5
+"""The factor and the least severity for further nodes, which often just follow the worst node by a few readings."""
 
 
 def with_reading(incident: IncidentRecord, streams: Mapping[str, StreamState]) -> IncidentRecord:
@@ -91,9 +93,11 @@ class IncidentRules:
         streams, known = self._table.streams(metric), self._table.incidents.get(subject)
         nodes = {node for node, each in streams.items() if each.kind == kind}
         scope, shrunk_at = scope_of(kind, streams), self._shrunk_at.pop(subject, now)
-        severities = {node: streams[node].severity for node in sorted(nodes)}
-        rise, fall = max([0.0, *severities.values()]), abs(min([0.0, *severities.values()]))
+        severities = {node: each.severity for node, each in sorted(streams.items()) if each.kind in ("", kind)}
+        rise, fall = (tuple(size for size, _ in _by_scope(severities, sign)) for sign in (1, -1))
         if known is None or known.state == ENDED:
+            # The webhook treats a quick return as the same problem, unless the number of escalations has changed.
+            is_worse = known is not None and bool(nodes.difference(known.nodes) or _worsened_node(known, severities))
             return IncidentRecord(
                 revision=known.revision + 1 if known else 1,
                 id=self._new_id(),
@@ -104,7 +108,7 @@ class IncidentRules:
                 nodes=tuple(sorted(nodes)),
                 watchers=len(streams),
                 started_s=clock_s,
-                escalations=known.escalations + bool(_worsened_node(known, severities)) if known else 0,
+                escalations=known.escalations + is_worse if known else 0,
                 rise=rise,
                 fall=fall,
             )
@@ -127,15 +131,25 @@ class IncidentRules:
             hold_s = max(self._window_s, *(streams[node].hold_s for node in nodes))
             return ended if now - shrunk_at >= hold_s else None
         # An improvement is recorded without an event, so that a relapse is reported.
-        has_improved = WORSE * rise < known.rise or WORSE * fall < known.fall
+        has_improved = any(WORSE * new < old for new, old in zip(rise + fall, known.rise + known.fall, strict=True))
         return replace(changed, rise=rise, fall=fall) if growth or has_improved or affected != known.nodes else None
+
+
+def _by_scope(severities: Mapping[str, float], sign: int) -> list[tuple[float, str]]:
+    """Return the deviation in one direction that each scope has reached, and a node with that deviation."""
+    ranked = sorted(((max(0.0, sign * severity), node) for node, severity in severities.items()), reverse=True)
+    return [ranked[rank] if rank < len(ranked) else (0.0, "") for rank in (0, 1, max(2, len(ranked) // 2))]
 
 
 def _worsened_node(known: IncidentRecord, severities: Mapping[str, float]) -> str:
     """Return the node that deviates most among those that are much worse than reported, or an empty string."""
-
-    def is_worse(node: str) -> bool:
-        factor = WORSE if node in known.nodes else WORSE_AT_START
-        return not -factor * known.fall <= severities[node] <= factor * known.rise
-
-    return max(filter(is_worse, severities), key=lambda node: abs(severities[node]), default="")
+    worse: list[str] = []
+    for sign, reported in ((1, known.rise), (-1, known.fall)):
+        for node, severity in severities.items():
+            if sign * severity > (WORSE if node in known.nodes else WORSE_AT_START) * reported[0]:
+                worse.append(node)
+        # One node's outage must not hide the outage of several nodes, or of the fleet.
+        for (size, node), earlier in zip(_by_scope(severities, sign), reported, strict=True):
+            if size > max(SEVERE, WORSE_ELSEWHERE * earlier):
+                worse.append(node)
+    return max(worse, key=lambda node: abs(severities[node]), default="")

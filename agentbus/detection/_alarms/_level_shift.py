@@ -81,6 +81,7 @@ class LevelShift:
         self._steps: deque[float] = deque(maxlen=WARM_UP)
         self._count = self._quiet_until = 0
         self._timestamp_s = self._interval_s = self._jump_variance = 0.0
+        self._recovery_until = 0
         self._resolution = inf
         self._jumped_at = -inf  # the number of the last record that revealed a clear jump
         self._shift: OpenShift | None = None
@@ -97,6 +98,20 @@ class LevelShift:
         """Whether the latest records contain a clear jump, even during a shift."""
         return self._count - self._jumped_at < BEFORE + AFTER
 
+    @property
+    def shift(self) -> OpenShift | None:
+        return self._shift
+
+    def expect_recovery(self) -> None:
+        """Treat a jump upwards within the next records as the end of an outage that began without a jump."""
+        self._recovery_until = self._count + BEFORE
+
+    def prolong(self) -> None:
+        """Restart the time after which the current level becomes normal."""
+        for change in filter(None, (self._shift, self._excursion)):
+            change.record = self._count
+            change.timestamp_s = self._timestamp_s
+
     def is_shifted(self, timestamp_s: float, value: float) -> bool:
         """Learn from a record, and return whether the stream is away from its normal level."""
         self._append(timestamp_s, value)
@@ -110,7 +125,8 @@ class LevelShift:
             self._jumped_at = self._count
         if shift is None:
             ready = self._excursion is None and self._count >= max(WARM_UP, self._quiet_until)
-            if clear and ready and not self._range.is_recovery(before, after):
+            ends_outage = jump > 0 and self._count < self._recovery_until
+            if clear and ready and not ends_outage and not self._range.is_recovery(before, after):
                 self._start(OpenShift(before, jump, self._count, timestamp_s))
         elif shift.has_returned(before, after, jump if strength >= RETURN else 0.0):
             self._shift, self._quiet_until = None, self._count + AFTER
@@ -144,7 +160,7 @@ class LevelShift:
             # A long excursion that ebbs away is part of a cycle, such as the first working day after a weekend.
             if lasted_s >= NORMAL_S / 6 and abs(before - after) < abs(away.peak - after) / 2:
                 self._range.accept(away.peak)
-        elif has_become_normal(self._count - away.record, lasted_s):
+        elif has_become_normal(self._count - away.record, lasted_s) and not self.has_jumped:
             self._excursion = None
             self._range.accept(away.peak)
 
@@ -157,7 +173,7 @@ class LevelShift:
 
     def _has_faded(self, shift: OpenShift, level: float) -> bool:
         is_normal = abs(self._timestamp_s - shift.timestamp_s) >= NORMAL_S or shift.is_near_old_level(level)
-        return is_normal and self._count - shift.record >= NORMAL_RECORDS
+        return is_normal and self._count - shift.record >= NORMAL_RECORDS and not self.has_jumped
 
     def _append(self, timestamp_s: float, value: float) -> None:
         place = 0.0

@@ -188,7 +188,7 @@ class AlarmTable:
 
     def _some_incidents(self) -> list[IncidentRecord]:
         known = list(self.incidents.values())
-        size = sum(130 + len(each.metric + each.value_node) + len(", ".join(each.nodes)) for each in known)
+        size = sum(165 + len(each.metric + each.value_node) + len(", ".join(each.nodes)) for each in known)
         return known if size <= PACKET_BYTES else self._rng.sample(known, 1 + len(known) * PACKET_BYTES // size)
 
 

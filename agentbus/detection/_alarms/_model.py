@@ -11,6 +11,7 @@ LEARNING = "learning"
 """The state of a stream that is too young for an anomaly. It is not an alarm."""
 SCOPES = NODE, SEVERAL, FLEET = "node", "several", "fleet"
 STATES = STARTED, GROWN, ENDED = "started", "grown", "ended"
+NO_DEVIATION = (0.0,) * len(SCOPES)
 MAX_METRICS = 1000
 MAX_NAME = 200
 
@@ -26,6 +27,10 @@ class Reading(NamedTuple):
     value: float
     usual_low: float
     usual_high: float
+
+    @property
+    def is_unusual(self) -> bool:
+        return not self.usual_low <= self.value <= self.usual_high
 
 
 class StreamState(NamedTuple):
@@ -73,8 +78,8 @@ class IncidentRecord:
     watchers: int
     started_s: float
     escalations: int = 0
-    rise: float = 0.0
-    fall: float = 0.0
+    rise: tuple[float, ...] = NO_DEVIATION
+    fall: tuple[float, ...] = NO_DEVIATION
     value_node: str = ""
     reading: Reading | None = field(default=None, compare=False)
 

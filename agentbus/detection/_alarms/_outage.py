@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from math import sqrt
+from itertools import accumulate
+from math import exp, sqrt
 from statistics import median
 from typing import NamedTuple
 
@@ -11,6 +12,9 @@ from ._level_shift import has_become_normal
 
 START_SHARE, END_SHARE = 0.35, 0.6
 """The shares of the normal level at which an outage starts and ends."""
+DIP_SHARE = 0.85
+WANDER_STEPS, LEAST_SHARE = 10, 0.1
+"""A stream that wanders must fall by this many of its usual steps, or to this share."""
 START_ERRORS, END_ERRORS = 5.5, 2.0
 """The evidence for the start and for the end, in standard errors."""
 WINDOWS = (3, 5, 7)
@@ -45,16 +49,23 @@ class OutageDetector:
             self._outage = None
         return self._outage is not None
 
+    def prolong(self) -> None:
+        """Restart the time after which the current level becomes normal."""
+        if self._outage is not None:
+            self._outage = OpenOutage(self._outage.baseline, self._history.count, self._history.latest.timestamp_s)
+
     def _has_fallen(self) -> bool:
         """A stream that only fails to rise, as on a holiday, has no outage."""
         blocks = self._history.blocks[-RECENT_BLOCKS - MIN_BLOCKS :]
         if len(blocks) <= MIN_BLOCKS:
             return False
-        last = blocks[-1]
-        # On a slow stream, however, the rise of a morning can cancel a gradual fall.
-        if last.timestamp_s - blocks[0].timestamp_s > RECENT_S and last.level < END_SHARE * last.expected_level:
-            return True
-        return last.level < END_SHARE * max(each.level for each in blocks)
+        last, levels = blocks[-1], [each.level for each in blocks]
+        if last.level < END_SHARE * last.expected_level:
+            # The rise of a morning reduces a gradual fall to a dip, and can cancel it on a slow stream.
+            peaks = accumulate(levels, max)
+            has_dipped = any(level < DIP_SHARE * peak for level, peak in zip(levels, peaks, strict=True))
+            return has_dipped or last.timestamp_s - blocks[0].timestamp_s > RECENT_S
+        return last.level < END_SHARE * max(levels)
 
     def _is_far_below(self, baseline: Baseline) -> bool:
         blocks = self._history.blocks
@@ -62,7 +73,8 @@ class OutageDetector:
             return False
         if min(each.level for each in blocks) < -0.05 * max(each.level for each in blocks):
             return False  # A share of a signed quantity, such as a temperature, means nothing.
-        share = min(self._start_share(baseline), 0.55 * baseline.lowest_share)
+        wander_share = max(LEAST_SHARE, exp(-WANDER_STEPS * baseline.wander(blocks)))
+        share = min(self._start_share(baseline), 0.55 * baseline.lowest_share, wander_share)
         for size in WINDOWS:
             window = merged(blocks[-size:])
             normal = baseline.assured_level(window)

@@ -39,7 +39,7 @@ class WatchedStream:
         self._anomalies = AnomalyTracker(detector, threshold)
         self._state = StreamState("")  # the result of `poll`
         self._refreshed_at = -inf
-        self._alarm_value: float = nan  # the last anomalous reading, which may be a spike between two polls
+        self._evidence: Reading | None = None  # of the last anomalous reading, which may be a spike between two polls
         self._value: float = nan
         self._extremes: dict[float, bool] = {}  # whether the stream has rested at its minimum and at its maximum
         self._anomalous = self._stuck = False
@@ -65,7 +65,7 @@ class WatchedStream:
             self._alarm, self._alarm_at, self._records_left = STUCK, now, 1
         elif self._anomalous:
             self._alarm, self._alarm_at, self._records_left = ANOMALY, now, HOLD_RECORDS
-            self._alarm_value = value
+            self._evidence = self._anomalies.evidence(value)
         elif not self._alarm_lasts(now):
             self._anomalies.end_alarm()
 
@@ -81,7 +81,7 @@ class WatchedStream:
     def _reading(self, kind: str) -> Reading | None:
         if isnan(self._value) or (kind not in KINDS and self._state.kind not in KINDS):
             return None
-        return self._anomalies.reading(self._alarm_value if kind == ANOMALY else self._value)
+        return self._evidence if kind == ANOMALY else self._anomalies.reading(self._value)
 
     def _alarm_state(self, now: float) -> StreamState:
         """Pauses are measured between polls, so that a batch of records counts as one arrival."""

@@ -37,9 +37,9 @@ class Incident(_message.Message):
     usual_high: float
     value_node: str
     escalations: int
-    rise: float
-    fall: float
-    def __init__(self, id: _Optional[str] = ..., metric: _Optional[str] = ..., kind: _Optional[str] = ..., state: _Optional[str] = ..., scope: _Optional[str] = ..., nodes: _Optional[_Iterable[str]] = ..., watchers: _Optional[int] = ..., started_s: _Optional[float] = ..., revision: _Optional[int] = ..., value: _Optional[float] = ..., usual_low: _Optional[float] = ..., usual_high: _Optional[float] = ..., value_node: _Optional[str] = ..., escalations: _Optional[int] = ..., rise: _Optional[float] = ..., fall: _Optional[float] = ...) -> None: ...
+    rise: _containers.RepeatedScalarFieldContainer[float]
+    fall: _containers.RepeatedScalarFieldContainer[float]
+    def __init__(self, id: _Optional[str] = ..., metric: _Optional[str] = ..., kind: _Optional[str] = ..., state: _Optional[str] = ..., scope: _Optional[str] = ..., nodes: _Optional[_Iterable[str]] = ..., watchers: _Optional[int] = ..., started_s: _Optional[float] = ..., revision: _Optional[int] = ..., value: _Optional[float] = ..., usual_low: _Optional[float] = ..., usual_high: _Optional[float] = ..., value_node: _Optional[str] = ..., escalations: _Optional[int] = ..., rise: _Optional[_Iterable[float]] = ..., fall: _Optional[_Iterable[float]] = ...) -> None: ...
 
 class MetricAlarm(_message.Message):
     __slots__ = ("metric", "kind", "hold_s", "severity", "value", "usual_low", "usual_high")

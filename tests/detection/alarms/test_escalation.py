@@ -1,7 +1,7 @@
 """Gradual outages are found, an open incident hides no worse one, and a failed node causes one notification."""
 
 from dataclasses import replace
-from math import sin, tau
+from math import exp, sin, tau
 from random import Random
 
 import pytest
@@ -43,7 +43,8 @@ class Tables:
 
 def events(means, *, interval_s=1.0, noise=0.2, detector=None):
     """Return the events of one stream, by the number of the reading."""
-    stream, tables, rng = WatchedStream(10.0, detector and make(detector), 0.5, None, None), Tables("a"), Random(1)
+    detector = make(detector) if isinstance(detector, str) else detector
+    stream, tables, rng = WatchedStream(10.0, detector, 0.5, None, None), Tables("a"), Random(1)
     found = {}
     for number, mean in enumerate(means):
         stream.observe(interval_s * number, rng.gauss(mean, noise), number)
@@ -136,6 +137,93 @@ def test_a_sawtooth_does_not_prolong_the_incident_of_a_spike():
     assert found[310].value == pytest.approx(900, abs=1)
 
 
+class AlarmAt:
+    def __init__(self, timestamp_s):
+        self.timestamp_s = timestamp_s
+
+    def score(self, timestamp_s, value):
+        return float(timestamp_s == self.timestamp_s)
+
+
+@pytest.mark.parametrize(("detected", "level"), [(302, 20), (330, 20), (302, 45), (295, 300)])
+def test_a_gradual_outage_is_open_although_the_chosen_detector_found_only_its_start(detected, level):
+    found = events(
+        [100] * 300 + ramp(100, level, 120) + [level] * 120 + [100] * 50, noise=8, detector=AlarmAt(detected)
+    )
+    assert (max(found) > 600, states(found)[-1]) == (True, "ended")
+
+
+def test_an_old_alarm_of_the_chosen_detector_does_not_resume():
+    assert max(events([100] * 400 + ramp(100, 20, 1), detector=AlarmAt(100))) < 130
+
+
+@pytest.mark.parametrize(("step", "length", "level"), [(36, 90, 600), (36, 116, 600), (36, 100, 15), (9, 100, 1)])
+def test_an_escalation_restarts_the_time_until_a_level_is_normal(step, length, level):
+    found = events([30] * 400 + [step] * length + [level] * 200, interval_s=300)
+    assert states(found) == ["started", "grown", "ended"]
+    assert max(found) > 400 + length + 120
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_the_value_of_an_incident_is_outside_its_usual_range(seed):
+    rng = Random(seed)
+    counts = [sum(rng.random() < mean / 50 for _ in range(50)) for mean in [5] * 300 + [1] * 80]
+    latencies = [factor * rng.lognormvariate(3, 0.8) for factor in [1] * 300 + [20] * 60]
+    for values, interval_s in ((counts, 1), (latencies, 1), (daily([1] * (140 + seed) + [1.3] * 30), 300)):
+        first, *_ = events(values, interval_s=interval_s, noise=0).values()
+        assert not first.usual_low <= first.value <= first.usual_high
+
+
+@pytest.mark.parametrize("recovery", [1, 30, 120])
+def test_a_gradual_outage_does_not_hide_the_next_one(recovery):
+    means, rng = [100] * 400 + (ramp(100, 20, 120) + ramp(20, 100, recovery) + [100] * 100) * 3, Random(recovery)
+    found = events([mean * rng.gauss(1, 0.2) for mean in means])
+    assert [each for each in states(found) if each != "grown"] == ["started", "ended"] * 3
+
+
+def office(minute):
+    hour = minute / 60 % 24
+    return 15 + 100 / (1 + exp(1.5 * (8 - hour))) / (1 + exp(1.2 * (hour - 18)))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("hour", [5.5, 6, 6.5])
+def test_the_rise_of_a_morning_does_not_hide_a_gradual_outage(hour):
+    factors = [1] * round(1440 + 60 * hour) + ramp(1, 0.2, 120)
+    found = events([factor * office(minute) for minute, factor in enumerate(factors)], interval_s=60, noise=1)
+    assert min(found) > 1440 + 60 * hour
+
+
+def test_an_empty_night_does_not_hide_the_outage_of_the_next_day():
+    rng, factors = Random(1), [1] * 540 + ramp(1, 0.2, 30)
+    means = [factor * max(0.5, 5 + 20 * sin(tau * number / 288)) for number, factor in enumerate(factors)]
+    counts = [sum(rng.random() < mean / 100 for _ in range(100)) for mean in means]
+    found = events(counts, interval_s=300, noise=0.001)
+    assert any(number > 540 and each.value < each.usual_low for number, each in found.items())
+
+
+def test_a_holiday_without_a_morning_is_no_outage():
+    assert events([office(min(minute, 1440)) for minute in range(2100)], interval_s=60, noise=0.5) == {}
+
+
+def test_wandering_rates_rarely_have_an_outage():
+    found = []
+    for seed in range(3):
+        rng, logarithms = Random(seed), [0.0]
+        for _ in range(1000):
+            logarithms.append(0.95 * logarithms[-1] + rng.gauss(0, 0.156))
+        found += states(events([50 * exp(each) for each in logarithms], interval_s=300))
+    assert found.count("started") <= 1  # One stream sinks to a sixth of its expected level.
+
+
+@pytest.mark.parametrize("start", [300, 350, 400])
+def test_a_repair_ends_the_incident_and_the_outage_is_not_expected_next_week(start):
+    outage = ramp(1, 0.2, 30)
+    found = events(daily([1] * start + outage + [1] * 918 + outage, day=144), interval_s=600, noise=2)
+    changes = [number - start for number, each in found.items() if each.state != "grown"]
+    assert changes == [pytest.approx(40, abs=30), pytest.approx(105, abs=15), pytest.approx(1048, abs=30)]
+
+
 def alarm(severity):
     return StreamState("anomaly", severity=severity, reading=Reading(1.0, 2.0, 3.0))
 
@@ -150,8 +238,46 @@ def test_each_worse_level_of_a_fleet_is_published_once():
 
     assert after("abc", 0.1) == [("started", "a")]
     assert after("d", -4) == [("grown", "d")]
-    assert after("b", -5) == after("c", -4) == []
+    assert after("d", -5) == []
     assert after("b", -40) == [("grown", "b")]
+
+
+@pytest.mark.parametrize(("first", "others"), [(-30, -30), (-30, -4), (20, 3)])
+def test_a_severe_deviation_is_published_when_it_spreads_to_a_wider_scope(first, others):
+    fleet = Tables("abcde")
+
+    def count_after(nodes, severity):
+        for node in nodes:
+            fleet.set(node, rate=alarm(severity))
+        return len(list(fleet.events()))
+
+    assert count_after("abcde", 0.1) == count_after("a", first) == 1
+    for _ in range(2):
+        assert [count_after(node, others) for node in "bcde"] == [1, 1, 0, 0]
+        assert count_after("bcde", 0.0) == 0
+
+
+@pytest.mark.parametrize("state", [alarm(-4.0), StreamState("silent"), StreamState("stuck")])
+def test_the_next_incident_is_an_escalation_for_the_webhook_if_it_affects_another_node(state):
+    fleet, escalations = Tables("abc"), []
+    for node in "bbc":
+        for each in (state, StreamState("")):
+            fleet.set(node, rate=each._replace(reading=Reading(1.0, 2.0, 3.0)))
+            assert len(list(fleet.events())) == 1
+            escalations += [problem.escalations for problem in problems(fleet.reporter, 0.0)]
+    assert escalations == [0, 0, 1]
+
+
+def test_a_failed_node_does_not_delay_the_report_of_a_later_silence():
+    fleet, tracker = Tables("abc"), ProblemTracker()
+    fleet.set("b", disk=alarm(1.0))
+    fleet.reporter.set_members("ac", 0.0)
+    for now_s in range(100, 110):
+        fleet.set("a", disk=StreamState("silent" if now_s > 105 else ""))
+        list(fleet.events())
+        symptoms = with_reports([], problems(fleet.reporter, 0.0), now_s)
+        listed = tracker.update(symptoms, now_s, first_look=False, dismissed={})
+    assert [each.key for each in listed if each.reported] == ["incident/silent/disk"]
 
 
 def test_an_entry_that_an_earlier_release_has_relayed_gets_its_values():

@@ -1,5 +1,7 @@
 """Incidents and aggregates on three servers with identities, as far as the dashboard and its webhook."""
 
+import asyncio
+import sys
 import time
 from contextlib import AsyncExitStack
 from math import inf
@@ -24,6 +26,21 @@ from .test_incidents import Flag
 
 METRIC = "GET /<b>"
 KEY = f"incident/anomaly/{METRIC}"
+WATCHER = """
+import asyncio, math, sys
+from agentbus import Node
+from agentbus.detection import Alarms
+from agentbus.membership import Membership
+
+async def main():
+    alarms = Alarms()
+    for metric in sys.argv[2:]:
+        alarms.watch(metric, silent_s=math.inf)
+    async with Node(sys.argv[1], realm="shop", name="b", agents=[Membership(), alarms]):
+        await asyncio.Event().wait()
+
+asyncio.run(main())
+"""
 
 
 @pytest.mark.slow
@@ -85,3 +102,28 @@ async def test_a_worse_deviation_is_posted_with_its_value(tmp_path):
             await until(lambda count=count: len(posted()) >= count, within_s=60)
     text = "1 of 1 nodes: a. The value on a is {}, and the usual range is 33 to 33."
     assert posted() == [text.format(36), text.format(1)]
+
+
+@pytest.mark.slow
+async def test_a_dead_node_causes_one_post(tmp_path):
+    metrics, alarms, server = ("cpu", "disk", "rate"), Alarms(), NatsServer(tmp_path).start()
+    alarms.watch(METRIC, detector=Flag(), silent_s=inf)
+    async with AsyncExitStack() as stack:
+        stack.callback(server.stop, kill=True)
+        url, posts = await stack.enter_async_context(webhook())
+        await stack.enter_async_context(Node(server.url, realm="shop", name="a", agents=[Membership(), alarms]))
+        process = await asyncio.create_subprocess_exec(sys.executable, "-c", WATCHER, server.url, *metrics)
+        try:
+            await until(lambda: alarms.status("cpu").watchers == ("b",), within_s=60)
+            page = await stack.enter_async_context(opened(tmp_path, url=server.url, notify=url))
+            await view(page, "problems", lambda found: found["complete"])
+        finally:
+            process.kill()
+            await process.wait()
+        await until(lambda: posts and len(alarms.incidents()) == len(metrics), within_s=60)
+        await view(
+            page, "problems", lambda found: all(f"incident/silent/{each}" in problems(found) for each in metrics)
+        )
+        alarms.observe(METRIC, 5)  # Any further post about the node would arrive before the post about this anomaly.
+        await until(lambda: KEY in [post["key"] for post in posts], within_s=60)
+    assert [post["key"] for post in posts if post["kind"] in ("vanished", "incident")] == ["vanished/b", KEY]
