@@ -38,6 +38,7 @@ def url_of(tmp_path_factory):
 async def test_denied_query_is_an_error(url_of, command, user):
     ended = await agentbus(*command.split(), "--url", url_of(user))
     assert (ended.status, ended.out, "Unauthorized" in ended.err) == (1, "", True), ended.err
+    assert "bucket" not in ended.err or command == "why"
 
 
 @pytest.mark.parametrize(("user", "subject"), [("viewer", "$SRV.PING"), ("no-stats", "$SRV.STATS")])

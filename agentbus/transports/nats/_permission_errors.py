@@ -81,12 +81,13 @@ class PermissionErrorTracker:
             return
         if subject not in self.denied:
             self.denied.append(subject)
-        error_text = (
-            f"this identity may not send to {subject!r}: its role does not allow it. To use a bucket or sharded job, "
-            "declare it with agentbus realm change (--bucket NAME=KEYS sets the writable keys). For a job, also pass "
-            "--job to agentbus identity enroll. If an older version created the realm, update its permissions with "
-            "agentbus realm push."
-        )
+        error_text = f"this identity may not send to {subject!r}: its role does not allow it."
+        if not subject.startswith("$SRV."):
+            error_text += (
+                " To use a bucket or sharded job, declare it with agentbus realm change (--bucket NAME=KEYS sets the "
+                "writable keys). For a job, also pass --job to agentbus identity enroll. If an older version created "
+                "the realm, update its permissions with agentbus realm push."
+            )
         headers = Denial(
             {
                 "Status": "401",
