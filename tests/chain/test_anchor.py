@@ -13,6 +13,7 @@ from agentbus.errors import AgentBusError, ChainFailed, ChainUnavailable, Ledger
 from agentbus.ledger import Ed25519, Key, Reader
 from bench._harness.local_chain import add_records, ledger_in, write_log
 from bench._harness.waiting import until
+from tests.runtime.test_dead_tasks import fail_once
 
 pytestmark = pytest.mark.slow
 
@@ -107,3 +108,12 @@ async def test_the_wrong_key_prevents_the_start(evm, tmp_path, monkeypatch):
     with pytest.raises(AgentBusError, match="key that has deployed it"):
         async with Node("memory://", agents=[anchor]):
             pass
+
+
+async def test_node_is_not_ready_after_the_anchoring_task_has_died(evm, tmp_path, monkeypatch):
+    chain, ledger = evm.client(tmp_path / "key"), ledger_in(tmp_path / "log", KEY)
+    anchor = Anchor(ledger, chain, await chain.deploy("anchor"))
+    calls = fail_once(monkeypatch, Anchor, "_keep_anchoring", after_s=0)
+    async with Node("memory://", agents=[ledger, anchor]) as node:
+        await until(lambda: "internal task" in node.not_ready)
+        assert (len(calls), type(anchor.failure)) == (1, ChainFailed)
