@@ -127,7 +127,7 @@ ROWS = {
     "If a handler raises, the events that it has passed to `ctx.publish` are": events_after_failure,
     "If the process crashes shortly after a handler, the handler's changes are": crash_after_handler,
     "After a stop has interrupted the first attempt, `ctx.delivery.attempt` is": attempt_after_stop,
-    "When the node restarts, the delay before a retry": delay_after_stop,
+    "When the node restarts, the remaining delay before a retry": delay_after_stop,
     "The number of crashes after which an event becomes a dead letter is": crashes_until_dead_letter,
     "Two handlers that publish with the same `id=` store": chosen_id,
     "If the `retry` middleware repeats a handler, the handler's events are published": events_of_repeated_calls,
