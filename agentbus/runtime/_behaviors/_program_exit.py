@@ -39,10 +39,12 @@ class ProgramExit:
 
     Attributes:
         raised: the exit that has ended the event loop. It is set only after `watch`.
+        counted: an exit that a handler has already counted, so that its cause need not be searched for.
     """
 
     def __init__(self, _bus: object) -> None:
         self.raised: SystemExit | None = None
+        self.counted: SystemExit | None = None
         self._earlier = sys.exception()  # A program may run a new node while it handles an exit.
         self._causes: list[object] = []  # the values of `HANDLED` in the tasks that have exited
         self._task: asyncio.Task[None] | None = None
@@ -70,7 +72,7 @@ class ProgramExit:
 
     def _find_causes(self) -> None:
         self.raised = self.propagating()
-        if self.raised is None:
+        if self.raised is None or self.raised is self.counted:
             return
         # asyncio does not list finished tasks, and Python 3.11 has no `Task.get_context`.
         gc.unfreeze()  # The search skips frozen objects.

@@ -59,4 +59,5 @@ class HandlerExit:
                     await record
         finally:
             if is_first and self.program.raised is None:
+                self.program.counted = raised
                 raise raised
