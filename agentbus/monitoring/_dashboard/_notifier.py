@@ -100,6 +100,8 @@ class WebhookNotifier:
                     self._seen_s[problem.key] = now_s
                     if self._has_grown(problem):
                         self._queued[problem.key] = self._message(problem, problems)
+                elif problem.reported and (keys := self._same_failures(problem.key)):
+                    self._seen_s.update(dict.fromkeys(keys, now_s))
                 elif problem.reported and len(self._queued) < MAX_QUEUED:
                     self._queued[problem.key], self._seen_s[problem.key] = self._message(problem, problems), now_s
             for key, seen_s in list(self._seen_s.items()):
@@ -110,9 +112,15 @@ class WebhookNotifier:
                     self._end(key)
             await asyncio.sleep(CHECK_S)
 
+    def _same_failures(self, key: str) -> list[str]:
+        """Return the posted keys that cover all failed nodes of a problem. Polls and gossip find them in any order."""
+        nodes = _failed_nodes(key)
+        keys = [each for each in self._seen_s if nodes & _failed_nodes(each)] if nodes else []
+        return [] if nodes.difference(*map(_failed_nodes, keys)) else keys
+
     def _has_grown(self, problem: Problem) -> bool:
         posted = self._posted.get(problem.key)
-        if problem.key in self._queued or not isinstance(posted, dict):
+        if problem.key in self._queued or not isinstance(posted, dict) or _failed_nodes(problem.key):
             return False
         is_worse = problem.escalations not in (0, posted.get("escalations"))
         return is_worse or posted.get("scope", "") != problem.scope
@@ -187,6 +195,11 @@ class WebhookNotifier:
         finally:
             connection.close()
         return "" if 200 <= status < 300 else f"status {status}"
+
+
+def _failed_nodes(key: str) -> set[str]:
+    kind, _, names = key.rpartition("/")
+    return set(names.split(", ")) if kind in ("vanished", "incident/failed") else set()
 
 
 def _for_chat(text: str) -> str:

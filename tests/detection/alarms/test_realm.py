@@ -5,10 +5,12 @@ import sys
 import time
 from contextlib import AsyncExitStack
 from math import inf
+from types import SimpleNamespace
 
 import pytest
 
 from agentbus import Node
+from agentbus._inspection._problem_tracking import Problem
 from agentbus.aggregation import Aggregator
 from agentbus.detection import Alarms
 from agentbus.membership import Membership
@@ -127,3 +129,30 @@ async def test_a_dead_node_causes_one_post(tmp_path):
         alarms.observe(METRIC, 5)  # Any further post about the node would arrive before the post about this anomaly.
         await until(lambda: KEY in [post["key"] for post in posts], within_s=60)
     assert [post["key"] for post in posts if post["kind"] in ("vanished", "incident")] == ["vanished/b", KEY]
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "is_posted"),
+    [
+        ("vanished/b", "incident/failed/b", False),
+        ("incident/failed/b", "vanished/b", False),
+        ("incident/failed/b", "incident/failed/b", False),
+        ("vanished/b", "incident/failed/b, c", True),
+    ],
+)
+async def test_a_restarted_notifier_does_not_post_a_dead_node_again(tmp_path, first, second, is_posted):
+    node = SimpleNamespace(transport=SimpleNamespace(connected=False))
+    facts = SimpleNamespace(watch=lambda: asyncio.sleep(0), polled=True, node=node, realm="shop", errors={})
+
+    async def notify(scope, *keys):
+        found = [Problem(key=key, title="", view=("nodes", {}), scope=scope, reported=True) for key in keys]
+        notifier = _notifier.WebhookNotifier(url, facts, lambda: found, "", tmp_path, resolved=False)
+        async with asyncio.TaskGroup() as tasks:
+            task = tasks.create_task(notifier.run())
+            await until(lambda: any(keys[-1] in file.read_text() for file in tmp_path.glob("notified-*.json")))
+            task.cancel()
+
+    async with webhook() as (url, posts):
+        await notify("node", first)
+        await notify("several", second, KEY)
+    assert [post["key"] for post in posts] == [first, *[second] * is_posted, KEY]
