@@ -2,7 +2,7 @@
 
 Three web nodes call a backend, and pass the measured latency to `Alarms`. Nobody sets a threshold. The backend first
 becomes slow for one node, and then for all nodes. The nodes compare their alarms by gossip, and publish one incident
-whose scope grows. The run takes about half a minute.
+whose scope grows. The run takes under a minute.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class Backend(Agent):
     @rpc(HelloRequest, HelloReply, concurrency=len(NODES))
     async def greet(self, request: HelloRequest, ctx: Context) -> HelloReply:
         """Reply after the delay."""
-        await asyncio.sleep(ctx.rng.uniform(0.02, 0.1) + (0.5 if request.name in self.slow_for else 0.0))
+        await asyncio.sleep(ctx.rng.uniform(0.02, 0.1) + (1.0 if request.name in self.slow_for else 0.0))
         return HelloReply(text=f"Hello, {request.name}!")
 
 
@@ -42,6 +42,8 @@ class Web(Agent):
 
     def __init__(self, alarms: Alarms) -> None:
         self.alarms = alarms
+        self.readings = 0
+        self.has_learned = asyncio.Event()
 
     @every(0.1)
     async def measure(self, ctx: Context) -> None:
@@ -49,6 +51,9 @@ class Web(Agent):
         started = ctx.now()
         await ctx.request(Backend.greet, HelloRequest(name=ctx.node), to="backend")
         self.alarms.observe("latency_ms", 1000 * (ctx.now() - started))
+        self.readings += 1
+        if self.readings == 100:
+            self.has_learned.set()
 
 
 class Pager(Agent):
@@ -70,15 +75,14 @@ class Pager(Agent):
 async def main(url: str | None) -> None:
     """Let the nodes learn the normal latency, and then cause the two faults."""
     backend, pager = Backend(), Pager()
+    webs = {name: Web(Alarms()) for name in NODES}
     async with AsyncExitStack() as nodes, asyncio.timeout(120):
         await nodes.enter_async_context(Node(url, realm="e09", name="office", agents=[backend, pager]))
-        for name in NODES:
-            alarms = Alarms()
-            await nodes.enter_async_context(
-                Node(url, realm="e09", name=name, agents=[Membership(), alarms, Web(alarms)])
-            )
+        for name, web in webs.items():
+            await nodes.enter_async_context(Node(url, realm="e09", name=name, agents=[Membership(), web.alarms, web]))
         print("The nodes learn the normal latency.")
-        await asyncio.sleep(12)
+        for web in webs.values():
+            await web.has_learned.wait()
         print("The backend becomes slow for web-2.")
         backend.slow_for = ("web-2",)
         await pager.scopes["node"].wait()
