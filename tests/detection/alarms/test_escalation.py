@@ -8,6 +8,7 @@ import pytest
 
 from agentbus._inspection._problem_tracking import Problem, ProblemTracker
 from agentbus._inspection._reported_problems import with_reports
+from agentbus.detection._alarms._baseline import Baseline, Block
 from agentbus.detection._alarms._codec import decode, encode, encode_incident
 from agentbus.detection._alarms._daily_profile import DailyProfile
 from agentbus.detection._alarms._incident_rules import IncidentRules
@@ -194,12 +195,9 @@ def test_the_rise_of_a_morning_does_not_hide_a_gradual_outage(hour):
     assert min(found) > 1440 + 60 * hour
 
 
-def test_an_empty_night_does_not_hide_the_outage_of_the_next_day():
-    rng, factors = Random(1), [1] * 540 + ramp(1, 0.2, 30)
-    means = [factor * max(0.5, 5 + 20 * sin(tau * number / 288)) for number, factor in enumerate(factors)]
-    counts = [sum(rng.random() < mean / 100 for _ in range(100)) for mean in means]
-    found = events(counts, interval_s=300, noise=0.001)
-    assert any(number > 540 and each.value < each.usual_low for number, each in found.items())
+def test_an_empty_night_does_not_make_a_fall_to_zero_usual():
+    night, day = Block(0.0, 0.0, 0.0, 0.1, 0.1), Block(0.0, 20.0, 20.0, 20.0, 20.0)
+    assert Baseline([night] * 10 + [day] * 30).lowest_share == 1
 
 
 def test_a_holiday_without_a_morning_is_no_outage():
