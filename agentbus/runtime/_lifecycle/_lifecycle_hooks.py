@@ -324,7 +324,7 @@ class LifecycleHooks:
         timer = asyncio.timeout(limit_s)
         try:
             # A cleanup that hangs is cancelled again just before `_watch` would abandon the remaining methods.
-            async with asyncio.timeout(limit_s + 0.9 * self._hook_s), timer:
+            async with asyncio.timeout(limit_s + 0.999 * self._hook_s), timer:
                 await work
         except Exception as error:
             self._on_failure(name, TimeoutError(f"not done within {limit_s:g} s") if timer.expired() else error)
