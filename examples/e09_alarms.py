@@ -45,7 +45,7 @@ class Web(Agent):
         self.readings = 0
         self.has_learned = asyncio.Event()
 
-    @every(0.1)
+    @every(0.15)
     async def measure(self, ctx: Context) -> None:
         """Each request gives one reading."""
         started = ctx.now()

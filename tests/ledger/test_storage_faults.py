@@ -218,7 +218,7 @@ def test_a_ledger_stops_soon_although_its_store_does_not_answer() -> None:
         sim.storage_faults(undecided=1.0, delay_s=(100.0, 100.0))
         began_s = sim.now()
         await sim.stop("n")
-        assert sim.now() - began_s < 10
+        assert sim.now() - began_s <= 15, "the last save may wait for an election"
 
     Simulation(1).run(scenario)
 

@@ -37,5 +37,8 @@ async def test_the_log_of_healing_is_read_and_verified(world: World, tmp_path: P
         await hall.transport.store(
             hall.subjects.durable(full_name(HealingAction), "watch.x"), PLAIN + forged, message_id="1"
         )
-        (step,) = await told("heal", "log", "--identity", str(me))
+        done = await agentbus("heal", "log", "--identity", str(me), "--json")
+        assert done.status == 1
+        assert "it is not signed" in done.err
+        (step,) = done.objects
         assert (step["action"], step["by"]) == ("watch", "hall")
