@@ -66,7 +66,7 @@ class StreamingJobs(StreamingRequests):
     what = "jobs with streaming results"
 
     def __init__(self, node: Node, messages: Messages[Message], offer: JobOffer) -> None:
-        super().__init__(node, messages, offer.result, "", offer.deadline_s, patience_s=inf)
+        super().__init__(node, messages, offer.result, "", offer.deadline_s)
         self._value = offer.value
         self.jobs = self._outcomes = JobOutcomes(offer.policies)
 
