@@ -34,7 +34,8 @@ class Loaded(Agent):
 async def main(url: str) -> None:
     agent = Loaded()
     async with Node(url, name="loaded", agents=[agent]) as node:
-        print("up", flush=True)
+        # The test may send SIGTERM at once, so the line must wait until `run` has installed its signal handlers.
+        asyncio.get_running_loop().call_soon(lambda: print("up", flush=True))
         await node.run()
     print(json.dumps({"begun": agent.begun, "ended": agent.ended, "jobs": agent.jobs}), flush=True)
 
