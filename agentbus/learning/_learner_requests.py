@@ -248,6 +248,7 @@ class LearnerClient:
         tracker = RoundTracker(steps, terms, loop.time())
         answers = RoundAnswers({}, {}, {})
         asked: dict[asyncio.Task[LearnerAnswer], str] = {}
+        repeated: set[str] = set()
 
         def begin(name: str) -> asyncio.Task[LearnerAnswer]:
             left_s = max(LEAST_S, tracker.ends_s - loop.time())
@@ -269,6 +270,11 @@ class LearnerClient:
                     error = task.exception()
                     if isinstance(error, Closed) or not isinstance(error, AgentBusError | None):
                         raise error
+                    if isinstance(error, DeadlineExceeded) and name not in repeated and not tracker.over(loop.time()):
+                        # The learner's process has ended. Unless it has restarted, the next request fails at once.
+                        repeated.add(name)
+                        open_.add(begin(name))
+                        continue
                     outcome, detail = judge(name, task.result()) if error is None else _fate(error)
                     if tracker.hear(name, outcome, loop.time()):
                         if outcome == COUNTED:
