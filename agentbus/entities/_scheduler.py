@@ -386,7 +386,9 @@ class Scheduler:
 
     def _end_attempt(self, lane: Lane, sequence: int, worker: KeyedEventWorker, attempts: Attempts) -> None:
         """Charge an interrupted attempt. If it was the last one, the retry makes the dead letter."""
-        lane.attempts, lane.attempted, lane.running = attempts, sequence, False
+        lane.attempts = attempts
+        lane.attempted = sequence
+        lane.running = False
         lane.retry_s = self._delays(worker).after_attempt(attempts)
 
     async def _record_attempt(self, lane: Lane, sequence: int, attempts: Attempts) -> None:
