@@ -8,7 +8,7 @@ effect.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from ._problem_definitions import DEFINITIONS, ProblemDefinition
 
@@ -40,7 +40,7 @@ class Problem:
 
     key: str
     title: str
-    view: tuple[str, dict[str, str]]
+    view: tuple[str, dict[str, str]] = field(default_factory=lambda: ("broker", {}))
     since_s: float = 0.0
     count: int = 1
     error: str = ""
