@@ -9,13 +9,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
 from hashlib import blake2b
 from itertools import count
 
-from ...errors import Conflict, StorageFailed
-from ...transports._interface import Job
+from ..._support._storage_defaults import REPLICAS
+from ...errors import AgentBusError, Conflict, StorageFailed, StorageFull
+from ...transports._interface import Job, makes_streams
 from ...transports._unguessable_ids import unguessable_id
 from .._bus import Bus
+from ._durable_streams import seen_spec
+from ._record_growth import grow_if_half_full
 from ._retry_policy import Attempts, Event, decode_page, encode_page
 
 PAGES = 64
@@ -125,10 +129,20 @@ class AttemptStore:
                     revision = await self._write(job, encode_page(entries), page.revision or 0)
                 except Conflict:
                     await self._read(job, page)
+                except StorageFull:
+                    await self._make_room()
+                    raise
                 else:
                     page.stands(entries, revision)
                     return
         raise StorageFailed(f"{self._consumer}: the attempt was not recorded, because other nodes kept writing first")
+
+    async def _make_room(self) -> None:
+        """Enlarge the stream for the next delivery. With identities, the enroller does this."""
+        if makes_streams(self._bus.transport):
+            with suppress(AgentBusError):  # The caller reports the full stream.
+                spec = seen_spec(self._bus.subjects.realm, REPLICAS)
+                await grow_if_half_full(self._bus.transport, spec, timeout_s=ATTEMPT_S)
 
     def forget(self, job: Job) -> None:
         """Mark the event as settled, so that the next write of its page omits it."""

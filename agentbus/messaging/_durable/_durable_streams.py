@@ -48,8 +48,8 @@ CONTENT_SHARE = 4
 CONTENT_MARGIN_S = 3600.0
 """Seconds for which a payload outlives its event. The payload is stored before the event."""
 SEEN_BYTES = 64 << 20
-"""The size of the stream of seen events, in bytes. A page takes a few hundred bytes, and each combination of key,
-consumer and node up to 512 KiB. While the stream is full, no signed event is handled."""
+"""The initial size of the stream of seen events (see `_record_growth`). A page takes a few hundred bytes, and each
+combination of key, consumer and node up to 512 KiB. While the stream is full, no signed event is handled."""
 SEEN_S = 30 * 86400.0 + 3604.0
 """Seconds for which seen events are remembered, which is slightly longer than a signed event is valid."""
 
@@ -72,11 +72,15 @@ def with_markers(spec: StreamSpec, realm: str, place: Placement | None) -> Strea
 
 
 def dead_spec(realm: str, limits: StreamLimits) -> StreamSpec:
-    """Describe the stream of dead letters. It has no age limit, but a stream made by the first release has one."""
+    """Describe the stream of dead letters. It has no age limit, but a stream made by the first release has one.
+
+    When it is full, it refuses new letters. Their events stay in the log, whereas an old letter may be the only copy.
+    """
     return StreamSpec(
         name=f"agentbus_{realm}_dead",
         subjects=(f"{realm}.dead.>",),
         limits=replace(limits, max_age_s=FOREVER),
+        refuse_when_full=True,
         shrink=limits.shrink,
         revision=1,
         revised={"max_age_s": 0.0},

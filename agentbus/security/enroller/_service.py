@@ -47,6 +47,7 @@ from ._enrolment_decisions import RESERVED, EnrolmentDecider, EnrolmentTerms, Re
 from ._folder_register import FolderRegister, own_set
 from ._model import PROBE, Request
 from ._register_storage import ROLE, RegisterStorage, unrevoked
+from ._replay_record_room import GROWTH_CHECK_S, make_room_for_records
 from ._shared_register import SharedRegister
 from ._site_provisioning import SiteProvisioner
 from ._stream_provisioning import StreamProvisioner, is_hub
@@ -247,6 +248,13 @@ class Enroller(Agent):
         if is_hub(ctx, self._storage.state):
             for site, error in (await self._sites.check(ctx.transport, self._storage.state)).items():
                 ctx.log.warning("the streams of a site could not be created", site=site, error=str(error))
+
+    @every(GROWTH_CHECK_S)
+    async def grow_replay_records(self, ctx: Context) -> None:
+        """Enlarge the streams that hold the records against replays."""
+        state = self._storage.state
+        sites = state.sites if is_hub(ctx, state) else ()
+        await asyncio.gather(*(make_room_for_records(ctx.transport, state, site) for site in ("", *sites)))
 
     @every(CONTENT_S)
     async def make_content_stream(self, ctx: Context) -> None:
