@@ -1,11 +1,10 @@
-"""Starts, stops, crashes and restarts the nodes of a simulation."""
+"""Starts, stops, pauses, crashes and restarts the nodes of a simulation."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
-from contextvars import Context
 from functools import partial
 from random import Random
 from types import MethodType
@@ -23,7 +22,7 @@ from ..runtime._process_restart import RestartPauses
 from ..transports._interface import FrameGuard, StreamLimits
 from ..transports.memory._connection import BROKER
 from ..transports.memory._transport import MemoryBroker
-from ._simulated_process import Process, SimulatedNode
+from ._simulated_process import Process, ProcessState, SimulatedNode, outside_processes
 from ._simulation_event_log import EventLog
 from ._virtual_time import EPOCH_S, tasks_of
 
@@ -53,6 +52,7 @@ class NodeController:
 
     Attributes:
         node: The node while it is starting or running, and otherwise None.
+        clock_offset_s: How far the node's wall clock is ahead of the true time.
     """
 
     def __init__(
@@ -64,6 +64,7 @@ class NodeController:
     ) -> None:
         self.name = name
         self.node: SimulatedNode | None = None
+        self.clock_offset_s = 0.0
         self._agents = agents
         self._options = options
         self._around = surroundings
@@ -71,7 +72,9 @@ class NodeController:
         self._epoch_ms = 0
         self._pauses = RestartPauses()
         self._stopped = False  # whether the scenario has ended the current run
-        self._restart: asyncio.Task[None] | None = None  # a restart that self-healing has asked for
+        self._restart: asyncio.Task[None] | None = None  # a restart that self-healing or `supervise` has asked for
+        self._supervised = False
+        self._exit_watch: asyncio.Task[None] | None = None  # waits for the exit of a supervised node
 
     async def start(self) -> Node:
         """Start the node with a later epoch than its previous run. Raises the errors of `Node.start`."""
@@ -79,6 +82,9 @@ class NodeController:
         now_ms = int(around.clock() * 1000)
         if now_ms <= self._epoch_ms:
             await asyncio.sleep((self._epoch_ms + 1.5) / 1000 - around.clock())
+        if self.node is not None:  # The scenario and the supervisor have both asked for a start.
+            return self.node
+        cancel(self._exit_watch)
         self._life += 1
         self._stopped = False
         self._epoch_ms = int(around.clock() * 1000)
@@ -88,7 +94,7 @@ class NodeController:
             restart=self._restart_soon,
             agents=self._agents_of_this_life(),
             seed=around.derive(f"node {self.name} life {self._life}").getrandbits(64),
-            clock=around.clock,
+            clock=lambda: around.clock() + self.clock_offset_s,
             **self._options,
         )
         around.log.record("up", self.name, reason=f"epoch {self._epoch_ms}")
@@ -96,12 +102,51 @@ class NodeController:
             await node.start()
         except BaseException:
             if self.node is node:
+                self.resume()
                 self.node = None
+                if self._supervised:
+                    self._restart_soon()
             raise
+        if self._supervised and not self._stopped:
+            self._watch_for_exit(node)
         return node
+
+    def supervise(self) -> None:
+        """See `Simulation.supervise`."""
+        if self.node is None:
+            self._cancel_restart()  # It may be in a long pause.
+        self._supervised = True
+        self._stopped = False
+        if self.node is None:
+            self._restart_soon(at_once=True)
+        elif self.node.has_started:
+            self._watch_for_exit(self.node)
+
+    def _watch_for_exit(self, node: SimulatedNode) -> None:
+        async def watch() -> None:
+            await node.wait_for_exit()
+            self._restart_soon()
+
+        cancel(self._exit_watch)
+        self._exit_watch = spawn(watch(), f"{self.name}: supervise", context=outside_processes())
+
+    def pause(self) -> None:
+        """Suspend the node's process, if it has one."""
+        if (node := self.node) is not None and node.process.state is ProcessState.RUNNING:
+            self._around.log.record("pause", self.name)
+            node.process.change_state(ProcessState.PAUSED)
+            node.wire.hold_traffic("pause")
+
+    def resume(self) -> None:
+        """Continue the node's process, if it is paused."""
+        if (node := self.node) is not None and node.process.state is ProcessState.PAUSED:
+            self._around.log.record("resume", self.name)
+            node.process.change_state(ProcessState.RUNNING)
+            node.wire.release_traffic("pause")
 
     async def stop(self) -> None:
         """Stop the node gracefully if it is running, as SIGTERM would."""
+        self.resume()
         if (restart := self._cancel_restart()) is not None:
             await asyncio.wait([restart])
         await self._stop()
@@ -110,6 +155,7 @@ class NodeController:
         if (node := self.node) is not None:
             await node.stop()
             if self.node is node:
+                self.resume()
                 self.node = None
                 self._around.log.record("down", self.name)
 
@@ -121,23 +167,24 @@ class NodeController:
             node.crash()
             cancel(*tasks_of(node.process))
 
-    def _restart_soon(self) -> None:
+    def _restart_soon(self, *, at_once: bool = False) -> None:
         if self._restart is None and not self._stopped:
-            # The task must outlive the process, so it gets an empty context.
-            self._restart = spawn(self._start_again(), f"{self.name}: restart", context=Context())
+            self._restart = spawn(self._start_again(at_once), f"{self.name}: restart", context=outside_processes())
 
-    async def _start_again(self) -> None:
+    async def _start_again(self, at_once: bool) -> None:
         """Restart the node as `agentbus.run` does, with growing pauses, until it has started."""
         await self._stop()
         while self.node is None:
-            await asyncio.sleep(self._pauses.next_s(self._around.clock() - self._epoch_ms / 1000))
+            if not at_once:
+                await asyncio.sleep(self._pauses.next_s(self._around.clock() - self._epoch_ms / 1000))
+            at_once = False
             with suppress(AgentBusError):
                 await self.start()
         self._restart = None
 
     def _cancel_restart(self) -> asyncio.Task[None] | None:
         restart, self._restart, self._stopped = self._restart, None, True
-        cancel(restart)
+        cancel(restart, self._exit_watch)
         return restart
 
     def _agents_of_this_life(self) -> Sequence[Agent] | Mapping[str, Agent]:

@@ -24,7 +24,9 @@ from ..errors import ConfigurationError
 from ..runtime._node import Node
 from ..transports.memory._connection import BROKER
 from ..transports.memory._transport import MemoryBroker
+from ._simulated_faults import SimulatedFaults
 from ._simulated_nodes import NodeOptions, NodeRegistry, SimulationEnvironment
+from ._simulated_process import outside_processes
 from ._simulation_errors import BackgroundFailed, SimulationFailed, TasksLeft
 from ._simulation_event_log import EventLog
 from ._virtual_time import VirtualTimeLoop, describe_tasks
@@ -42,7 +44,7 @@ NOTED = 15
 """The number of recent events, and of recent warnings, that a failure shows."""
 
 
-class Simulation:
+class Simulation(SimulatedFaults):
     """One deterministic run of a scenario in virtual time. See docs/guides/testing.md.
 
     The seed determines faults, delays, `Context.rng`, and the member of a queue group that gets a message. The nodes'
@@ -72,10 +74,11 @@ class Simulation:
         self.logs: deque[LogEntry] = deque(maxlen=MAX_LOGS)
         self._loop: VirtualTimeLoop | None = None
         self._background: list[tuple[str, BaseException | None]] = []
-        self._broker = MemoryBroker(
-            "simulation", rng=self._derive("network"), reconnect_s=RECONNECT_S, on_event=self.log.record
+        broker = outside_processes().run(
+            MemoryBroker, "simulation", rng=self._derive("network"), reconnect_s=RECONNECT_S, on_event=self.log.record
         )
-        self._members = NodeRegistry(SimulationEnvironment(self._broker, self.log, self.now, self._derive))
+        members = NodeRegistry(SimulationEnvironment(broker, self.log, self.now, self._derive))
+        super().__init__(broker, members, self.log)
 
     # -- running ---------------------------------------------------------------------------------------------------
 
@@ -118,6 +121,10 @@ class Simulation:
             for member in reversed(self._members):
                 member.crash()
             raise
+        finally:
+            self._event_triggers.clear()
+        for member in self._members:
+            member.resume()
         for member in reversed(self._members):
             await member.stop()
         await asyncio.sleep(SETTLE_S)
@@ -197,8 +204,8 @@ class Simulation:
     def crash(self, name: str) -> None:
         """Kill a node at once. If `name` is ``"broker"``, kill the broker.
 
-        A crashed node sends nothing more, and skips `@on_stop`. All its tasks are cancelled, including those that its
-        agents created.
+        A crashed node sends nothing more, and skips `@on_stop`. All its tasks and timers are cancelled, including those
+        that its agents created.
 
         If the broker crashes, all nodes are disconnected and live messages are lost, but streams are kept.
 
@@ -294,7 +301,7 @@ class Simulation:
         self._broker.heal()
 
     def freeze(self, name: str) -> None:
-        """Pause a node's traffic until `thaw`, as if its machine were swapping. Raises `ConfigurationError`."""
+        """Pause a node's traffic until `thaw`. Unlike with `pause`, its code runs on. Raises `ConfigurationError`."""
         self._members.get(name)
         self._broker.freeze(name)
 
@@ -329,6 +336,9 @@ class Simulation:
 
     def _derive(self, purpose: str) -> Random:
         return Random(f"{self.seed}/{purpose}")
+
+    def _separate_random_generators(self) -> None:
+        self._broker.exchange.network.weather.separate_generators(self._derive)
 
     def _running(self) -> VirtualTimeLoop:
         if self._loop is None:

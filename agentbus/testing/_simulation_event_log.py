@@ -23,7 +23,8 @@ class Event(NamedTuple):
         at_s: The virtual time in seconds.
         kind: For a message, ``send``, ``deliver``, ``drop``, ``store``, ``job`` (the delivery of a stored message) or
             ``settle`` (the response to it). For a node, ``up``, ``down`` or ``crash``. `Simulation.note` adds ``note``,
-            and `Observer` lists the broker's kinds, such as ``partition``.
+            and `Observer` lists the broker's kinds, such as ``partition``. Other faults add ``pause``, ``resume``,
+            ``disconnect``, ``reconnect``, ``clock`` and ``lose``.
         source: The name of a node, or ``broker``.
         target: The receiver. It is empty if `kind` is ``send``.
         size: The size of the message's body, in bytes.
@@ -48,6 +49,16 @@ class Event(NamedTuple):
         return f"{self.at_s:.9f} {self.kind} {self.source}{target}{subject}{body}{reason}"
 
 
+def matches(event: Event, kind: str, source: str, target: str, subject: str) -> bool:
+    """Whether an event matches the arguments of `EventLog.find`."""
+    return (
+        kind in ("", event.kind)
+        and source in ("", event.source)
+        and target in ("", event.target)
+        and subject in event.subject
+    )
+
+
 class EventLog:
     """The events of one run. ``str(log)`` and ``bytes(log)`` give one line per event.
 
@@ -60,14 +71,18 @@ class EventLog:
         self._now = now
         self._events: deque[Event] = deque(maxlen=capacity)
         self._count = 0
+        self.listeners: list[Callable[[Event], None]] = []  # They are called inside the broker, and must not change it.
 
     def record(
         self, kind: str, source: str, target: str = "", subject: str = "", body: bytes = b"", reason: str = ""
     ) -> None:
         """Append an event at the current time. It can be the `on_event` callback of a `MemoryBroker`."""
         digest = zlib.crc32(bytes(sorted(body))) if body else 0
-        self._events.append(Event(self._now(), kind, source, target, subject, len(body), digest, reason))
+        event = Event(self._now(), kind, source, target, subject, len(body), digest, reason)
+        self._events.append(event)
         self._count += 1
+        for listener in self.listeners:
+            listener(event)
 
     @property
     def dropped(self) -> int:
@@ -76,14 +91,7 @@ class EventLog:
 
     def find(self, kind: str = "", *, source: str = "", target: str = "", subject: str = "") -> list[Event]:
         """Return the events that match all non-empty arguments. `subject` may be any part of an event's subject."""
-        return [
-            event
-            for event in self._events
-            if kind in ("", event.kind)
-            and source in ("", event.source)
-            and target in ("", event.target)
-            and subject in event.subject
-        ]
+        return [event for event in self._events if matches(event, kind, source, target, subject)]
 
     def tail(self, count: int) -> list[Event]:
         """Return the last `count` events."""

@@ -1,7 +1,7 @@
 """An event loop with virtual time, which advances its clock instead of waiting.
 
-It uses only public interfaces of asyncio. The selector adds each timeout to its own clock, and the loop reports that
-clock as its time. Callbacks run in asyncio's usual order.
+The selector adds each timeout to its own clock, and the loop reports that clock as its time. Callbacks run in asyncio's
+usual order, unless their simulated process is paused or has crashed.
 
 Time advances only when no callback is ready, and the loop never waits for anything outside the process. Tasks and
 futures hash to their creation number, so that the sets in `asyncio.TaskGroup` and `asyncio.wait` have the same order in
@@ -23,8 +23,10 @@ from pathlib import Path
 from types import CodeType, FrameType
 from typing import Any, NoReturn, TypeVar
 
+from .._concurrency._tasks import cancel
 from .._lowlevel.workers import RunningHandlers
-from ._simulated_process import Process, process_of
+from ._ready_queue import ReadyQueue
+from ._simulated_process import Process, adopt, outside_processes, process_of
 from ._simulation_errors import NotSimulated, SimulationDeadlock, SimulationFailed, SimulationStalled, SimulationTimeout
 
 MOST = 20
@@ -176,6 +178,21 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         super().__init__(self._virtual)
         self._clock_resolution = 1e-9  # asyncio fires timers early by the real clock's resolution: 16 ms on Windows.
         self._virtual.is_idle = self._only_samples
+        self.on_step: Callable[[NumberedTask[Any]], None] | None = None  # is called after each step of a node's task
+        # A task that sleeps in a `finally` block after a crash would never wake up, so it is cancelled again.
+        self._ready = ReadyQueue(self, lambda process: cancel(*tasks_of(process)), self._observed)
+        self._outside = outside_processes()
+
+    def _observed(self, handle: Any) -> asyncio.Handle:
+        """If a handle is a step of a task, return a handle that calls `on_step` after it."""
+        if self.on_step is None or not isinstance(getattr(handle._callback, "__self__", None), NumberedTask):
+            return handle
+        return asyncio.Handle(self._run_step, (handle, handle._callback.__self__), self, self._outside)
+
+    def _run_step(self, handle: Any, task: NumberedTask[Any]) -> None:
+        handle._run()
+        if self.on_step is not None:
+            self.on_step(task)
 
     def _only_samples(self) -> bool:
         """A node samples a waiting handler forever, which must not hide a deadlock."""
@@ -197,6 +214,12 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         """Return the unfinished tasks in creation order."""
         return sorted(asyncio.all_tasks(self), key=hash)
 
+    def call_at(
+        self, when: float, callback: Callable[..., object], *args: Any, context: Context | None = None
+    ) -> asyncio.TimerHandle:
+        adopt(context)
+        return super().call_at(when, callback, *args, context=context)
+
     def create_future(self) -> asyncio.Future[Any]:
         self._numbers += 1
         return NumberedFuture(self._numbers, loop=self)
@@ -212,6 +235,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         """Create a task, whose default name has a number from this loop's own counter."""
         # The loop does not use asyncio's task counter, because the whole process shares that counter.
         self._check_open()
+        adopt(context)
         self._numbers += 1
         number = self._numbers
         name = f"task-{number}" if name is None else str(name)

@@ -75,8 +75,7 @@ class MemoryBroker:
         self.name = name
         self.max_payload = max_payload
         self.max_waiting = max_waiting
-        self._rng = rng or Random()
-        self.exchange = MessageRouter(self._rng, max_waiting, on_event)
+        self.exchange = MessageRouter(rng or Random(), max_waiting, on_event)
         self._reconnect_s = reconnect_s
         self._network = self.exchange.network
         self._connections: dict[MemoryConnection, BrokerClient] = {}
@@ -228,13 +227,18 @@ class MemoryBroker:
         """
         return dict(self._network.dropped)
 
+    def _make_reachable(self, name: str) -> None:
+        self.exchange.unreachable.discard(name)
+        self._reconnect(*self._reconnect_s)
+        self._changed()
+
     def _reconnect(self, low_s: float, high_s: float) -> None:
         if self.running:
-            loop = asyncio.get_running_loop()
             for connection in self._connections.values():
                 if not connection.link.up:
-                    delay_s = low_s if low_s == high_s else self._rng.uniform(low_s, high_s)
-                    loop.call_later(delay_s, connection.link_back)
+                    rng = self._network.weather.generator("reconnect", connection.link.name)
+                    delay_s = low_s if low_s == high_s else rng.uniform(low_s, high_s)
+                    self.exchange.later(delay_s, connection.link_back)
 
     def _links(self, name: str) -> list[MemoryConnection]:
         links = [link for link in self._connections if link.name == name]

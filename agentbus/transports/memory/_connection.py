@@ -51,9 +51,10 @@ class MemoryConnection:
         name: The name in fault rules. Successive connections may have the same name.
         up: Whether the broker considers it connected.
         frozen: Whether traffic is paused in both directions.
+        holds: The faults that keep the connection frozen. It thaws when the last one has ended.
         waiting_in: The bytes in flight to the connection.
         queued: The bytes that the connection has sent in this loop iteration.
-        waiting_out: The bytes that the connection has sent while frozen.
+        waiting_out: The bytes that the connection has sent while frozen, or that are on a slow uplink.
         held_in, held_out: The messages that are waiting for the thaw.
         last_due: The loop time at which the last message in flight arrives.
         dropped: The number of dropped messages to or from the connection, by reason.
@@ -66,6 +67,7 @@ class MemoryConnection:
         "frozen",
         "held_in",
         "held_out",
+        "holds",
         "last_due",
         "name",
         "next_log_s",
@@ -80,6 +82,7 @@ class MemoryConnection:
         self.name = name
         self.up = False
         self.frozen = False
+        self.holds: set[str] = set()
         self.queued = 0
         self.waiting_in = 0
         self.waiting_out = 0
@@ -98,5 +101,6 @@ class MemoryConnection:
         self.up = False
         self.frozen = False
         self.waiting_in = self.waiting_out = 0
+        self.holds.clear()
         self.held_in.clear()
         self.held_out.clear()

@@ -120,6 +120,15 @@ class MemoryConsumer:
         else:
             self._deliver_again(delivery, now + delay_s, now)
 
+    def rewind(self) -> None:
+        """Forget the messages that the stream has lost from its end."""
+        last = self.stream.last_sequence
+        self._next_sequence = min(self._next_sequence, last + 1)
+        self._delivered = min(self._delivered, last)
+        self._again = {sequence: attempt for sequence, attempt in self._again.items() if sequence <= last}
+        for delivery in [each for sequence, each in self._unsettled.items() if sequence > last]:
+            self._release(delivery)
+
     def expire(self, now: float) -> None:
         """Queue the messages whose redelivery is due."""
         while self._timers and self._timers[0][0] <= now:

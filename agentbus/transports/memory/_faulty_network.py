@@ -4,8 +4,8 @@ The broker bypasses this module if there are no faults and no observer.
 
 Invariants:
 
-* All randomness comes from one generator and is drawn in message order, so the same seed gives the same faults. Nothing
-  is drawn if there are no faults.
+* All randomness comes from `FaultRules.generator` and is drawn in message order, so the same seed gives the same
+  faults. Nothing is drawn if there are no faults.
 * A message arrives only if its sender, its receiver and the broker can reach one another both when it is sent and when
   it arrives.
 * Messages between two members arrive in order, unless they are deliberately reordered.
@@ -69,6 +69,20 @@ class FaultRules:
         self._groups: dict[str, int] = {}
         self._alone = False
         self._links: dict[tuple[str, ...], LinkFaults] = {}
+        self._derive: Callable[[str], Random] | None = None
+        self._generators: dict[tuple[str, ...], Random] = {}
+
+    def separate_generators(self, derive: Callable[[str], Random]) -> None:
+        """Use one generator for each purpose, so that traffic on one link does not change the choices for another."""
+        self._derive = derive
+
+    def generator(self, *purpose: str) -> Random:
+        """Return the generator for a purpose, such as one link. By default, all purposes share one generator."""
+        if self._derive is None:
+            return self.rng
+        if purpose not in self._generators:
+            self._generators[purpose] = self._derive(" ".join(purpose))
+        return self._generators[purpose]
 
     def link(self, members: tuple[str, ...], faults: LinkFaults) -> None:
         """Set the faults between two members, on all links of one member, or on all links.
@@ -121,18 +135,18 @@ class FaultRules:
                 return faults
         return links.get((), NO_FAULTS)
 
-    def happens(self, probability: float) -> bool:
+    def happens(self, probability: float, *ends: str) -> bool:
         """Return True with the given probability. A probability of 0 draws no random number."""
-        return probability > 0.0 and self.rng.random() < probability
+        return probability > 0.0 and self.generator("link", *ends).random() < probability
 
-    def delay(self, faults: LinkFaults) -> float:
+    def delay(self, faults: LinkFaults, *ends: str) -> float:
         """Draw the latency of one message, in seconds."""
         low, high = faults.delay_s
-        return low if low == high else self.rng.uniform(low, high)
+        return low if low == high else self.generator("link", *ends).uniform(low, high)
 
-    def lateness(self, faults: LinkFaults) -> float:
+    def lateness(self, faults: LinkFaults, *ends: str) -> float:
         """Draw the extra delay of a reordered message, in seconds."""
-        return self.rng.uniform(0.0, faults.delay_s[1] or REORDER_S)
+        return self.generator("link", *ends).uniform(0.0, faults.delay_s[1] or REORDER_S)
 
     def _changed(self) -> None:
         self.calm = not self._groups and not self._links
@@ -166,11 +180,13 @@ class FaultyNetwork:
 
     Attributes:
         calm: Whether messages can bypass the network, because there are no faults, no observer and nothing in flight.
+        before_arrival: Is called between two deliveries, where it may inject any fault.
     """
 
     def __init__(self, rng: Random, max_waiting: int, observer: Observer | None) -> None:
         self.weather = FaultRules(rng, self._changed)
         self.observer = observer
+        self.before_arrival: Callable[[], None] = lambda: None
         self.frozen = 0
         self.dropped: dict[str, int] = {}
         self._max_waiting = max_waiting
@@ -208,7 +224,7 @@ class FaultyNetwork:
             link.held_out.append((size, lambda: self.enter(link, subject, body, 0, loss, at_broker)))
         elif self.weather.apart(link.name, BROKER):
             self.drop("partition", link, link.name, BROKER, subject, body)
-        elif loss and self.weather.happens(self.weather.between(link.name, BROKER).loss):
+        elif loss and self.weather.happens(self.weather.between(link.name, BROKER).loss, link.name, BROKER):
             self.drop("loss", link, link.name, BROKER, subject, body)
         else:
             at_broker()
@@ -220,34 +236,38 @@ class FaultyNetwork:
             self._drop_parcel("partition", parcel)
             return
         faults = weather.between(parcel.source, target.name)
-        if loss and weather.happens(faults.loss):
+        if loss and weather.happens(faults.loss, parcel.source, target.name):
             self._drop_parcel("loss", parcel)
             return
-        copies = 2 if live and weather.happens(faults.duplicate) else 1
+        copies = 2 if live and weather.happens(faults.duplicate, parcel.source, target.name) else 1
         for _ in range(copies):
             if target.waiting_in + parcel.size > self._max_waiting:
                 self._drop_parcel("slow consumer", parcel)
                 return
             target.waiting_in += parcel.size
-            self._push(parcel, faults, now, late=live and weather.happens(faults.reorder))
+            self._push(parcel, faults, now, late=live and weather.happens(faults.reorder, parcel.source, target.name))
 
     def release(self, now: float) -> None:
         """Deliver all messages that are due."""
         under_way = self._under_way
+        self.before_arrival()
         while under_way and under_way[0][0] <= now:
             parcel = heappop(under_way)[2]
             if not parcel.target.up:
+                parcel.target.waiting_in -= parcel.size
                 self._drop_parcel("link down", parcel)
             elif parcel.target.frozen:
                 parcel.target.held_in.append(lambda parcel=parcel: self._arrive(parcel))
             else:
                 self._arrive(parcel)
+            self.before_arrival()
         if not under_way:
             self._latest.clear()
             self._changed()
 
-    def freeze(self, link: MemoryConnection) -> None:
-        """Pause all traffic of a connection until `thaw`."""
+    def freeze(self, link: MemoryConnection, fault: str = "freeze") -> None:
+        """Pause all traffic of a connection until `MessageRouter.thaw` is called for the same fault."""
+        link.holds.add(fault)
         if not link.frozen:
             link.frozen = True
             self.frozen += 1
@@ -260,9 +280,9 @@ class FaultyNetwork:
         link.frozen = False
         self.frozen -= 1
         self._changed()
-        while link.held_in:
+        while link.held_in and not link.frozen:
             link.held_in.popleft()()
-        while link.held_out:
+        while link.held_out and not link.frozen:
             size, go_on = link.held_out.popleft()
             link.waiting_out -= size
             go_on()
@@ -294,13 +314,15 @@ class FaultyNetwork:
             self.observer(kind, source, target, subject, body, why)
 
     def _push(self, parcel: InFlightMessage, faults: LinkFaults, now: float, *, late: bool) -> None:
-        due = now + self.weather.delay(faults)
+        due = now + self.weather.delay(faults, parcel.source, parcel.target.name)
         pair = (parcel.source, parcel.target)
         if parcel.source == BROKER:
             # Replies from the broker must not overtake earlier deliveries, because `flush` depends on that order.
             due = max(due, parcel.target.last_due)
         elif late:
-            due = max(due, self._latest.get(pair, 0.0)) + self.weather.lateness(faults)
+            due = max(due, self._latest.get(pair, 0.0)) + self.weather.lateness(
+                faults, parcel.source, parcel.target.name
+            )
         else:
             due = max(due, self._latest.get(pair, 0.0))
             self._latest[pair] = due

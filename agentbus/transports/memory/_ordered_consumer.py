@@ -49,6 +49,7 @@ class MemoryOrderedConsumer:
         self.deadline: float | None = None
         self.stream = stream
         self._filters = filters
+        self._follows_values = after is None or stream.spec.name.startswith("KV_")
         self._newest_up_to = stream.last_sequence if after is None else 0
         self._arrived = self._sent = self._looked = after or 0
         self._under_way = 0
@@ -71,6 +72,17 @@ class MemoryOrderedConsumer:
         self._under_way -= 1
         self.deadline = None if self._arrived == self._sent else self.deadline
         return True
+
+    def rewind(self) -> None:
+        """Continue after the stream has lost its end. As on NATS, a follower of lost values gets all values again."""
+        last = self.stream.last_sequence
+        self._newest_up_to = min(self._newest_up_to, last)
+        if self._arrived > last and self._follows_values:
+            self._arrived = 0
+            self._newest_up_to = last
+        self._arrived = self._sent = self._looked = min(self._arrived, last)
+        self._under_way = 0
+        self.deadline = None
 
     def wait(self, now: float) -> None:
         """Postpone a due resend, because the follower is unreachable."""

@@ -44,15 +44,16 @@ from ._storage_faults import STALE_S, FaultyStorage, StorageFaults
 from ._stream import AppendRequest
 from ._stream_registry import StreamRegistry
 from ._subscription_trie import MemorySubscription, SubjectRoute, SubscriptionTrie
+from ._uplinks import Uplinks
 
 log = get_logger("agentbus.memory")
 
 LOG_EVERY_S = 1.0
 """The minimum seconds between two log lines about failed receivers of one connection. All failures are counted."""
 Message = tuple[MemoryConnection, str, bytes, str, Headers | None]
-Control = tuple[int, MemoryConnection, bool, bool, Callable[[], None]]
+Control = tuple[int, MemoryConnection, bool, bool, int, Callable[[], None]]
 """An operation at the broker: its position among the iteration's messages, its connection, whether loss applies,
-whether it bypasses all faults, and the function to call."""
+whether it is never held or dropped, the bytes of its payload, and the function to call."""
 
 
 class MessageRouter:
@@ -62,6 +63,8 @@ class MessageRouter:
         running: False while the broker is stopped.
         routes: The subscriptions of all connections.
         network: The faults, and the messages in flight.
+        uplinks: The messages in flight to the broker. Like all faults, they are bypassed while the network is calm.
+        unreachable: The names of the connections that cannot connect.
     """
 
     def __init__(self, rng: Random, max_waiting: int, observer: Observer | None) -> None:
@@ -69,9 +72,10 @@ class MessageRouter:
         self._context = copy_context()  # receivers must not inherit a sender's context variables
         self.routes = SubscriptionTrie()
         self.network = FaultyNetwork(rng, max_waiting, observer)
-        self._rng = rng
+        self.uplinks = Uplinks(self.network.weather.generator, self._arrive_later)
+        self.unreachable: set[str] = set()
         self._storage = StreamRegistry(_unix_time)
-        self._faulty = FaultyStorage(rng, self._later)
+        self._faulty = FaultyStorage(rng, self.later)
         self._queue: list[Message] = []
         self._controls: list[Control] = []
         self._senders: list[MemoryConnection] = []
@@ -79,6 +83,11 @@ class MessageRouter:
         self._jobs_due = False
         self._loop: Callable[[], asyncio.AbstractEventLoop | None] = lambda: None
         self._timer: tuple[float, ref[asyncio.TimerHandle]] | None = None
+
+    @property
+    def storage(self) -> StreamRegistry:
+        """The streams and consumers."""
+        return self._storage
 
     # Messages from connections.
 
@@ -93,10 +102,19 @@ class MessageRouter:
             self._schedule()
 
     def control(
-        self, link: MemoryConnection, at_broker: Callable[[], None], *, loss: bool = False, surely: bool = False
+        self,
+        link: MemoryConnection,
+        at_broker: Callable[[], None],
+        *,
+        loss: bool = False,
+        surely: bool = False,
+        size: int = 0,
     ) -> None:
-        """Run an operation at the broker after the connection's earlier messages. `surely` bypasses all faults."""
-        self._controls.append((len(self._queue), link, loss, surely, at_broker))
+        """Run an operation at the broker after the connection's earlier messages.
+
+        With `surely`, the network never holds or drops it. `size` is the number of bytes in its payload.
+        """
+        self._controls.append((len(self._queue), link, loss, surely, size, at_broker))
         if not self._scheduled:
             self._schedule()
 
@@ -110,17 +128,25 @@ class MessageRouter:
 
     def reachable(self, link: MemoryConnection) -> bool:
         """Whether the connection can currently reach the broker."""
-        return self.running and not self.network.weather.apart(link.name, BROKER)
+        return self.running and link.name not in self.unreachable and not self.network.weather.apart(link.name, BROKER)
 
-    def thaw(self, link: MemoryConnection) -> None:
-        """Release the held messages of a frozen connection in the next loop iteration."""
-        asyncio.get_running_loop().call_soon(self._thaw, link)
+    def thaw(self, link: MemoryConnection, fault: str = "freeze") -> None:
+        """Release a connection's held messages in the next loop iteration, unless another fault holds them too."""
+        link.holds.discard(fault)
+        asyncio.get_running_loop().call_soon(self._thaw, link, context=self._context)
+
+    def cut(self, link: MemoryConnection, reason: str) -> None:
+        """Break a connection, and drop its messages in both directions."""
+        self.network.cut(link, reason)
+        for _ in range(self.uplinks.discard(link)):
+            self.network.drop(reason, link, link.name, BROKER, "", b"")
 
     def stop(self) -> None:
         """Stop the broker, and discard all live messages and subscriptions."""
         self.running = False
         self._queue.clear()
         self._controls.clear()
+        self.uplinks.clear()
         self.routes.clear()
 
     def set_storage_faults(self, faults: StorageFaults) -> None:
@@ -129,8 +155,16 @@ class MessageRouter:
         for stream in self._storage.streams:
             stream.past_s = STALE_S if faults.stale_read else 0.0
 
-    def _later(self, delay_s: float, at_broker: Callable[[], None]) -> None:
+    def later(self, delay_s: float, at_broker: Callable[[], None]) -> None:
+        """Set a timer that belongs to the broker, and not to the simulated process of the caller."""
         asyncio.get_running_loop().call_later(delay_s, at_broker, context=self._context)
+
+    def _arrive_later(self, delay_s: float, at_broker: Callable[[], None]) -> None:
+        def arrive() -> None:
+            at_broker()
+            self.jobs_changed()
+
+        self.later(delay_s, arrive)
 
     # Durable operations, which must be called through `control`.
 
@@ -240,7 +274,8 @@ class MessageRouter:
             self._schedule()
 
     def _thaw(self, link: MemoryConnection) -> None:
-        self.network.thaw(link)
+        if not link.holds:
+            self.network.thaw(link)
         self.jobs_changed()
 
     # The work of each loop iteration.
@@ -262,13 +297,16 @@ class MessageRouter:
         self._senders.clear()
         calm, start = self.network.calm, 0
         deliver = self._deliver if calm else self._enter
-        for position, link, loss, surely, at_broker in controls:
+        for position, link, loss, surely, size, at_broker in controls:
             deliver(queue[start:position])
             start = position
-            if calm or surely:
+            if calm:
                 at_broker()
+            elif surely:
+                self.uplinks.carry(link, MESSAGE_BYTES, at_broker)
             else:
-                self.network.enter(link, "", b"", MESSAGE_BYTES, loss, at_broker)
+                transmit = partial(self.uplinks.carry, link, MESSAGE_BYTES + size, at_broker)
+                self.network.enter(link, "", b"", MESSAGE_BYTES, loss, transmit)
         deliver(queue[start:] if start else queue)
         timed = bool(controls) or self._jobs_due
         if self._jobs_due:
@@ -299,9 +337,8 @@ class MessageRouter:
             link, subject, body, _, headers = message
             size = MESSAGE_BYTES + len(body) + (header_bytes(headers) if headers else 0)
             self.network.tell("send", link.name, "", subject, body)
-            self.network.enter(
-                link, subject, body, size, False, lambda m=message: self._route(m, self.routes.find(m[1]))
-            )
+            transmit = partial(self.uplinks.carry, link, size, lambda m=message: self._route(m, self.routes.find(m[1])))
+            self.network.enter(link, subject, body, size, False, transmit)
 
     def _route(self, message: Message, route: SubjectRoute) -> None:
         link, reply = message[0], message[3]
@@ -320,7 +357,8 @@ class MessageRouter:
         for group in route.groups:
             members = [member for member in group if member.active]
             if members:
-                self._hand(message[0].name, message, members[int(self._rng.random() * len(members))])
+                rng = self.network.weather.generator("queue", members[0].pattern, members[0].queue)
+                self._hand(message[0].name, message, members[int(rng.random() * len(members))])
 
     def _hand(self, source: str, message: Message, interest: MemorySubscription) -> None:
         if self.network.calm:

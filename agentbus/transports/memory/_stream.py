@@ -1,7 +1,8 @@
 """An in-memory stream with retention limits, deduplication, compare-and-set and atomic batches.
 
-The stream takes the loop time as an argument. Sequence numbers increase by one and are never reused. A limit drops the
-oldest messages of the stream or of a subject. An id is never stored twice within the duplicate window.
+The stream takes the loop time as an argument. Sequence numbers increase by one. A limit drops the oldest messages of
+the stream or of a subject. Unless a simulation injects a loss, sequence numbers are never reused, and an id is never
+stored twice within the duplicate window.
 
 Reference: JetStream's limits policy, expected last subject sequence, and atomic batches.
 """
@@ -18,7 +19,7 @@ from ..._support._storage_defaults import ONE, is_default
 from ..._support._subjects import ALL, check_subject, matches
 from ...errors import Conflict, StorageFailed, StorageFull
 from .._interface import Headers, Stored, StreamSpec, StreamState
-from .._stream_specs import WriteRefused
+from .._stream_specs import TTL, WriteRefused
 
 ENTRY_BYTES = 16
 """The bytes of sequence number and time that a stored message counts in addition to its subject, headers and body."""
@@ -71,6 +72,7 @@ class MemoryStream:
 
     Attributes:
         past_s: For how many seconds dropped messages are kept for `last_at`.
+        undo_s: For how many seconds dropped messages are kept for `roll_back`.
     """
 
     def __init__(self, spec: StreamSpec, unix_time: Callable[[float], float] = float) -> None:
@@ -86,6 +88,8 @@ class MemoryStream:
         self._mortal: list[tuple[float, int]] = []
         self.past_s = 0.0
         self._past: deque[tuple[float, StreamEntry]] = deque()  # dropped messages, with the time of their removal
+        self.undo_s = 0.0
+        self._undo: deque[tuple[float, StreamEntry]] = deque()  # like `_past`
         self._now = 0.0
 
     def __len__(self) -> int:
@@ -179,6 +183,30 @@ class MemoryStream:
         self._drop(sequence)
         return there
 
+    def roll_back(self, time: float) -> int:
+        """Undo the writes and removals since a loop time, at most `undo_s` ago. Return the number of lost writes."""
+        entries = list(self._entries.values())
+        while self._undo and self._undo[-1][0] >= time:
+            entries.append(self._undo.pop()[1])
+        lost = sum(entry.stored_at >= time for entry in entries)
+        self.last_sequence -= lost
+        last = self.last_sequence
+        self._ids = OrderedDict(item for item in self._ids.items() if item[1][0] <= last)
+        self._mortal = sorted(item for item in self._mortal if item[1] <= last)
+        self._past.clear()
+        self._entries.clear()
+        self._of.clear()
+        self._bytes = 0
+        unexpired = {sequence for _, sequence in self._mortal}
+        for entry in sorted(entries, key=lambda entry: entry.sequence):
+            if entry.sequence <= last and (TTL not in (entry.headers or ()) or entry.sequence in unexpired):
+                self._insert(entry)
+        return lost
+
+    def clear_ids(self) -> None:
+        """Forget the ids of all messages, so that their duplicates are stored."""
+        self._ids.clear()
+
     def state(self) -> StreamState:
         return StreamState(
             messages=len(self._entries),
@@ -193,6 +221,8 @@ class MemoryStream:
         limits, entries, self._now = self.spec.limits, self._entries, now
         while self._past and self._past[0][0] < now - self.past_s:
             self._past.popleft()
+        while self._undo and self._undo[0][0] < now - self.undo_s:
+            self._undo.popleft()
         while self._mortal and self._mortal[0][0] <= now:
             self._drop(heappop(self._mortal)[1])
         while entries:
@@ -238,11 +268,9 @@ class MemoryStream:
     def _append(self, append: AppendRequest, now: float) -> Stored:
         self.last_sequence += 1
         sequence = self.last_sequence
-        self._entries[sequence] = StreamEntry(
-            sequence, append.subject, append.body, append.headers, append.size, now, self._unix_time(now)
+        self._insert(
+            StreamEntry(sequence, append.subject, append.body, append.headers, append.size, now, self._unix_time(now))
         )
-        self._of.setdefault(append.subject, OrderedDict())[sequence] = None
-        self._bytes += append.size
         if append.message_id:
             self._ids[append.message_id] = (sequence, now)
         if append.ttl_s is not None:
@@ -250,6 +278,11 @@ class MemoryStream:
         self._trim(append.subject)
         self.prune(now)
         return Stored(stream=self.spec.name, sequence=sequence)
+
+    def _insert(self, entry: StreamEntry) -> None:
+        self._entries[entry.sequence] = entry
+        self._of.setdefault(entry.subject, OrderedDict())[entry.sequence] = None
+        self._bytes += entry.size
 
     def _trim(self, subject: str) -> None:
         most = self.spec.per_subject
@@ -263,6 +296,8 @@ class MemoryStream:
         self._bytes -= entry.size
         if self.past_s:
             self._past.append((self._now, entry))
+        if self.undo_s:
+            self._undo.append((self._now, entry))
         its = self._of[entry.subject]
         del its[sequence]
         if not its:

@@ -23,6 +23,7 @@ class StreamRegistry:
     """All streams and consumers of one broker, in the order of their creation."""
 
     def __init__(self, unix_time: Callable[[float], float] = float) -> None:
+        self.undo_s = 0.0  # `MemoryStream.undo_s` of new streams
         self._unix_time = unix_time
         self._streams: dict[str, MemoryStream] = {}
         self._consumers: dict[tuple[str, str], MemoryConsumer] = {}
@@ -44,6 +45,7 @@ class StreamRegistry:
         stream = self._streams.get(spec.name)
         if stream is None:
             self._streams[spec.name] = MemoryStream(spec, self._unix_time)
+            self._streams[spec.name].undo_s = self.undo_s
         else:
             stream.change(spec, now)
 
@@ -84,6 +86,15 @@ class StreamRegistry:
     def delete(self, stream: str, sequence: int, now: float) -> bool:
         """See `Inspecting.delete_message`."""
         return self._stream(stream, now).delete(sequence)
+
+    def roll_back(self, stream: str, time: float) -> int:
+        """Apply `MemoryStream.roll_back`, and move the stream's readers back to its new end."""
+        found = self._streams[stream]
+        lost = found.roll_back(time)
+        for reader in (*self._consumers.values(), *self._followings):
+            if reader.stream is found:
+                reader.rewind()
+        return lost
 
     def follow(
         self,

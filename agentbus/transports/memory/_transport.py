@@ -33,12 +33,14 @@ from ._broker import MemoryBroker
 from ._connection import MESSAGE_BYTES, MemoryConnection, Observer, header_bytes
 from ._consumer import PullSubscription
 from ._ordered_consumer import MemoryOrderedConsumer
+from ._pending_reply import PendingReply
 from ._storage_faults import Undecided
 from ._subscription_trie import MemorySubscription
 
 __all__ = ["MemoryBroker", "MemoryTransport", "Observer"]
 
 ResultT = TypeVar("ResultT")
+ReaderT = TypeVar("ReaderT", PullSubscription, MemoryOrderedConsumer)
 HIGH_WATER = 1 << 20
 """A transport is congested if more than this many sent bytes have not reached the broker yet."""
 STORE_TRY_S = 1.0
@@ -236,7 +238,7 @@ class MemoryTransport:
         left_s = await self._wait_for_link(timeout_s)
         operate = partial(self._exchange.follow, stream, filters, self._link, receiver, after)
         try:
-            return await self._ask(operate, left_s, f"follow {stream}")
+            return await self._open_reader(operate, left_s, f"follow {stream}")
         except NotConnected as error:
             raise StorageFailed(str(error)) from None
 
@@ -245,7 +247,7 @@ class MemoryTransport:
     ) -> PullSubscription:
         """See `Transport.consume`."""
         left_s = await self._wait_for_link(timeout_s)
-        return await self._ask(
+        return await self._open_reader(
             lambda: self._exchange.attach(spec, self._link, receiver), left_s, f"consumer {spec.name}"
         )
 
@@ -293,14 +295,36 @@ class MemoryTransport:
 
     # Internals.
 
+    async def _open_reader(self, create: Callable[[], ReaderT], timeout_s: float, what: str) -> ReaderT:
+        """Create a consumer or follower. If the reply is lost, stop it, because the caller could never do that."""
+        reader: ReaderT | None = None
+        abandoned = False
+
+        def operate() -> ReaderT:
+            nonlocal reader
+            if abandoned:
+                raise NotConnected(f"{what}: the request has arrived too late")
+            reader = create()
+            return reader
+
+        try:
+            return await self._ask(operate, timeout_s, what)
+        except BaseException:
+            abandoned = True
+            if reader is not None:
+                reader.stop()
+            raise
+
     async def _store(self, batch: Sequence[tuple[str, bytes, Headers]], timeout_s: float) -> tuple[Stored, ...]:
+        total = 0
         for subject, body, marks in batch:
             check_sent(subject)
             size = len(body) + header_bytes(marks)
             if size > self.max_payload:
                 raise _too_large(subject, size, self.max_payload)
+            total += size
         subject = batch[0][0]
-        stored = await self._tried(lambda: self._exchange.store(self._link, batch), subject, timeout_s)
+        stored = await self._tried(lambda: self._exchange.store(self._link, batch), subject, timeout_s, total)
         if not stored:
             raise WriteRefused(
                 f"{subject}: no stream captures this subject. To create one, call ensure_stream with a pattern that "
@@ -308,18 +332,22 @@ class MemoryTransport:
             )
         return stored
 
-    async def _tried(self, operate: Callable[[], ResultT], what: str, timeout_s: float) -> ResultT:
+    async def _tried(self, operate: Callable[[], ResultT], what: str, timeout_s: float, size: int = 0) -> ResultT:
         """Run a stream operation, and retry it if the request or the reply is lost. Raises `StorageFailed`."""
         self._not_closed()
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout_s
         reason = ""
+        reply: PendingReply[ResultT] = PendingReply()
+        try_s = STORE_TRY_S
         while (left_s := deadline - loop.time()) > RESOLUTION_S:
             try:
-                left_s = min(await self._wait_for_link(left_s), STORE_TRY_S)
-                return await self._ask(operate, left_s, what, loss=True)
+                left_s = min(await self._wait_for_link(left_s), try_s)
+                return await self._ask(operate, left_s, what, loss=True, reply=reply, size=size)
             except NotConnected as error:
                 reason = str(error)
+                if self._exchange.uplinks.is_busy(self._link):  # Back off as on NATS, or retries would fill the uplink.
+                    try_s *= 2
                 if isinstance(error, Undecided):
                     await asyncio.sleep(min(STORE_TRY_S, deadline - loop.time()))
         raise StorageFailed(f"{what}: not acknowledged within {timeout_s:g} s, try again with the same id; {reason}")
@@ -335,7 +363,7 @@ class MemoryTransport:
         self._link.up = False
 
     def _register(self, interest: MemorySubscription) -> None:
-        if interest.active:
+        if interest.active and self._link.up:
             self._exchange.routes.add(interest)
 
     def _forget(self, interest: MemorySubscription) -> None:
@@ -343,14 +371,25 @@ class MemoryTransport:
         self._exchange.routes.remove(interest)
 
     async def _ask(
-        self, operate: Callable[[], ResultT], timeout_s: float, what: str, *, loss: bool = False, closing: bool = False
+        self,
+        operate: Callable[[], ResultT],
+        timeout_s: float,
+        what: str,
+        *,
+        loss: bool = False,
+        closing: bool = False,
+        reply: PendingReply[ResultT] | None = None,
+        size: int = 0,
     ) -> ResultT:
         """Run an operation at the broker, and return its result. Raises its errors, or `NotConnected`."""
         if not closing:
             self._has_link()
-        future: asyncio.Future[ResultT] = asyncio.get_running_loop().create_future()
+        pending: PendingReply[ResultT] = reply or PendingReply()
+        future = pending.next_attempt()
+        if future.done():
+            return future.result()
         self._asked[future] = None
-        self._exchange.control(self._link, lambda: self._operate(operate, future, loss), loss=loss)
+        self._exchange.control(self._link, lambda: self._operate(operate, pending, loss), loss=loss, size=size)
         try:
             async with asyncio.timeout(timeout_s):
                 return await future
@@ -359,12 +398,12 @@ class MemoryTransport:
         finally:
             self._asked.pop(future, None)
 
-    def _operate(self, operate: Callable[[], ResultT], future: asyncio.Future[ResultT], loss: bool) -> None:
+    def _operate(self, operate: Callable[[], ResultT], reply: PendingReply[ResultT], loss: bool) -> None:
         try:
-            arrived = partial(_resolve, future, operate())
+            resolve = partial(_resolve, result=operate())
         except AgentBusError as error:
-            arrived = partial(_fail, future, error)
-        self._exchange.answer(self._link, arrived, loss=loss)
+            resolve = partial(_fail, error=error)
+        self._exchange.answer(self._link, partial(reply.arrived, resolve), loss=loss)
 
     async def _wait_for_link(self, timeout_s: float) -> float:
         """Wait for a connection, and return the remaining seconds. Raises `NotConnected` or `Closed`."""
