@@ -3,8 +3,8 @@
 * `_queries` sends requests and collects replies as a plain NATS client.
 * `_discovery` parses the replies to ``$SRV`` requests.
 * `_broker_observer` reads the broker with `_cluster_state`, `_durable_names`, `_singletons` and `_uplinks`.
-* `_problem_definitions` defines all problems, `_broker_problems` finds those of the broker, and `_problem_tracking`
-  groups problems by their causes.
+* `_problem_definitions` defines all problems, `_problem_collector` gathers them from their sources, and
+  `_problem_tracking` groups them by their causes.
 * `_chain_search` and `_cause_tree` find and arrange the causes of a message.
 * `_approvals`, `_dead_letters` and `_healing_log` read what their names say.
 """

@@ -7,13 +7,11 @@ from datetime import UTC, datetime
 from math import inf
 from typing import Protocol
 
-from ..runtime._discovery_protocol import NodeProblem
 from ._broker_observer import BrokerObserver
 from ._discovery import Service
 from ._durable_names import DurableStatus
 from ._entity_problems import copy_problems, unheld_problem
-from ._problem_tracking import Problem, ProblemTracker
-from ._reported_problems import with_reports
+from ._problem_tracking import Problem
 
 NOTICE_S = 30 * 86400
 """An expiry is a problem this many seconds before its date."""
@@ -23,7 +21,6 @@ MAJORITY = "unavailable/cluster"
 STALLED_S = 60
 CUT_OFF_S = 30
 """An uplink explains a stale lease if both fell silent within this many seconds."""
-VIEW: tuple[str, dict[str, str]] = ("broker", {})
 
 
 class ExpiryDate(Protocol):
@@ -50,7 +47,7 @@ def subscribers(services: Iterable[Service], site: str) -> dict[str, list[Servic
 
 def broker_problems(broker: BrokerObserver, services: Collection[Service], now_s: float) -> Iterator[Problem]:
     """Yield all problems of the broker except the expiry dates. `services` are the realm's running agents."""
-    yield from _servers(broker)
+    yield from server_problems(broker)
     yield from broker.damage.problems()
     subscribed = subscribers(services, broker.site)
     for durable in broker.durables:
@@ -70,26 +67,23 @@ def broker_problems(broker: BrokerObserver, services: Collection[Service], now_s
                 title=f"The uplink of site {uplink.site} is down",
                 since_s=0.0 if uplink.silent_s == inf else now_s - uplink.silent_s,
                 error=" ".join(f"Events that wait at {place}: {count:,}." for place, count in waiting.items() if count),
-                view=VIEW,
             )
 
 
-def current_causes(
-    broker: BrokerObserver, services: Collection[Service], now_s: float, reports: Iterable[NodeProblem] = ()
-) -> list[Problem]:
-    """Return the problems without their effects, for a command that reads the broker only once."""
-    symptoms = with_reports(broker_problems(broker, services, now_s), reports, now_s)
-    found = ProblemTracker().update(symptoms, now_s, first_look=True, dismissed={})
-    return [problem for problem in found if not problem.cause]
-
-
-def _servers(broker: BrokerObserver) -> Iterator[Problem]:
+def server_problems(broker: BrokerObserver) -> Iterator[Problem]:
+    """Yield the offline servers, the unavailable streams, and the streams with too few replicas."""
     cluster = broker.cluster
     offline = [server for server in cluster.servers if server.name in cluster.offline]
     for server in offline:
         error = "It has answered, but its replicas do not. Its disk may be full." if server.online else ""
         yield Problem(
-            key=f"server/{server.name}", title=f"Server {server} is offline", error=error, view=VIEW, causes=(MAJORITY,)
+            key=f"server/{server.name}",
+            title=f"Server {server} is offline",
+            error=error,
+            own_remedy="Check its routes and its log. After a disk error, restart it."
+            if server.online
+            else "Start it.",
+            causes=(f"disk/{server.name}", f"store/{server.name}", MAJORITY),
         )
     if offline and 2 * len(offline) >= len(cluster.servers):
         yield Problem(
@@ -97,8 +91,7 @@ def _servers(broker: BrokerObserver) -> Iterator[Problem]:
             title="The cluster has lost its majority",
             count=len(cluster.streams),
             error=f"Offline: {_listed([str(each) for each in offline])}",
-            view=VIEW,
-            own_remedy="Start the offline servers.",
+            own_remedy="Start the offline servers. If they are running, check their routes and their free disk space.",
             own_for_s=10,
         )
     if leaderless := [stream.name for stream in cluster.streams if not stream.leader]:
@@ -107,13 +100,10 @@ def _servers(broker: BrokerObserver) -> Iterator[Problem]:
             title="Streams are unavailable",
             count=len(leaderless),
             error=_listed(leaderless),
-            view=VIEW,
             causes=tuple(f"server/{server.name}" for server in offline),
         )
     if few := [f"{each.name} has {each.replicas} of {cluster.wanted_replicas}" for each in cluster.underreplicated]:
-        yield Problem(
-            key="replicas/", title="Streams have too few replicas", count=len(few), error=_listed(few), view=VIEW
-        )
+        yield Problem(key="replicas/", title="Streams have too few replicas", count=len(few), error=_listed(few))
 
 
 def _backlog(durable: DurableStatus, subscribed: bool, now_s: float) -> Iterator[Problem]:
@@ -124,7 +114,6 @@ def _backlog(durable: DurableStatus, subscribed: bool, now_s: float) -> Iterator
             title=f"No agent subscribes to {name}",
             since_s=max(durable.oldest_s or 0.0, durable.active_s),
             count=durable.waiting,
-            view=VIEW,
             own_remedy="Start the singleton." if durable.singleton else "",
             causes=(f"singleton/{durable.singleton}",),
         )
@@ -133,7 +122,6 @@ def _backlog(durable: DurableStatus, subscribed: bool, now_s: float) -> Iterator
             key=f"no_subscriber/{name}",
             title=f"No agent subscribes to {' and '.join(sorted(abandoned))} under the name {name}",
             count=sum(each.waiting for each in abandoned.values()),
-            view=VIEW,
             own_remedy=f"Start an agent with this handler. If the handler was removed, run agentbus durable rm {name}.",
         )
     if durable.at_risk:
@@ -143,7 +131,6 @@ def _backlog(durable: DurableStatus, subscribed: bool, now_s: float) -> Iterator
             title=f"The stream is about to drop unhandled events of {name}",
             count=durable.waiting,
             error=f"The oldest event is close to the stream's limit {durable.at_risk}.",
-            view=VIEW,
             own_remedy=remedy if durable.at_risk != "max_bytes" else "",
             causes=(f"no_subscriber/{name}", f"stalled/{name}", f"retried/{name}", f"backlog/durable/{name}"),
         )
@@ -197,7 +184,6 @@ def _singletons(broker: BrokerObserver, services: Collection[Service], now_s: fl
                 causes=(MAJORITY, "unavailable/", *(f"uplink/{each.site}" for each in cut_off)),
                 error=f"Its nodes report the state {' or '.join(sorted(found))}." if found else "No node hosts it.",
                 agent=name,
-                view=VIEW,
             )
 
 
@@ -216,7 +202,6 @@ def expiry_problems(expiries: Iterable[ExpiryDate], now_s: float) -> Iterator[Pr
                 title=f"{expiry.subject} {'has expired' if past else 'expires soon'}",
                 since_s=expiry.expires_s if past else 0.0,
                 error=f"It {'expired' if past else 'expires'} on {date}.",
-                view=VIEW,
                 own_remedy=expiry.remedy,
                 causes=(first.get(("expired", expiry.remedy)) or first[kind, expiry.remedy],),
             )

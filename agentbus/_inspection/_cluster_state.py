@@ -55,7 +55,8 @@ class StreamStatus:
     """A stream and its replicas.
 
     Attributes:
-        max_bytes: The size limit, or -1 if there is none.
+        max_bytes, max_messages: The limits, or -1 if there is none.
+        refuses_when_full: Whether the stream refuses new messages at a limit, instead of dropping old ones.
         replicas: The configured number of replicas, or 0 if no server that holds the stream answers.
         leader: The server that accepts writes, or an empty string if there is none.
         servers: The servers that hold a replica.
@@ -68,6 +69,8 @@ class StreamStatus:
     messages: int = 0
     bytes: int = 0
     max_bytes: int = -1
+    max_messages: int = -1
+    refuses_when_full: bool = False
     replicas: int = 0
     leader: str = ""
     servers: tuple[str, ...] = ()
@@ -92,18 +95,6 @@ class ClusterState:
     def offline(self) -> set[str]:
         """The names of the servers that do not answer, or that hold a replica which is offline."""
         return {each.name for each in self.servers if not each.online}.union(*(each.offline for each in self.streams))
-
-    @property
-    def outages(self) -> list[str]:
-        """One sentence with a remedy for each server in `offline`."""
-        return [
-            f"Server {each} is up, but its replicas do not answer yet. If this persists, check its routes and its log. "
-            "After a disk error, restart this server."
-            if each.online
-            else f"Server {each} is offline. Start it."
-            for each in self.servers
-            if each.name in self.offline
-        ]
 
     @property
     def wanted_replicas(self) -> int:
@@ -178,8 +169,8 @@ async def call_jetstream(
         body, _ = await link.ask(f"$JS.API.{call}", json.dumps(request).encode(), None, timeout_s=timeout_s)
     except (NoResponders, DeadlineExceeded):
         raise StorageFailed(
-            f"JetStream did not answer {call}. Check that JetStream is enabled, that most servers are running, and "
-            "that this user may make the call."
+            f"JetStream did not answer {call}. Check that JetStream is enabled, that most servers are running and have "
+            "free disk space, and that this user may make the call."
         ) from None
     reply: dict[str, Any] = json.loads(body)
     if error := reply.get("error"):
@@ -228,6 +219,8 @@ def _stream_status(info: Mapping[str, Any], own_server: str, offline_servers: Co
         messages=info["state"]["messages"],
         bytes=info["state"]["bytes"],
         max_bytes=config["max_bytes"],
+        max_messages=config.get("max_msgs", -1),
+        refuses_when_full=config.get("discard") == "new",
         replicas=config["num_replicas"],
         leader=leader,
         servers=tuple(sorted({leader, *(each["name"] for each in followers)} - {""})),

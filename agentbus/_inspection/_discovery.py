@@ -18,7 +18,7 @@ from typing import Any, NamedTuple, TypeVar, cast
 from .._text._terminal_escaping import printable
 from ..observability._counters import Backlog, EntityStatistics, ModelCounters, Outage, RunningTurn, ToolCounters
 from ..observability._process_usage import ProcessUsage
-from ..runtime._discovery_protocol import GROUPED, MAX_PROBLEMS, ListedHandler, NodeProblem
+from ..runtime._discovery_protocol import GROUPED, MAX_PROBLEMS, SERVER_PROBLEMS, ListedHandler, NodeProblem
 
 V = TypeVar(
     "V",
@@ -33,6 +33,7 @@ V = TypeVar(
     ListedHandler,
 )
 
+_REPORTED = ("calls", "stuck", "blocked", "clock", "incident", "forked", *SERVER_PROBLEMS)
 _LARGEST = 1 << 128
 """Larger counts are treated as absent, because they may not convert to a float."""
 
@@ -155,9 +156,10 @@ def read_services(infos: Iterable[bytes], statistics: Iterable[bytes]) -> list[S
     return _in_order(_described(info, stats) for info, stats in pairs)
 
 
-def read_problems(statistics: Iterable[bytes]) -> list[NodeProblem]:
-    """Return the problems that nodes have reported in their replies."""
-    return [problem for body in statistics if b'"problems"' in body for problem in _problems(_object(body))]
+def read_problems(statistics: Iterable[bytes], realm: str | None = None) -> list[NodeProblem]:
+    """Return the reported problems of a realm, or of all realms. A server without identities serves every realm."""
+    found = (problem for body in statistics if b'"problems"' in body for problem in _problems(_object(body)))
+    return [each for each in found if realm in (None, each.realm) or (each.kind in SERVER_PROBLEMS and not each.realm)]
 
 
 def _problems(reply: Mapping[str, Any]) -> Iterator[NodeProblem]:
@@ -166,7 +168,7 @@ def _problems(reply: Mapping[str, Any]) -> Iterator[NodeProblem]:
         named = each | {"node": origin.node, "realm": origin.realm}
         texts = {key: printable(value[:200]) for key, value in named.items() if isinstance(value, str)}
         problem = _value(NodeProblem, each | texts | {key: _number(each, key) for key in ("count", "calls")})
-        if problem.kind in ("calls", "stuck", "blocked", "clock", "incident", "forked") and 0 <= problem.for_s < 1e9:
+        if problem.kind in _REPORTED and 0 <= problem.for_s < 1e9:
             yield problem
 
 

@@ -1,6 +1,6 @@
 """The definition of each kind of problem.
 
-The dashboard, its notifications, ``ps`` and ``doctor`` take their texts from this table. ``make reference`` generates
+The dashboard, its notifications and the commands take their texts from this table. ``make reference`` generates
 ``monitoring/config/alerts.yml`` and docs/reference/problems.md from it. The keys of the table are the ``kind`` of a
 notification, and the names of alerts are used in users' routing, so neither may change.
 """
@@ -152,6 +152,43 @@ DEFINITIONS = {
         alert="AgentbusReplicaDamaged",
         source="Servers",
         unit="stream",
+    ),
+    "disk": ProblemDefinition(
+        label="Full disk",
+        condition="The disk of a server that runs under agentbus server is full.",
+        explanation="The server stores nothing. The disks of a cluster hold the same data, so they fill together.",
+        remedy="Free at least 32 MiB on that disk, but delete nothing in the folder jetstream. The server then "
+        "recovers by itself.",
+        alert="AgentbusDiskFull",
+        source="Agents",
+    ),
+    "store": ProblemDefinition(
+        label="Damage",
+        condition="agentbus server has found damage in its store, and has not been able to repair it.",
+        explanation="The server stays stopped, or it runs without the damaged messages.",
+        remedy="Check the disk. If the server is stopped, its log shows what the repair needs. Otherwise, restore a "
+        "backup, or accept the loss by deleting jetstream/lost-messages.txt in its data folder.",
+        alert="AgentbusStoreDamaged",
+        source="Agents",
+    ),
+    "stream_full": ProblemDefinition(
+        label="Nearly full",
+        condition="A stream or a bucket that refuses writes when it is full has used 80% of a limit.",
+        explanation="At the limit, the stream keeps its data, and new writes fail.",
+        remedy="Delete the data that you do not need, or enlarge the stream with agentbus cluster --max-bytes.",
+        alert="AgentbusStreamNearlyFull",
+        source="Servers",
+        severe=False,
+        for_s=15,
+    ),
+    "setup": ProblemDefinition(
+        label="Setup",
+        condition="Permissions, settings, streams or versions are missing or outdated. Only doctor checks this.",
+        explanation="Some features or protections of this version do not work.",
+        remedy="Apply the remedy that agentbus doctor prints.",
+        alert="",
+        source="",
+        severe=False,
     ),
     "uncompared": ProblemDefinition(
         label="Replicas",

@@ -76,6 +76,17 @@ class Problem:
         """The title with the amount."""
         return f"{self.title} ({self.amount})" if self.amount else self.title
 
+    @property
+    def description(self) -> str:
+        """The summary and the first details, on one line."""
+        details = (f"{line.removesuffix('.')}." for line in self.error.splitlines()[:3] if line)
+        return " ".join((f"{self.summary}.", *details))
+
+
+def setup_problem(area: str, sentence: str, remedy: str) -> Problem:
+    """Describe a defect in the setup of a realm. The areas are permissions, exports, server, stream and node."""
+    return Problem(key=f"setup/{area}/{sentence}", title=sentence.removesuffix("."), own_remedy=remedy)
+
 
 @dataclass(slots=True)
 class _Symptom:

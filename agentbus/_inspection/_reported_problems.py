@@ -18,6 +18,8 @@ _REMEDIES = {
     "SchemaMismatch": "Give the caller and the agent compatible versions of the message types.",
     "Busy": "Raise the agent's concurrency, or start more copies of the agent.",
     "HandlerFailed": "Fix the error that the agent's log shows.",
+    "stuck": "Run agentbus handlers {agent} to see where it waits. Give that call a timeout, or set stuck_after_s= if "
+    "the handler may take this long.",
 }
 _LIBRARY = re.compile(r"[/\\](agentbus|(site|dist)-packages|lib(64)?[/\\]python[\d.]+t?|Lib)[/\\]|^<frozen ")
 _AGENTBUS = re.compile(r"[/\\]agentbus[/\\]")
@@ -103,7 +105,7 @@ def _merged(key: str, group: Sequence[NodeProblem], now_s: float, text: str, sta
         stack=stack,
         agent=agent,
         view=("agent", {"name": agent}) if agent.replace("-", "_").isidentifier() else ("history", {"q": first.kind}),
-        own_remedy=_REMEDIES.get(first.outcome, "").format(agent=agent or "AGENT"),
+        own_remedy=_REMEDIES.get(first.outcome or first.kind, "").format(agent=agent or "AGENT"),
     )
 
 

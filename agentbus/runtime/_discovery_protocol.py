@@ -35,6 +35,8 @@ PROBLEMS = b"problems"
 """With this body or `GROUPED`, a node that has problems lists them in a further reply, even if it has no agents."""
 HANDLERS = b"handlers:"
 """The start of the body of a query for an agent's running handlers."""
+SERVER_PROBLEMS = ("disk", "store")
+"""The kinds of problems that ``agentbus server`` reports. Their node is the server's name."""
 MAX_PROBLEMS = 100
 
 
@@ -43,7 +45,7 @@ class NodeProblem:
     """A problem that a node has found itself.
 
     Attributes:
-        kind: ``calls``, ``stuck``, ``blocked``, ``clock``, ``forked`` or ``incident``.
+        kind: ``calls``, ``stuck``, ``blocked``, ``clock``, ``forked``, ``incident``, or one of `SERVER_PROBLEMS`.
         agent, subject: The target and the type of the calls, or else the agent and the behavior. They may be empty.
         count: The number of failed calls, of handlers that are still stuck, of blocks, or of seconds by which the
             clock is wrong.

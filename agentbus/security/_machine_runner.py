@@ -8,10 +8,12 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from .._concurrency._tasks import cancel_and_wait, spawn
+from .._concurrency._tasks import background, cancel_and_wait, spawn
 from ..errors import ConfigurationError
 from ..observability._loggers import get_logger
+from ..runtime._store_reporter import StoreReporter
 from ..transports.embedded._full_disk import wait_if_full
+from ..transports.embedded._store_check import LOSSES
 from ._machine_enroller import run_enroller
 from .enroller._folder_register import file_stamp
 from .realm._admission_config import DEMANDS
@@ -25,8 +27,9 @@ from .realm._machine_server import (
     newer_file,
     unpack,
 )
+from .realm._peer_replicas import connect, own_name
 from .realm._server_config import needs_restart
-from .realm._store_repair import StoreRepair
+from .realm._store_repair import FINDING, StoreRepair
 
 POLL_S = 1.0
 """Seconds between two checks whether the machine file has changed."""
@@ -73,26 +76,36 @@ class Machine:
             ConfigurationError: The data folder cannot be used.
             ServerFailed: nats-server cannot start.
         """
-        first: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         with locked_data_folder(self.data):
             self.file = self._newest(self.file)
             await check_not_running(self.file)
-            await wait_if_full(self.data)
-            self._unpack(self.file)
-            server = self._server.run(lambda pid: None if first.done() else first.set_result(pid))
-            serving = spawn(server, "nats-server", expected=Exception)
-            try:
-                while not (await asyncio.wait([first, serving], timeout=POLL_S, return_when=FIRST_COMPLETED))[0]:
-                    await self._follow_file()  # A repair may need new keys or addresses.
-                if first.done():
-                    self._start_enroller()
-                    started(first.result())
-                while not (await asyncio.wait([serving], timeout=POLL_S))[0]:
-                    await self._follow_file()
-                serving.result()
-            finally:
-                await cancel_and_wait(self._enrolling)
-                await cancel_and_wait(serving, repeat_s=POLL_S)
+            async with background(self._report_store(), "store reporter"):
+                await self._serve(started)
+
+    async def _report_store(self) -> None:
+        """Report through any server of the realm, because the own server may be stopped."""
+        realm = self.file.state.public.realm
+        reporter = StoreReporter(self.data, own_name(self.file), realm, (LOSSES, FINDING), self._server.write_failed)
+        await reporter.run(lambda: connect(self.file, list(self.file.state.server_urls.values())))
+
+    async def _serve(self, started: Callable[[int], None]) -> None:
+        first: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        await wait_if_full(self.data)
+        self._unpack(self.file)
+        server = self._server.run(lambda pid: None if first.done() else first.set_result(pid))
+        serving = spawn(server, "nats-server", expected=Exception)
+        try:
+            while not (await asyncio.wait([first, serving], timeout=POLL_S, return_when=FIRST_COMPLETED))[0]:
+                await self._follow_file()  # A repair may need new keys or addresses.
+            if first.done():
+                self._start_enroller()
+                started(first.result())
+            while not (await asyncio.wait([serving], timeout=POLL_S))[0]:
+                await self._follow_file()
+            serving.result()
+        finally:
+            await cancel_and_wait(self._enrolling)
+            await cancel_and_wait(serving, repeat_s=POLL_S)
 
     def _newest(self, given: MachineFile) -> MachineFile:
         if (used := newer_file(given, self.data)) is None:

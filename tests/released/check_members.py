@@ -76,14 +76,14 @@ async def test_realm_and_token_of_the_release_through_an_upgrade(tmp_path, monke
                 assert "an older enroller answers" in await current(fleet, f"realm join-token realm {option}", 1)
             assert not RealmFolder(tmp_path / "realm").state.revoked
             monkeypatch.setattr(_member_checks, "BRIEF_PROBE_S", 2.0)
-            unrecorded, older = [each.problem async for each in member_findings(fleet.realm, now())]
+            unrecorded, older = [each.description async for each in member_findings(fleet.realm, now())]
             assert all(node in unrecorded for node in ("buyer", "office", "vault"))
             assert "older enroller" in older
 
         assert (await listed(fleet))["office"] == (None, "unknown")
         for held in (office, buyer):
             await fleet.renew(held)
-        conflict, unrecorded = [each.problem async for each in member_findings(fleet.realm, now())]
+        conflict, unrecorded = [each.description async for each in member_findings(fleet.realm, now())]
         assert "Node buyer has the name of an agent of office" in conflict
         assert "lacks the agents of vault," in unrecorded
         await fleet.join("web", "shop", evidence=evidence)
@@ -92,7 +92,7 @@ async def test_realm_and_token_of_the_release_through_an_upgrade(tmp_path, monke
         assert (await listed(fleet))["office"] == (["buyer"], "unknown")
         assert "office" in (await released(tmp_path, "realm show realm"))["enrolled"]
         async with older_enroller(fleet):
-            problems = [each.problem async for each in member_findings(RealmFolder(tmp_path / "realm"), now())]
+            problems = [each.description async for each in member_findings(RealmFolder(tmp_path / "realm"), now())]
         assert "accepts revoked join tokens" in problems[-1]
 
 

@@ -10,7 +10,8 @@ fit move to a second line.
 A backlog without a subscriber has a row in the state 'unsubscribed', and problems at the broker are reported on
 standard error. Both concern the realm given by --realm, or else the default realm.
 
-Standard error also names the targets to which most calls fail, stuck handlers, and code that has blocked an event loop.
+Standard error also names full disks, damaged stores, the targets to which most calls fail, stuck handlers, and code
+that has blocked an event loop. Problems do not change the exit status.
 """
 
 from __future__ import annotations
@@ -25,8 +26,9 @@ from time import time
 from typing import Any
 
 from agentbus._inspection._broker_observer import BrokerObserver
-from agentbus._inspection._broker_problems import broker_problems, current_causes
+from agentbus._inspection._broker_problems import broker_problems
 from agentbus._inspection._discovery import Census, Service, gaps, read_problems, read_services
+from agentbus._inspection._problem_collector import current_problems
 from agentbus._inspection._queries import CommandConnection
 from agentbus._support._peer_roles import SERVICES
 from agentbus._text._strings import plural
@@ -188,11 +190,7 @@ def fitted(rows: Rows, width: int) -> str:
 
 def _notes(broker: BrokerObserver, services: list[Service], reports: Sequence[NodeProblem]) -> dict[str, str]:
     """Return a sentence for each problem, and for what could not be read, by a stable key."""
-    notes: dict[str, str] = {}
-    for each in current_causes(broker, services, time(), (report for report in reports if report.count)):
-        details = each.error.splitlines()[:3] if each.kind in ("calls", "stuck", "blocked") else ()
-        hint = f"Run agentbus handlers {each.agent} to see where it waits." if each.kind == "stuck" else each.remedy
-        notes[each.key] = " ".join((f"{each.summary}.", *details, hint))
+    notes = {each.key: f"{each.description} {each.remedy}" for each in current_problems(broker, services, reports)}
     return notes | {error: f"{parts} could not be checked: {error}" for error, parts in broker.blind_spots().items()}
 
 
@@ -206,7 +204,7 @@ async def _sample(link: CommandConnection, arguments: Namespace) -> Sample:
     )
     services = read_services(infos, statistics)
     shown = [service for service in services if arguments.realm in (None, service.realm)]
-    problems = [each for each in read_problems(statistics) if arguments.realm in (None, each.realm)]
+    problems = read_problems(statistics, arguments.realm)
     return Sample(shown, asyncio.get_running_loop().time(), gaps(censuses, arguments.realm), problems)
 
 

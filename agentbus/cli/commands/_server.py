@@ -32,7 +32,8 @@ from __future__ import annotations
 
 import asyncio
 from argparse import ArgumentParser, ArgumentTypeError, Namespace
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncGenerator, Callable, Coroutine
+from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from time import time
@@ -40,19 +41,22 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from agentbus._concurrency._platform import require_unix
-from agentbus._concurrency._tasks import race
+from agentbus._concurrency._tasks import background, race
 from agentbus._text._terminal_escaping import shell_word
 from agentbus.errors import ServerFailed
 from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node
 from agentbus.runtime._run_entry_point import until_stopped
+from agentbus.runtime._store_reporter import StoreReporter
 from agentbus.transports.embedded._config import ServerOptions, render, server_folder
 from agentbus.transports.embedded._foreground_server import ForegroundServer, serve
 from agentbus.transports.embedded._full_disk import until_space_returns, wait_if_full
 from agentbus.transports.embedded._server_guardian import free_port, listen_once
 from agentbus.transports.embedded._store_check import STORE, find_bad_blocks, preserve_blocks
+from agentbus.transports.nats._transport import NatsTransport
 
 from .. import _output as output
+from .._broker_connection import CONNECT_S
 from .._common_options import count, duration, port, tell, whole_seconds
 from .._error_output import UsageError
 from .._output import note
@@ -235,10 +239,23 @@ async def _serve(arguments: Namespace, folder: Path, options: ServerOptions) -> 
         async with serve(folder, host=arguments.host, port=arguments.port, options=options) as server:
             arguments.port = server.address.port  # Clients must find the server again after a restart.
             _tell(arguments, server)
-            await server.wait()
+            reporter = StoreReporter(folder, server.address.server_name)
+            async with background(reporter.run(lambda: _connect(server)), "store reporter"):
+                await server.wait()
 
     await until_stopped(_run_single(run, folder), "server")
     return 0
+
+
+@asynccontextmanager
+async def _connect(server: ForegroundServer) -> AsyncGenerator[NatsTransport]:
+    address = server.address
+    transport = NatsTransport(address.url, name="store-check", user=address.user, password=address.password)
+    await transport.connect(timeout_s=CONNECT_S)
+    try:
+        yield transport
+    finally:
+        await transport.close()
 
 
 async def _run_single(run: Callable[[], Coroutine[Any, Any, None]], folder: Path) -> None:
@@ -350,6 +367,7 @@ async def _serve_realm(arguments: Namespace, realm: RealmFolder) -> None:
     from agentbus.security.enroller._service import Enroller
     from agentbus.security.realm._operator_folder import ENROLLER
     from agentbus.security.realm._server_process import serve_realm
+    from agentbus.security.realm._server_push_and_drift import connect_as
 
     configure_logs("warning")
 
@@ -366,6 +384,10 @@ async def _serve_realm(arguments: Namespace, realm: RealmFolder) -> None:
                 tell(arguments, fields)
                 _warn(realm)
                 _warn_of_ignored_options(arguments, server.folder / "server.conf")
-                await server.wait()
+                reporter = StoreReporter(server.folder, realm.state.server_name(1), realm.public.realm)
+                async with background(
+                    reporter.run(lambda: connect_as(realm, "enroller", int(time()), CONNECT_S)), "store reporter"
+                ):
+                    await server.wait()
 
     await until_stopped(_run_single(run, realm.server()), "secure server")

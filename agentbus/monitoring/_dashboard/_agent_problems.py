@@ -1,4 +1,4 @@
-"""Find the agents that fail, fall behind, lose messages, or do not save. This module does no I/O."""
+"""Find the agents that fail, fall behind, or lose messages. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -43,17 +43,6 @@ def agent_problems(
             view=("broker", {}),
             causes=(f"no_subscriber/{name}", f"stalled/{name}", f"at_risk/{name}", f"backlog/durable/{name}"),
         )
-    for service in fleet.services.values():
-        if outage := service.outages.get("checkpoint"):
-            yield Problem(
-                key=f"checkpoint/{service.name}",
-                title=f"The checkpoint of {service.name} is old",
-                since_s=(fleet.at_s or now_s) - outage.for_s,
-                error=outage.error[:1000],
-                agent=service.name,
-                view=("agent", {"name": service.name}),
-                causes=(f"cannot_store/{service.node}", f"failure/{service.name}/save_when_due"),
-            )
 
 
 def _given_up(fleet: Fleet, history: HistoryIndex) -> Iterator[Problem]:

@@ -266,7 +266,7 @@ class NetworkFacts:
             if recent and (count := service.dropped - before.dropped) > 0:
                 self.history.count(HistoryEntry(kind="dropped", agent=service.name, count=count, at_s=asked_s))
         self.fleet.observe(services, expected, asked_s)
-        self.fleet.observe_reports((each for each in read_problems(replies) if each.realm == self.realm), asked_s)
+        self.fleet.observe_reports(read_problems(replies, self.realm), asked_s)
         count_replaced_nodes(self.fleet, self.history)
         self.incidents.review(self.fleet.nodes(), asked_s)
         self.history.expire(asked_s)

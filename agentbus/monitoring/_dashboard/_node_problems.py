@@ -1,4 +1,4 @@
-"""Find the nodes that have vanished, crash, have a fault, or cannot store. This module does no I/O.
+"""Find the nodes that have vanished, crash, or have a fault. This module does no I/O.
 
 A program that has no fixed node name gets a new name at each start. Crashes are therefore counted by program, and a
 program is named after the first agent that it hosts.
@@ -27,10 +27,7 @@ _GENERATED = re.compile(r"node-\d+-[0-9a-f]+")
 NODES: tuple[str, dict[str, str]] = ("nodes", {})
 
 
-def node_problems(
-    fleet: Fleet, history: HistoryIndex, incidents: Incidents, servers: tuple[str, ...], now_s: float
-) -> Iterator[Problem]:
-    """`servers` are the keys of the broker's problems that can keep a node from storing."""
+def node_problems(fleet: Fleet, history: HistoryIndex, incidents: Incidents, now_s: float) -> Iterator[Problem]:
     vanished = {node: entry for node, entry in history.running.items() if fleet.vanished(node, entry.epoch)}
     yield from _crashes(fleet, history, vanished, now_s)
     answering = {node for node, _ in fleet.nodes()}
@@ -44,19 +41,6 @@ def node_problems(
                 error=incident.reason,
                 view=NODES,
             )
-    failing = {each.node: outage for each in fleet.services.values() if (outage := each.outages.get("storage"))}
-    copies = [each for each in fleet.services.values() if each.entity]
-    longest = max(failing, key=lambda node: failing[node].for_s, default="")
-    for node, outage in failing.items():
-        entities = (f"entity_storage/{each.name}" for each in copies if each.node == node)
-        yield Problem(
-            key=f"cannot_store/{node}",
-            title=f"Node {node} cannot store data",
-            since_s=(fleet.at_s or now_s) - outage.for_s,
-            error=outage.error[:1000],
-            view=("broker", {}),
-            causes=(*servers, *entities, *[f"cannot_store/{longest}"] * (outage.error == failing[longest].error)),
-        )
 
 
 def causes_of_absence(history: HistoryIndex, agent: str) -> tuple[str, ...]:

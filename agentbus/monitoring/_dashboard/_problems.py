@@ -6,9 +6,9 @@ import time
 from collections.abc import Iterator
 from dataclasses import replace
 
-from ..._inspection._broker_problems import VIEW, ExpiryDate, broker_problems, expiry_problems
+from ..._inspection._broker_problems import ExpiryDate, expiry_problems, server_problems
+from ..._inspection._problem_collector import collect
 from ..._inspection._problem_tracking import Problem, ProblemTracker
-from ..._inspection._reported_problems import with_reports
 from ..._lowlevel.telemetry import IDENTITY_EXPIRED, HistoryWriter
 from ._agent_problems import agent_problems
 from ._fleet import GAP_S
@@ -33,35 +33,34 @@ class ProblemList:
         facts, now_s = self._facts, time.time()
         first_look = now_s - self._polled_s > GAP_S
         self._polled_s = now_s if facts.polled else self._polled_s
-        symptoms = self._symptoms(now_s if facts.node.transport.connected else facts.polled_s or now_s)
-        reports = [replace(each, for_s=each.for_s + now_s - at_s) for each, at_s in facts.fleet.reports.values()]
-        symptoms = map(self._with_absence, with_reports(symptoms, reports, now_s, facts.history.details))
-        return self._tracker.update(symptoms, now_s, first_look=first_look, dismissed=facts.history.dismissed)
+        known_s = now_s if facts.node.transport.connected else facts.polled_s or now_s
+        reports = [replace(each, for_s=each.for_s + known_s - at_s) for each, at_s in facts.fleet.reports.values()]
+        services, history = facts.fleet.services.values(), facts.history
+        found = collect(facts.broker, services, reports, known_s, self._own_symptoms(known_s), history.details)
+        symptoms = map(self._with_absence, found)
+        return self._tracker.update(symptoms, now_s, first_look=first_look, dismissed=history.dismissed)
 
     def _with_absence(self, problem: Problem) -> Problem:
-        """Explain unanswered calls by the loss of their agent's node."""
-        if problem.kind != "calls" or self._facts.fleet.named(problem.agent):
+        """Explain unanswered calls and waiting work by the loss of their agent's node."""
+        history, agent = self._facts.history, problem.agent
+        if problem.kind in ("no_subscriber", "singleton", "entity_unheld"):
+            agent = agent or history.durables.get(problem.key.partition("/")[2], "")
+        elif problem.kind != "calls" or self._facts.fleet.named(agent):
             return problem
-        return replace(problem, causes=(*problem.causes, *causes_of_absence(self._facts.history, problem.agent)))
+        return replace(problem, causes=(*problem.causes, *causes_of_absence(history, agent)))
 
-    def _symptoms(self, now_s: float) -> Iterator[Problem]:
+    def _own_symptoms(self, now_s: float) -> Iterator[Problem]:
+        """Yield the symptoms in the facts that only the dashboard follows."""
         facts, history = self._facts, self._facts.history
-        of_broker = list(broker_problems(facts.broker, facts.fleet.services.values(), now_s))
-        servers = tuple(each.key for each in of_broker if each.kind in ("server", "unavailable", "uplink"))
-        for problem in of_broker:
-            subject = problem.key.partition("/")[2]
-            if problem.kind in ("no_subscriber", "singleton", "entity_unheld"):
-                agent = problem.agent or history.durables.get(subject, "")
-                yield replace(problem, causes=(*problem.causes, *causes_of_absence(history, agent)))
-            else:
-                yield problem
         yield from expiry_problems(expiries(facts), time.time())
-        yield from node_problems(facts.fleet, history, facts.incidents, servers, now_s)
+        yield from node_problems(facts.fleet, history, facts.incidents, now_s)
         yield from agent_problems(facts.fleet, history, facts.durable_behaviors, now_s)
         yield from _letters(facts.pending.letters)
         yield from _approvals(facts.pending)
         yield from _budgets(facts.pending.budgets)
-        yield from self._blind_spots(tuple(key for key in servers if not key.startswith("uplink/")))
+        yield from self._blind_spots(
+            tuple(each.key for each in server_problems(facts.broker) if each.kind != "replicas")
+        )
 
     def _blind_spots(self, servers: tuple[str, ...]) -> Iterator[Problem]:
         facts, transport = self._facts, self._facts.node.transport
@@ -73,7 +72,6 @@ class ProblemList:
                 title="The broker refuses the dashboard" if refusal or expired else "The broker is not reachable",
                 since_s=facts.polled_s or 0.0,
                 error=str(refusal or f"No server answers at {transport.url}.")[:1000],
-                view=VIEW,
                 own_remedy="Check the dashboard's credentials." if refusal or expired else "",
                 causes=(f"expired/{facts.node.name}",),
             )
@@ -82,17 +80,15 @@ class ProblemList:
                 key="unreadable/",
                 title="The dashboard cannot read all facts",
                 error="\n".join(f"{source}: {error[:500]}" for source, error in errors.items()),
-                view=VIEW,
                 causes=servers,
             )
         if error := facts.errors.get("Notifications"):
-            yield Problem(key="unreadable/webhook", title="Notifications cannot be posted", error=error, view=VIEW)
+            yield Problem(key="unreadable/webhook", title="Notifications cannot be posted", error=error)
         if abs(ahead_s := facts.broker.cluster.clock_ahead_s) > MAX_SKEW_S:
             yield Problem(
                 key="unreadable/clock",
                 title="The dashboard's clock differs from the broker's clock",
                 error=f"It is {abs(ahead_s):.0f} s {'ahead' if ahead_s > 0 else 'behind'}.",
-                view=VIEW,
                 own_remedy="Synchronize the clocks.",
             )
 

@@ -151,8 +151,8 @@ class ClusterResizer:
     def _check_files(self, survey: ClusterSurvey) -> None:
         """Require that the previous change has reached all machines, so that exactly the members accept each other."""
         for name in self._staying:
-            if drift := next(settings_drift(self._realm, name, survey.settings[name]), None):
-                raise Busy(f"{drift.problem} {drift.remedy}")
+            if drift := settings_drift(self._realm, name, survey.settings[name]):
+                raise Busy(" ".join(drift))
 
     def _check_settled(self, survey: ClusterSurvey) -> None:
         if streams := survey.unsettled_streams():

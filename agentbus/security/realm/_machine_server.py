@@ -151,6 +151,11 @@ class MachineServer:
     def __init__(self, folder: Path, repair: StoreRepair | None = None) -> None:
         self._folder, self._repair = folder, repair
         self._process: ChildProcess | None = None  # the last server that has accepted connections
+        self._relay: LogRelay | None = None  # the log of the last server
+
+    def write_failed(self) -> bool:
+        """Return whether the disk has refused a write since nats-server last started."""
+        return self._relay is not None and self._relay.write_failed.is_set()
 
     async def check(self, config: str) -> None:
         """Raise `ConfigurationError` if nats-server would reject a configuration."""
@@ -188,6 +193,7 @@ class MachineServer:
             process = launch_server(binary, self._folder, f"{UNPACKED}/server.conf", None, stop_s=STOP_S)
             assert process.stdout is not None
             async with LogRelay(process.stdout) as relay, process:
+                self._relay = relay
                 if await until_listening(process, self._folder / UNPACKED):
                     self._process = process
                     started(process.pid)

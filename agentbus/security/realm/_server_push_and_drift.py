@@ -1,4 +1,4 @@
-"""Push the operator's changes to the running servers, and detect drift between the servers and the realm's folder.
+"""Push the operator's changes to the running servers, and check whether a server runs with its current files.
 
 The requests use the system account, and a new JWT or certificate takes effect at once.
 
@@ -11,10 +11,10 @@ from __future__ import annotations
 import asyncio
 import json
 import secrets
-from collections.abc import AsyncGenerator, Collection, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from datetime import datetime
-from typing import Any, NamedTuple
+from typing import Any
 
 from ...errors import ConfigurationError, NotConnected, ServerFailed, StorageFailed, Unauthorized
 from ...messaging._durable._realm_event_history import history_spec
@@ -26,10 +26,9 @@ from . import _server_config as server_files
 from ._account_jwts import SYSTEM_S, system_account_jwt
 from ._certificates import end_of
 from ._identity_issuer import OPERATOR_NODE, Wanted, issue
-from ._jwt import decode, revocations
+from ._jwt import decode
 from ._machine_files import TAG, MachineFile
 from ._operator_folder import RealmFolder
-from ._server_folders import host_of
 
 QUIET_S = 2.0
 """Seconds without a further answer after which the missing servers count as stopped. Busy servers answer late."""
@@ -270,76 +269,18 @@ async def ask(
     return answers
 
 
-class Drift(NamedTuple):
-    """A difference between a running server and the realm's folder. An empty remedy means that a push removes it."""
-
-    kind: str
-    problem: str
-    remedy: str = ""
-
-
-async def server_drift(realm: RealmFolder, now_s: int, timeout_s: float) -> list[Drift]:
-    """Ask all servers for their accounts and settings. Raises `NotConnected` if no server answers."""
-    accounts = (realm.public.account, realm.offline("streams", Kind.ACCOUNT).public)
-    subjects = ["$SYS.REQ.SERVER.PING.VARZ", *(f"$SYS.REQ.ACCOUNT.{account}.INFO" for account in accounts)]
-    settings, users, streams = await ask_servers(realm, subjects, now_s, timeout_s)
-    wanted_users, wanted_streams = decode(realm.account_jwt(now_s)), decode(realm.streams_jwt(now_s))
-    hosts = {realm.state.server_name(number): host_of(url) for number, url in realm.state.server_urls.items()}
-    found = [
-        Drift("server", f"Server {name} does not answer.", f"Start it on {hosts[name]}.")
-        for name in missing_servers(realm, [*settings])
-    ]
-    for name in sorted(settings):
-        found += settings_drift(realm, name, settings[name])
-        if jwt := users.get(name, {}).get("jwt"):
-            found += _users_drift(name, decode(jwt), wanted_users)
-        if jwt := streams.get(name, {}).get("jwt"):
-            found += _streams_drift(name, decode(jwt), wanted_streams)
-    return found
-
-
-def _users_drift(server: str, claims: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[Drift]:
-    scopes = {scope["key"]: scope["template"] for scope in claims["nats"].get("signing_keys", ())}
-    roles = {scope["role"] for scope in wanted["nats"]["signing_keys"] if scopes.get(scope["key"]) != scope["template"]}
-    if roles:
-        yield Drift(
-            "permissions", f"Server {server} has outdated permissions for the roles {', '.join(sorted(roles))}."
-        )
-    if missing := revocations(wanted).keys() - revocations(claims).keys():
-        yield Drift("permissions", f"Server {server} still accepts revoked keys: {', '.join(sorted(missing))}.")
-    if missing := _subjects(wanted, "imports") - _subjects(claims, "imports"):
-        yield Drift("exports", f"On server {server}, the nodes' account does not import {', '.join(sorted(missing))}.")
-
-
-def _streams_drift(server: str, claims: Mapping[str, Any], wanted: Mapping[str, Any]) -> Iterator[Drift]:
-    if missing := _subjects(wanted, "exports") - _subjects(claims, "exports"):
-        yield Drift(
-            "exports", f"On server {server}, the streams' account does not export {', '.join(sorted(missing))}."
-        )
-    has, needs = (each["nats"]["limits"]["disk_storage"] for each in (claims, wanted))
-    if 0 <= has < needs:
-        yield Drift("server", f"Server {server} allows the streams {has:,} bytes instead of {needs:,}.")
-
-
-def _subjects(claims: Mapping[str, Any], kind: str) -> set[str]:
-    return {each["subject"] for each in claims["nats"].get(kind, ())}
-
-
-def settings_drift(realm: RealmFolder, server: str, running: Mapping[str, Any]) -> Iterator[Drift]:
-    """Find files of a server that have changed since the server read them."""
+def settings_drift(realm: RealmFolder, server: str, running: Mapping[str, Any]) -> tuple[str, str] | None:
+    """If a server's files have changed since the server read them, return the difference and the remedy."""
     number = server.rpartition("-")[2]
     if not number.isdecimal() or not 1 <= int(number) <= len(realm.public.urls):
-        return  # An administrator has added or renamed this server.
+        return None  # An administrator has added or renamed this server.
     if int(number) not in realm.state.server_urls:
-        yield Drift("server", f"Server {server} was retired, but is still running.", "Stop it.")
-        return
+        return f"Server {server} was retired, but is still running.", "Stop it."
     if realm.state.machines and (tags := {tag for tag in running.get("tags", ()) if tag.startswith(TAG)}):
         file = realm.folder / realm.state.machine_files[int(number)]
         if not tags <= {*server_files.tags_of(MachineFile.load(file).files["server.conf"])}:
-            yield Drift(
-                "server", f"Server {server} runs an outdated machine file.", f"Copy {file} to its machine again."
-            )
-        return
+            return f"Server {server} runs an outdated machine file.", f"Copy {file} to its machine again."
+        return None
     path = realm.server(int(number)) / "server.conf"
     changed = server_files.differing_limits(read_secret(path, "create one with agentbus realm init"), running)
     until = running.get("tls_cert_not_after")
@@ -347,4 +288,5 @@ def settings_drift(realm: RealmFolder, server: str, running: Mapping[str, Any]) 
         changed.append("certificate")
     if changed:
         problem = f"Server {server} runs with settings that differ from its files: {', '.join(changed)}."
-        yield Drift("server", problem, f"Restart it with the present files of {realm.folder / 'servers'}.")
+        return problem, f"Restart it with the present files of {realm.folder / 'servers'}."
+    return None

@@ -21,13 +21,18 @@ def free_bytes(folder: Path) -> int:
     return usage.total - usage.used if os.name == "posix" and os.geteuid() == 0 else usage.free
 
 
+def is_full(folder: Path, *, was_full: bool) -> bool:
+    """Return whether a folder's disk counts as full."""
+    return free_bytes(folder) < (ENOUGH_BYTES if was_full else FULL_BYTES)
+
+
 async def wait_if_full(folder: Path, *, write_failed: bool = False) -> bool:
     """Return whether the disk was full. If it was, first wait until it has enough space again."""
-    if not write_failed and free_bytes(folder) >= FULL_BYTES:
+    if not write_failed and not is_full(folder, was_full=False):
         return False
     remedy = f"free at least {ENOUGH_BYTES >> 20} MiB. The server then recovers by itself"
     get_logger("agentbus.machine").error("the disk is full or refuses writes", folder=str(folder), remedy=remedy)
-    while free_bytes(folder) < ENOUGH_BYTES:  # noqa: ASYNC110 - there is no event for free space
+    while is_full(folder, was_full=True):  # noqa: ASYNC110 - there is no event for free space
         await asyncio.sleep(POLL_S)
     return True
 

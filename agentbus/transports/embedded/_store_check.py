@@ -33,6 +33,8 @@ from ._server_launcher import launch_server, until_listening
 
 STORE = "jetstream"
 """The store's folder in a data folder."""
+LOSSES = f"{STORE}/lost-messages.txt"
+"""Lists the damage with which the server has run. Once nats-server has cut a block off, no check finds it again."""
 START_S = 30.0
 _LENGTH_MASK = (1 << 31) - 1
 """A record starts with its length in four bytes, of which the highest bit is a flag."""
@@ -94,6 +96,13 @@ def preserve_blocks(data: Path, blocks: Iterable[BadBlock]) -> None:
             log.warning("a file of the store ends in an incomplete write, so messages may be missing", **fields)
         else:
             log.error("the server runs with a damaged store", **fields, remedy="check the disk, and restore a backup")
+            _record_loss(data / LOSSES, f"bad records in {block.stream.name}")
+
+
+def _record_loss(file: Path, finding: str) -> None:
+    with suppress(OSError):  # A broken disk may refuse the write.
+        known = file.read_bytes().splitlines() if file.exists() else []
+        replace_file(file, b"\n".join(sorted({*known, finding.encode()})))
 
 
 @asynccontextmanager

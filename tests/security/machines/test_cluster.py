@@ -6,10 +6,11 @@ import signal
 import pytest
 from structlog.testing import capture_logs
 
+from agentbus._inspection._server_drift import server_drift
 from agentbus.errors import Busy
 from agentbus.security import KeyPair
 from agentbus.security.realm._operator_folder import join_key, replace_join_key
-from agentbus.security.realm._server_push_and_drift import ask_servers, server_drift
+from agentbus.security.realm._server_push_and_drift import ask_servers
 from agentbus.security.realm._site_folders import make_hub
 from bench._harness.machine_fleet import DAY_S, Fleet, eventually, now
 from bench._harness.nats_server import free_port
@@ -58,7 +59,7 @@ async def test_machine_restarts_its_server_and_a_changed_file_locks_out_a_stolen
 
 async def test_doctor_finds_an_outdated_machine_file_and_the_copy_makes_a_hub(fleet):
     async def problems():
-        return [drift.problem for drift in await server_drift(fleet.realm, now(), 5.0)]
+        return [drift.description for drift in await server_drift(fleet.realm, now(), 5.0)]
 
     await fleet.admitted("member")
     fleet.realm.renew(now())

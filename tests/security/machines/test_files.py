@@ -215,7 +215,7 @@ def test_new_host_name_reaches_the_configuration_of_sites(three, capsys):
 def test_doctor_reports_only_a_clock_that_is_certainly_wrong():
     times = {"early": "00:00:07", "right": "00:00:11.123456789", "slow-reply": "00:00:15", "late": "00:10:14"}
     reports = {name: {"now": f"1970-01-01T{time}Z"} for name, time in times.items()}
-    assert [finding.problem for finding in clock_findings(reports, 10.0, 14.0)] == [
+    assert [finding.description for finding in clock_findings(reports, 10.0, 14.0)] == [
         "The clock of server early differs from this computer's clock by at least 3 s.",
         "The clock of server late differs from this computer's clock by at least 600 s.",
     ]

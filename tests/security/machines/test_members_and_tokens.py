@@ -125,7 +125,7 @@ async def test_existing_conflict_renews_and_is_reported(fleet):
     for held in (host, named):
         await fleet.renew(held, fresh=KeyPair.create())
     (finding,) = [each async for each in member_findings(fleet.realm, now())]
-    assert finding.problem.startswith("Node door has the name of an agent of hall")
+    assert finding.description.startswith("Node door has the name of an agent of hall")
 
 
 async def test_show_lists_every_key_that_can_get_in(fleet, run, tmp_path, monkeypatch):
@@ -143,7 +143,7 @@ async def test_show_lists_every_key_that_can_get_in(fleet, run, tmp_path, monkey
         pass
 
     (finding,) = [each async for each in member_findings(fleet.realm, now())]
-    assert "lacks the nodes late," in finding.problem
+    assert "lacks the nodes late," in finding.description
     listed = await keys(run)
     assert [
         tuple(listed[held.pair.public][field] for field in ("node", "state", "agents", "token"))

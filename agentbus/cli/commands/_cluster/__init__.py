@@ -5,7 +5,8 @@ changed while they are in use, and the command never lowers a setting.
 
 With identities, give DIR or an operator's identity. The exit status is 1 if a server or stream is offline, a replica is
 behind or damaged, or a stream has fewer replicas than the cluster allows, up to three. A damaged replica has fewer
-messages than another replica in the same range.
+messages than another replica in the same range. A server with a full disk or a damaged store also causes status 1. The
+realm's other problems, such as a nearly full stream or failing calls, are warnings and do not change the status.
 
 OFFLINE names the servers whose replicas are offline. --replicas also waits for the replicas of the consumers. Each
 server needs room for the whole limit of each stream that it holds. Copying continues after an interruption, and you can
@@ -19,12 +20,15 @@ from __future__ import annotations
 
 import asyncio
 from argparse import ArgumentParser, ArgumentTypeError, Namespace
+from collections.abc import Iterator
 from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
 
+from agentbus._inspection._broker_observer import BrokerObserver
 from agentbus._inspection._cluster_state import ClusterState, StreamStatus, incomplete_streams, read_cluster
-from agentbus._inspection._replica_damage import ReplicaDamage
+from agentbus._inspection._problem_collector import current_problems, read_once
+from agentbus._inspection._problem_tracking import Problem
 from agentbus.errors import StorageFailed, Unauthorized
 from agentbus.transports._restore_check import refuse_partial_restore
 
@@ -37,6 +41,10 @@ from ._stream_changes import apply_changes, planned_changes, until_current
 
 TIMEOUT_S = 10.0
 """JetStream waits for several seconds before it lists a stream as unavailable."""
+REPORTS_S = 2.0
+"""Seconds to wait for the first report. Healthy servers and nodes without agents send none."""
+FAILURES = ("server", "unavailable", "replicas", "damaged", "uncompared", "disk", "store")
+"""The kinds of problems that cause status 1. Scripts use the status to decide whether they may stop the next server."""
 
 
 def configure(parser: ArgumentParser) -> None:
@@ -87,34 +95,28 @@ def _stream_size(text: str) -> tuple[str, int]:
 
 def execute(arguments: Namespace) -> int:
     try:
-        realm, state, copying, damage = asyncio.run(_change_and_read(arguments))
+        realm, broker, found = asyncio.run(_change_and_read(arguments))
     except Unauthorized as error:
         if arguments.folder is None and arguments.identity is None:
             raise
         remedy = "Use an operator's identity. If an earlier version created the realm, run agentbus realm push DIR."
         raise Unauthorized(f"{str(error).rstrip('.')}. {remedy}") from None
-    problems = _problems(state, arguments)
-    problems += [f"{each.title}. {each.error} {each.remedy}" for each in damage.problems()]
-    if copying:
-        problems.append(
-            f"Some replicas of these streams are not current yet: {', '.join(copying)}. Do not stop a server until "
-            "they are current."
-        )
-    for server in sorted({name for each in state.streams if each.name in copying for name in each.silent}):
-        problems.append(
-            f"Server {server} is up, but some of its replicas do not answer. If its log shows a write error, restart "
-            "this server, and only this one."
-        )
+    state = broker.cluster
+    problems = [state.error] if state.error else []
+    problems += [_sentences(each, state, arguments) for each in found if each.kind in FAILURES]
+    warnings = [_sentences(each, state, arguments) for each in found if each.kind not in FAILURES]
+    unread = broker.blind_spots().items()
+    warnings += [f"{parts} could not be checked: {error}" for error, parts in unread if error != state.error]
     if arguments.json:
         servers, streams = [*map(asdict, state.servers)], [*map(asdict, state.streams)]
-        record({"realm": realm, "servers": servers, "streams": streams, "problems": problems})
+        record({"realm": realm, "servers": servers, "streams": streams, "problems": problems, "warnings": warnings})
     else:
         rows = [(each.name, "online" if each.online else "offline", each.version, each.host) for each in state.servers]
         table(("SERVER", "STATE", "VERSION", "HOST"), rows)
         line("")
         columns = ("STREAM", "SIZE", "LIMIT", "REPLICAS", "LEADER", "OFFLINE", "LAG")
         table(columns, [*map(_row, state.streams)], numbers=("SIZE", "LIMIT", "REPLICAS", "LAG"))
-        for problem in (*damage.notes(), *problems):
+        for problem in (*broker.damage.notes(), *problems, *(f"warning: {text}" for text in warnings)):
             note(problem)
         if state.streams and not problems:
             note("All servers are online, and all replicas are current.")
@@ -123,8 +125,8 @@ def execute(arguments: Namespace) -> int:
     return 1 if problems else 0
 
 
-async def _change_and_read(arguments: Namespace) -> tuple[str, ClusterState, list[str], ReplicaDamage]:
-    """Return the realm's name, its state, the streams that are still being copied, and the damage to the others."""
+async def _change_and_read(arguments: Namespace) -> tuple[str, BrokerObserver, list[Problem]]:
+    """Return the realm's name, the state of its broker, and its problems."""
     timeout_s = arguments.timeout
     async with operator_link(arguments, arguments.wait if arguments.replicas else 0.0) as (link, realm, urls):
         await refuse_partial_restore(link.transport, realm)
@@ -138,10 +140,14 @@ async def _change_and_read(arguments: Namespace) -> tuple[str, ClusterState, lis
             if arguments.replicas:
                 await until_current(link, state, read_state, timeout_s, arguments.wait)
             state = await read_state()
+        broker = BrokerObserver(link, realm, None, timeout_s)
+        broker.cluster = state
+        parts = ("Durable names", "Sites") if not state.error and all(each.leader for each in state.streams) else ()
+        services, reports = await read_once(link, realm, broker, parts, min(timeout_s, REPORTS_S))
         copying = [] if state.offline else await incomplete_streams(link, state, timeout_s)
-        damage, copied = ReplicaDamage(link), [each for each in state.streams if each.name not in copying]
-        await damage.compare(replace(state, streams=copied), 3 * timeout_s)
-        return realm, state, copying, damage
+        copied = [each for each in state.streams if each.name not in copying]
+        await broker.damage.compare(replace(state, streams=copied), 3 * timeout_s)
+        return realm, broker, current_problems(broker, services, reports, _copying_problems(state, copying))
 
 
 def _row(stream: StreamStatus) -> tuple[str, ...]:
@@ -152,11 +158,24 @@ def _row(stream: StreamStatus) -> tuple[str, ...]:
     return stream.name, sized(stream.bytes), limit, *replication
 
 
-def _problems(state: ClusterState, arguments: Namespace) -> list[str]:
-    problems = [state.error] if state.error else []
-    problems += state.outages
-    problems += [f"Stream {each.name} is unavailable. Start its servers." for each in state.streams if not each.leader]
-    if few := ", ".join(stream.name for stream in state.underreplicated):
-        command = cluster_command(arguments, state.wanted_replicas)
-        problems.append(f"These streams have fewer than {state.wanted_replicas} replicas: {few}. Run: {command}")
-    return problems
+def _copying_problems(state: ClusterState, copying: list[str]) -> Iterator[Problem]:
+    if copying:
+        yield Problem(
+            key="uncompared/copying",
+            title=f"Some replicas of these streams are not current yet: {', '.join(copying)}",
+            count=len(copying),
+            own_remedy="Do not stop a server until they are current.",
+        )
+    for server in sorted({name for each in state.streams if each.name in copying for name in each.silent}):
+        yield Problem(
+            key=f"server/{server}",
+            title=f"Server {server} is up, but some of its replicas do not answer",
+            own_remedy="If its log shows a write error, restart this server, and only this one.",
+            causes=(f"disk/{server}", f"store/{server}"),
+        )
+
+
+def _sentences(problem: Problem, state: ClusterState, arguments: Namespace) -> str:
+    if problem.kind == "replicas":
+        return f"{problem.description} Run: {cluster_command(arguments, state.wanted_replicas)}"
+    return f"{problem.description} {problem.remedy}"

@@ -1,8 +1,8 @@
 """Check a realm, for example after an upgrade, and show how to fix each problem. The command changes nothing.
 
 The command checks the servers, the uplinks of sites, the settings and replicas of the streams, and the agentbus version
-of each node. It also finds damaged replicas, backlogs without a subscriber, events that are about to be dropped, and
-singletons that run nowhere.
+of each node. It also finds failing calls, stuck handlers, full disks, damaged stores and replicas, streams that will
+soon refuse writes, backlogs without a subscriber, events that are about to be dropped, and singletons that run nowhere.
 
 With DIR, it also checks the servers' permissions, account exports and configuration, the streams and credentials of
 sites, and the certificates and long-lived identities that expire within 30 days. It suggests batch signatures if all
@@ -25,16 +25,17 @@ import re
 from argparse import ArgumentParser, Namespace
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
-from dataclasses import asdict
 from pathlib import Path
 from time import time
 from typing import TYPE_CHECKING, Any
 
 from agentbus import __version__
 from agentbus._inspection._broker_observer import PARTS, BrokerObserver
-from agentbus._inspection._broker_problems import current_causes
+from agentbus._inspection._broker_problems import MAJORITY
 from agentbus._inspection._cluster_state import list_streams
 from agentbus._inspection._discovery import Census, Service, read_services
+from agentbus._inspection._problem_collector import current_problems, read_once
+from agentbus._inspection._problem_tracking import Problem, setup_problem
 from agentbus._inspection._queries import CommandConnection
 from agentbus._text._terminal_escaping import shell_command
 from agentbus.errors import ConfigurationError, DeadlineExceeded, NoResponders, StorageFailed, Unauthorized
@@ -52,7 +53,6 @@ from ..._common_options import add_link, seconds
 from ..._error_output import printable
 from ..._operator_connection import cluster_command, operator_link, realm_folder
 from ..._output import line, note, record
-from ._diagnosis import Diagnosis
 from ._expiry_checks import connection_findings, findings_beside_machines, folder_findings, identity_findings
 from ._gateway_checks import gateway_findings
 from ._isolation_checks import realm_rollup_findings, rollup_findings, uplink_findings
@@ -63,11 +63,21 @@ if TYPE_CHECKING:
     from agentbus.security._credentials import RealmFile
 
 TIMEOUT_S = 2.0
-_INCOMPLETE_RESTORE = Diagnosis(
+_INCOMPLETE_RESTORE = setup_problem(
     "stream",
     "A restore from a backup is still running, or was interrupted.",
     "Start no node and no enroller. If the restore was interrupted, run the same agentbus restore command again.",
 )
+_CHECK_SERVERS = "Check that the servers run and have free disk space, and read their logs."
+_AREAS = {
+    "disk": "server",
+    "store": "server",
+    "stream_full": "stream",
+    "Agents": "node",
+    "Durable names": "durable",
+    "Expiry dates": "expiry",
+}
+"""The area of a problem, by its kind or else by its source."""
 LIST_S = 10.0
 """JetStream waits for several seconds before it lists a stream as unavailable."""
 
@@ -91,27 +101,37 @@ def configure(parser: ArgumentParser) -> None:
 
 
 def execute(arguments: Namespace) -> int:
-
     return asyncio.run(diagnose(arguments))
 
 
 async def diagnose(arguments: Namespace) -> int:
     """Print all findings, and return the exit status."""
     findings = _check_folder(arguments) if arguments.folder else _check_link(arguments)
-    count = 0
-    async for finding in findings:
-        count += 1
+    printed: set[str] = set()
+    async for problem in findings:
+        if problem.key in printed:  # For example, two checks notice a stopped server.
+            continue
+        printed.add(problem.key)
         if arguments.json:
-            record(asdict(finding))
+            record({"kind": _area(problem), "problem": problem.description, "remedy": problem.remedy})
         else:
-            line(f"{finding.kind}: {printable(finding.problem)}")
-            line(f"  remedy: {finding.remedy}")
-    if not count:
+            line(f"{_area(problem)}: {printable(problem.description)}")
+            line(f"  remedy: {printable(problem.remedy)}")
+    if not printed:
         note(f"The checks found nothing that agentbus {__version__} lacks.")
-    return 1 if count else 0
+    return 1 if printed else 0
 
 
-async def _check_link(arguments: Namespace) -> AsyncIterator[Diagnosis]:
+def _area(problem: Problem) -> str:
+    """Return the ``kind`` in the output, which is coarser than the kind of the problem."""
+    if problem.kind == "setup":
+        return problem.key.split("/")[1]
+    if problem.kind.startswith("entity_"):
+        return "durable"
+    return _AREAS.get(problem.kind) or _AREAS.get(problem.definition.source, "server")
+
+
+async def _check_link(arguments: Namespace) -> AsyncIterator[Problem]:
     realm, identity = arguments.realm, arguments.identity
     specs = [log_spec(realm, StreamLimits()), dead_spec(realm, StreamLimits())]
     starter = "a node of this version that uses durable events"
@@ -128,17 +148,20 @@ async def _check_link(arguments: Namespace) -> AsyncIterator[Diagnosis]:
         if await _is_being_restored(link, realm, arguments.timeout):
             yield _INCOMPLETE_RESTORE
             return
+        problems, storage_works = await _collect(link, realm, identity and identity.credentials.realm, arguments)
+        for finding in problems:
+            yield finding
+        if not storage_works:
+            return
         if identity is not None:
             for finding in connection_findings(link.transport, identity.site):
                 yield finding
-            with suppress(StorageFailed, Unauthorized):  # `_check_broker` reports these.
+            with suppress(StorageFailed, Unauthorized):  # `_collect` reports these.
                 for finding in rollup_findings(await list_streams(link, realm, arguments.timeout)):
                     yield finding
         elif not link.transport.url.startswith(("embedded:", "memory:")):
             note(f"Client pings were not checked, because a client cannot read a server's settings. {PING_ADVICE}")
         async for finding in _check_streams(link, realm, specs, starter, arguments.timeout, required=False, push=push):
-            yield finding
-        async for finding in _check_broker(link, realm, identity and identity.credentials.realm, arguments):
             yield finding
         if identity is not None:
             for finding in gateway_findings(await _services(link, arguments.timeout), realm):
@@ -147,9 +170,10 @@ async def _check_link(arguments: Namespace) -> AsyncIterator[Diagnosis]:
             yield finding
 
 
-async def _check_folder(arguments: Namespace) -> AsyncIterator[Diagnosis]:
+async def _check_folder(arguments: Namespace) -> AsyncIterator[Problem]:
+    from agentbus._inspection._server_drift import server_drift
     from agentbus.security.enroller._stream_specs import entity_specs, stream_specs
-    from agentbus.security.realm._server_push_and_drift import ask_servers, server_drift
+    from agentbus.security.realm._server_push_and_drift import ask_servers
 
     configure_logs("error")
     realm, now_s, timeout_s = realm_folder(arguments), int(time()), arguments.timeout
@@ -157,8 +181,8 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Diagnosis]:
     for finding in folder_findings(realm):  # These come first, because they may be why no server can be reached.
         yield finding
     push = f"Run: {shell_command('agentbus', 'realm', 'push', folder)}"
-    for kind, problem, remedy in await server_drift(realm, now_s, timeout_s):
-        yield Diagnosis(kind, problem, remedy or push)
+    for finding in await server_drift(realm, now_s, timeout_s):
+        yield finding
     asked_s = time()
     (settings,) = await ask_servers(realm, ["$SYS.REQ.SERVER.PING.VARZ"], now_s, timeout_s)
     for finding in (*clock_findings(settings, asked_s, time()), *ping_findings(settings, folder)):
@@ -166,6 +190,11 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Diagnosis]:
     async with operator_link(arguments) as (link, name, _):
         if await _is_being_restored(link, name, timeout_s):
             yield _INCOMPLETE_RESTORE
+            return
+        problems, storage_works = await _collect(link, name, realm.public, arguments)
+        for finding in problems:
+            yield finding
+        if not storage_works:
             return
         services = await _services(link, timeout_s)
         if realm.state.machines:
@@ -184,8 +213,6 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Diagnosis]:
         ):
             yield finding
         for finding in (*await realm_rollup_findings(link, realm, timeout_s), *uplink_findings(realm)):
-            yield finding
-        async for finding in _check_broker(link, name, realm.public, arguments):
             yield finding
         for finding in gateway_findings(services, name):
             yield finding
@@ -213,33 +240,34 @@ async def _is_being_restored(link: CommandConnection, realm: str, timeout_s: flo
     return False
 
 
-async def _check_broker(
+async def _collect(
     link: CommandConnection, realm: str, realm_file: RealmFile | None, arguments: Namespace
-) -> AsyncIterator[Diagnosis]:
-    """Report what the observer of the broker finds. With a realm's folder, the servers have been checked already."""
+) -> tuple[list[Problem], bool]:
+    """Return the realm's current problems, and whether the storage works well enough for the checks of the setup."""
     if not isinstance(link.transport, NatsTransport):
-        return
-    broker = BrokerObserver(link, realm, realm_file, max(arguments.timeout, LIST_S))
-    services, _ = await asyncio.gather(_services(link, arguments.timeout, "STATS"), broker.read(PARTS[:3]))
-    if link.transport.was_denied("$SRV.STATS"):
-        yield _not_permitted("The subscribers of durable names", "$SRV.STATS", realm_folder=False)
-    for error, parts in broker.blind_spots().items():
-        if broker.denied:
-            yield _not_permitted(parts, "the JetStream API", realm_folder=bool(arguments.folder))
-        elif link.transport.clustered:  # `_check_streams` reports a single server without JetStream.
-            yield Diagnosis("server", f"{parts} could not be checked. {error}", "Read the servers' logs.")
-    state = broker.cluster
-    await broker.damage.compare(state, 3 * max(arguments.timeout, LIST_S))
+        return [], True
+    timeout_s = max(arguments.timeout, LIST_S)
+    broker = BrokerObserver(link, realm, realm_file, timeout_s)
+    services, reports = await read_once(link, realm, broker, PARTS[:3], arguments.timeout)
+    state, disk_full = broker.cluster, any(each.kind == "disk" for each in reports)
+    await broker.damage.compare(state, 3 * timeout_s)
     for text in broker.damage.notes():
         note(text)
-    for stream in state.underreplicated:
-        problem = f"Stream {stream.name} has only {stream.replicas} of {state.wanted_replicas} replicas."
-        yield Diagnosis("stream", problem, f"Run: {cluster_command(arguments, state.wanted_replicas)}")
-    reported = {"replicas/", *(f"server/{each.name}" for each in state.servers if arguments.folder and not each.online)}
-    for found in current_causes(broker, [each for each in services if each.realm == realm], time()):
-        if found.key not in reported:
-            kind = {"Durable names": "durable", "Agents": "durable"}.get(found.definition.source, "server")
-            yield Diagnosis(kind, f"{found.summary}. {found.error}".strip(), found.remedy)
+    problems = [each for each in current_problems(broker, services, reports) if each.kind != "replicas"]
+    for stream in state.underreplicated:  # Scripts expect one line for each stream.
+        sentence = f"Stream {stream.name} has only {stream.replicas} of {state.wanted_replicas} replicas."
+        problems.append(setup_problem("stream", sentence, f"Run: {cluster_command(arguments, state.wanted_replicas)}"))
+    denials = {broker.unreadable[part] for part in broker.denied}
+    for error, parts in broker.blind_spots().items():
+        if error in denials:
+            subject = "$SRV.STATS" if parts == "Agents" else "the JetStream API"
+            problems.append(_not_permitted(parts, subject, realm_folder=bool(arguments.folder)))
+        elif link.transport.clustered and not disk_full:  # `_check_streams` reports a single server.
+            problems.append(setup_problem("server", f"{parts} could not be checked. {error}", _CHECK_SERVERS))
+    if disk_full or any(each.key == MAJORITY for each in problems):
+        note("The remaining checks need working storage. Fix the problems below, and run this command again.")
+        return problems, False
+    return problems, True
 
 
 async def _check_streams(
@@ -251,7 +279,7 @@ async def _check_streams(
     *,
     required: bool,
     push: str,
-) -> AsyncIterator[Diagnosis]:
+) -> AsyncIterator[Problem]:
     """Compare streams with their specs. `starter` is the program that creates and updates the streams.
 
     `push` explains how to push a realm with identities, and is empty for other realms.
@@ -265,46 +293,48 @@ async def _check_streams(
             answer = json.loads((await link.ask(subject, b"", None, timeout_s=timeout_s))[0])
         except NoResponders:
             problem = "JetStream does not answer, so durable events and buckets cannot work."
-            yield Diagnosis("server", problem, "Enable JetStream for this account, and restart the server.")
+            yield setup_problem("server", problem, "Enable JetStream for this account, and restart the server.")
             return
-        except (Unauthorized, DeadlineExceeded):
-            yield _not_permitted(f"Stream {spec.name}", subject, realm_folder=required)
+        except (Unauthorized, DeadlineExceeded) as error:
+            denied = isinstance(link.transport, NatsTransport) and link.transport.was_denied(subject)
+            if denied or isinstance(error, Unauthorized):
+                yield _not_permitted(f"Stream {spec.name}", subject, realm_folder=required)
+            else:
+                yield setup_problem("server", f"Stream {spec.name} does not answer.", _CHECK_SERVERS)
             continue
         if "config" in answer:
             configs[spec.name] = answer["config"]
             if changes := sorted(needed_changes(spec, answer["config"]).keys() - {"max_age", "metadata"}):
-                yield Diagnosis("stream", f"Stream {spec.name} has outdated settings: {', '.join(changes)}.", start)
+                yield setup_problem("stream", f"Stream {spec.name} has outdated settings: {', '.join(changes)}.", start)
         elif answer["error"].get("err_code") != STREAM_MISSING:
             problem = f"Stream {spec.name} is not available: {answer['error'].get('description')}."
-            yield Diagnosis("server", problem, "Check that the servers run, and read their logs.")
+            yield setup_problem("server", problem, _CHECK_SERVERS)
         elif spec is history:
             problem = f"Stream {spec.name} does not exist, so failures and restarts are not recorded."
             remedy = "Start a node of this version with an agent, and leave 32 MiB of storage for the stream."
             if push or await _has_agents(link, realm, timeout_s):  # otherwise the first agent's node creates it
-                yield Diagnosis("stream", problem, push or remedy)
+                yield setup_problem("stream", problem, push or remedy)
         elif required:
             remedy = f"{start} If the stream is still missing, check that program's log for out-of-storage errors."
-            yield Diagnosis("stream", f"Stream {spec.name} does not exist.", remedy)
+            yield setup_problem("stream", f"Stream {spec.name} does not exist.", remedy)
     log, dead = log_spec(realm, StreamLimits()).name, dead_spec(realm, StreamLimits()).name
     log_s, dead_s = (configs.get(stream, {}).get("max_age", 0) / 1e9 for stream in (log, dead))
     if dead_s:
         remedy = start if set_by_older_node(dead_s, log_s) else f"Run: {removal_command(dead)}"
-        yield Diagnosis("stream", f"Dead letters in stream {dead} expire after {dead_s / 86400:g} days.", remedy)
+        yield setup_problem("stream", f"Dead letters in stream {dead} expire after {dead_s / 86400:g} days.", remedy)
 
 
 async def _has_agents(link: CommandConnection, realm: str, timeout_s: float) -> bool:
     return any(service.realm == realm for service in await _services(link, timeout_s))
 
 
-async def _services(link: CommandConnection, timeout_s: float, verb: str = "PING") -> list[Service]:
-    with suppress(Unauthorized):  # `_check_nodes` and `_check_broker` report this
-        return read_services(
-            (), await link.collect(f"$SRV.{verb}", timeout_s=timeout_s, census=Census(), required=True)
-        )
+async def _services(link: CommandConnection, timeout_s: float) -> list[Service]:
+    with suppress(Unauthorized):  # `_check_nodes` reports this.
+        return read_services((), await link.collect("$SRV.PING", timeout_s=timeout_s, census=Census(), required=True))
     return []
 
 
-async def _check_nodes(link: CommandConnection, realm: str, timeout_s: float) -> AsyncIterator[Diagnosis]:
+async def _check_nodes(link: CommandConnection, realm: str, timeout_s: float) -> AsyncIterator[Problem]:
     """Find nodes of an older version. Only nodes that host an agent answer."""
     try:
         answers = await link.collect("$SRV.PING", timeout_s=timeout_s, census=Census(), required=True)
@@ -321,14 +351,16 @@ async def _check_nodes(link: CommandConnection, realm: str, timeout_s: float) ->
     for node, version in nodes:
         if _numbers(version) < _numbers(__version__):
             runs = f"agentbus {version}" if version else "a version of agentbus before 0.2.0"
-            yield Diagnosis("node", f"Node {node} runs {runs}.", f"Upgrade it to {__version__}, and restart it.")
+            yield setup_problem("node", f"Node {node} runs {runs}.", f"Upgrade it to {__version__}, and restart it.")
 
 
-def _not_permitted(what: str, subject: str, *, realm_folder: bool) -> Diagnosis:
-    problem = f"{what} could not be checked, because a request to {subject} was refused or got no answer."
+def _not_permitted(what: str, subject: str, *, realm_folder: bool) -> Problem:
+    problem = f"{what} could not be checked, because a request to {subject} was refused."
     if realm_folder:
-        return Diagnosis("permissions", problem, "Fix the findings above, and run this command again.")
-    return Diagnosis("permissions", problem, "Run this command as an operator, or as a user that may publish there.")
+        return setup_problem("permissions", problem, "Fix the other findings, and run this command again.")
+    return setup_problem(
+        "permissions", problem, "Run this command as an operator, or as a user that may publish there."
+    )
 
 
 def _numbers(version: str) -> list[int]:

@@ -10,10 +10,9 @@ from datetime import datetime
 from time import time
 from typing import TYPE_CHECKING, Any
 
+from agentbus._inspection._problem_tracking import Problem
 from agentbus.transports._interface import Transport
 from agentbus.transports.nats._transport import NatsTransport
-
-from ._diagnosis import Diagnosis
 
 if TYPE_CHECKING:
     from agentbus.security._credentials import Credentials
@@ -21,14 +20,14 @@ if TYPE_CHECKING:
     from agentbus.security.realm._operator_folder import RealmFolder
 
 
-def identity_findings(credentials: Credentials) -> Iterator[Diagnosis]:
+def identity_findings(credentials: Credentials) -> Iterator[Problem]:
     """Check the dates in an identity file."""
     from agentbus.security._expiry_warnings import authority_expiry, identity_expiry
 
     return _findings([*authority_expiry(credentials.realm), *identity_expiry(credentials)])
 
 
-def connection_findings(transport: Transport, site: str) -> Iterator[Diagnosis]:
+def connection_findings(transport: Transport, site: str) -> Iterator[Problem]:
     """Check the certificate of the connected server."""
     from agentbus.security._expiry_warnings import server_expiry
 
@@ -36,7 +35,7 @@ def connection_findings(transport: Transport, site: str) -> Iterator[Diagnosis]:
         yield from _findings([server_expiry(transport.server_name, expires_s, site)])
 
 
-def folder_findings(realm: RealmFolder) -> Iterator[Diagnosis]:
+def folder_findings(realm: RealmFolder) -> Iterator[Problem]:
     """Check the dates in a realm's folder, except those of files that machine files have replaced."""
     from agentbus.security.realm._expiry_dates import enroller_expiry, folder_expiries, shared_certificate_expiry
 
@@ -47,7 +46,7 @@ def folder_findings(realm: RealmFolder) -> Iterator[Diagnosis]:
 
 def findings_beside_machines(
     realm: RealmFolder, settings: Iterable[Mapping[str, Any]], nodes: Collection[str]
-) -> Iterator[Diagnosis]:
+) -> Iterator[Problem]:
     """Check the files that machine files have replaced, if a running server or node still uses them.
 
     `settings` are the servers' ``VARZ`` reports, and `nodes` are the names of the running nodes.
@@ -62,10 +61,11 @@ def findings_beside_machines(
     yield from _findings(expiry for node, expiry in enroller_expiry(realm).items() if node in nodes)
 
 
-def _findings(expiries: Iterable[Expiry]) -> Iterator[Diagnosis]:
+def _findings(expiries: Iterable[Expiry]) -> Iterator[Problem]:
     from agentbus.security._expiry_warnings import date_of
 
     for expiry in expiries:
         if expiry.is_near(now_s := time()):
-            verb = "expired" if expiry.expires_s <= now_s else "expires"
-            yield Diagnosis("expiry", f"{expiry.subject} {verb} on {date_of(expiry.expires_s)}.", expiry.remedy)
+            kind, verb = ("expired", "expired") if expiry.expires_s <= now_s else ("expiry", "expires")
+            title = f"{expiry.subject} {verb} on {date_of(expiry.expires_s)}"
+            yield Problem(key=f"{kind}/{expiry.node or expiry.subject}", title=title, own_remedy=expiry.remedy)

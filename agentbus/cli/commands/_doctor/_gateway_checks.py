@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from agentbus._inspection._discovery import Service
+from agentbus._inspection._problem_tracking import Problem, setup_problem
 from agentbus._support._subjects import node_of
-
-from ._diagnosis import Diagnosis
 
 REMEDY = (
     "Enroll the node again with all of its agents and clients, and restart it: agentbus identity enroll FILE "
@@ -16,7 +15,7 @@ REMEDY = (
 )
 
 
-def gateway_findings(services: Iterable[Service], realm: str) -> Iterator[Diagnosis]:
+def gateway_findings(services: Iterable[Service], realm: str) -> Iterator[Problem]:
     for node in sorted({node_of(each.node) for each in services if each.realm == realm and each.unmarked_gateway}):
         problem = f"Node {node} has clients with users, but is not enrolled as a gateway, so ctx.user stays empty."
-        yield Diagnosis("node", problem, REMEDY)
+        yield setup_problem("node", problem, REMEDY)

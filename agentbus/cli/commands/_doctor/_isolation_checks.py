@@ -9,12 +9,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from agentbus._inspection._problem_tracking import Problem, setup_problem
 from agentbus._inspection._queries import CommandConnection
 from agentbus._text._terminal_escaping import shell_command
 from agentbus.errors import AgentBusError
 
 from ..._output import note
-from ._diagnosis import Diagnosis
 
 if TYPE_CHECKING:
     from agentbus.security.realm._operator_folder import RealmFolder
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 _JWT = re.compile(r"^eyJ\S+", re.MULTILINE)
 
 
-def rollup_findings(streams: Iterable[Mapping[str, Any]], site: str = "") -> Iterator[Diagnosis]:
+def rollup_findings(streams: Iterable[Mapping[str, Any]], site: str = "") -> Iterator[Problem]:
     """Report the streams that allow rollups. `streams` are replies to ``STREAM.INFO``."""
     for config in (stream["config"] for stream in streams if stream.get("config", {}).get("allow_rollup_hdrs")):
         where = f" at site {site}" if site else ""
@@ -33,10 +33,10 @@ def rollup_findings(streams: Iterable[Mapping[str, Any]], site: str = "") -> Ite
                 "The setting allow_msg_schedules forces rollups on, and cannot be switched off. Create the stream "
                 "again, for example with agentbus backup and agentbus restore."
             )
-        yield Diagnosis("stream", problem, remedy)
+        yield setup_problem("stream", problem, remedy)
 
 
-async def realm_rollup_findings(link: CommandConnection, realm: RealmFolder, timeout_s: float) -> list[Diagnosis]:
+async def realm_rollup_findings(link: CommandConnection, realm: RealmFolder, timeout_s: float) -> list[Problem]:
     """Report the members' streams that allow rollups, on the realm's servers and at each site."""
     from agentbus.security.enroller._stream_rollups import member_streams
 
@@ -45,7 +45,7 @@ async def realm_rollup_findings(link: CommandConnection, realm: RealmFolder, tim
             return json.loads((await link.ask(subject, b"", None, timeout_s=timeout_s))[0])
         return {}
 
-    findings: list[Diagnosis] = []
+    findings: list[Problem] = []
     for site in ("", *sorted(realm.state.sites)):
         api = f"$JS.{site}.API" if site else "$JS.API"
         streams = await asyncio.gather(*(info(f"{api}.STREAM.INFO.{name}") for name in member_streams(realm.state)))
@@ -55,7 +55,7 @@ async def realm_rollup_findings(link: CommandConnection, realm: RealmFolder, tim
     return findings
 
 
-def uplink_findings(realm: RealmFolder) -> Iterator[Diagnosis]:
+def uplink_findings(realm: RealmFolder) -> Iterator[Problem]:
     """Report the sites whose folder has credentials with other permissions than this version gives them."""
     from agentbus.security.realm._jwt import decode
     from agentbus.security.realm._site_permissions import link_permissions
@@ -68,7 +68,7 @@ def uplink_findings(realm: RealmFolder) -> Iterator[Diagnosis]:
             note(f"The permissions of site {site} were not checked, because {folder / 'users.creds'} cannot be read.")
         elif allowed != {*link_permissions(realm.public.realm, site)["users"].subscribe}:
             update = shell_command("agentbus", "site", "add", realm.folder, site, "--update")
-            yield Diagnosis(
+            yield setup_problem(
                 "permissions",
                 f"Site {site} has outdated credentials, so its members can overwrite keys in the hub's buckets, and a "
                 "member at the hub can delete the site's streams.",

@@ -6,12 +6,12 @@ from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from agentbus._inspection._problem_tracking import Problem, setup_problem
 from agentbus._text._terminal_escaping import shell_command
 from agentbus.errors import ConnectionFailed
 
 from .._realm._members import known_members
 from .._realm._older_enrollers import older_enroller_answers
-from ._diagnosis import Diagnosis
 
 if TYPE_CHECKING:
     from agentbus.security.realm._operator_folder import RealmFolder
@@ -24,7 +24,7 @@ BRIEF_PROBE_S = 0.5
 """Seconds for which the enrollers' replies are collected, unless a revoked token depends on the result."""
 
 
-async def member_findings(realm: RealmFolder, now_s: int) -> AsyncIterator[Diagnosis]:
+async def member_findings(realm: RealmFolder, now_s: int) -> AsyncIterator[Problem]:
     """Find nodes that can act as another node's agent, and the gaps that earlier releases have left."""
     from agentbus.security.realm._join_token_file import read_token_records
     from agentbus.security.realm._name_conflicts import conflicts
@@ -32,7 +32,7 @@ async def member_findings(realm: RealmFolder, now_s: int) -> AsyncIterator[Diagn
     known = await known_members(realm)
     for node, hosts in conflicts(known.admitted):
         revoke = shell_command("agentbus", "identity", "revoke", node, "--realm-dir", realm.folder)
-        yield Diagnosis(
+        yield setup_problem(
             "node",
             f"Node {node} has the name of an agent of {', '.join(hosts)}, so it can send as that agent.",
             f"Enroll the node under another name and with a new key. Then run: {revoke}",
@@ -40,14 +40,14 @@ async def member_findings(realm: RealmFolder, now_s: int) -> AsyncIterator[Diagn
     current = {each.key for each in known.admitted if each.role == "agent"} & {e.key for e in known.complete.members}
     registered = (*known.register.members, *known.register.former)
     if nodes := sorted({each.node for each in registered if each.names is None and each.key in current}):
-        yield Diagnosis(
+        yield setup_problem(
             "node",
             f"The register lacks the agents of {', '.join(nodes)}, so a new node could take an agent's name.",
             _RECORD_NOW,
         )
     names = {each.node for each in registered}
     if nodes := sorted({each.node for each in known.admitted if each.role == "agent" and each.node not in names}):
-        yield Diagnosis(
+        yield setup_problem(
             "node",
             f"The register lacks the nodes {', '.join(nodes)}, so a new node could take their names.",
             _RECORD_NOW,
@@ -55,7 +55,7 @@ async def member_findings(realm: RealmFolder, now_s: int) -> AsyncIterator[Diagn
     has_revoked = any(each.key in realm.state.revoked for each in read_token_records(realm))
     with suppress(ConnectionFailed):  # The other checks report unreachable servers.
         if await older_enroller_answers(realm, None if has_revoked else BRIEF_PROBE_S):
-            yield Diagnosis(
+            yield setup_problem(
                 "node",
                 "An older enroller is running. It lets a node take an agent's name, and accepts revoked join tokens.",
                 "Upgrade all enrollers.",

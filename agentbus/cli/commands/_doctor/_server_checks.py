@@ -9,11 +9,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from agentbus._inspection._discovery import Service
+from agentbus._inspection._problem_tracking import Problem, setup_problem
 from agentbus._text._terminal_escaping import shell_command
 from agentbus.errors import ConnectionFailed
 
 from .._realm._older_enrollers import any_enroller_runs
-from ._diagnosis import Diagnosis
 
 if TYPE_CHECKING:
     from agentbus.security.realm._operator_folder import RealmFolder
@@ -25,37 +25,41 @@ MAX_SILENT_S = 30.0
 PING_ADVICE = 'Set ping_interval: "5s" and ping_max: 2 at the top level of the configuration of each server.'
 
 
-def ping_findings(settings: Mapping[str, Mapping[str, Any]], folder: Path) -> Iterator[Diagnosis]:
+def ping_findings(settings: Mapping[str, Mapping[str, Any]], folder: Path) -> Iterator[Problem]:
     """Find the servers that keep a silent client for long. `settings` has each server's ``VARZ`` report."""
     convert = shell_command("agentbus", "realm", "push", "--machines", folder)
     for name, running in sorted(settings.items()):
         silent_s = running.get("ping_interval", 0) / 1e9 * (running.get("ping_max", 0) + 1)
         if silent_s > MAX_SILENT_S:
             problem = f"Server {name} lacks client pings, so it sends requests to a lost machine for {silent_s:g} s."
-            yield Diagnosis(
+            yield setup_problem(
                 "server", problem, f"{PING_ADVICE} Then restart the server. {convert} also sets both values."
             )
 
 
-def clock_findings(settings: Mapping[str, Mapping[str, Any]], asked_s: float, answered_s: float) -> Iterator[Diagnosis]:
+def clock_findings(settings: Mapping[str, Mapping[str, Any]], asked_s: float, answered_s: float) -> Iterator[Problem]:
     """Compare the times in the servers' ``VARZ`` reports with the local times between which they were written."""
     for name, running in sorted(settings.items()):
         theirs_s = datetime.fromisoformat(running["now"]).timestamp()
         if (skew_s := max(asked_s - theirs_s, theirs_s - answered_s)) > MAX_SKEW_S:
             problem = f"The clock of server {name} differs from this computer's clock by at least {skew_s:.0f} s."
-            yield Diagnosis("server", problem, "Synchronize all clocks, or nodes will reject one another's messages.")
+            yield setup_problem(
+                "server", problem, "Synchronize all clocks, or nodes will reject one another's messages."
+            )
 
 
-async def register_findings(realm: RealmFolder, now_s: int, push: str) -> AsyncIterator[Diagnosis]:
+async def register_findings(realm: RealmFolder, now_s: int, push: str) -> AsyncIterator[Problem]:
     """Find changes, such as replaced join tokens, that were made while the register could not be reached."""
     from agentbus.security.realm._operator_records import undelivered
 
     with suppress(ConnectionFailed):  # The other checks report why the register cannot be read.
         if realm.state.machines and await undelivered(realm, now_s):
-            yield Diagnosis("permissions", "The enrollers have not received all changes to the realm's folder.", push)
+            yield setup_problem(
+                "permissions", "The enrollers have not received all changes to the realm's folder.", push
+            )
 
 
-async def enroller_findings(realm: RealmFolder, services: Sequence[Service]) -> AsyncIterator[Diagnosis]:
+async def enroller_findings(realm: RealmFolder, services: Sequence[Service]) -> AsyncIterator[Problem]:
     """Find out whether an enroller runs, and whether a cluster with machine files depends on a single enroller."""
     from agentbus.security.enroller._enrolment_decisions import machine_node
 
@@ -64,11 +68,13 @@ async def enroller_findings(realm: RealmFolder, services: Sequence[Service]) -> 
     own = {machine_node(number): name for number, name in realm.state.machine_files.items()}
     nodes = {each.node for each in services if each.name == "enroller"}
     if not await any_enroller_runs(realm):
-        yield Diagnosis("node", "No enroller answers, so no node can join, and identities will expire.", remedy)
+        yield setup_problem("node", "No enroller answers, so no node can join, and identities will expire.", remedy)
     elif nodes & own.keys():
         for node in sorted(own.keys() - nodes):
-            yield Diagnosis(
+            yield setup_problem(
                 "node", f"The enroller of {own[node]} does not answer.", f"{remedy} Read that command's log."
             )
     elif len(nodes) == 1 and len(machines) > 1:
-        yield Diagnosis("node", f"Only the node {nodes.pop()} runs an enroller, so all renewals depend on it.", remedy)
+        yield setup_problem(
+            "node", f"Only the node {nodes.pop()} runs an enroller, so all renewals depend on it.", remedy
+        )

@@ -35,10 +35,11 @@ from pathlib import Path
 from time import time
 from typing import Any
 
+from agentbus._inspection._server_drift import server_drift
 from agentbus.errors import ConfigurationError
 from agentbus.security.enroller._site_provisioning import set_up_site
 from agentbus.security.realm._operator_folder import RealmFolder
-from agentbus.security.realm._server_push_and_drift import connect_as, push, server_drift, take_over
+from agentbus.security.realm._server_push_and_drift import connect_as, push, take_over
 from agentbus.security.realm._site_folders import make_hub, remove_site, write_site
 from agentbus.transports._interface import Transport
 
@@ -87,7 +88,7 @@ class RealmSiteFolder:
     async def upgrade_accounts(self, timeout_s: float) -> None:
         """Push the accounts to a hub that has those of an older version, which cannot store a new site's writes."""
         now_s = int(time())
-        if any(drift.kind == "exports" for drift in await server_drift(self._realm, now_s, timeout_s)):
+        if any(each.key.startswith("setup/exports/") for each in await server_drift(self._realm, now_s, timeout_s)):
             await take_over(self._realm, now_s)
             await push(self._realm, self._realm.sign_anew(now_s), now_s, streams=True)
 

@@ -1,0 +1,90 @@
+"""Find the reasons why data cannot be stored, or soon cannot be. This module does no I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import replace
+
+from .._text._terminal_escaping import shell_word
+from ..messaging._durable._durable_stream_monitor import NEARLY_FULL
+from ..runtime._discovery_protocol import NodeProblem
+from ._cluster_state import StreamStatus
+from ._discovery import Service
+from ._problem_tracking import Problem
+
+_DISK_EFFECTS = ("unavailable", "uncompared", "cannot_store", "entity_storage", "entity_unheld", "singleton")
+"""The kinds of problems that full disks explain, if too few other servers are left."""
+
+
+def store_problems(reports: Iterable[NodeProblem]) -> Iterator[Problem]:
+    """Yield the full disks and the damaged stores that ``agentbus server`` has reported."""
+    for report in reports:
+        server = report.node
+        if report.kind == "disk":
+            yield Problem(key=f"disk/{server}", title=f"The disk of server {server} is full")
+        elif report.kind == "store":
+            title = f"The store of server {server} is damaged"
+            yield Problem(key=f"store/{server}", title=title, error=f"Its check has found: {report.detail}.")
+
+
+def with_disk_causes(problems: Collection[Problem], servers: int) -> Iterator[Problem]:
+    """Explain failing storage by the full disks, unless a majority of the servers can still store."""
+    disks = tuple(sorted(each.key for each in problems if each.kind == "disk"))
+    for each in problems:
+        explained = each.kind in _DISK_EFFECTS or each.key == "unreadable/"
+        yield replace(each, causes=(*disks, *each.causes)) if explained and 2 * len(disks) >= servers else each
+
+
+def full_streams(streams: Iterable[StreamStatus], others: Collection[Problem]) -> Iterator[Problem]:
+    """Yield the streams that will soon refuse writes. A report of failing writes in `others` is more urgent."""
+    failing = [each for each in others if each.kind in ("entity_storage", "cannot_store")]
+    for stream in streams:
+        of_bytes = stream.bytes / stream.max_bytes if stream.max_bytes > 0 else 0.0
+        of_messages = stream.messages / stream.max_messages if stream.max_messages > 0 else 0.0
+        if not stream.refuses_when_full or max(of_bytes, of_messages) < NEARLY_FULL:
+            continue
+        if of_bytes >= of_messages:
+            usage = f"{of_bytes:.0%} of its {stream.max_bytes:,} bytes"
+            command = f"agentbus cluster --max-bytes {shell_word(stream.name)}=SIZE"
+        else:
+            usage = f"{of_messages:.0%} of its {stream.max_messages:,} messages"
+            command = f"nats stream edit {shell_word(stream.name)} --max-msgs COUNT"
+        name = re.compile(rf"{re.escape(stream.name.removeprefix('KV_'))}(?![\w-])")
+        yield Problem(
+            key=f"stream_full/{stream.name}",
+            title=f"Stream {stream.name} is nearly full",
+            error=f"It has used {usage}, and refuses writes when it is full.",
+            own_remedy=f"Delete the data that you do not need, or enlarge the stream with {command}.",
+            causes=tuple(each.key for each in failing if name.search(each.error)),
+        )
+
+
+def failing_writes(services: Collection[Service], outages: tuple[str, ...], asked_s: float) -> Iterator[Problem]:
+    """Yield the failing writes and the old checkpoints that nodes have reported at `asked_s`.
+
+    `outages` are the keys of the broker's problems that can keep a node from storing.
+    """
+    failing = {each.node: outage for each in services if (outage := each.outages.get("storage"))}
+    copies = [each for each in services if each.entity]
+    longest = max(failing, key=lambda node: failing[node].for_s, default="")
+    for node, outage in failing.items():
+        entities = (f"entity_storage/{each.name}" for each in copies if each.node == node)
+        yield Problem(
+            key=f"cannot_store/{node}",
+            title=f"Node {node} cannot store data",
+            since_s=asked_s - outage.for_s,
+            error=outage.error[:1000],
+            causes=(*outages, *entities, *[f"cannot_store/{longest}"] * (outage.error == failing[longest].error)),
+        )
+    for service in services:
+        if outage := service.outages.get("checkpoint"):
+            yield Problem(
+                key=f"checkpoint/{service.name}",
+                title=f"The checkpoint of {service.name} is old",
+                since_s=asked_s - outage.for_s,
+                error=outage.error[:1000],
+                agent=service.name,
+                view=("agent", {"name": service.name}),
+                causes=(f"cannot_store/{service.node}", f"failure/{service.name}/save_when_due"),
+            )
