@@ -13,6 +13,23 @@ from .._concurrency._tasks import OwnedTasks, cancel_and_wait
 
 HOST = "127.0.0.1"
 _CHUNK_BYTES = 1 << 16
+_ACCEPT_ITERATIONS = 3
+"""The loop iterations that create a transport, connect its protocol, and start the callback's task."""
+
+
+async def close_listener(listener: asyncio.Server) -> None:
+    """Close a server whose clients may still be connecting. Each accepted connection reaches the server's callback.
+
+    asyncio accepts a socket in one loop iteration, and creates its transport in the next one. If the server is closed
+    in between, nobody closes that socket.
+    """
+    for socket in listener.sockets:
+        asyncio.get_running_loop().remove_reader(socket.fileno())
+    try:
+        for _ in range(_ACCEPT_ITERATIONS):
+            await asyncio.sleep(0)
+    finally:
+        listener.close()
 
 
 class TcpRelays:
@@ -57,7 +74,7 @@ class TcpRelays:
         """Close all ports and connections."""
         self._stopped = True
         for listener in self._listeners:
-            listener.close()
+            await close_listener(listener)
         await cancel_and_wait(*self._connections)
 
     async def _copy(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, passing: asyncio.Event) -> None:

@@ -24,6 +24,7 @@ from agentbus.security import Identity, KeyPair
 from agentbus.security.enroller import Enroller
 from agentbus.security.realm import RealmFolder, Wanted
 from agentbus.testing._nats_cluster import free_ports
+from agentbus.testing._tcp_relays import close_listener
 from agentbus.transports.embedded._guardian_launcher import find_server
 from agentbus.transports.embedded._server_guardian import die_with_parent
 from agentbus.transports.nats._transport import NatsTransport
@@ -57,7 +58,7 @@ class Uplink:
         self._server = await asyncio.start_server(self._join, HOST, self.port)
 
     async def close(self) -> None:
-        self._server.close()
+        await close_listener(self._server)
         self.cut()
         await asyncio.gather(*self._tasks)
         await self._server.wait_closed()

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from agentbus._support._subjects import matches
+from agentbus.testing._tcp_relays import close_listener
 from agentbus.transports._interface import Headers, LinkState
 from tests.virtual_loop import JumpingSelector, VirtualLoop
 
@@ -118,7 +119,7 @@ class FakeBroker:
 
     async def __aexit__(self, *_: object) -> None:
         assert self._server is not None
-        self._server.close()
+        await close_listener(self._server)
         self._awake.set()
         for writer in self.connections:
             writer.transport.abort()
@@ -180,8 +181,8 @@ class Proxy:
 
     async def __aexit__(self, *_: object) -> None:
         assert self._server is not None
-        self._server.close()
         self.cut()
+        await close_listener(self._server)
         await self._server.wait_closed()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
