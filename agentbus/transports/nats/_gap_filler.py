@@ -48,7 +48,7 @@ class GapFiller:
         self._server: str | None = None
         self._end = inf  # Gaps after this sequence number are not checked.
         self._held: deque[tuple[int, StoredMessage | None]] = deque()
-        self._flow_reply = ""
+        self._request_more: Callable[[], object] | None = None
         self._probes = ReplicaProbes(jetstream, stream)
         self._others: list[Json] | None = None
         self._ahead: dict[int, Delivery] = {}  # the messages that the other replicas have sent
@@ -72,9 +72,14 @@ class GapFiller:
             self._position = sequence
             self._deliver(message)
 
-    def answer_flow_control(self, subject: str) -> None:
-        """Let the server send more messages as soon as none are held."""
-        self._flow_reply = subject
+    @property
+    def holds_messages(self) -> bool:
+        """Whether messages wait for the check of a gap."""
+        return bool(self._held)
+
+    def when_released(self, request_more: Callable[[], object]) -> None:
+        """Call `request_more` as soon as no messages are held. It replaces an earlier function that still waits."""
+        self._request_more = request_more
         self._resume()
 
     async def replica_has_stopped(self) -> bool:
@@ -110,9 +115,9 @@ class GapFiller:
             self._advance(sequence, message)
         if self._position >= self._end:
             self._forget_probes()
-        if self._flow_reply:
-            self._wire.settle(self._flow_reply, b"")
-            self._flow_reply = ""
+        if (request_more := self._request_more) is not None:
+            self._request_more = None
+            request_more()
         return True
 
     def _advance(self, sequence: int, message: StoredMessage | None) -> None:

@@ -25,6 +25,7 @@ from .._interface import Headers, Position, StreamSpec, StreamState
 from .._stream_specs import DetailedPosition, NoConsumer, WriteRefused
 from ._batch_publisher import BatchPublisher
 from ._jetstream_api_requests import ApiInbox, ApiOutcome, ApiReply, JetStreamTransport
+from ._pull_window import PullWindow
 from ._stream_configuration import configuration_of, needed_changes, spec_of, state_of, without_rollups
 from ._stream_configuration import nanoseconds as nanoseconds  # noqa: PLC0414 - a release has exported it from here
 
@@ -101,6 +102,7 @@ class JetStream:
             switches rollups off in the streams that it opens, because a rollup ignores the limits of a role.
         used: The names of the streams that this client opens or follows, in the order of their first use.
         creation_unanswered_s: The loop time at which an attempt to create a stream last got no reply.
+        pull_windows: The windows of the readers that share this connection.
         before_opening: A check that `ensure_stream` awaits first, with its deadline and the stream's name.
     """
 
@@ -113,6 +115,7 @@ class JetStream:
         "creation_unanswered_s",
         "hint",
         "inbox",
+        "pull_windows",
         "relayed",
         "restricted",
         "routes",
@@ -133,6 +136,7 @@ class JetStream:
         self._making: set[str] = set()  # the streams that a publisher is currently recreating
         self.inbox = inbox or ApiInbox(wire)
         self.relayed = False
+        self.pull_windows: set[PullWindow] = set()
         self._bursts: dict[str, BatchPublisher] = {}
 
     def routed(self, subject: str) -> str:

@@ -139,10 +139,7 @@ class OrderedConsumer(ConsumerLifecycle):
             self._replace(f"{headers['Status']} {headers.get('Description', '')}".strip())
             return
         if answer := reply or headers.get("Nats-Consumer-Stalled", ""):
-            if self._gaps is None:
-                self._wire.settle(answer, b"")
-            else:
-                self._gaps.answer_flow_control(answer)
+            self._after_gap_check(partial(self._wire.settle, answer, b""))
         last = headers.get("Nats-Last-Consumer", "")
         if last.isdigit() and int(last) != self._expected - 1:
             self._replace(f"{int(last) - self._expected + 1} messages were lost")
@@ -150,6 +147,13 @@ class OrderedConsumer(ConsumerLifecycle):
             if self._idle_check is None or self._idle_check.done():
                 self._idle_check = spawn(self._leave_stopped_replica(self._gaps), f"nats-idle-check:{self.stream}")
             self._gaps.receive(int(passed), None)
+
+    def _after_gap_check(self, request_more: Callable[[], object]) -> None:
+        """Let the server send more messages as soon as none wait for the check of a gap."""
+        if self._gaps is None:
+            request_more()
+        else:
+            self._gaps.when_released(request_more)
 
     async def _leave_stopped_replica(self, gaps: GapFiller) -> None:
         if await gaps.replica_has_stopped():
@@ -202,14 +206,13 @@ class OrderedConsumer(ConsumerLifecycle):
         """Subscribe to a new subject, and create a consumer that delivers to it."""
         self._retire()
         self._name = secrets.token_hex(8)
-        inbox = f"{self._inbox}.{self._name}"
         self._expected = 1
         self._last_received_s = self._loop.time()
         if self._finder is not None and self._arrived is not None and not self._values:
             self._gaps = GapFiller(self._stream, self._finder, self.stream, self._filters, self._arrived, self._deliver)
-        self._interest = self._wire.subscribe(inbox, self._receive)
+        delivery = self._subscribe(f"{self._inbox}.{self._name}")
         what = f"stream {self.stream!r} could not be followed"
-        request = {"stream_name": self.stream, "config": self._configuration(inbox), "action": "create"}
+        request = {"stream_name": self.stream, "config": self._configuration() | delivery, "action": "create"}
         created = await self._stream.api(f"CONSUMER.CREATE.{self.stream}.{self._name}", request, what, deadline)
         if not self._listening:
             raise StorageFailed(f"{what}: interrupted, try again")
@@ -217,6 +220,11 @@ class OrderedConsumer(ConsumerLifecycle):
             self._gaps.begin(server_of(created))
         if self._arrived is None and self._since_s is None:
             self._arrived = 0  # so that the next message is not skipped if this consumer is lost before it
+
+    def _subscribe(self, inbox: str) -> dict[str, Any]:
+        """Subscribe to the next consumer's messages, and return the settings that say how it delivers them."""
+        self._interest = self._wire.subscribe(inbox, self._receive)
+        return {"deliver_subject": inbox, "flow_control": True, "idle_heartbeat": nanoseconds(HEARTBEAT_S)}
 
     def _beginning(self) -> dict[str, Any]:
         if self._arrived is not None:
@@ -226,17 +234,14 @@ class OrderedConsumer(ConsumerLifecycle):
         after_last = datetime.fromtimestamp(self._since_s + 2e-6, UTC)  # the time is rounded to microseconds
         return {"deliver_policy": "by_start_time", "opt_start_time": after_last.isoformat()}
 
-    def _configuration(self, inbox: str) -> dict[str, Any]:
+    def _configuration(self) -> dict[str, Any]:
         return {
             **self._beginning(),
             "name": self._name,
-            "deliver_subject": inbox,
             "filter_subjects": list(self._filters),
             "ack_policy": "none",
             "max_deliver": 1,
             "replay_policy": "instant",
-            "flow_control": True,
-            "idle_heartbeat": nanoseconds(HEARTBEAT_S),
             "inactive_threshold": nanoseconds(FORGOTTEN_S),
             "mem_storage": True,
             "num_replicas": 1,

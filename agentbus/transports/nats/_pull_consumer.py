@@ -31,6 +31,8 @@ from ._consumer_lifecycle import LONGEST_PAUSE_S as LONGEST_PAUSE_S  # noqa: PLC
 from ._consumer_lifecycle import TICK_S as TICK_S  # noqa: PLC0414 - a released name
 from ._jetstream import CONSUMER_EXISTS, STREAM_MISSING, ApiError, JetStream
 from ._jetstream_api_requests import ACK
+from ._pull_window import UNKNOWN_BYTES as UNKNOWN_BYTES  # noqa: PLC0414 - a released name
+from ._pull_window import PullWindow
 from ._stream_configuration import nanoseconds
 
 EXPIRES_S = 20.0
@@ -39,8 +41,6 @@ TRANSIT_S = 1.0
 """The allowance for the round trip of a pull request, in seconds."""
 IN_FLIGHT_BYTES = 64 << 20
 """The maximum total size of requested and unsettled jobs, in bytes."""
-UNKNOWN_BYTES = 1 << 20
-"""The assumed size of a job before the first job has arrived."""
 UNSENT = 65536
 """The maximum number of settlements that are buffered while the transport is disconnected."""
 
@@ -126,10 +126,8 @@ class PullConsumer(ConsumerLifecycle):
         self._acknowledged: list[str] = []  # acknowledgements after the first in this loop iteration
         self._unsettled: dict[NatsJob, float] = {}
         self._unsent: dict[str, bytes] = {}
-        self._asked = 0
-        self._size = UNKNOWN_BYTES
+        self._window = PullWindow(stream.pull_windows)
         self._ack_wait_s = spec.ack_wait_s
-        self._large = IN_FLIGHT_BYTES // max(1, spec.max_in_flight)  # above this size, the byte limit applies first
         self._largest = spec.max_in_flight
         self._generation = 0
         self._pulls = 0
@@ -195,66 +193,60 @@ class PullConsumer(ConsumerLifecycle):
         self._retire()
         self._generation += 1
         self._interest = self._wire.subscribe(f"{self._inbox}.{self._generation}.*", self._receive)
-        self._asked = 0
+        self._window.reset()
         self._last_received_s = self._loop.time()
         self._pull()
 
     def _pull(self) -> None:
-        most = max(1, min(self.spec.max_in_flight, IN_FLIGHT_BYTES // self._size))
-        credit = most - len(self._unsettled) - self._asked
-        # Batch the pulls: wait until half of the capacity is free, unless no request is open.
-        if credit <= 0 or (self._asked and credit * 2 < most):
+        capacity = max(1, min(self.spec.max_in_flight, IN_FLIGHT_BYTES // self._window.message_bytes))
+        request = self._window.next_request(capacity, len(self._unsettled))
+        if request is None:
             return
-        credit = min(credit, self._largest)
         if self._stopped or not self._begun or self._repairing is not None or not self._wire.connected:
             return
         self._pulls += 1
+        request["batch"] = min(request["batch"], self._largest)
         if self._wire.keeps_pull_requests:  # The status at each expiry serves as the heartbeat.
-            request = {"batch": credit, "expires": nanoseconds(HEARTBEAT_S)}
+            request["expires"] = nanoseconds(HEARTBEAT_S)
             self._open_until_s = self._loop.time() + HEARTBEAT_S + TRANSIT_S
         else:
-            request = {"batch": credit, "expires": nanoseconds(EXPIRES_S), "idle_heartbeat": nanoseconds(HEARTBEAT_S)}
+            request |= {"expires": nanoseconds(EXPIRES_S), "idle_heartbeat": nanoseconds(HEARTBEAT_S)}
         subject = self._stream.routed(f"$JS.API.CONSUMER.MSG.NEXT.{self.spec.stream}.{self.spec.name}")
         try:
             self._wire.send(subject, json.dumps(request).encode(), f"{self._inbox}.{self._generation}.{self._pulls}")
         except AgentBusError:
             return  # disconnected; `resume` is called after the reconnect
-        if not self._asked:
+        if not self._window.requested:
             self._last_received_s = self._loop.time()
-        self._asked += credit
+        self._window.sent(request["batch"])
 
     def _receive(self, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
         now = self._last_received_s = self._loop.time()
         if headers is not None and "Status" in headers and subject.startswith(self._inbox):
             self._status(headers)
             return
-        if self._asked:
-            self._asked -= 1
-        size, lately = len(body), self._size * 7 // 8
-        self._size = size if size > lately else lately or 1  # a decaying maximum, so large jobs cannot fill memory
+        self._window.received(len(body))
         job = NatsJob(self, subject, body, headers, reply)
         self._unsettled[job] = now + self._ack_wait_s
         try:
             self._receiver(job)
         finally:
-            # An arrival frees no capacity. Pull only if no request is open, or if the size estimate limits the pulls.
-            if not self._asked or self._size > self._large:
+            # An arrival frees no capacity for jobs, so the next request usually follows a settlement.
+            if not self._window.requested:
                 self._pull()
 
     def _status(self, headers: Headers) -> None:
         status, text = headers["Status"], headers.get("Description", "")
         if status == "100":  # a heartbeat
             return
-        if status in ("404", "408"):  # a pull request has ended; the header counts the undelivered jobs
-            rest = headers.get("Nats-Pending-Messages", "")
-            self._asked = max(0, self._asked - int(rest)) if rest.isdigit() else 0
+        if self._window.request_ended(headers):
             self._pull()
         elif limit := _BATCH_LIMIT.search(text):
             self._largest = int(limit[1])
-            self._asked = 0
+            self._window.reset()
             self._pull()
         elif "MaxWaiting" in text:
-            self._asked = 0  # many other workers are idle, so pull again at the next tick
+            self._window.reset()  # many other workers are idle, so pull again at the next tick
         else:
             self._repair(f"{status} {text or 'it has no leader now, or is gone'}")
 
@@ -266,7 +258,7 @@ class PullConsumer(ConsumerLifecycle):
             if until > now:
                 break
             del self._unsettled[job]
-        if self._asked and silent_s > 2 * HEARTBEAT_S and self._wire.connected:
+        if self._window.requested and silent_s > 2 * HEARTBEAT_S and self._wire.connected:
             self._wire.note("heartbeats_missed", f"consumer {self.spec.name!r}: two heartbeats missed; pulling again")
             self.resume()
         else:
@@ -278,7 +270,7 @@ class PullConsumer(ConsumerLifecycle):
         """Start a task that recreates the consumer if it is missing, and then resumes pulling."""
         if self._stopped or self._repairing is not None:
             return
-        self._asked = 0
+        self._window.reset()
         self._wire.note("consumer", f"consumer {self.spec.name!r} of {self.spec.stream!r} was interrupted: {why}")
         self._repairing = spawn(self._repaired(why), f"nats-consumer:{self.spec.name}")
 
@@ -331,6 +323,11 @@ class PullConsumer(ConsumerLifecycle):
         self._unsettled[job] = self._loop.time() + self.spec.ack_wait_s
 
     # stopping
+
+    def stop(self) -> None:
+        """See `Consumption.stop`."""
+        super().stop()
+        self._window.close()
 
     def _retire(self) -> None:
         if self._interest is not None:

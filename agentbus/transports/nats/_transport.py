@@ -55,6 +55,7 @@ from ._domain_access import DomainAccess
 from ._jetstream import JetStream
 from ._jetstream_api_requests import ACK, Question
 from ._ordered_consumer import OrderedConsumer
+from ._ordered_pull_consumer import OrderedPullConsumer, is_realm_log
 from ._permission_errors import PermissionErrorTracker
 from ._protocol_parser import ParserSubscription, checked_subject, encode_headers
 from ._pull_consumer import PullConsumer
@@ -573,7 +574,8 @@ class NatsTransport(DomainAccess):
         """See `Transport.follow`."""
         timeout_s = storage_timeout_s(self, timeout_s)
         self._consumers += 1
-        following = OrderedConsumer(
+        consumer_class = OrderedPullConsumer if is_realm_log(stream, filters) else OrderedConsumer
+        following = consumer_class(
             self._stream,
             stream,
             tuple(filters),
