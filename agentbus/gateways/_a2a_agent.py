@@ -42,6 +42,7 @@ from ..conversations.sessions._supplied_history import (
 from ..errors import AgentBusError, DeadlineExceeded, HandlerFailed, NoResponders, Refused, Unauthorized
 from ..storage import Bucket
 from ._a2a_remote_task import RemoteTask
+from ._credential_scope import WITHHELD, CredentialScopedClient, checked_origins, origin_of
 from ._external import (
     CONNECT_S,
     LOGIN_S,
@@ -98,6 +99,8 @@ class A2aAgent(Agent):
         url: The base URL, under which ``/.well-known/agent-card.json`` is read.
         headers: As for `McpTools`.
         auth: As for `McpTools`, or a ``CredentialService`` of the A2A SDK.
+        allow_origin: Further origins that may receive `headers` and `auth`, such as ``https://api.example.org``. If the
+            agent card names any other origin than these and that of `url`, the questions are sent without credentials.
 
     Raises:
         ConfigurationError: An argument is not valid.
@@ -106,21 +109,30 @@ class A2aAgent(Agent):
     reads_history: ClassVar[bool] = True
 
     def __init__(
-        self, url: str, *, headers: Mapping[str, str] | None = None, auth: httpx2.Auth | CredentialService | None = None
+        self,
+        url: str,
+        *,
+        headers: Mapping[str, str] | None = None,
+        auth: httpx2.Auth | CredentialService | None = None,
+        allow_origin: str | Sequence[str] = (),
     ) -> None:
         self._url = checked_url(url, "https://example.org/a2a/assistant").removesuffix(AGENT_CARD_WELL_KNOWN_PATH)
         self._headers = checked_headers(headers)
         self._credentials = auth if isinstance(auth, CredentialService) else None
         self._auth = None if isinstance(auth, CredentialService) else checked_auth(auth)
+        self._allowed_origins = checked_origins(allow_origin)
         self._client: Client | None = None
         self._bucket: Bucket | None = None
 
     @lifespan
     async def _connect(self, ctx: Context) -> AsyncIterator[None]:
         timeout, limits = httpx2.Timeout(CONNECT_S, read=None), httpx2.Limits(max_connections=None)
-        async with SameOriginClient(
-            self._url, headers=self._headers, auth=self._auth, timeout=timeout, limits=limits
-        ) as self._http:
+        options = {"headers": self._headers, "auth": self._auth, "timeout": timeout, "limits": limits}
+        if self._headers or self._auth is not None or self._credentials is not None:
+            client = CredentialScopedClient(self._url, self._allowed_origins, **options)
+        else:
+            client = SameOriginClient(self._url, **options)
+        async with client as self._http:
             yield
 
     @rpc(Ask, Part, concurrency=CONCURRENCY, join=_joined)
@@ -254,6 +266,12 @@ def _converted(error: Exception, agent: str, *, started: bool) -> AgentBusError:
     server, response = f"the A2A server of agent {agent!r}", _response_of(error)
     status = 0 if response is None else response.status_code
     cause = cause_of(error) if response is None else describe_status(response, response.text)
+    if status in (401, 403) and response is not None and WITHHELD in response.request.extensions:
+        origin = str(origin_of(response.request.url))
+        return Unauthorized(
+            f"{server} answered with HTTP status {status}. The credentials were not sent, because the agent card names "
+            f"another origin than url=. If you trust that origin, pass allow_origin={origin!r}"
+        )
     if status in (401, 403):
         return Unauthorized(f"{server} answered with {cause}")
     if started:

@@ -36,12 +36,12 @@ class SameOriginClient(httpx2.AsyncClient):
 
     async def send(self, request: httpx2.Request, **options: Any) -> httpx2.Response:
         options["follow_redirects"] = False
-        if _same_origin(self._origin, request.url):
+        if same_origin(self._origin, request.url):
             request.extensions.setdefault("mcp.server_url", self._server_url)
         response = await super().send(request, **options)
         for _ in range(MAX_REDIRECTS):
             target = response.next_request
-            if target is None or not _same_origin(request.url, target.url):
+            if target is None or not same_origin(request.url, target.url):
                 break
             if response.status_code == 303 and request.method != "GET":
                 break
@@ -57,7 +57,7 @@ class SameOriginClient(httpx2.AsyncClient):
         return response
 
 
-def _same_origin(old: httpx2.URL, new: httpx2.URL) -> bool:
+def same_origin(old: httpx2.URL, new: httpx2.URL) -> bool:
     """The change from HTTP to HTTPS on the default ports also counts."""
     upgrade = (old.scheme, new.scheme, old.port) == ("http", "https", None)
     return (old.userinfo, old.host, old.port) == (new.userinfo, new.host, new.port) and (

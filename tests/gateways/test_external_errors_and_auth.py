@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from contextlib import asynccontextmanager
 
+import httpx2
 import pytest
 from a2a.client.auth import CredentialService
 from mcp.client.oauth import ClientCredentialsAuth
@@ -17,7 +18,14 @@ from agentbus import Node
 from agentbus._web import WebServer
 from agentbus.conversations import Ask, Part
 from agentbus.conversations.tools import CallTool, ToolResult
-from agentbus.errors import DeadlineExceeded, HandlerFailed, NoResponders, TurnCancelled, Unauthorized
+from agentbus.errors import (
+    ConfigurationError,
+    DeadlineExceeded,
+    HandlerFailed,
+    NoResponders,
+    TurnCancelled,
+    Unauthorized,
+)
 from agentbus.gateways import A2aAgent, McpTools
 
 KEY = "a-long-secret-key"
@@ -46,6 +54,7 @@ class Partner:
     def __init__(self):
         self.url, self.token, self.card_path = "", "", "/agent/rpc"
         self.replies, self.messages = [], []
+        self.headers = []
         self.app = Starlette(
             routes=[
                 Route("/agent/.well-known/agent-card.json", self.card),
@@ -70,6 +79,7 @@ class Partner:
         return JSONResponse({"access_token": KEY, "token_type": "Bearer", "expires_in": 600})
 
     def refusal(self, request):
+        self.headers += request.headers.values()
         given = request.headers.get("authorization", "")
         if self.token and given != f"Bearer {self.token}":
             return JSONResponse({"error": f"invalid_token {given}"}, 401, {"WWW-Authenticate": "Bearer"})
@@ -268,11 +278,42 @@ async def test_oauth_provider_of_the_sdk_signs_in(partner):
             await answer(node)
 
 
-async def test_credential_service_of_the_a2a_sdk_signs_in(partner):
-    class Keys(CredentialService):
-        async def get_credentials(self, security_scheme_name, context):
-            return KEY
+class Keys(CredentialService):
+    async def get_credentials(self, security_scheme_name, context):
+        return KEY
 
+
+class BearerAuth(httpx2.Auth):
+    def auth_flow(self, request):
+        request.headers["Authorization"] = f"Bearer {KEY}"
+        yield request
+
+
+@pytest.mark.parametrize(
+    "credentials",
+    [{"headers": {"Authorization": f"Bearer {KEY}", "X-Tenant": KEY}}, {"auth": BearerAuth()}, {"auth": Keys()}],
+)
+async def test_credentials_reach_another_origin_of_the_card_only_if_it_is_allowed(partner, credentials):
+    url = f"{partner.url}/agent"
+    async with serving() as other:
+        partner.url = other.url  # The card names this address.
+        async with hosting(A2aAgent(url, **credentials)) as node:
+            assert await answer(node) == "Done."
+            other.token = KEY
+            with pytest.raises(Unauthorized, match=f"pass allow_origin='{other.url}'"):
+                await answer(node)
+        assert KEY not in " ".join(other.headers)
+        async with hosting(A2aAgent(url, allow_origin=f"{other.url}/", **credentials)) as node:
+            assert await answer(node) == "Done."
+
+
+@pytest.mark.parametrize("origin", ["example.org", "https://*.example.org", "https://example.org/a2a", [7]])
+def test_invalid_origin_is_refused(origin):
+    with pytest.raises(ConfigurationError, match="allow_origin= takes origins"):
+        A2aAgent("http://127.0.0.1", allow_origin=origin)
+
+
+async def test_credential_service_of_the_a2a_sdk_signs_in(partner):
     partner.token = KEY
     async with hosting(A2aAgent(f"{partner.url}/agent", auth=Keys())) as node:
         assert await answer(node) == "Done."
