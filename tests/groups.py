@@ -88,6 +88,7 @@ SAMPLES = (
     "security/test_message_origin.py",
     "sharding/test_ownership.py",
     "votes/test_charter.py",
+    "web/test_certificate.py",
     "web/test_server.py",
 )
 """The basic test files outside the framework group."""

@@ -11,7 +11,6 @@ import asyncio
 import logging
 import os
 import socket
-import ssl
 import struct
 from contextlib import suppress
 from email.utils import formatdate
@@ -27,6 +26,7 @@ from uvicorn.server import ServerState
 from .._concurrency._tasks import cancel_and_wait
 from .._support._shared_listeners import BACKLOG, SharedListeners
 from ..errors import ConfigurationError
+from ._certificate import tls_context
 
 PROGRESS_BYTES = 1 << 16
 """The number of bytes that a client must send or receive within `patience_s`."""
@@ -77,7 +77,7 @@ class WebServer:
     ) -> None:
         self.url = ""
         self._name, self._host, self._port, self._agent = name, host, port, agent
-        self._tls = _tls_context(tls_cert, tls_key)
+        self._tls = tls_context(tls_cert, tls_key)
         self._max_connections, self._patience_s = max_connections, patience_s
         self._config = Config(
             app, http="h11", ws="none", lifespan="off", interface="asgi3", log_config=None, proxy_headers=False
@@ -145,22 +145,6 @@ class WebServer:
     async def _wait_for_handlers(self) -> None:
         if self._state.tasks:
             await asyncio.wait(self._state.tasks, timeout=GRACE_S)
-
-
-def _tls_context(cert: str | os.PathLike[str] | None, key: str | os.PathLike[str] | None) -> ssl.SSLContext | None:
-    if cert is None:
-        if key is not None:
-            raise ConfigurationError("a TLS key needs its certificate. Set --tls-cert (tls_cert=) too")
-        return None
-    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    try:
-        context.load_cert_chain(cert, key, password="")  # Without a password, OpenSSL would prompt on the terminal.
-    except OSError as error:
-        raise ConfigurationError(
-            f"cannot load the TLS certificate {cert} with the key {key or 'in that file'} ({error}). "
-            "Set --tls-cert and --tls-key to PEM files that belong together, with an unencrypted key"
-        ) from error
-    return context
 
 
 class _GuardedProtocol(H11Protocol):

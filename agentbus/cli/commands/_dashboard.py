@@ -53,8 +53,12 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--public-url",
         metavar="URL",
-        help="the URL of a reverse proxy in front of the dashboard; the URL may include a path",
+        help="the URL that browsers use, such as that of a reverse proxy; the URL may include a path",
     )
+    parser.add_argument(
+        "--tls-cert", metavar="FILE", help="serve HTTPS with this PEM certificate chain, and reload it when it changes"
+    )
+    parser.add_argument("--tls-key", metavar="FILE", help="the private key of the certificate")
     parser.add_argument("--read-only", action="store_true", help="remove all controls")
     parser.add_argument(
         "--show-token", action="store_true", help="print the link with its token even if the output is not a terminal"
@@ -104,7 +108,7 @@ async def serve(arguments: Namespace) -> None:
     from agentbus._web import is_loopback  # These two need the extra.
     from agentbus.monitoring._dashboard import Dashboard
 
-    names = "identity", "host", "port", "read_only", "notify", "notify_resolved"
+    names = "identity", "host", "port", "tls_cert", "tls_key", "read_only", "notify", "notify_resolved"
     options = {name: getattr(arguments, name) for name in names}
     options |= _approval_options(arguments)
     async with a_node(arguments) as node, Dashboard(node, public_url=arguments.public_url, **options) as dashboard:
@@ -123,7 +127,7 @@ async def serve(arguments: Namespace) -> None:
         if arguments.public_url:
             output.note(f"listening on {dashboard.local_url}")
         if not is_loopback(arguments.host) and not dashboard.url.startswith("https:"):
-            output.note("The token crosses the network unencrypted. Use a proxy with TLS, and --public-url")
+            output.note("The token crosses the network unencrypted. Pass --tls-cert and --tls-key, or use a TLS proxy")
         await node.run()
 
 

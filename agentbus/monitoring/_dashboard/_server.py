@@ -51,6 +51,7 @@ class Dashboard:
         identity: The node's identity. Its role decides what the page shows and allows.
         host, port: The address to listen on. Port 0 is any free port.
         public_url: The address of a proxy in front of the dashboard.
+        tls_cert, tls_key: The PEM files of a certificate chain and its key, with which the dashboard serves HTTPS.
         read_only: Allow no actions.
         signer: The key that signs decisions about approvals, and its enrolment.
         show_request: Formats the request of a call that waits for approval.
@@ -75,6 +76,8 @@ class Dashboard:
         host: str = "127.0.0.1",
         port: int = 0,
         public_url: str | None = None,
+        tls_cert: str | Path | None = None,
+        tls_key: str | Path | None = None,
         read_only: bool = False,
         signer: tuple[KeyPair, bytes] | None = None,
         show_request: Callable[[WaitingCall], str] = _type_and_size,
@@ -96,9 +99,10 @@ class Dashboard:
         self.views = PageViews(self.facts, show_request, hint)
         self._actions = PageActions(self.facts, self.views.problems, signer, read_only=read_only)
         base = f"{urlsplit(self._public_url).path}/"
-        access = Middleware(TokenCheck, *tokens, base, self._public_url.startswith("https:"))
+        secure = self._public_url.startswith("https:") if self._public_url else tls_cert is not None
+        access = Middleware(TokenCheck, *tokens, base, secure)
         app = web_app(self._routes(base), host=host, public_url=public_url, max_body_bytes=1 << 16, middleware=[access])
-        self._server = WebServer(app, name="the dashboard", host=host, port=port)
+        self._server = WebServer(app, name="the dashboard", host=host, port=port, tls_cert=tls_cert, tls_key=tls_key)
         self._exit = AsyncExitStack()
 
     async def __aenter__(self) -> Self:
