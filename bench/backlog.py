@@ -1,0 +1,212 @@
+"""A large backlog with the default limits, on three servers with identities.
+
+Run ``python -m bench.backlog``. It needs about 6 GB of disk space.
+
+* **Stopped readers.** A durable handler, a singleton and an entity are stopped while the events arrive. The leader of
+  the log is killed halfway, and stays down. The three readers then catch up in one node, over one connection.
+* **Offline site.** A site publishes the events while its uplink is cut. A handler at the hub receives them afterwards.
+
+The exit status is 1 if an event is lost, or if the readers' node reconnects.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import io
+import os
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, redirect_stdout, suppress
+from pathlib import Path
+
+from agentbus import Agent, Context, Message, Node, on
+from agentbus.cli._main import parse
+from agentbus.entities import Entity
+from agentbus.observability._log_setup import configure as configure_logs
+from agentbus.security.realm import RealmFolder
+from agentbus.storage import CheckpointedAgent
+from agentbus.transports.nats._snapshots import request
+from agentbus.transports.nats._transport import NatsTransport
+
+from ._harness.nats_server import binary, free_cluster_port, free_port
+from ._harness.realm_servers import World
+from ._harness.site_network import HOST, PatientNode, Uplink
+from ._harness.waiting import poll_until
+
+PATIENCE_S = 600.0
+AT_ONCE = 8
+
+
+class Photo(Message, package="bench.backlog"):
+    camera: str
+    number: int
+    pixels: bytes
+
+
+class Total(Message, package="bench.backlog"):
+    photos: int
+
+
+class Archive(Agent):
+    def __init__(self, handled: Counter[int]) -> None:
+        self._handled = handled
+
+    @on(Photo, durable="archive")
+    async def store(self, photo: Photo, ctx: Context) -> None:
+        self._handled[photo.number] += 1
+
+
+class Tally(CheckpointedAgent):
+    singleton = True
+
+    def __init__(self, handled: Counter[int]) -> None:
+        self._handled = handled
+        self._photos = 0
+
+    def snapshot(self) -> Total:
+        return Total(photos=self._photos)
+
+    def restore(self, state: Total) -> None:
+        self._photos = state.photos
+
+    @on(Photo, durable="tally")
+    async def count(self, photo: Photo, ctx: Context) -> None:
+        self._photos += 1
+        self._handled[photo.number] += 1
+
+
+class Camera(Entity):
+    state = Total
+
+    def __init__(self, handled: Counter[int]) -> None:
+        self._handled = handled
+
+    @on(Photo, key="camera")
+    async def count(self, photo: Photo, ctx: Context) -> None:
+        ctx.state.photos += 1
+        self._handled[photo.number] += 1
+
+
+def new_node(world: World, name: str, agents: Sequence[Agent] = (), url: str | None = None) -> Node:
+    return PatientNode(url, identity=world.identity(name, names=("*", "camera"), valid_s=3600), agents=agents)
+
+
+async def command(*words: object) -> None:
+    execute, arguments = parse([str(word) for word in words])
+    with redirect_stdout(io.StringIO()):
+        await asyncio.to_thread(execute, arguments)
+
+
+@asynccontextmanager
+async def running(world: World) -> AsyncGenerator[None]:
+    try:
+        for number in (1, 2, 3):
+            world.start(number)
+        async with world.enroller():
+            yield
+    finally:
+        world.stop()
+
+
+async def publish(node: Node, numbers: range, size: int) -> None:
+    pixels = os.urandom(size)
+
+    async def publish_share(share: range) -> None:
+        for number in share:
+            photo = Photo(camera=str(number % 50), number=number, pixels=pixels)
+            await node.publish(photo, durable=True, timeout_s=120)
+
+    await asyncio.gather(*(publish_share(numbers[start::AT_ONCE]) for start in range(AT_ONCE)))
+
+
+async def seconds_until(condition: Callable[[], bool]) -> float:
+    began_s = time.monotonic()
+    with suppress(TimeoutError):
+        await poll_until(condition, PATIENCE_S)
+    return time.monotonic() - began_s
+
+
+def nats_transport(node: Node) -> NatsTransport:
+    assert isinstance(node.transport, NatsTransport)
+    return node.transport
+
+
+def report(reader: str, handled: Counter[int], count: int) -> bool:
+    print(f"  {reader}: {len(handled)} of {count} events, {handled.total() - len(handled)} repeated")
+    return len(handled) == count
+
+
+async def stopped_readers(folder: Path, count: int, size: int) -> bool:
+    world = World(folder, servers=3, entities=("camera",))
+    handled = {kind: Counter[int]() for kind in (Archive, Tally, Camera)}
+    async with running(world), new_node(world, "publisher") as publisher:
+        async with new_node(world, "before", [kind(seen) for kind, seen in handled.items()]):
+            await publish(publisher, range(1), size)
+            await poll_until(lambda: all(handled.values()))
+        await publish(publisher, range(1, count // 2), size)
+        log = await request(nats_transport(publisher), "$JS.API.STREAM.INFO.agentbus_plant_log", b"")
+        world.stop_one(int(log["cluster"]["leader"][-1]))
+        await publish(publisher, range(count // 2, count), size)
+        async with new_node(world, "after", [kind(seen) for kind, seen in handled.items()]) as readers:
+            catch_up_s = await seconds_until(lambda: min(map(len, handled.values())) == count)
+            reconnects = nats_transport(readers).statistics().reconnects
+    print(f"stopped readers: caught up in {catch_up_s:.0f} s, with {reconnects} reconnects")
+    complete = [report(kind.__name__, seen, count) for kind, seen in handled.items()]
+    return all(complete) and not reconnects
+
+
+async def offline_site(folder: Path, count: int, size: int) -> bool:
+    world = World(folder, servers=3, entities=("camera",))
+    realm = world.realm.folder
+    hub_port = free_cluster_port()
+    site_port = free_port()
+    uplink = Uplink(free_port(), hub_port)
+    handled = Counter[int]()
+    await command("site", "init", realm, "--hub", f"{HOST}:{hub_port}")
+    async with running(world), AsyncExitStack() as stack:
+        await uplink.open()
+        stack.push_async_callback(uplink.close)
+        await command("site", "add", realm, "north", "--port", site_port, "--hub", f"{HOST}:{uplink.port}")
+        world.realm = RealmFolder(realm)
+        site = await asyncio.create_subprocess_exec(
+            binary(), "-c", "server.conf", cwd=realm / "sites/north", stderr=asyncio.subprocess.DEVNULL
+        )
+        stack.push_async_callback(site.wait)
+        stack.callback(site.kill)
+        await stack.enter_async_context(new_node(world, "office", [Archive(handled)]))
+        publisher = await stack.enter_async_context(new_node(world, "publisher", url=f"tls://{HOST}:{site_port}"))
+        await publish(publisher, range(1), size)
+        await poll_until(lambda: handled)
+        uplink.cut()
+        await publish(publisher, range(1, count), size)
+        if len(handled) > 1:
+            raise RuntimeError("events reached the hub although the uplink was cut")
+        uplink.restore()
+        catch_up_s = await seconds_until(lambda: len(handled) == count)
+    print(f"offline site: the hub caught up in {catch_up_s:.0f} s")
+    return report(Archive.__name__, handled, count)
+
+
+SCENARIOS = {"readers": stopped_readers, "site": offline_site}
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--events", type=int, default=2000, help="the number of events (default: 2000)")
+    parser.add_argument("--bytes", type=int, default=500_000, help="the size of an event (default: 500000)")
+    parser.add_argument("--only", choices=SCENARIOS, help="run one scenario")
+    arguments = parser.parse_args()
+    configure_logs("warning")
+    passed: list[bool] = []
+    for name in [arguments.only] if arguments.only else SCENARIOS:
+        with tempfile.TemporaryDirectory() as folder:
+            passed.append(asyncio.run(SCENARIOS[name](Path(folder), arguments.events, arguments.bytes)))
+    return 0 if all(passed) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
