@@ -14,6 +14,7 @@ from ..limits import Limits
 from ..messaging._bus import Bus
 from ..messaging._durable._durable_stream_monitor import StreamMonitor
 from ..messaging._durable._durable_streams import DurableStreams
+from ..messaging._durable._growth_gate import GrowthGate
 from ..messaging._durable._realm_event_history import HistoryWriter
 from ..messaging._durable._site_monitor import SiteMonitor
 from ..messaging._encoding._serialization import AgentFailed, full_name
@@ -107,7 +108,11 @@ class NodeConnection:
             bus.trust_broker_only()
         self.streams = DurableStreams(self.transport, self._subjects, self._stream_limits)
         bus.shared(CleanContexts)
-        self.stream_watch = StreamMonitor(self.transport, self.streams, log, dead=self._identity is None)
+        gate = bus.shared(GrowthGate)
+        gate.begin(self.streams, self._stream_limits)
+        self.stream_watch = StreamMonitor(
+            self.transport, self.streams, log, dead=self._identity is None, grow=gate.grow
+        )
         self._sites = SiteMonitor(bus, self.streams, log)
         self.streams.when_ready = self._streams_ready
         self.port = Port(bus, bus.node, self._before_publishing)
@@ -150,6 +155,7 @@ class NodeConnection:
             await self.content_door.close()
         if hasattr(self, "bus"):
             self.stream_watch.end()
+            self.bus.shared(GrowthGate).end()
             if not crash:
                 await self.bus.end_shared()
             await self.bus.shared(HistoryWriter).close(crash=crash)

@@ -7,7 +7,7 @@ handled, and removes payloads and age limits that are not needed.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
 
@@ -37,14 +37,22 @@ class StreamMonitor:
         streams: The realm's streams.
         log: Receives the warnings.
         dead: Whether this node may read the state of the dead-letter stream.
+        grow: Enlarges the streams, which older nodes and other clients may be filling.
     """
 
     def __init__(
-        self, transport: Transport, streams: DurableStreams, log: FilteringBoundLogger, *, dead: bool = True
+        self,
+        transport: Transport,
+        streams: DurableStreams,
+        log: FilteringBoundLogger,
+        *,
+        dead: bool = True,
+        grow: Callable[[], Awaitable[object]] | None = None,
     ) -> None:
         self._wire = transport
         self._streams = streams
         self._log = log
+        self._grow = grow
         looks = (self._look_at_log, self._look_at_content)
         self._looks = (*looks, self._look_at_dead) if dead else looks
         self._expiry = DeadLetterExpiry(transport, streams.subjects.realm, log)
@@ -84,6 +92,8 @@ class StreamMonitor:
 
     async def _run(self, transport: Inspecting) -> None:
         while True:
+            if self._grow is not None:
+                await self._grow()
             for look in self._looks:
                 try:
                     await look(transport)

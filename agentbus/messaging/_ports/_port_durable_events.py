@@ -11,7 +11,7 @@ from threading import get_ident
 from google.protobuf.message import Message
 
 from ..._support._subjects import check_topic
-from ...errors import PayloadTooLarge, SchemaMismatch, StorageFailed, Unauthorized
+from ...errors import PayloadTooLarge, SchemaMismatch, StorageFailed, StorageFull, Unauthorized
 from ...transports._domains import uplink_hint
 from ...transports._interface import (
     TOGETHER_S,
@@ -23,6 +23,7 @@ from ...transports._interface import (
     UnsequencedMessage,
 )
 from .._bus import Bus
+from .._durable._growth_gate import GrowthGate
 from .._encoding._frames import SingleFrames
 from .._encoding._serialization import (
     LARGE_TYPE,
@@ -102,6 +103,8 @@ class DurableEventPort(PortBase):
         self._check(lane, payload, cause, live=False)
         if not self._streams_there:
             timeout_s = await self._make_streams(subject, timeout_s)
+        if not (gate := bus.shared(GrowthGate)).admits(len(payload)):
+            timeout_s = await gate.wait(len(payload), timeout_s)
         bus.release_events()
         number, stable = bus.take_numbers(1), stable_id.hex()
         if bus.guard is not None and (signer := bus.shared(BatchSigner)).enabled:
@@ -141,7 +144,13 @@ class DurableEventPort(PortBase):
             return await self.store(subject, message, hops, cause, timeout_s)  # raises PayloadTooLarge
         await self._ensure_streams()
         warn_of_default_package(self.bus.transport, full_name(message))
-        large = await self.bus.departures.keep(full_name(message), serialize(message, bool(stable_id)), timeout_s)
+        payload = serialize(message, bool(stable_id))
+        try:
+            large = await self.bus.departures.keep(full_name(message), payload, timeout_s)
+        except StorageFull:
+            if not await self.bus.shared(GrowthGate).grow():
+                raise
+            large = await self.bus.departures.keep(full_name(message), payload, timeout_s)
         lane = self.lane(subject, LARGE_TYPE, hops)
         return await self.store_payload(lane, serialize(large), cause, timeout_s, stable_id)
 
@@ -203,7 +212,7 @@ class DurableEventWriter:
         signer: Stores signed events in batches, while it is enabled.
     """
 
-    __slots__ = ("_encode", "_frames", "_head", "_identity", "_lane", "_sender", "_signer", "_together")
+    __slots__ = ("_admits", "_encode", "_frames", "_head", "_identity", "_lane", "_sender", "_signer", "_together")
 
     def __init__(
         self,
@@ -218,6 +227,7 @@ class DurableEventWriter:
         self._encode = kind.SerializeToString
         self._together = together
         self._signer = signer
+        self._admits = sender.shared(GrowthGate).admits
         self._frames = SingleFrames(lane.type_name, lane.source, sender.epoch)
         self._head = (lane.type_name, lane.source, sender.epoch, 0)
         self._identity = f"{lane.source}:{sender.epoch}:"
@@ -230,7 +240,7 @@ class DurableEventWriter:
         if get_ident() != sender.thread or not sender.loop.is_running():
             return None
         payload = self._encode(message)
-        if len(payload) > lane.limit:
+        if len(payload) > lane.limit or not self._admits(len(payload)):
             return None
         if sender.gathering:
             sender.release_events()

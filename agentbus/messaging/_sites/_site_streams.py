@@ -31,6 +31,7 @@ from ..._support._subjects import type_token
 from ...errors import ContentNotFound
 from ...transports._domains import DomainTransport
 from ...transports._interface import Transport
+from ...transports._stream_size import CHOSEN_KEY, GROWN_KEY
 from ...transports._stream_specs import StreamLimits, StreamSource, StreamSpec
 from ._site_placement import HUB_KEY, SITES_KEY, Placement, outbox_name
 
@@ -99,7 +100,8 @@ async def ensure_pair(transport: Transport, outbox: StreamSpec, copy: StreamSpec
         await transport.ensure_stream(copy)
         return False
     # Two streams cannot share a subject. The outbox comes first nevertheless, so that a lack of room changes nothing.
-    outbox = replace(outbox, limits=_inherited(outbox.limits, old.state.limits))
+    sizes = {key: value for key, value in old.metadata.items() if key in (CHOSEN_KEY, GROWN_KEY)}
+    outbox = replace(outbox, limits=_inherited(outbox.limits, old.state.limits), metadata={**outbox.metadata, **sizes})
     await transport.ensure_stream(replace(outbox, subjects=(), rename=None))
     await transport.ensure_stream(replace(copy, exact=True))
     await transport.ensure_stream(outbox)

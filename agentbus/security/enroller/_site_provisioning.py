@@ -13,6 +13,7 @@ from dataclasses import replace
 from ..._support._storage_defaults import HUB
 from ...errors import AgentBusError
 from ...messaging._durable._site_setup import set_up_streams
+from ...messaging._durable._stream_growth import StreamGrowth
 from ...messaging._sites._site_placement import Placement, in_domain, locate
 from ...messaging._sites._site_server_config import site_limits
 from ...transports._domains import DomainTransport
@@ -43,6 +44,7 @@ async def set_up_site(transport: Transport, state: RealmState, site: str) -> Non
     for spec in _site_specs(state, site):
         await there.ensure_stream(spec)
     await forbid_rollups(transport, state, site)
+    await StreamGrowth(there, realm, StreamLimits()).check(Placement(site))
 
 
 def _site_specs(state: RealmState, site: str) -> list[StreamSpec]:

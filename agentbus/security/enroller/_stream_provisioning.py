@@ -9,9 +9,10 @@ from typing import Any, cast, get_type_hints
 
 from ..._support._storage_defaults import HUB
 from ...agents._handler_context import Context
-from ...errors import ConfigurationError, StorageFailed, Unauthorized
+from ...errors import AgentBusError, ConfigurationError, StorageFailed, Unauthorized
 from ...messaging._durable._durable_streams import content_spec
 from ...messaging._durable._realm_event_history import history_spec
+from ...messaging._durable._stream_growth import StreamGrowth
 from ...messaging._sites._site_placement import Placement, site_of
 from ...transports._interface import StreamLimits
 from ..realm._register_stream import register_spec
@@ -43,6 +44,7 @@ class StreamProvisioner:
         self._limits = limits if limits is None or isinstance(limits, StreamLimits) else _limits_of(limits)
         self._bucket_bytes = bucket_bytes
         self._warned = False
+        self._growth: StreamGrowth | None = None
         self._next_rollup_check_s: float | None = None
 
     def limits(self, state: RealmState) -> StreamLimits:
@@ -50,7 +52,21 @@ class StreamProvisioner:
         return self._limits or (StreamLimits(replicas=3) if state.servers >= 3 else StreamLimits())
 
     async def ensure(self, ctx: Context, state: RealmState) -> None:
-        """Create the streams, unless that was done for the same settings. Raises as `Transport.ensure_stream` does."""
+        """Create the streams, and enlarge those that need it. Raises as `Transport.ensure_stream` does."""
+        try:
+            await self._create(ctx, state)
+        except StorageFailed:  # A new bucket that cannot be created must not keep the log small.
+            await self._grow(ctx, state)
+            raise
+        await self._grow(ctx, state)
+
+    async def _grow(self, ctx: Context, state: RealmState) -> None:
+        self._growth = self._growth or StreamGrowth(ctx.transport, state.public.realm, self.limits(state))
+        with suppress(AgentBusError):  # The next call tries again.
+            await self._growth.check(Placement(HUB) if is_hub(ctx, state) else None)
+
+    async def _create(self, ctx: Context, state: RealmState) -> None:
+        """Create the streams, unless that was done for the same settings."""
         await self._check_rollups(ctx, state)
         wanted, limits = (state.layout, state.servers, is_hub(ctx, state), sorted(state.sites)), self.limits(state)
         if wanted == self.made:

@@ -21,7 +21,7 @@ from ._identity_issuer import Wanted
 from ._machine_files import MACHINE_ROLES, machine_names
 from ._operator_folder import ENROLLER, JOIN_KEY, OWN_VALID_S, RealmFolder, signing_key
 from ._permissions import ROLES, Layout
-from ._server_config import ServerLimits
+from ._server_config import NEW_REALM_DISK_BYTES, ServerLimits
 from ._server_folders import hosts_of_servers, listen_addresses
 from ._state_file import REALM, RealmState
 
@@ -104,7 +104,7 @@ def create(
         ca=ca,
         batch_signatures=True,
     )
-    limits = limits or ServerLimits()
+    limits = limits or ServerLimits(disk_bytes=NEW_REALM_DISK_BYTES)
     for number in range(servers):
         where = folder / "servers" / str(number + 1)
         where.mkdir(mode=0o700, exist_ok=True)

@@ -33,6 +33,8 @@ ROUTE_OFFSET = 2000
 """The distance from a server's port for clients to its port for the other servers."""
 ACCOUNTS = "accounts.conf"
 """The part of a configuration that the operator's commands change: operator and accounts."""
+NEW_REALM_DISK_BYTES = 16 << 30
+"""The storage of each server of a new realm, in which all streams of a hub can grow to their full size."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

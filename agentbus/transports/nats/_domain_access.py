@@ -25,6 +25,7 @@ from ._restore_detection import RestoreDetector
 from ._stream_configuration import state_of
 from ._stream_get_and_delete import StreamMessageApi
 from ._stream_publisher import StreamPublisher
+from ._stream_sizing import JetStreamSizing
 
 _WRONG_STREAM = 10060
 
@@ -53,6 +54,13 @@ class DomainAccess:
 
     def _replica_probes(self, stream: str, lifetime_s: float) -> ReplicaProbes:
         return ReplicaProbes(self._stream, stream, lifetime_s)
+
+    def _stream_sizing(self, stream: str, initial: int) -> JetStreamSizing:
+        return JetStreamSizing(self._stream, stream, initial)
+
+    async def _call_if_permitted(self, call: str, request: dict[str, Any], timeout_s: float) -> dict[str, Any]:
+        deadline = asyncio.get_running_loop().time() + timeout_s
+        return await self._stream.api_if_permitted(call, request, f"{call} was not answered", deadline)
 
     @property
     def domain(self) -> str:

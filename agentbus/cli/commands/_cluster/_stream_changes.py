@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from argparse import ArgumentTypeError
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
@@ -10,12 +11,15 @@ from typing import Any
 from agentbus._inspection._cluster_state import ClusterState, StreamStatus, call_jetstream, is_offline, list_all
 from agentbus._inspection._queries import CommandConnection
 from agentbus.errors import DeadlineExceeded, StorageFailed
-from agentbus.transports.nats._jetstream import ApiError
+from agentbus.messaging._durable._durable_streams import CONTENT_MARGIN_S
+from agentbus.transports._stream_size import CHOSEN_KEY
+from agentbus.transports.nats._jetstream import ApiError, nanoseconds
 
 from ..._error_output import UsageError
 from ..._output import note
 from .._content._progress import sized
 
+DAY_S = 86400
 POLL_S = 0.25
 PROGRESS_S = 5.0
 """Seconds between two progress lines while no stream becomes current."""
@@ -34,8 +38,7 @@ def planned_changes(state: ClusterState, realm: str, replicas: int, sizes: Mappi
             raise UsageError(
                 f"stream {stream.name} has {limit}, and a lower limit could delete data. Give a larger size."
             )
-        if size != stream.max_bytes:
-            changes[stream.name] = {"max_bytes": size}
+        changes[stream.name] = {"max_bytes": size}  # Even an unchanged size is recorded as the user's choice.
     if replicas > 1 and len(state.servers) == 1:
         raise UsageError(f"{replicas} replicas need a cluster, but there is only one server. Add servers first.")
     for stream in state.streams if replicas else ():
@@ -46,6 +49,26 @@ def planned_changes(state: ClusterState, realm: str, replicas: int, sizes: Mappi
     if unavailable := [stream.name for stream in state.streams if stream.name in changes and not stream.leader]:
         raise StorageFailed(f"nothing was changed, because {unavailable[0]} is unavailable. Start its servers first.")
     return changes
+
+
+def retention_days(text: str) -> int:
+    """Parse the value of ``--keep-days``."""
+    if not (text.isascii() and text.isdecimal() and len(text) <= 5 and int(text)):
+        raise ArgumentTypeError(f"{text!r} is not a number of days. Use a whole number from 1 to 99999")
+    return int(text)
+
+
+async def keep_longer(link: CommandConnection, state: ClusterState, realm: str, days: int, timeout_s: float) -> None:
+    """Raise the age limits of the log and the outbox, and first those of their large payloads. No limit is lowered."""
+    _named(state.streams, realm, "log")
+    existing = {stream.name for stream in state.streams}
+    for kind, margin_s in (("content", CONTENT_MARGIN_S), ("content_out", CONTENT_MARGIN_S), ("log", 0), ("out", 0)):
+        if (name := f"agentbus_{realm}_{kind}") in existing:
+            age = nanoseconds(days * DAY_S + margin_s)
+            if 0 < (await call_jetstream(link, f"STREAM.INFO.{name}", {}, timeout_s))["config"]["max_age"] < age:
+                await apply_changes(link, {name: {"max_age": age}}, timeout_s)
+            else:
+                note(f"{name} already keeps its messages for at least that long.")
 
 
 def _named(streams: Sequence[StreamStatus], realm: str, name: str) -> StreamStatus:
@@ -60,6 +83,8 @@ async def apply_changes(link: CommandConnection, changes: Changes, timeout_s: fl
     """Update the streams. Raises `StorageFailed` at the first stream that the servers refuse to change."""
     for name, settings in changes.items():
         config = (await call_jetstream(link, f"STREAM.INFO.{name}", {}, timeout_s))["config"]
+        if "max_bytes" in settings:
+            config["metadata"] = {**config.get("metadata", {}), CHOSEN_KEY: str(settings["max_bytes"])}
         try:
             await call_jetstream(link, f"STREAM.UPDATE.{name}", {**config, **settings}, timeout_s)
         except ApiError as error:
@@ -69,6 +94,8 @@ async def apply_changes(link: CommandConnection, changes: Changes, timeout_s: fl
             ) from None
         if "max_bytes" in settings:
             note(f"{name}: the limit is now {sized(settings['max_bytes'])}")
+        if "max_age" in settings:
+            note(f"{name}: the age limit is now {settings['max_age'] / nanoseconds(DAY_S):.4g} days")
         if "num_replicas" in settings:
             note(f"{name}: raising from {config['num_replicas']} to {settings['num_replicas']} replicas")
 

@@ -17,6 +17,7 @@ from agentbus._text._strings import plural
 from agentbus._text._terminal_escaping import shell_command
 from agentbus.errors import ConfigurationError, NotConnected, Refused
 from agentbus.messaging._durable._site_setup import set_up_streams
+from agentbus.messaging._durable._stream_growth import StreamGrowth
 from agentbus.messaging._sites._site_placement import Placement, site_of
 from agentbus.messaging._sites._site_server_config import (
     ALONE_S,
@@ -187,6 +188,7 @@ async def _set_sources(transport: Transport, hub: SiteFolder, sites: Iterable[st
     age_s = site_limits(max((hub.sites[name]["alone_s"] for name in names), default=0)).max_age_s
     limits = StreamLimits(max_age_s=age_s)
     await set_up_streams(transport, hub.realm, Placement(HUB, sites=names), limits)
+    await StreamGrowth(transport, hub.realm, limits).check(Placement(HUB))
 
 
 async def _upgrade_hub(hub: RealmSiteFolder) -> None:

@@ -21,7 +21,8 @@ from agentbus._support._storage_defaults import HUB
 from agentbus._support._subjects import check_name
 from agentbus.errors import ConfigurationError
 from agentbus.messaging._durable._site_setup import set_up_streams
-from agentbus.messaging._sites._site_placement import Placement
+from agentbus.messaging._durable._stream_growth import StreamGrowth
+from agentbus.messaging._sites._site_placement import Placement, in_domain
 from agentbus.messaging._sites._site_server_config import (
     PINGS,
     config_text,
@@ -38,7 +39,7 @@ from agentbus.transports.nats._transport import NatsTransport
 STATE = "sites.json"
 _USER = "site"
 _HEAD = "# Written by agentbus site. Start it in this folder: nats-server -c server.conf\n"
-_STORAGE = {"store_dir": "./jetstream", "max_memory_store": 256 << 20, "max_file_store": 8 << 30}
+_STORAGE = {"store_dir": "./jetstream", "max_memory_store": 256 << 20, "max_file_store": 16 << 30}
 _ANY_HOST = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 
 
@@ -112,7 +113,9 @@ class PlainSiteFolder:
 
     async def set_up_site(self, transport: Transport, name: str) -> None:
         """Create or update a site's streams, through a transport at the site or at the hub."""
-        await set_up_streams(transport, self.realm, Placement(name), site_limits(self.sites[name]["alone_s"]))
+        place, limits = Placement(name), site_limits(self.sites[name]["alone_s"])
+        await set_up_streams(transport, self.realm, place, limits)
+        await StreamGrowth(in_domain(transport, name), self.realm, limits).check(place)
 
     def _save(self) -> None:
         state = {"realm": self.realm, "uplink": self.uplink, "url": self.url, "password": self._password}

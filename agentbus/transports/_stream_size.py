@@ -1,0 +1,44 @@
+"""The optional interface of transports that can enlarge a stream, and the record of who chose a stream's size."""
+
+from __future__ import annotations
+
+from typing import NamedTuple, Protocol
+
+CHOSEN_KEY = "agentbus-chosen-bytes"
+"""The key in a stream's metadata under which a size that a user has set is recorded."""
+GROWN_KEY = "agentbus-grown-bytes"
+"""The key under which the size is recorded to which agentbus has enlarged the stream."""
+
+
+class StreamSize(NamedTuple):
+    """The bytes that a stream uses, its limit, and whether that limit is a default, which agentbus may raise."""
+
+    used: int
+    limit: int
+    is_default: bool
+
+
+class StreamSizing(Protocol):
+    """The size limit of one stream. All methods raise `StorageFailed`, `NotConnected` or `Unauthorized`."""
+
+    async def read(self) -> StreamSize | None:
+        """Return the stream's size, or None if the stream does not exist."""
+        ...
+
+    async def has_room_for(self, limit: int) -> bool:
+        """Return whether the broker could reserve the storage for this limit. Nothing is changed."""
+        ...
+
+    async def raise_default(self, limit: int) -> None:
+        """Raise the limit, unless it is higher already or a user has chosen it."""
+        ...
+
+    async def record_choice(self) -> None:
+        """Record that a user has chosen the present limit."""
+        ...
+
+
+def stream_sizing(transport: object, stream: str, initial: int) -> StreamSizing | None:
+    """Return the sizing of a stream whose default limit starts at `initial`, if the transport can enlarge streams."""
+    sizing = getattr(transport, "_stream_sizing", None)
+    return sizing(stream, initial) if sizing else None
