@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 from agentbus._inspection._queries import CommandConnection
 from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node
-from agentbus.runtime._node_identity_interface import NodeIdentity
+from agentbus.runtime._node_identity_interface import NodeIdentity, follow_keys, unfollow_keys
 from agentbus.transports import open_transport
 from agentbus.transports._interface import LinkState, LinkWatcher, Transport
 
@@ -67,8 +67,10 @@ async def linked(
     link = CommandConnection(transport, name, realm)
     await transport.connect(timeout_s=connect_s(transport), watcher=link_watcher())
     try:
+        await follow_keys(identity, transport)
         yield link
     finally:
+        await unfollow_keys(identity, transport)
         await transport.close()
 
 

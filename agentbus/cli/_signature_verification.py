@@ -17,6 +17,7 @@ from agentbus.security._signed_frame_format import parsed
 
 if TYPE_CHECKING:
     from agentbus.security._node_credential_rotation import Identity
+    from agentbus.security._realm_keys import RealmKeys
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,7 +56,7 @@ class CapturedFrameVerifier:
     def __init__(self, identity: Identity) -> None:
         self._identity = identity
         self._at_s = 0.0
-        self._held = identity.credentials
+        self._keys: RealmKeys | None = None
         self._guard = self._made()
 
     def look(self, subject: str, body: bytes, reply: str, at_s: float) -> tuple[bytes, SignatureStatus]:
@@ -67,9 +68,9 @@ class CapturedFrameVerifier:
         if body[:2] != SEALED:
             return body, UNSIGNED
         self._at_s = at_s
-        if self._identity.credentials is not self._held:  # A renewed enrolment may bring newer issuer keys.
-            self._held = self._identity.credentials
-            self._guard = self._made()
+        if (keys := self._identity._keys) is not self._keys:  # pyright: ignore[reportPrivateUsage]
+            self._keys = keys
+            self._guard._trust(keys.issuers, keys.former_issuers, keys.distrust)  # pyright: ignore[reportPrivateUsage]
         sealed = body[2:]
         inner = b""
         try:
@@ -88,7 +89,7 @@ class CapturedFrameVerifier:
         return inner, SignatureStatus(state="verified", node=signer.node, role=signer.role, key=public_nkey(signer.key))
 
     def _made(self) -> Guard:
-        held = self._held
+        held = self._identity.credentials
         realm = held.realm
         former = realm.former_issuers
         return Guard(held.pair, held.enrolment, realm.issuers, realm.realm, former=former, clock=lambda: self._at_s)

@@ -58,7 +58,7 @@ from ._lifecycle._agent_runner import AgentRunner
 from ._lifecycle._start_outages import StartOutages
 from ._lifecycle._withdrawal import Withdrawal
 from ._node_connection import NodeConnection
-from ._node_identity_interface import IdentitySource, NodeIdentity, resolve_realm_and_name
+from ._node_identity_interface import IdentitySource, NodeIdentity, follow_keys, resolve_realm_and_name
 from ._node_state import NodeExtension, NodeState, identities_in_use, nodes
 from ._node_tasks import NodeTasks
 from ._problem_reporter import ProblemReporter
@@ -268,6 +268,7 @@ class Node(Speaker):
                 if isinstance(agent, NodeExtension):
                     await self._attach(agent)
             await self._transport.connect(timeout_s=timeout_s, watcher=self._on_link)
+            await follow_keys(self._identity, self._transport)
             if getattr(self._identity, "_reads_streams", True):
                 await refuse_partial_restore(self._transport, self.subjects.realm, needs_storage=False)
             nodes.add(self)

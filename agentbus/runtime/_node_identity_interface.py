@@ -95,6 +95,18 @@ class IdentitySource(Protocol):
         ...
 
 
+async def follow_keys(identity: NodeIdentity | None, transport: Transport) -> None:
+    """Lets an identity that supports it follow the realm's keys on a connected transport, until its `end`."""
+    if (follow := getattr(identity, "_follow_keys", None)) is not None:
+        await follow(transport)
+
+
+async def unfollow_keys(identity: NodeIdentity | None, transport: Transport) -> None:
+    """Ends `follow_keys` for one transport. The identity may still serve a node."""
+    if (unfollow := getattr(identity, "_unfollow_keys", None)) is not None:
+        await unfollow(transport)
+
+
 def resolve_realm_and_name(
     identity: NodeIdentity | None, realm: str | None, name: str | None
 ) -> tuple[str, str | None]:

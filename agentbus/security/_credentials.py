@@ -61,6 +61,7 @@ class RealmFile:
         former: See `former_issuers`.
         sites: The seconds for which each site must work offline, which extend its enrolments.
         batch_signatures: See `Guard`.
+        cut: The signing keys that were declared leaked in the last 31 days, each with the time of its cut.
 
     Raises:
         ConfigurationError: A key or a name is not valid.
@@ -78,12 +79,13 @@ class RealmFile:
     former: Sequence[FormerIssuer] = ()
     sites: Mapping[str, int] = field(default_factory=dict[str, int])
     batch_signatures: bool = False
+    cut: Sequence[FormerIssuer] = ()
 
     def __post_init__(self) -> None:
         check_name(self.realm, "realm")
         key_of(self.operator, Kind.OPERATOR)
         signing = [key for keys in self.roles.values() for key in keys] + [former.key for former in self.former]
-        for public in (self.account, self.system_account, *signing):
+        for public in (self.account, self.system_account, *signing, *(each.key for each in self.cut)):
             key_of(public, Kind.ACCOUNT)
         for role in self.roles:
             check_name(role, "role")
@@ -122,6 +124,7 @@ class RealmFile:
             "former": [[former.key, former.role, former.until_s] for former in self.former],
             "batch_signatures": self.batch_signatures,
             **({"sites": dict(self.sites)} if self.sites else {}),
+            **({"cut": [[each.key, each.role, each.until_s] for each in self.cut]} if self.cut else {}),
         }
 
     @classmethod
@@ -139,6 +142,7 @@ class RealmFile:
                 tls_first=bool(told.get("tls_first", True)),
                 issued_s=int(told.get("issued_s", 0)),
                 former=former_of(told.get("former", ())),
+                cut=former_of(told.get("cut", ())),
                 batch_signatures=told.get("batch_signatures") is True,
                 sites={str(name): int(alone_s) for name, alone_s in told.get("sites", {}).items()},
             )
@@ -173,6 +177,8 @@ class Credentials:
         epoch_set: The newest voter set that the identity has received, as signed bytes, or empty.
         reentry: Restricted credentials for renewing an expired enrolment. Without them, an expired node must enroll
             again.
+        revoked: The public NKEYs that were revoked when the credentials were issued. Each has the time (seconds since
+            1970) from which its durable events are refused.
     """
 
     pair: KeyPair
@@ -181,6 +187,7 @@ class Credentials:
     realm: RealmFile
     epoch_set: bytes = field(default=b"", repr=False)
     reentry: Reentry | None = None
+    revoked: Mapping[str, int] = field(default_factory=dict[str, int], repr=False)
 
     @property
     def enrolled(self) -> Enrolment:
@@ -204,6 +211,7 @@ class Credentials:
             "realm": self.realm.as_json(),
             "epoch_set": b64encode(self.epoch_set).decode(),
             "reentry": reentry_as_json(self.reentry),
+            **({"revoked": dict(self.revoked)} if self.revoked else {}),
         }
         write_secret(path, json.dumps(data, indent=1) + "\n")
 
@@ -229,6 +237,7 @@ class Credentials:
                 realm=RealmFile.of_json(data["realm"]),
                 epoch_set=b64decode(data.get("epoch_set", ""), validate=True),
                 reentry=reentry_of(data.get("reentry")),
+                revoked={user: int(at_s) for user, at_s in data.get("revoked", {}).items()},
             )
             enrolled = found.enrolled
         except ConfigurationError as error:

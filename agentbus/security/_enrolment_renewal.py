@@ -27,7 +27,7 @@ from ..agents._request_and_gather import Speaker
 from ..errors import AgentBusError, ConfigurationError, NoResponders, Refused, Unauthorized
 from ..observability._loggers import get_logger, traced
 from ..runtime._node_tasks import fail_node
-from ._credentials import Credentials
+from ._credentials import Credentials, former_of
 from ._enrolment_signatures import verified_enrolment
 from ._expiry_warnings import DAY_S, ENROLL_AGAIN, NOTICE_S, date_of
 from ._nkeys import KeyPair
@@ -47,7 +47,7 @@ from .enroller._enrolment_decisions import TOKEN
 from .enroller._model import NEWCOMER, NONCE_BYTES, RENEWAL, Proofs, Wish
 from .realm._identity_issuer import Wanted, wanted_for
 from .realm._join_token import JoinToken
-from .realm._jwt import BATCH_SIGNATURES, decode, former_issuers, signing_keys
+from .realm._jwt import BATCH_SIGNATURES, CUT, decode, former_issuers, revocation_times, signing_keys
 
 MAX_BITS = 24
 """The hardest proof of work that a newcomer solves. It takes about 20 s."""
@@ -58,6 +58,9 @@ COME_BACK_S = 60.0
 """The longest pause, in seconds, between two attempts after the enrolment has expired."""
 LONGEST_PAUSE_S = 3600.0
 """The longest pause, in seconds, between two attempts before the enrolment has expired."""
+ROTATION_S = (2.0, 4.0)
+"""The range of the random delay, in seconds, before a renewal under a new signing key. The delay lets the other nodes
+and the sites' servers receive that key first."""
 LOOK_S = 2.0
 """Seconds between two checks whether another program has replaced the credentials."""
 
@@ -253,6 +256,7 @@ def _granted(
         realm,
         issued_s=account["iat"],
         former=former_issuers(account),
+        cut=former_of(account.get(CUT, ())),
         batch_signatures=account.get(BATCH_SIGNATURES) is True,
     )
     return Credentials(
@@ -262,6 +266,7 @@ def _granted(
         realm=realm,
         epoch_set=message.epoch_set,
         reentry=issued.reentry,
+        revoked=revocation_times(account),
     )
 
 
@@ -272,9 +277,17 @@ class Renewal:
         holder: The owner of the credentials.
         config: When to renew.
         clock: Returns seconds since 1970.
+        rotated: Returns whether an enroller has a newer signing key for the credentials.
     """
 
-    def __init__(self, holder: CredentialsHolder, config: RenewalConfig, clock: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        holder: CredentialsHolder,
+        config: RenewalConfig,
+        clock: Callable[[], float],
+        rotated: Callable[[], bool] = bool,
+    ) -> None:
+        self._rotated = rotated
         self._holder = holder
         self._config = config
         self._clock = clock
@@ -313,13 +326,18 @@ class Renewal:
         # The site may have been added after the enrolment. A renewal brings its reserve.
         site = self._holder.site
         due_s = 0.0 if site and site not in self._holder.credentials.realm.sites else self.due_s()
+        attempts = 0  # A renewal may reach an enroller that still has the previous key.
         while True:
             left_s = due_s - self._clock()
+            attempts = attempts if self._rotated() else 0
             if left_s <= 0:
                 await self._renew(speaker)
                 due_s = self.due_s()
             elif await self._look():
                 due_s = self.due_s()
+            elif self._rotated() and left_s > (delay_s := min(attempts, COME_BACK_S)) + ROTATION_S[1]:
+                due_s = self._clock() + delay_s + self._rng.uniform(*ROTATION_S)
+                attempts += 1
             else:
                 await asyncio.sleep(min(left_s, LOOK_S))
 

@@ -7,6 +7,8 @@ realm's issuer for that role, and if the current time is within its validity per
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass, field
+from math import inf
 from typing import TYPE_CHECKING
 
 from ..errors import NotYetTrusted, Unauthorized
@@ -25,6 +27,28 @@ Issuers = Mapping[bytes, str]
 FormerIssuers = Mapping[bytes, tuple[str, int]]
 """Replaced issuers. Maps each public key to its role, and to the time (seconds since 1970) until which durable
 frames were signed with its enrolments."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Distrust:
+    """The public keys (32 bytes each) that the operator has withdrawn. Times are seconds since 1970.
+
+    Attributes:
+        revoked: The revoked keys of members, each with the time from which its stored signatures are refused too.
+        cut: The leaked issuers.
+        as_of_s: The date of the operator's newest known statement.
+    """
+
+    revoked: Mapping[bytes, int] = field(default_factory=dict[bytes, int])
+    cut: Issuers = field(default_factory=dict[bytes, str])
+    as_of_s: float = inf
+
+    def check(self, enrolment: Enrolment, signed_s: float = inf) -> None:
+        """Raise `Unauthorized` for a withdrawn enrolment. Pass `signed_s` for a signature that may have been stored."""
+        if enrolment.issuer in self.cut:
+            raise Unauthorized(f"node {enrolment.node!r}: the signing key of its enrolment was cut")
+        if enrolment.key in self.revoked and signed_s >= self.revoked[enrolment.key]:
+            raise Unauthorized(f"node {enrolment.node!r} has been revoked")
 
 
 def signed_enrolment(enrolment: Enrolment, issuer: KeyPair) -> bytes:
@@ -50,7 +74,7 @@ def verified_enrolment(signed: bytes, issuers: Issuers, realm: str, now_s: float
     if enrolment.issuer not in issuers:
         raise NotYetTrusted(
             f"node {enrolment.node!r}: its enrolment is not by the issuer of role {enrolment.role!r} that is known "
-            "here. After agentbus realm rotate, the receiver must renew its identity or be enrolled again"
+            "here. After agentbus realm rotate, run agentbus doctor to find the nodes that are behind"
         )
     if issuers[enrolment.issuer] != enrolment.role:
         raise Unauthorized(f"node {enrolment.node!r}: its enrolment is not by the issuer of role {enrolment.role!r}")

@@ -21,9 +21,11 @@ from __future__ import annotations
 import time
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
+from copy import copy
 from dataclasses import dataclass
 from hashlib import sha256
 from itertools import groupby
+from math import inf
 from operator import itemgetter
 
 from .._support._storage_defaults import REPLICAS
@@ -35,7 +37,7 @@ from ..transports._interface import Job, Opened, Transport
 from ._checked_header import MICRO, CheckedHeader, VerifiedEnrolment
 from ._enrolment_codec import decode_enrolment
 from ._enrolment_model import Enrolment
-from ._enrolment_signatures import FormerIssuers, Issuers, NodeAttester, verified_enrolment
+from ._enrolment_signatures import Distrust, FormerIssuers, Issuers, NodeAttester, verified_enrolment
 from ._graylist_flood_check import GraylistSampler
 from ._nkeys import SIGNATURE_BYTES, KeyPair, verified
 from ._pending_claim import PendingClaim
@@ -190,6 +192,7 @@ class Guard:
         self.watcher: Watcher | None = None
         self._issuers = dict(issuers)
         self._former = dict(former or {})
+        self._distrust = Distrust()
         self._realm = realm
         self._window_us = int(window_s * MICRO)
         self._skew_us = int(skew_s * MICRO)
@@ -224,13 +227,28 @@ class Guard:
         if own.enrolment.node != self._own.enrolment.node:
             raise Unauthorized(f"the enrolment is for node {own.enrolment.node!r}, not {self._own.enrolment.node!r}")
         self._pair, self._enrolment, self._own = pair, enrolment, own
-        self._issuers, self._checked = known_issuers, None
-        if former is not None:
-            self._former = dict(former)
-        self.user_signatures = GatewaySignatures(pair, enrolment, known_issuers, self._former, self._realm)
-        for signed, known in list(self._known.items()):
-            if known_issuers.get(known.enrolment.issuer) != known.enrolment.role:
-                del self._known[signed]  # Its issuer is no longer trusted.
+        self._trust(known_issuers, self._former if former is None else former, self._distrust)
+
+    def _trust(self, issuers: Issuers, former: FormerIssuers, distrust: Distrust) -> None:
+        """Replace the keys by which other nodes are verified, even if they exclude this node's own enrolment."""
+        self._issuers = dict(issuers)
+        self._former = dict(former)
+        self._distrust = distrust
+        self._checked = None
+        self._known = OrderedDict(
+            (signed, known)
+            for signed, known in self._known.items()
+            if issuers.get(known.enrolment.issuer) == known.enrolment.role and known.until_us is None
+        )
+        self.user_signatures = GatewaySignatures(
+            self._pair, self._enrolment, self._issuers, self._former, self._realm, distrust
+        )
+
+    def _for_accepted(self) -> Guard:
+        """Return a guard for a dead letter that an operator has accepted. It trusts every key that was ever valid."""
+        lenient, replaced = copy(self), {key: role for key, (role, _) in self._former.items()}
+        lenient._trust({**self._distrust.cut, **replaced, **self._issuers}, {}, Distrust())
+        return lenient
 
     @property
     def enrolment(self) -> Enrolment:
@@ -515,6 +533,8 @@ class Guard:
                     self._known.popitem(last=False)
                 self._known[header.enrolment] = known
             node = known.enrolment.node
+            if known.enrolment.key in self._distrust.revoked:
+                self._distrust.check(known.enrolment, when_us / MICRO if header.durable else inf)
             if known.until_us is not None and not header.durable:
                 raise Unauthorized(f"node {node!r}: its enrolment is by an issuer that was replaced")
             if not known.holds_at(when_us):
@@ -536,9 +556,12 @@ class Guard:
         try:
             enrolment = verified_enrolment(header.enrolment, issuers, self._realm, when_us / MICRO)
         except NotYetTrusted as error:
-            # The issuer is unknown. This node learns of new issuers when its own enrolment is renewed, so an enrolment
-            # older than its own cannot come from a new issuer. The issuer must have been revoked.
-            if _valid_s(header.enrolment) >= self._own.enrolment.issued_s:
+            claimed = decode_enrolment(header.enrolment[SIGNATURE_BYTES:])
+            self._distrust.check(claimed, when_us / MICRO)
+            # An enrolment that is older than this node's list of issuers cannot come from a new issuer. Both dates are
+            # needed, because an enroller may lag behind the operator, and a statement's date may run slightly ahead.
+            known_s = min(self._own.enrolment.issued_s, self._distrust.as_of_s)
+            if claimed.issuer not in self._former and claimed.issued_s >= known_s:
                 raise
             raise Unauthorized(f"{error}, nor by one that replaced it") from None
         replaced = enrolment.issuer not in self._issuers
@@ -553,6 +576,11 @@ class Guard:
         # write.
         assert self._positions is not None
         self._positions.judge(consumer, PendingClaim(self._positions, self.counters, consumer, opened, job, then))
+
+
+def distrust_of(guard: object) -> Distrust:
+    """Return the keys that a node's guard refuses. A node may have no guard, or a guard of another class."""
+    return guard._distrust if isinstance(guard, Guard) else Distrust()  # pyright: ignore[reportPrivateUsage]
 
 
 def _microseconds(clock: Callable[[], float]) -> Callable[[], int]:

@@ -2,17 +2,22 @@
 
 If the file cannot be written, renewed credentials go into a copy in `identity_folder`, or else stay in memory. A reader
 uses the copy only if it has the same key as the file and is newer, so that a replaced secret takes effect.
+
+Rotations and revocations since the enrolment are stored in `identity_folder` too, so that a node that restarts while no
+enroller is reachable does not forget them. In the identity file, they could overwrite another program's renewal.
 """
 
 from __future__ import annotations
 
+import json
 import os
 from contextlib import suppress
 from pathlib import Path
 
 from ..errors import ConfigurationError
 from ..observability._loggers import get_logger
-from ._credentials import Credentials
+from ._credentials import Credentials, read_secret, write_secret
+from ._realm_keys import RealmKeys
 from ._state_folder import existing_identity_folders, identity_folder
 
 
@@ -31,6 +36,7 @@ class IdentityFile:
         self._path = path
         self._realm, self._node = credentials.realm, credentials.enrolled.node
         self._copy_name = f"{self._node}.renewed.id"
+        self._keys_name = f"{self._node}.keys.json"
         self._versions: list[tuple[int, int] | None] | None = None
         self._warned = False
         self.outdated = False
@@ -72,6 +78,19 @@ class IdentityFile:
         else:
             self.outdated = False
             self._versions = self._current_versions()
+
+    def with_stored_keys(self, keys: RealmKeys) -> RealmKeys:
+        """Add the keys that `save_keys` has stored. A missing or damaged file adds nothing."""
+        for folder in existing_identity_folders(self._realm):
+            with suppress(ConfigurationError, KeyError, TypeError, ValueError, AttributeError):
+                keys = keys.merged(RealmKeys.of_json(json.loads(read_secret(folder / self._keys_name, ""))))
+        return keys
+
+    def save_keys(self, keys: RealmKeys) -> None:
+        """Store the realm's keys, if a folder is writable."""
+        with suppress(ConfigurationError):
+            text = json.dumps(self.with_stored_keys(keys).as_json())
+            write_secret(identity_folder(self._realm) / self._keys_name, text)
 
     def warn_once(self, why: str, location: str) -> None:
         """Log that renewed credentials are stored at `location` instead of in the file."""

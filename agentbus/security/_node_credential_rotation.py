@@ -28,6 +28,7 @@ from ..errors import AgentBusError, ConfigurationError, Unauthorized
 from ..messaging._durable._realm_event_history import HistoryWriter
 from ..messaging._sites._site_placement import site_of
 from ..runtime._node import Node
+from ..transports._interface import Transport
 from ..transports.nats._transport import Endpoint, NatsTransport, prefer_local_server
 from ._credentials import Credentials, trusting
 from ._enrolment_renewal import Renewal, RenewalConfig, renewed
@@ -44,6 +45,8 @@ from ._expiry_warnings import (
 )
 from ._frame_signing_guard import Guard
 from ._identity_file import IdentityFile, issue_times
+from ._key_updates import KeyFollower
+from ._realm_keys import RealmKeys
 from .electorate import Electorate
 from .electorate._voter_set_follower import VoterSetFollower
 from .sealing._group_encryption import unsealed_key
@@ -63,6 +66,9 @@ class Identity:
 
     An identity file holds `Credentials`, and a running node reloads a rewritten file within two seconds. See
     docs/guides/identities.md.
+
+    A running node receives rotations and revocations from the enrollers within seconds, and renews its identity as soon
+    as an enroller has a new signing key for its role.
 
     A renewal switches connections without losing or duplicating messages. During the switch, requests and messages to a
     named agent can be reordered, and one of two identical messages from a program without agentbus may be dropped.
@@ -114,17 +120,20 @@ class Identity:
             clock=clock,
         )
         self.guard.batch_signatures = realm.batch_signatures
-        self.electorate = Electorate(self.realm, lambda: self.credentials.realm.keys_of("enroller"))
+        self._file = IdentityFile(path, credentials) if path is not None else None
+        keys = RealmKeys.of_credentials(credentials)
+        self._trust(self._file.with_stored_keys(keys) if self._file is not None else keys)
+        self.electorate = Electorate(self.realm, self._enroller_keys)
         self._following = VoterSetFollower(self.electorate, self.realm, self.node)
         self._following.take(credentials.epoch_set)
         self.renewals = 0
-        self._file = IdentityFile(path, credentials) if path is not None else None
+        self._key_followers: dict[Transport, KeyFollower] = {}
         self._clock = clock
         self._wire = wire
         self._transport: NatsTransport | None = None
         self._url: str | None = None
         self._warnings = OwnedTasks()
-        self._renewal = Renewal(self, renewal, clock) if renewal is not None else None
+        self._renewal = Renewal(self, renewal, clock, self._rotated) if renewal is not None else None
         self._renew_at = (renewal or RenewalConfig()).at
         self._valid_s = renewal.valid_s if renewal is not None else 0
 
@@ -186,7 +195,41 @@ class Identity:
 
     def issuers(self) -> Issuers:
         """Return the realm's current issuers."""
-        return self.credentials.realm.issuers
+        return self._keys.issuers
+
+    def _enroller_keys(self) -> list[bytes]:
+        return [key for key, role in self.issuers().items() if role == "enroller"]
+
+    def _rotated(self) -> bool:
+        return self._keys.can_update(self.credentials)
+
+    async def _follow_keys(self, transport: Transport) -> None:
+        """Fetch the realm's current keys before the first message is verified, and follow them until `end`."""
+        if self.credentials.enrolled.role != "joiner":
+            follower = KeyFollower(transport, lambda: self.credentials, lambda: self._keys, self._learn)
+            self._key_followers[transport] = follower
+            await follower.start()
+
+    async def _unfollow_keys(self, transport: Transport) -> None:
+        if (follower := self._key_followers.pop(transport, None)) is not None:
+            await follower.stop()
+
+    def _learn(self, received: RealmKeys) -> None:
+        before, keys = self._keys, self._keys.merged(received)
+        if keys == before:
+            return
+        self._trust(keys)
+        if keys.roles != before.roles:
+            self._following.check_again()
+        changed = (keys.roles, keys.revoked) != (before.roles, before.revoked)
+        if self._file is not None and (changed or self._rotated()):  # The parent of worker processes reads this too.
+            self._file.save_keys(keys)
+
+    def _trust(self, keys: RealmKeys) -> None:
+        self._keys, distrust = keys, keys.distrust
+        if self.credentials.enrolled.role == "enroller":  # It checks revocations itself, and replies with the reason.
+            distrust = replace(distrust, revoked={})
+        self.guard._trust(keys.issuers, keys.former_issuers, distrust)  # pyright: ignore[reportPrivateUsage]
 
     def connection(self, url: str | None = None) -> NatsTransport:
         """Create a transport that connects with this identity to `url`, or to the realm's URLs.
@@ -252,10 +295,11 @@ class Identity:
 
     def _go_on(self, credentials: Credentials) -> None:
         """Sign and connect with these credentials from now on. If this raises `Unauthorized`, nothing has changed."""
-        realm = credentials.realm
-        self.guard.renew(credentials.enrolment, credentials.pair, realm.issuers, realm.former_issuers)
-        self.guard.batch_signatures = realm.batch_signatures
+        keys = RealmKeys.of_credentials(credentials).merged(self._keys)
+        self.guard.renew(credentials.enrolment, credentials.pair, keys.issuers)
+        self.guard.batch_signatures = credentials.realm.batch_signatures
         self.credentials = credentials
+        self._trust(keys)
         self._following.take(credentials.epoch_set)
 
     async def come_back(self) -> Credentials:
@@ -270,6 +314,7 @@ class Identity:
         if asking is None or asking.enrolled.expires_s <= self._clock():
             raise self._expired()
         reentering = Identity(asking, clock=self._clock, wire=self._wire)
+        reentering._trust(self._keys)
         async with Node(self._url, identity=reentering) as node:
             return await renewed(node, held, self._clock(), valid_s=self._valid_s, site=reentering.site)
 
@@ -298,6 +343,8 @@ class Identity:
         """Stop everything that `begin` has started."""
         await cancel_and_wait(*self._warnings, repeat_s=0.05)
         await self._following.end()
+        for transport in list(self._key_followers):
+            await self._unfollow_keys(transport)
         if self._renewal is not None:
             await self._renewal.end()
 

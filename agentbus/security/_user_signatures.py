@@ -7,7 +7,7 @@ from functools import lru_cache, partial
 from ..errors import Unauthorized
 from ..messaging._encoding._serialization import UserStatement
 from ._enrolment_codec import decode_enrolment
-from ._enrolment_signatures import FormerIssuers, Issuers, verified_enrolment
+from ._enrolment_signatures import Distrust, FormerIssuers, Issuers, verified_enrolment
 from ._nkeys import SIGNATURE_BYTES, KeyPair, verified
 
 DOMAIN = b"agentbus user v1\0"
@@ -18,21 +18,32 @@ CACHED = 1024
 class GatewaySignatures:
     """Implements `UserSignatures` for one enrolment of a node, and the issuers that the node trusts meanwhile."""
 
-    def __init__(self, pair: KeyPair, enrolment: bytes, issuers: Issuers, former: FormerIssuers, realm: str) -> None:
+    def __init__(
+        self,
+        pair: KeyPair,
+        enrolment: bytes,
+        issuers: Issuers,
+        former: FormerIssuers,
+        realm: str,
+        distrust: Distrust | None = None,
+    ) -> None:
         self.enrolment = enrolment
         self.is_gateway = decode_enrolment(enrolment[SIGNATURE_BYTES:]).gateway
-        self.verify = lru_cache(CACHED)(partial(_verify, issuers, former, realm))
+        self.verify = lru_cache(CACHED)(partial(_verify, issuers, former, distrust or Distrust(), realm))
         self._pair = pair
 
     def sign(self, statement: bytes) -> bytes:
         return self._pair.sign(DOMAIN + statement)
 
 
-def _verify(issuers: Issuers, replaced: FormerIssuers, realm: str, body: bytes, signature: bytes) -> None:
+def _verify(
+    issuers: Issuers, replaced: FormerIssuers, distrust: Distrust, realm: str, body: bytes, signature: bytes
+) -> None:
     # A statement outlives the gateway's enrolment, so the enrolment is checked at the statement's time of issue.
     statement = UserStatement.FromString(body)
     former = {key: role for key, (role, until_s) in replaced.items() if statement.issued_s < until_s}
     signer = verified_enrolment(statement.enrolment, {**former, **issuers}, realm, statement.issued_s)
+    distrust.check(signer, statement.issued_s)
     if not verified(signer.key, DOMAIN + body, signature):
         raise Unauthorized(f"the statement was not signed by node {signer.node!r}, or has been altered")
     if not signer.gateway:

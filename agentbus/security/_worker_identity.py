@@ -24,10 +24,11 @@ from ..observability._loggers import get_logger
 from ..runtime._node import Node
 from ..runtime._node_tasks import fail_node
 from ._credentials import Credentials
-from ._enrolment_renewal import COME_BACK_S, RenewalConfig
+from ._enrolment_renewal import COME_BACK_S, LOOK_S, RenewalConfig
 from ._expiry_warnings import Expiry
 from ._identity_file import IdentityFile
 from ._node_credential_rotation import Identity
+from ._realm_keys import RealmKeys
 
 POLL_S = 0.25
 """Seconds between two checks for new credentials."""
@@ -73,6 +74,7 @@ class _ParentIdentity(Identity):
     def __init__(self, file: IdentityFile) -> None:
         super().__init__(file.load(), renewal=RenewalConfig())
         self._file = file
+        self._trust(file.with_stored_keys(self._keys))
 
     def _expiries(self) -> list[Expiry]:
         return []  # The workers warn.
@@ -115,8 +117,9 @@ async def _renew_for_ever(file: IdentityFile, url: str | None) -> None:
             held = file.load()
             issued_s, expires_s = held.enrolled.issued_s, held.enrolled.expires_s
             left_s = issued_s + (expires_s - issued_s) * (config.at - config.jitter) - time.time()
-            if left_s > 0:
-                await asyncio.sleep(min(left_s, COME_BACK_S))  # Another program may replace the file meanwhile.
+            # The workers store the keys that they receive, so the parent detects a rotation without a connection.
+            if left_s > 0 and not file.with_stored_keys(RealmKeys.of_credentials(held)).can_update(held):
+                await asyncio.sleep(min(left_s, LOOK_S))  # Another program may replace the file meanwhile.
                 continue
             identity = _ParentIdentity(file)
             async with Node(url, identity=identity) as node:  # The node's own renewal task does the work.

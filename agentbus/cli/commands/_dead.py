@@ -2,7 +2,8 @@
 
 'ls' lists the dead letters, oldest first, with the reason for each failure.
 
-'retry' delivers each event again, but only to the durable subscription in which it failed. Fix the handler first.
+'retry' delivers each event again, but only to the durable subscription in which it failed. Fix the handler first. If
+the event's key has been cut or revoked, the letter is kept unless you pass --accept.
 
 'drop' deletes dead letters permanently.
 
@@ -27,7 +28,7 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from agentbus._inspection._dead_letters import all_letters, durable_of
 from agentbus.declared._type_description_replies import DescribeTypes, TypeDescriptions
-from agentbus.errors import AgentBusError
+from agentbus.errors import AgentBusError, Refused
 from agentbus.messaging._durable._dead_letters import DeadLetter
 from agentbus.messaging._encoding._inbound_message import is_json
 from agentbus.observability._log_setup import configure as configure_logs
@@ -57,6 +58,12 @@ def configure(parser: ArgumentParser) -> None:
         metavar="NAME",
         help="with retry: the durable subscription, for letters from older versions that do not record it",
     )
+    parser.add_argument(
+        "--accept",
+        action="store_true",
+        help="with retry: deliver events whose key has been cut or revoked. They could be forged, so inspect them "
+        "first",
+    )
     add_link(parser)
     add_types(parser)
 
@@ -78,6 +85,8 @@ def execute(arguments: Namespace) -> int:
         raise UsageError("--all goes with retry and drop")
     if arguments.durable and what != "retry":
         raise UsageError("--durable goes with retry: agentbus dead retry N --durable NAME")
+    if arguments.accept and what != "retry":
+        raise UsageError("--accept goes with retry: agentbus dead retry N --accept")
     asyncio.run({"ls": ls, "show": show, "retry": retry, "drop": drop}[what](arguments))
     return 0
 
@@ -161,11 +170,20 @@ def _described(seen: DecodedMessage, known: KnownTypes) -> dict[str, Any]:
 
 
 async def retry(arguments: Namespace) -> None:
-    """Deliver the selected dead letters again."""
+    """Deliver the selected dead letters again. A refused letter does not hold back the others."""
+    refusals: list[Refused] = []
     async with _node(arguments) as node:
         for number in await _numbers(node, arguments):
-            await node.dead_letters.retry(number, durable=arguments.durable)
-            _done(arguments, number, "given back")
+            try:
+                await node.dead_letters.retry(number, durable=arguments.durable, accept=arguments.accept)
+            except Refused as error:
+                refusals.append(error)
+            else:
+                _done(arguments, number, "given back")
+    for refusal in refusals[:-1]:
+        output.note(printable(str(refusal)))
+    if refusals:
+        raise refusals[-1]
 
 
 async def drop(arguments: Namespace) -> None:

@@ -81,7 +81,12 @@ class FrameDecoder:
                     inbound = Inbound(frame, job.subject, "", self._loop.time(), "", job)
                     inbound.weight = len(body)
                     return inbound
-            inbound = self._decoded(job.subject, body, "", job.headers, type_name, "", durable=True)
+            try:
+                inbound = self._decoded(job.subject, body, "", job.headers, type_name, "", durable=True)
+            except Unauthorized:  # Only a dead letter that an operator has sent back can be accepted.
+                if not getattr(job, "accepted", False) or (lenient := self.for_accepted()) is None:
+                    raise
+                inbound = lenient._decoded(job.subject, body, "", job.headers, type_name, "", durable=True)
             if (count := len(inbound.frame.payloads)) != 1:
                 raise SchemaMismatch(f"{count} messages in a frame of durable events. Store each event separately.")
         except (SchemaMismatch, Unauthorized) as error:
@@ -89,6 +94,14 @@ class FrameDecoder:
             raise
         inbound.job = job
         return inbound
+
+    def for_accepted(self) -> FrameDecoder | None:
+        """Return a decoder that also trusts cut and revoked keys, or None if the guard knows no such keys."""
+        if (lenient_guard := getattr(self._guard, "_for_accepted", None)) is None:
+            return None
+        decoder = FrameDecoder(lenient_guard(), self._counters, self._plain, self._refuse)
+        decoder.large = self.large
+        return decoder
 
     def _decoded(
         self, subject: str, body: bytes, reply: str, headers: Headers | None, type_name: str, ear: str, *, durable: bool

@@ -88,6 +88,11 @@ class PendingApprovals:
         """Return the people who have approved a call that still needs a second approval."""
         return tuple(yes.by for yes in self._agreed.get(id, ()))
 
+    def retract(self, id: str, key: bytes) -> None:  # noqa: A002
+        """Discard a person's approval of a call that still needs a second approval."""
+        if id in self._agreed:
+            self._agreed[id] = [yes for yes in self._agreed[id] if yes.key != key]
+
     def next_deadline(self) -> float | None:
         """Return the time at which the next call expires, or None if no call is pending."""
         return min((call.until_s for call in self._pending.values()), default=None)

@@ -6,9 +6,10 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 
-from ...agents._handler_context import Context
+from ...agents._handler_context import Context, host_of
 from ...approvals import Question
 from ...errors import AgentBusError, Busy, Refused, error_text
+from .._frame_signing_guard import distrust_of
 from ._codec import AnswerReply, AnswerRequest, WaitingReply, encode_decided
 from ._machine import PendingApprovals
 from ._model import Asked, Decided, Gone, Refusal
@@ -38,7 +39,9 @@ class OwnApprovalDesk:
             about = verified_answer(request.signed, request.key).about
             if (about.node, about.agent) != (ctx.node, ctx.me):
                 return AnswerReply(node=ctx.node)
-            for effect in self._pending.handle(self._approvers.answered(request, ctx.realm, ctx.clock()), ctx.now()):
+            answered = self._approvers.answered(request, ctx.realm, ctx.clock())
+            self._approvers.check_trusted(request, distrust_of(host_of(ctx).port.bus.guard))
+            for effect in self._pending.handle(answered, ctx.now()):
                 if isinstance(effect, Refusal):
                     raise Refused(effect.text)
                 if isinstance(effect, Decided) and not (decision := self._decisions[about.id]).done():

@@ -15,8 +15,9 @@ from ...agents._decorators import every, on_start, on_stop, rpc
 from ...agents._handler_context import Context, host_of
 from ...agents._supervision import Supervision
 from ...approvals import Question, Settle
-from ...errors import AgentBusError, Busy, Refused, error_text
+from ...errors import AgentBusError, Busy, Refused, Unauthorized, error_text
 from .._enrolment_signatures import Issuers
+from .._frame_signing_guard import distrust_of
 from ._codec import AnswerReply, AnswerRequest, ApprovalDecided, WaitingReply, WaitingRequest, encode_decided
 from ._machine import ApprovalsConfig, PendingApprovals
 from ._model import Agreed, Answered, Asked, AskedAgain, Decided, Gone, Outcome, Refusal, Tick
@@ -225,6 +226,7 @@ class Approvals(Agent):
             event = self._read(request, ctx)
             shelf = self._keeper.shelf if self._keeper is not None else None
             async with shelf.lock if shelf is not None and answer.about.id in shelf.places else nullcontext():
+                self._retract_distrusted(answer.about.id, ctx)
                 for effect in self._docket.handle(event, ctx.now()):
                     if isinstance(effect, Refusal):
                         raise Refused(effect.text)
@@ -255,7 +257,18 @@ class Approvals(Agent):
                         self._withdraw(id, ABANDONED)
 
     def _read(self, request: AnswerRequest, ctx: Context) -> Answered:
-        return self._approvers.answered(request, ctx.realm, ctx.clock())
+        answered = self._approvers.answered(request, ctx.realm, ctx.clock())
+        self._approvers.check_trusted(request, distrust_of(host_of(ctx).port.bus.guard))
+        return answered
+
+    def _retract_distrusted(self, id: str, ctx: Context) -> None:  # noqa: A002
+        """Discard the first of two approvals if its key has since been revoked or cut."""
+        for proof in list(self._proofs.get(id, ())):
+            try:
+                self._approvers.check_trusted(proof, distrust_of(host_of(ctx).port.bus.guard))
+            except Unauthorized:
+                self._proofs[id].remove(proof)
+                self._docket.retract(id, proof.key)
 
     def _revoked(self, ctx: Context) -> list[str]:
         """Return the calls whose requester was enrolled when it asked, and is no longer enrolled."""

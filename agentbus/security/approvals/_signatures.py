@@ -10,8 +10,9 @@ from collections.abc import Callable, Collection
 
 from ...approvals import names_of
 from ...errors import ConfigurationError, Unauthorized
+from .._enrolment_codec import decode_enrolment
 from .._enrolment_model import Enrolment
-from .._enrolment_signatures import Issuers, verified_enrolment
+from .._enrolment_signatures import Distrust, Issuers, verified_enrolment
 from .._nkeys import KEY_BYTES, SIGNATURE_BYTES, KeyPair, key_of, public_nkey, verified
 from ._codec import AnswerRequest, decode_answer, encode_answer
 from ._model import Answer, Answered
@@ -71,6 +72,13 @@ class Approvers:
         answer = verified_answer(request.signed, request.key)
         by, names = self.names(request.key, request.enrolment, answer.about.approval, realm, now_s)
         return Answered(answer=answer, by=by, now_us=int(now_s * 1e6), key=request.key, names=names)
+
+    def check_trusted(self, request: AnswerRequest, distrust: Distrust) -> None:
+        """Raise `Unauthorized` if the operator has withdrawn the signer of a verified answer, whoever has sent it."""
+        if request.key in distrust.revoked:
+            raise Unauthorized(f"the key {public_nkey(request.key)} has been revoked. Ask another approver.")
+        if request.key not in self._keys:
+            distrust.check(decode_enrolment(request.enrolment[SIGNATURE_BYTES:]))
 
     def names(
         self, key: bytes, enrolment: bytes, approval: str, realm: str, now_s: float

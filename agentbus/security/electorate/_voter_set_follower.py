@@ -45,6 +45,7 @@ class VoterSetFollower:
         self._node = node
         self._task: asyncio.Task[None] | None = None
         self._running: Consumption | None = None
+        self._published = b""
         self._log = get_logger("agentbus.electorate", realm=realm, node=node)
 
     def begin(self, transport: Transport) -> None:
@@ -70,9 +71,14 @@ class VoterSetFollower:
             else:
                 self._log.info("a voter set was rejected", why=str(error))
 
+    def check_again(self) -> None:
+        """Verify the last published set again, because it may have arrived before its signer was known."""
+        self.take(self._published)
+
     async def _run(self, transport: Transport) -> None:
         stream, subject = epochs_stream(self._realm), epochs_subject(self._realm)
         self._running = await retry(lambda: transport.follow(stream, [subject], self._hear), AgentBusError, RETRY_S)
 
     def _hear(self, stored: StoredMessage) -> None:
+        self._published = stored.body
         self.take(stored.body)

@@ -58,6 +58,8 @@ def with_connected(register: RegistryFile, connected: Iterable[Member]) -> Regis
             return member
         if member.names is None or found.issued_s > member.issued_s:
             member = replace(member, role=found.role, names=found.names, gateway=found.gateway)
+        if not member.issuer or found.issued_s > member.issued_s:
+            member = replace(member, issuer=found.issuer)
         return replace(member, other_until_s=max(member.other_until_s, found.until_s))
 
     members, former = tuple(map(updated, register.members)), tuple(map(updated, register.former))
@@ -96,4 +98,5 @@ def _members(jwts: Iterable[str], realm: RealmFile) -> Iterator[Member]:
                 until_s=claims["exp"],
                 names=tuple(tag.removeprefix("agent:") for tag in tags if tag.startswith("agent:")),
                 gateway=f"job:{GATEWAY_MARK}" in tags,
+                issuer=key_of(claims["iss"], Kind.ACCOUNT),
             )

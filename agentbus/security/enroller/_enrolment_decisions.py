@@ -322,7 +322,7 @@ class EnrolmentDecider:
             former, late = held.key, held.expires_s <= now_s
             register.renew(wanted.key, wanted.node, wanted.role, now_s, until_s=until_s, former=former, late=late)
             issued = self._issue(request, standing, now_s, valid_s)
-            _record(register, wanted, before.token if before else None, known.get(wanted.key), held)
+            _record(register, wanted, issued, before.token if before else None, known.get(wanted.key), held)
             for quota in quotas(self._admission):
                 quota.follow(former, wanted.key)
             return issued
@@ -352,7 +352,7 @@ class EnrolmentDecider:
             tokens[key] = replace(tokens[key], used_by=wanted.key)
         vote = decision.vote and wanted.role in VOTERS
         register.admit(application, Admitted(vote, decision.vote_after_s), now_s, until_s=until_s)
-        _record(register, wanted, grant.key if grant else b"", known.get(wanted.key))
+        _record(register, wanted, issued, grant.key if grant else b"", known.get(wanted.key))
         return issued
 
     def forget(self, request: Request) -> None:
@@ -484,7 +484,12 @@ def _check_earlier_token(wanted: Wanted, held: Enrolment, member: Member | None)
 
 
 def _record(
-    register: Register, wanted: Wanted, token: bytes | None, before: Member | None, held: Enrolment | None = None
+    register: Register,
+    wanted: Wanted,
+    issued: IssuedCredentials,
+    token: bytes | None,
+    before: Member | None,
+    held: Enrolment | None = None,
 ) -> None:
     """Add the agents and the join token to a new entry. `before` is the key's old entry, and `held` was renewed."""
     member = register.member(wanted.key)
@@ -500,6 +505,7 @@ def _record(
             token=token,
             token_changed_s=member.issued_s if before and before.token != token else changed_s,
             other_until_s=other_until_s,
+            issuer=decode_enrolment(issued.enrolment[SIGNATURE_BYTES:]).issuer,
         )
     )
 

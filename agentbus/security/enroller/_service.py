@@ -31,6 +31,7 @@ from ...errors import AgentBusError, Busy, Refused
 from ...messaging._durable._durable_stream_monitor import StreamMonitor
 from ...messaging._durable._durable_streams import DurableStreams
 from ...transports._interface import StreamLimits
+from .._key_updates import KeyRelay
 from .._nkeys import KeyPair
 from ..admission import Admission, AllOf, Challenge, longest_quota_s, quotas
 from ..electorate._model import Member
@@ -45,6 +46,7 @@ from ..realm._state_file import read_state
 from ._codec import EnrolmentGrant, EnrolmentRequest, decode_request, encode_grant, encode_puzzle
 from ._enrolment_decisions import RESERVED, EnrolmentDecider, EnrolmentTerms, RenewalPolicy, machine_node, policy_of
 from ._folder_register import FolderRegister, own_set
+from ._key_source import KeySource
 from ._model import PROBE, Request
 from ._register_storage import ROLE, RegisterStorage, unrevoked
 from ._replay_record_room import GROWTH_CHECK_S, make_room_for_records
@@ -158,8 +160,24 @@ class Enroller(Agent):
         self._decider = EnrolmentDecider(
             policy, renewal, self._signing_key, terms=terms, valid_s=valid_s, granter=storage.granter
         )
+        self._relay: KeyRelay | None = None
         self._outages: dict[str, OutageLog] = {}
         self._monitor: StreamMonitor | None = None
+
+    @on_start
+    async def _start_relay(self, ctx: Context) -> None:
+        self._relay = KeyRelay(ctx.transport, ctx.realm, ctx.node, KeySource(self._folder, self._storage))
+
+    @on_stop
+    async def _stop_relay(self, ctx: Context) -> None:
+        if self._relay is not None:
+            self._relay.close()
+
+    @every(TICK_S)
+    async def _relay_keys(self, ctx: Context) -> None:
+        """Send rotations and revocations to the nodes. Unlike `look`, this never waits for the storage."""
+        if self._relay is not None:
+            self._relay.refresh()
 
     @on_start
     async def make_streams(self, ctx: Context) -> None:

@@ -10,7 +10,16 @@ from collections.abc import Callable
 
 from .._nkeys import KeyPair, Kind
 from . import _server_config as server_files
-from ._jwt import BATCH_SIGNATURES, AccountLimits, account_claims, encode, operator_claims, system_user_claims
+from ._jwt import (
+    BATCH_SIGNATURES,
+    CUT,
+    REVOKED_AT,
+    AccountLimits,
+    account_claims,
+    encode,
+    operator_claims,
+    system_user_claims,
+)
 from ._permissions import exports_of, imports_of, permissions
 from ._site_permissions import domain_mappings, with_sites
 from ._site_write_route import route_in_streams_account, route_in_users_account
@@ -40,6 +49,10 @@ def users_account_jwt(state: RealmState, offline: OfflineKeys, now_s: int) -> st
     if state.uplinks:
         claims["nats"]["mappings"] = domain_mappings(sorted(state.sites), public.realm if state.servers > 1 else "")
         route_in_users_account(claims, public.realm, streams)
+    if public.cut:
+        claims[CUT] = [[each.key, each.role, each.until_s] for each in public.cut]
+    if state.revoked_at:
+        claims[REVOKED_AT] = dict(state.revoked_at)
     if public.batch_signatures:
         claims[BATCH_SIGNATURES] = True
     return encode(claims, offline("operator", Kind.OPERATOR), now_s)

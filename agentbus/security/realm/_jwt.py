@@ -29,6 +29,10 @@ _LONGEST = 1 << 20
 
 FORMER = "agentbus_former"
 """A custom claim of accounts, which lists replaced signing keys."""
+CUT = "agentbus_cut"
+"""A custom claim of accounts, which lists leaked signing keys."""
+REVOKED_AT = "agentbus_revoked_at"
+"""A custom claim of accounts, which holds `RealmState.revoked_at`."""
 BATCH_SIGNATURES = "agentbus_batch_signatures"
 """A custom claim of accounts, which is true if durable events may share signatures."""
 
@@ -178,6 +182,12 @@ def revocations(claims: Mapping[str, Any]) -> dict[str, int]:
     """The revoked users in an account's claims, each with the time up to which their JWTs are void."""
     found: Any = claims["nats"].get("revocations") or {}
     return {str(user): int(at) for user, at in found.items()}
+
+
+def revocation_times(claims: Mapping[str, Any]) -> dict[str, int]:
+    """Return `Credentials.revoked` for an account. An earlier release's revocation refuses no durable events."""
+    times = claims.get(REVOKED_AT, {})
+    return {user: int(times.get(user, until_s)) for user, until_s in revocations(claims).items() if user != "*"}
 
 
 def signing_keys(claims: Mapping[str, Any]) -> dict[str, str]:

@@ -47,7 +47,7 @@ from ._account_jwts import (
 from ._certificates import hosts_of
 from ._identity_issuer import JOINER_S, Wanted, issue_with_reentry
 from ._join_token import granting_key
-from ._jwt import revocations, signing_keys
+from ._jwt import revocation_times, revocations, signing_keys
 from ._machine_files import PREVIOUS_KEY, machine_names, write_machine_files
 from ._permissions import Layout
 from ._record_files import write_records
@@ -62,6 +62,8 @@ OWN_VALID_S = {"enroller": 365 * 86400, "joiner": JOINER_S}
 FORMER_S = 31 * 86400
 """Seconds for which a replaced signing key is remembered: longer than a durable frame is valid."""
 MAX_FORMER = 64
+REVOCATION_S = 5
+"""Seconds in which a revocation reaches the servers. The events that the node stores until then remain valid."""
 LOCK = "realm.lock"
 LOCK_S = 30.0
 """Seconds to wait for another command that uses the folder."""
@@ -128,8 +130,10 @@ class RealmFolder:
     def write(self, state: RealmState, now_s: int) -> str:
         """Store a new state and its derived files."""
         # Members reject an account that is older than the one they know. The account in an old machine file must be
-        # strictly older, or it would replace the current account when its server restarts.
-        now_s = max(now_s, state.public.issued_s + bool(state.machines))
+        # strictly older, or it would replace the current account when its server restarts. Nodes also order
+        # the versions of the signing keys by this time.
+        rotated = state.public.roles != self.public.roles
+        now_s = max(now_s, state.public.issued_s + bool(state.machines or rotated))
         public = replace(state.public, issued_s=now_s)
         machines = machine_names(public.urls) if state.machines else ()
         for name in {*self.state.machines} - {*machines}:
@@ -194,7 +198,8 @@ class RealmFolder:
             key_of(each, Kind.USER)
         with self.exclusive():
             revoked = {**self.state.revoked, **dict.fromkeys((user, *others), FOR_EVER_S)}
-            return self.write(replace(self.state, revoked=revoked), now_s)
+            times = {**dict.fromkeys((user, *others), now_s + REVOCATION_S), **self.state.revoked_at}
+            return self.write(replace(self.state, revoked=revoked, revoked_at=times), now_s)
 
     def change(self, layout: Layout, now_s: int, *, batch_signatures: bool | None = None) -> str:
         """Replace the realm's buckets, jobs and ledgers.
@@ -228,7 +233,8 @@ class RealmFolder:
                 if user not in self.state.former_sites
             }
             if merged.keys() - self.state.revoked.keys():
-                self.write(replace(self.state, revoked={**self.state.revoked, **merged}), now_s)
+                times = {**revocation_times(claims), **self.state.revoked_at}
+                self.write(replace(self.state, revoked={**self.state.revoked, **merged}, revoked_at=times), now_s)
 
     def rotate(self, role: str, now_s: int, *, keep: bool = True) -> str:
         """Give a role a new signing key, and update the identity files of the enroller and the joiner.
@@ -260,8 +266,12 @@ class RealmFolder:
         gone = [FormerIssuer(key=key, role=role, until_s=now_s + 1) for key in public.roles[role][1:]]
         former = [*public.former, *gone] if keep else [each for each in public.former if each.role != role]
         former = [each for each in former if each.until_s > now_s - FORMER_S][-MAX_FORMER:]
+        cut = [each for each in public.cut if each.until_s > now_s - FORMER_S]
+        if not keep:
+            leaked = (*public.roles[role], *(each.key for each in public.former if each.role == role))
+            cut += [FormerIssuer(key=key, role=role, until_s=now_s) for key in leaked]
         write_secret(self.enroller / "roles" / f"{role}.nk", fresh.reveal_seed() + "\n")
-        changed = replace(public, roles={**public.roles, role: keys}, former=tuple(former))
+        changed = replace(public, roles={**public.roles, role: keys}, former=tuple(former), cut=tuple(cut))
         jwt = self.write(replace(self.state, public=changed), now_s)
         if not keep:
             self._enroll_own(role, now_s)
@@ -374,6 +384,7 @@ class RealmFolder:
             names=wanted.names,
             gateway=wanted.gateway,
             token=b"",
+            issuer=self.signing(wanted.role).key,
         )
         with open_books(self.enroller) as books:
             others = [each for each in books.members if each.key != member.key and each.node != member.node]
@@ -392,6 +403,7 @@ class RealmFolder:
             realm=self.public,
             epoch_set=books.signed,
             reentry=issued.reentry,
+            revoked={user: self.state.revoked_at.get(user, FOR_EVER_S) for user in self.state.revoked if user != "*"},
         )
 
     def check(self, wanted: Wanted) -> None:

@@ -155,6 +155,7 @@ def _member_as_json(member: Member) -> dict[str, Any]:
         "token": None if member.token is None else _text(member.token),
         "token_changed_s": member.token_changed_s,
         "other_until_s": member.other_until_s,
+        "issuer": _text(member.issuer),
     }
 
 
@@ -173,6 +174,7 @@ def _read_member(data: Mapping[str, Any]) -> Member:
         token=None if data.get("token") is None else _bytes(data["token"]),
         token_changed_s=float(data.get("token_changed_s", 0.0)),
         other_until_s=float(data.get("other_until_s", 0.0)),
+        issuer=_bytes(data.get("issuer", "")),
     )
 
 

@@ -60,6 +60,7 @@ class RealmState:
         former_sites: The revoked keys of removed sites.
         machines: The name of each server's machine file. If there are machine files, the enrollers share a register.
         machine_roles: The roles whose signing keys the machine files hold.
+        revoked_at: Revoked users, each with the time from which its durable events are refused.
     """
 
     public: RealmFile
@@ -73,6 +74,7 @@ class RealmState:
     former_sites: tuple[str, ...] = ()
     machines: tuple[str, ...] = ()
     machine_roles: tuple[str, ...] = ()
+    revoked_at: Mapping[str, int] = field(default_factory=dict[str, int])
 
     @property
     def server_urls(self) -> dict[int, str]:
@@ -111,6 +113,7 @@ class RealmState:
             "former_jobs": list(layout.former_jobs),
             "former_escrows": list(layout.former_escrows),
             "revoked": dict(self.revoked),
+            "revoked_at": dict(self.revoked_at),
             "servers": self.servers,
             "disk_bytes": self.disk_bytes,
             "made_s": self.made_s,
@@ -142,6 +145,7 @@ class RealmState:
                     former_escrows=tuple(map(str, told.get("former_escrows", ()))),
                 ),
                 revoked={str(user): int(at) for user, at in told["revoked"].items()},
+                revoked_at={str(user): int(at) for user, at in told.get("revoked_at", {}).items()},
                 servers=int(told["servers"]),
                 disk_bytes=int(told["disk_bytes"]),
                 made_s=int(told.get("made_s", 0)),

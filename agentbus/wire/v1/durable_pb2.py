@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1e\x61gentbus/wire/v1/durable.proto\x12\x10\x61gentbus.wire.v1\"\xcf\x01\n\rReturnedEvent\x12\x0f\n\x07subject\x18\x01 \x01(\t\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c\x12=\n\x07headers\x18\x03 \x03(\x0b\x32,.agentbus.wire.v1.ReturnedEvent.HeadersEntry\x12\x0c\n\x04rest\x18\x04 \x01(\x04\x12\x10\n\x08stored_s\x18\x05 \x01(\x01\x12\x10\n\x08sequence\x18\x06 \x01(\x04\x1a.\n\x0cHeadersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1e\x61gentbus/wire/v1/durable.proto\x12\x10\x61gentbus.wire.v1\"\xe1\x01\n\rReturnedEvent\x12\x0f\n\x07subject\x18\x01 \x01(\t\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c\x12=\n\x07headers\x18\x03 \x03(\x0b\x32,.agentbus.wire.v1.ReturnedEvent.HeadersEntry\x12\x0c\n\x04rest\x18\x04 \x01(\x04\x12\x10\n\x08stored_s\x18\x05 \x01(\x01\x12\x10\n\x08sequence\x18\x06 \x01(\x04\x12\x10\n\x08\x61\x63\x63\x65pted\x18\x07 \x01(\x08\x1a.\n\x0cHeadersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,7 +34,7 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_RETURNEDEVENT_HEADERSENTRY']._loaded_options = None
   _globals['_RETURNEDEVENT_HEADERSENTRY']._serialized_options = b'8\001'
   _globals['_RETURNEDEVENT']._serialized_start=53
-  _globals['_RETURNEDEVENT']._serialized_end=260
-  _globals['_RETURNEDEVENT_HEADERSENTRY']._serialized_start=214
-  _globals['_RETURNEDEVENT_HEADERSENTRY']._serialized_end=260
+  _globals['_RETURNEDEVENT']._serialized_end=278
+  _globals['_RETURNEDEVENT_HEADERSENTRY']._serialized_start=232
+  _globals['_RETURNEDEVENT_HEADERSENTRY']._serialized_end=278
 # @@protoc_insertion_point(module_scope)

@@ -6,7 +6,7 @@ from typing import ClassVar as _ClassVar, Mapping as _Mapping, Optional as _Opti
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class ReturnedEvent(_message.Message):
-    __slots__ = ("subject", "body", "headers", "rest", "stored_s", "sequence")
+    __slots__ = ("subject", "body", "headers", "rest", "stored_s", "sequence", "accepted")
     class HeadersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -20,10 +20,12 @@ class ReturnedEvent(_message.Message):
     REST_FIELD_NUMBER: _ClassVar[int]
     STORED_S_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    ACCEPTED_FIELD_NUMBER: _ClassVar[int]
     subject: str
     body: bytes
     headers: _containers.ScalarMap[str, str]
     rest: int
     stored_s: float
     sequence: int
-    def __init__(self, subject: _Optional[str] = ..., body: _Optional[bytes] = ..., headers: _Optional[_Mapping[str, str]] = ..., rest: _Optional[int] = ..., stored_s: _Optional[float] = ..., sequence: _Optional[int] = ...) -> None: ...
+    accepted: bool
+    def __init__(self, subject: _Optional[str] = ..., body: _Optional[bytes] = ..., headers: _Optional[_Mapping[str, str]] = ..., rest: _Optional[int] = ..., stored_s: _Optional[float] = ..., sequence: _Optional[int] = ..., accepted: bool = ...) -> None: ...

@@ -11,6 +11,7 @@ from argparse import ArgumentParser, Namespace
 from pathlib import Path
 from time import time
 
+from agentbus._text._terminal_escaping import shell_command
 from agentbus.errors import AgentBusError, ConfigurationError
 from agentbus.observability._log_setup import configure as configure_logs
 
@@ -28,6 +29,7 @@ from ..._error_output import UsageError
 from ..._output import line, note
 from . import _change, _join_token
 from ._init_options import add_founding, demands_of, entity_words, files_of, layout_of
+from ._lockout import warn_of_lockout
 from ._members import check_names_by_hand, describe_keys, members_of, print_rows
 from ._server_sync import addresses_changed, copy_machine_files, pushed, shared, take_over
 
@@ -329,7 +331,8 @@ def _rotate_words(parser: ArgumentParser) -> None:
         "Without --cut, stored durable events of the old key's identities are accepted for 31 days, so a key that "
         "leaks during that time can forge backdated events. After rotating the role joiner or enroller, distribute the "
         "new joiner.id and new join tokens. The old ones work until the next rotation of that role, or stop at once "
-        "with --cut. After rotating the role enroller with --cut, enroll every member again."
+        "with --cut. Running nodes receive the new key within seconds, and renew their identities as soon as an "
+        "enroller has it. The command warns of the identities that it locks out."
     )
     _folder(parser)
     parser.add_argument("role", help="the role: agent, observer, operator, enroller, joiner or approver")
@@ -337,7 +340,7 @@ def _rotate_words(parser: ArgumentParser) -> None:
         "--cut",
         action="store_true",
         help="invalidate everything that the previous key has signed, because that key has leaked. Servers apply this "
-        "at once, and each node when it renews its identity",
+        "at once, and running nodes within seconds",
     )
     parser.add_argument(
         "--no-push",
@@ -355,16 +358,16 @@ def _rotate(arguments: Namespace) -> int:
         raise UsageError(f"no role {arguments.role!r}. The roles are {', '.join(realm.public.roles)}")
     now_s = int(time())
     there = not arguments.no_push and take_over(realm, now_s)
+    warn_of_lockout(realm, arguments.role, cut=arguments.cut, connect=there)
+    now_s = int(time())  # The removed key's events count until this time, and the checks may have taken seconds.
     jwt = realm.rotate(arguments.role, now_s, keep=not arguments.cut)
     updated = [] if arguments.no_push else pushed(realm, jwt, now_s, there=there)
     tell(arguments, {"role": arguments.role, "key": realm.public.roles[arguments.role][0], "told": updated})
     if arguments.role in realm.state.machine_roles:
         copy_machine_files(realm)
     if arguments.role not in ("joiner", "enroller"):
-        note(
-            "warning: until a node renews its identity, it refuses messages from identities that the new key has "
-            "issued. Restart the nodes that use a join token, and enroll long-lived identities again."
-        )
+        doctor = shell_command("agentbus", "doctor", realm.folder)
+        note(f"Before you rotate this role again, check that no node is behind: {doctor}")
     elif realm.state.machines:
         when = "now" if arguments.cut else "before you rotate this role again"
         note(f"Give the nodes a new join token {when}. Print one with: agentbus realm join-token DIR")
