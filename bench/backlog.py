@@ -70,8 +70,8 @@ class Tally(CheckpointedAgent):
     def snapshot(self) -> Total:
         return Total(photos=self._photos)
 
-    def restore(self, state: Total) -> None:
-        self._photos = state.photos
+    def restore(self, state: bytes) -> None:
+        self._photos = Total.FromString(state).photos
 
     @on(Photo, durable="tally")
     async def count(self, photo: Photo, ctx: Context) -> None:
@@ -92,7 +92,8 @@ class Camera(Entity):
 
 
 def new_node(world: World, name: str, agents: Sequence[Agent] = (), url: str | None = None) -> Node:
-    return PatientNode(url, identity=world.identity(name, names=("*", "camera"), valid_s=3600), agents=agents)
+    identity = world.identity(name, names=("archive", "tally", "camera") if agents else (), valid_s=3600)
+    return PatientNode(url, identity=identity, agents=agents)
 
 
 async def command(*words: object) -> None:
@@ -160,7 +161,7 @@ async def stopped_readers(folder: Path, count: int, size: int) -> bool:
 
 
 async def offline_site(folder: Path, count: int, size: int) -> bool:
-    world = World(folder, servers=3, entities=("camera",))
+    world = World(folder, servers=3)
     realm = world.realm.folder
     hub_port = free_cluster_port()
     site_port = free_port()
