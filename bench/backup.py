@@ -69,7 +69,7 @@ class Packer(Agent):
 
 
 class Till(CheckpointedAgent):
-    """A singleton that lists the events, and saves often, so that its checkpoint gets ahead of the saved log."""
+    """A singleton that lists the events, and saves often, so that its checkpoint changes during the backup."""
 
     singleton = True
     checkpoint_every_s = 0.1
@@ -220,7 +220,7 @@ async def load(realm: RealmFolder, seconds: float) -> bool:
     async with RealmCluster(realm):  # The guide restarts the servers too.
         client.counting, till = True, Till()
         async with client_with_enroller(realm) as node:
-            await client.repeat("event", node, 0.0, 500)  # They overtake the position of the singleton.
+            await client.repeat("event", node, 0.0, 500)  # They wait for the singleton.
             async with worker(realm, till):
                 await client.repeat("turn", node, 0.0, 10)
                 await client.repeat("payment", node, 0.0, 10)
@@ -252,9 +252,8 @@ async def report(node: Node, client: Client, till: Till, before: dict[str, int])
         names = client.acknowledged[kind]
         missing += (absent := len({*names} - found))
         print(f"| {title} | {before[kind]} | {len(names) - before[kind]} | {absent} |")
-    logged = await node.transport.subjects(f"agentbus_{REALM}_log", f"{REALM}.log.google-protobuf-StringValue")
-    twice, ahead = len(till.orders) - len({*till.orders}), len({*till.orders}) - sum(logged.values())
-    print(f"\nThe singleton counted {twice} events twice. Its checkpoint had {ahead} events that the log lacked.")
+    twice = len(till.orders) - len({*till.orders})
+    print(f"\nThe singleton counted {twice} events twice.")
     print(f"The escrow audit found {books.found} problems in {len(books.transactions)} transactions.\n")
     return not (missing or twice or books.found)
 

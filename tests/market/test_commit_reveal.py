@@ -62,6 +62,30 @@ def test_it_goes_as_it_should() -> None:
     assert machine.next_deadline() is None
 
 
+@pytest.mark.parametrize("crash_at", range(12))
+def test_auction_that_is_restored_by_replaying_its_effective_events_ends_the_same(crash_at: int) -> None:
+    bids = {"a": 30, "b": 50, "c": 90}
+    moves = [
+        *((Commit(bidder=name, digest=commitment("lot", name, bid, NONCE)), 0.1) for name, bid in bids.items()),
+        (Reveal(bidder="a", amount=30, nonce=NONCE), 0.5),  # too early
+        (Commit(bidder="d", digest=bytes(32)), 1.1),  # refused, but it starts the second phase
+        (Reveal(bidder="b", amount=51, nonce=NONCE), 1.2),
+        (Reveal(bidder="a", amount=30, nonce=NONCE), 1.3),
+        (Reveal(bidder="b", amount=50, nonce=NONCE), 1.4),
+        (Tick(), 1.5),
+        (Reveal(bidder="c", amount=90, nonce=NONCE), 2.1),  # too late
+        (Tick(), 2.2),
+    ]
+    original, restored = auction(), auction()
+    for move in moves[:crash_at]:
+        if any(not isinstance(effect, Refusal) for effect in original.handle(*move)):  # the rule of the guide
+            restored.handle(*move)
+    assert restored.next_deadline() == original.next_deadline()
+    for move in moves[crash_at:]:
+        assert restored.handle(*move) == original.handle(*move)
+    assert (restored.outcome.winner, restored.outcome.price, restored.outcome.forfeits) == ("b", 30, ("c",))
+
+
 def test_a_reveal_that_does_not_match_is_refused_and_the_bidder_forfeits() -> None:
     machine = auction(pricing=Pricing.FIRST)
     commit(machine, "a", 30)

@@ -4,8 +4,11 @@ With identities, give --realm-dir or an operator's identity. The file is not enc
 It does not contain the realm's folder, content stores or other files of the nodes.
 
 The command lists each stream on standard error, and replaces the file only when the backup is complete. It saves the
-event log, then checkpoints and turns, then your buckets, and then the escrow ledgers, so it contains the payment of
-every step that is saved as done.
+positions of durable handlers, then checkpoints and turns, entities, your buckets, the escrow ledgers, and then the
+event log. It therefore contains the payments and the events of every step that is saved as done.
+
+If a stream lacks messages because a server's store is damaged, the command writes FILE.incomplete instead of FILE, and
+exits with status 1.
 
 For an exact backup of entities, stop their nodes first.
 

@@ -10,9 +10,11 @@ A repeated restore deletes only the incomplete streams that it created. If an ol
 again with empty servers. With identities, sites cannot copy events until the restore has ended or you have run
 'agentbus realm push'. One-time tokens that the backup records as used stay used.
 
-A restored hub copies its sites' events again from the end of the backup, so a singleton can count an event twice if it
-arrived during the backup. The outbox of a hub or a site is restored empty, so a disconnected place misses the events
-that it had not yet copied.
+A restored hub copies its sites' events again from the end of the backup. The outbox of a hub or a site is restored
+empty, so a disconnected place misses the events that it had not yet copied.
+
+If events could expire because of the backup's age, the command raises the log's age limit by that age. If the servers
+cannot reserve the log's size limit, the command lowers that limit, but keeps all events. It reports both changes.
 
 Revocations come from the realm's folder, and not from the backup.
 """
@@ -83,21 +85,23 @@ async def _restore(arguments: Namespace, backup: BackupReader) -> None:
             f"{arguments.file} is a backup of realm {origin.realm!r}. Give a backup of realm {arguments.realm!r}."
         )
     if arguments.realm_dir:
-        await _restore_with_identities(arguments, backup)
+        warnings = await _restore_with_identities(arguments, backup)
     elif origin.account:
         raise ConfigurationError(f"realm {origin.realm!r} has identities. Give its folder with --realm-dir.")
     else:
         async with linked(arguments.url, origin.realm) as link:
             transport = nats_transport(link.transport)
-            await fill(transport, backup, arguments.replicas, show_progress)
+            warnings = await fill(transport, backup, arguments.replicas, show_progress)
             await finish(transport, backup)
+    for warning in warnings:
+        note(warning)
     taken = datetime.fromtimestamp(backup.ended_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     tell(arguments, {"realm": origin.realm, "streams": len(backup.streams), "backup_time": taken})
     if arguments.realm_dir:
         note("Restart each server without --no-enroller, or start the realm's own enroller. Then start the nodes.")
 
 
-async def _restore_with_identities(arguments: Namespace, backup: BackupReader) -> None:
+async def _restore_with_identities(arguments: Namespace, backup: BackupReader) -> list[str]:
     from agentbus.security.realm._operator_folder import RealmFolder
     from agentbus.security.realm._operator_records import share
     from agentbus.security.realm._permissions import register_stream
@@ -114,8 +118,11 @@ async def _restore_with_identities(arguments: Namespace, backup: BackupReader) -
     async with operator_connection(realm) as transport:
         await plan(transport, backup)  # Refuse before the streams' account is opened.
     async with streams_connection(realm) as transport:
-        await fill(transport, backup, arguments.replicas or (2 if realm.state.servers == 2 else None), show_progress)
+        warnings = await fill(
+            transport, backup, arguments.replicas or (2 if realm.state.servers == 2 else None), show_progress
+        )
     if any(stream.name == register_stream(origin.realm) for stream in backup.streams):
         await share(realm, int(time()))  # The enrollers read the folder's revocations from the register.
     async with operator_connection(realm) as transport:
         await finish(transport, backup)
+    return warnings

@@ -1,8 +1,8 @@
 """Record the log's last sequence number in the log's metadata after each restore from a backup.
 
-A backup copies the log before the checkpoints, so a singleton's position can be ahead of the restored log. New events
-then reuse the sequence numbers up to that position. The marks show the singleton where those events start, even if the
-singleton starts only after further restores, and even if the clocks of the new servers are behind.
+A backup file of version 1 has a log that is older than its checkpoints, so a singleton's position can be ahead of the
+restored log. New events then reuse the sequence numbers up to that position. The marks show the singleton where those
+events start, even if it starts only after further restores, and even if the clocks of the new servers are behind.
 """
 
 from __future__ import annotations

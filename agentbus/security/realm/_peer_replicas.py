@@ -75,7 +75,7 @@ def has_majority(comparison: ReplicaComparison, without: str) -> bool:
 
 
 async def check_replaceable(machine: MachineFile, streams: Sequence[Path]) -> None:
-    """Raise `AgentBusError` unless the other servers have everything in the stream folders of this stopped server.
+    """Raise `AgentBusError` unless the other servers have enough matching replicas of this stopped server's streams.
 
     All other servers must be running. Two servers therefore cannot pass this check at the same time, even in a cluster
     of five, because each of them has stopped before its check.
@@ -93,7 +93,7 @@ async def check_replaceable(machine: MachineFile, streams: Sequence[Path]) -> No
             except ApiError as error:
                 if error.number != STREAM_MISSING:
                     raise
-                deleted += 1  # The cluster has deleted the stream while this server was down.
+                deleted += 1  # `check_no_last_copy` decides whether the stream is dispensable.
     if streams and deleted == len(streams):
         raise StorageFailed("the other servers have none of this server's streams")
 

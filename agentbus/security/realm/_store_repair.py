@@ -31,6 +31,7 @@ from ...transports.nats._quorum import responsive_servers
 from ...transports.nats._replica_comparison import compare_replicas
 from ...transports.nats._snapshots import request
 from ...transports.nats._transport import NatsTransport
+from ._last_copies import LastCopy, check_no_last_copy
 from ._machine_files import MachineFile
 from ._peer_replicas import (
     COMPARISON_S,
@@ -53,6 +54,10 @@ SCRUB_BYTES_PER_S = 5e6
 _REMEDY = (
     "remove the cause. If another server is damaged too, see 'Repair' in the guide on failures. To start now, at "
     "the risk of missing data, restart with --allow-damaged"
+)
+_LAST_COPY_REMEDY = (
+    "decide whether these messages are needed. If they were deleted on purpose, move the folder jetstream out of this "
+    "server's data folder. Otherwise copy the stores of all servers, and see 'Repair' in the guide on failures"
 )
 
 
@@ -96,7 +101,7 @@ class StoreRepair:
             # A power failure can tear a block on every server, so they must not wait for one another.
             self._log.warning("the store may be damaged", finding=suspicion)
             with suppress(AgentBusError, OSError):
-                await retry(self._repair, StorageFailed, RETRY_S, timeout_s=SUSPICION_S)
+                await self._repair_if_possible()
                 blocks = []
         preserve_blocks(self._data, blocks)
         self._tolerated, self._unconfirmed = blocks, self._replicated_streams()
@@ -117,6 +122,18 @@ class StoreRepair:
         with suppress(OSError):  # A broken disk may refuse the write.
             replace_file(self._data / FINDING, finding.encode())
 
+    async def _repair_if_possible(self) -> None:
+        try:
+            await retry(
+                self._repair,
+                StorageFailed,
+                RETRY_S,
+                timeout_s=SUSPICION_S,
+                only_if=lambda error: not isinstance(error, LastCopy),
+            )
+        except LastCopy:  # If the server started, it could drop these messages when it catches up with the leader.
+            await self._repair_when_safe()
+
     async def _repair_when_safe(self) -> None:
         reported_s = -REPORT_S
 
@@ -124,7 +141,8 @@ class StoreRepair:
             nonlocal reported_s
             if time.monotonic() - reported_s >= REPORT_S:
                 reported_s = time.monotonic()
-                self._log.error("the server keeps its damaged store and stays stopped", why=str(error), remedy=_REMEDY)
+                remedy = _LAST_COPY_REMEDY if isinstance(error, LastCopy) else _REMEDY
+                self._log.error("the server keeps its damaged store and stays stopped", why=str(error), remedy=remedy)
 
         await retry(self._repair, (AgentBusError, OSError), lambda step: backoff_s(step, 1.0, 120.0), on_retry=report)
 
@@ -136,6 +154,8 @@ class StoreRepair:
             if free_bytes(store) < needed:
                 raise StorageFailed(f"the disk needs {(needed >> 20) + 1} MiB of free space for a second copy")
             await check_replaceable(self._machine(), stream_folders(self._data))
+            async with connect(self._machine(), other_urls(self._machine())) as cluster:
+                await check_no_last_copy(cluster, self._data, stream_folders(self._data))
             aside = store.rename(store.with_name(time.strftime("damaged-%Y%m%dT%H%M%SZ", time.gmtime())))
             sync_path(store.parent)
             self._log.warning(

@@ -6,7 +6,11 @@ A file consists of `MAGIC`, records, and the SHA-256 of all bytes before it. A r
     S   a stream's configuration and state as JSON; it is followed by the stream's C and M records
     C   a chunk of the stream's snapshot
     M   a `SavedMessage`, which was stored while the snapshot was taken: one line of JSON, and then the payload
+    P   a stream's name and the positions of its durable consumers as JSON
+    W   a warning about damage, which a restore repeats
     E   the servers' time at the end of the backup; the last record
+
+Version 1 has no P and W records. Its snapshots contain the consumers.
 """
 
 from __future__ import annotations
@@ -23,12 +27,17 @@ from struct import Struct
 from typing import Any, BinaryIO, NamedTuple
 
 from ..._support._file_operations import lock, open_file, sync_file, sync_path
-from ...errors import ConfigurationError
+from ...errors import ConfigurationError, StorageFailed
 
-MAGIC = b"agentbus backup 1\n"
+MAGIC = b"agentbus backup 2\n"
+_READABLE = (b"agentbus backup 1\n", MAGIC)
 _HEAD = Struct(">cI")
 _DIGEST_BYTES = 32
 _BLOCK = 1 << 20
+
+
+class DamagedData(StorageFailed):
+    """A backup file was written to its end, but the servers could not supply all messages."""
 
 
 class BackupOrigin(NamedTuple):
@@ -98,6 +107,12 @@ class BackupWriter:
     def change(self, change: SavedMessage) -> None:
         self._record(b"M", b"%b\n%b" % (json.dumps(change[:-1]).encode(), change.body))
 
+    def consumers(self, stream: str, consumers: list[dict[str, Any]]) -> None:
+        self._record(b"P", json.dumps([stream, consumers]).encode())
+
+    def warning(self, text: str) -> None:
+        self._record(b"W", text.encode())
+
     def finish(self, ended_s: float) -> None:
         self._record(b"E", json.dumps(ended_s).encode())
         self._file.write(self._hash.digest())
@@ -110,7 +125,11 @@ class BackupWriter:
 
 @contextmanager
 def atomic_file(path: Path) -> Generator[BinaryIO]:
-    """Yield a file of mode 0600, which replaces `path` if the block succeeds. Raises `ConfigurationError`."""
+    """Yield a file of mode 0600, which replaces `path` if the block succeeds. Raises `ConfigurationError`.
+
+    After `DamagedData`, the file is kept as ``PATH.incomplete``. It may be the best copy that is left, but it must not
+    replace a good backup.
+    """
     if path.exists() and not path.is_file():
         raise ConfigurationError(f"{path} is not a regular file. Give the name of the backup file.")
     path, temporary = path.resolve(), ""
@@ -120,16 +139,25 @@ def atomic_file(path: Path) -> Generator[BinaryIO]:
         descriptor = open_file(temporary, os.O_RDWR | os.O_CREAT | os.O_EXCL)
         with open(descriptor, "wb") as file:
             lock(descriptor)
-            yield file
-            file.flush()
-            sync_file(descriptor)
-            os.replace(temporary, path)
-        sync_path(path.parent)
+            try:
+                yield file
+            except DamagedData as error:
+                incomplete = path.with_name(f"{path.name}.incomplete")
+                _move_into_place(file, temporary, incomplete)
+                raise DamagedData(f"{error} The readable data is in {incomplete}, and {path} is unchanged.") from None
+            _move_into_place(file, temporary, path)
     except OSError as error:
         raise ConfigurationError(f"{path} cannot be written: {error.strerror}. Choose another folder.") from None
     finally:
         with suppress(OSError):
             os.unlink(temporary)
+
+
+def _move_into_place(file: BinaryIO, temporary: str, path: Path) -> None:
+    file.flush()
+    sync_file(file.fileno())
+    os.replace(temporary, path)
+    sync_path(path.parent)
 
 
 def _remove_abandoned(path: Path) -> None:
@@ -146,28 +174,37 @@ class BackupReader:
     Attributes:
         id: The checksum, which identifies the backup.
         ended_s: The servers' time at the end of the backup.
+        consumers: The durable consumers by stream. A stream without an entry keeps the consumers of its snapshot.
+        warnings: The signs of damage that the backup has reported.
     """
 
     def __init__(self, file: BinaryIO, path: Path) -> None:
         self._file = file
         self._end = os.fstat(file.fileno()).st_size - _DIGEST_BYTES
-        if file.read(len(MAGIC)) != MAGIC:
+        if (magic := file.read(len(MAGIC))) not in _READABLE:
             raise ConfigurationError(
                 f"{path} is not a backup that this release can read. Give a file from `agentbus backup`."
             )
-        digest = hashlib.sha256(MAGIC)
+        digest = hashlib.sha256(magic)
         for offset in range(len(MAGIC), self._end, _BLOCK):
             digest.update(file.read(min(_BLOCK, self._end - offset)))
         if file.read() != digest.digest():
             raise ConfigurationError(f"{path} is damaged or incomplete. Copy it again, or use another backup.")
         self.id = digest.hexdigest()
         self.streams: list[SavedStream] = []
-        for kind, body in self._records(len(MAGIC), b"OSE"):
+        self.consumers: dict[str, list[dict[str, Any]]] = {}
+        self.warnings: list[str] = []
+        for kind, body in self._records(len(MAGIC), b"OSPWE"):
             if kind == b"O":
                 self.origin = BackupOrigin(**json.loads(body))
             elif kind == b"S":
                 config, state = json.loads(body)
                 self.streams.append(SavedStream(config, state, file.tell()))
+            elif kind == b"P":
+                name, consumers = json.loads(body)
+                self.consumers[name] = consumers
+            elif kind == b"W":
+                self.warnings.append(body.decode())
             else:
                 self.ended_s: float = json.loads(body)
 

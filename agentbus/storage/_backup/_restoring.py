@@ -17,6 +17,7 @@ import re
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from dataclasses import replace
 from math import ceil
 from typing import NamedTuple
 
@@ -31,7 +32,9 @@ from ...transports.nats._protocol_parser import encode_headers
 from ...transports.nats._snapshots import Json, call, list_streams, request, until_replicated
 from ...transports.nats._stream_configuration import without_rollups
 from ...transports.nats._transport import NatsTransport
+from ._consumer_positions import restore_consumers
 from ._file import BackupReader, SavedMessage, SavedStream
+from ._restored_limits import age_limits, enlarge, initial_size
 from ._saving import Progress, is_outbox
 from ._uploading import time_of_a_write, until_flushed, upload
 
@@ -84,8 +87,8 @@ async def plan(transport: NatsTransport, backup: BackupReader) -> Plan:
     return Plan(remaining, sorted(staged))
 
 
-async def fill(transport: NatsTransport, backup: BackupReader, replicas: int | None, progress: Progress) -> None:
-    """Restore the streams. Raises `StorageFailed`, and the errors of `plan`.
+async def fill(transport: NatsTransport, backup: BackupReader, replicas: int | None, progress: Progress) -> list[str]:
+    """Restore the streams, and return warnings for the operator. Raises `StorageFailed`, and the errors of `plan`.
 
     Args:
         replicas: The number of replicas of each stream. By default, a single server has one, a cluster keeps the
@@ -98,17 +101,28 @@ async def fill(transport: NatsTransport, backup: BackupReader, replicas: int | N
     placeholders, write_s = await _create_placeholders(transport, backup, todo)
     if replicas is None and not (transport.clustered and backup.origin.clustered):
         replicas = 3 if transport.clustered else 1
+    warnings = [f"Warning from the time of the backup: {text}" for text in backup.warnings]
+    ages = age_limits(backup, time.time(), warnings.append)
     configs: list[Json] = []
     for stream in todo.streams:
         with progress(stream.name, stream.state["bytes"]) as advance:
             if stream.name in (*todo.incomplete, *placeholders):
                 await _delete(transport, stream.name)
                 await asyncio.sleep(CLEAN_UP_S)
-            configs.append(await _stage(transport, backup, stream, replicas, advance, write_s))
+            limits = {
+                "max_age": ages.get(stream.name, stream.config["max_age"]),
+                "max_bytes": initial_size(backup, stream),
+            }
+            adapted = replace(stream, config=stream.config | limits)
+            configs.append(await _stage(transport, backup, adapted, replicas, advance, write_s))
     for first in range(0, len(configs), 16):  # Wait only now, because the servers replicate in the background.
-        await asyncio.gather(*(_until_stored(transport, config["name"]) for config in configs[first : first + 16]))
+        await asyncio.gather(*(_complete(transport, backup, config["name"]) for config in configs[first : first + 16]))
+    for stream, config in zip(todo.streams, configs, strict=True):
+        if config["max_bytes"] < stream.config["max_bytes"]:
+            config["max_bytes"] = await enlarge(transport, stream, warnings.append)
     for config in _sentinels_last(backup, configs):
         await call(transport, f"STREAM.UPDATE.{config['name']}", config)
+    return warnings
 
 
 async def finish(transport: NatsTransport, backup: BackupReader) -> None:
@@ -147,9 +161,12 @@ async def _delete(transport: NatsTransport, name: str) -> None:
             raise
 
 
-async def _until_stored(transport: NatsTransport, name: str) -> None:
+async def _complete(transport: NatsTransport, backup: BackupReader, name: str) -> None:
+    """Wait until every replica has stored a stream, and then set the positions of its consumers."""
     await until_replicated(transport, name)
     await until_flushed(transport, name)
+    if name in backup.consumers:
+        await restore_consumers(transport, name, backup.consumers[name])
 
 
 def _sentinels_last(backup: BackupReader, configs: list[Json]) -> list[Json]:

@@ -2,13 +2,16 @@
 
 **Order.** The snapshots of different streams are not simultaneous. A stream that records that work is done is therefore
 copied before the streams that hold the effects of that work. After a restore, work may be repeated, but is not skipped.
+The log plays both roles. The positions of its consumers are saved before the buckets, and its events after them. One
+late snapshot is used instead of an early snapshot and a tail, because replayed events would lose their storage times
+and ids, and because the time for copying a large log would add to the work that is repeated.
 
 **Overwritten keys.** A snapshot ends at the sequence number that the stream had at its start. If a key is overwritten
 before the server has read its old value, the snapshot contains neither value. The backup therefore also saves the
 messages that were stored meanwhile, until it has the stream's exact contents at one moment.
 
 **Entities.** An entity commits to its bucket and to the log, which are copied at different moments. The two copies fit
-together if the bucket has not changed during the backup. Otherwise the backup reports what a restore can lose.
+together if the bucket has not changed during the backup. Otherwise the backup reports what a restore can repeat.
 
 **Outboxes.** Other streams copy an outbox. They would treat a restored outbox as new, and copy all its events again.
 The backup therefore saves only an outbox's settings, and waits until the log has copied the outbox's events.
@@ -19,11 +22,10 @@ from __future__ import annotations
 import asyncio
 import re
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, suppress
 from datetime import datetime
-from itertools import count
-from typing import BinaryIO, TypeAlias
+from typing import Any, BinaryIO, TypeAlias
 
 from ..._support._storage_defaults import ENTITY_PREFIX
 from ...errors import ConfigurationError, NotConnected, StorageFailed, Unauthorized
@@ -32,24 +34,29 @@ from ...messaging._sites._site_placement import outbox_name
 from ...messaging._sites._site_streams import content_outbox_name
 from ...transports._restore_check import RESTORING, partial_restore
 from ...transports.nats._replica_probes import delivery_position
-from ...transports.nats._snapshots import READY_S, Json, call, list_streams, private_inbox, request, snapshot
+from ...transports.nats._snapshots import READY_S, TRY_S, Json, call, list_streams, private_inbox, request, snapshot
 from ...transports.nats._stream_configuration import nanoseconds
 from ...transports.nats._transport import NatsTransport
-from ._file import BackupOrigin, BackupWriter, SavedMessage
+from ._consumer_positions import durable_consumers
+from ._damage_check import DamageCheck, Finding
+from ._file import BackupOrigin, BackupWriter, DamagedData, SavedMessage
 
+LOG_CONSUMERS = "the consumers of the log"
 ORDER = (
     "agentbus_{realm}_seen",  # A claim that an event was handled must not be newer than the event.
-    "agentbus_{realm}_log",  # It includes the positions of the consumers.
+    LOG_CONSUMERS,
     "agentbus_{realm}_shard_.+_out",  # Results refer to inputs and to the tokens of leases.
     "KV_{realm}_checkpoints",  # Checkpoints and the journals of turns record which handlers and steps have run.
+    "KV_{realm}_" + ENTITY_PREFIX + ".+",  # An entity's handler may write to an application's bucket.
     "KV_{realm}_(?!escrow-).+",
     "KV_{realm}_escrow-.+",  # An application's bucket may record that a payment was made.
-    "agentbus_{realm}_(?!register$).+",  # Inputs, dead letters, payloads, history and voter sets.
+    "agentbus_{realm}_dead",  # A retried letter is deleted after its event has returned to the log.
+    "agentbus_{realm}_log",  # It has every event that a saved state records as published.
+    "agentbus_{realm}_(?!register$).+",  # Inputs, payloads, history and voter sets.
     "agentbus_{realm}_register",  # It has every member of the voter sets, and the most used tokens.
 )
 ATTEMPTS, PATIENCE_S, PAUSE_S = 5, 180.0, 0.5
-"""A failed copy is repeated at least this often and for this long. A cluster aborts a snapshot if any consumer does not
-answer, so the backup must outlast bursts of temporary consumers, such as those of a comparison of the replicas."""
+"""A failed copy is repeated at least this often and for this long."""
 CATCH_UP_S = 20.0
 """Seconds for which the backup looks for a moment at which it has the exact contents of a stream."""
 Progress: TypeAlias = Callable[[str, int], AbstractContextManager[Callable[[int], None]]]
@@ -67,33 +74,58 @@ async def save(
 
     Raises:
         ConfigurationError: The realm has no streams, or its restore is incomplete.
+        DamagedData: The file is finished, but lacks messages.
         StorageFailed, NotConnected, Unauthorized.
     """
     origin = BackupOrigin(realm, account, transport.domain, transport.server_version, transport.clustered)
     writer, saved = BackupWriter(file, origin), list[str]()
+    log = f"agentbus_{realm}_log"
+    check = DamageCheck(transport, realm)
+    findings: set[Finding] = set()
+    for name in await _streams(transport, realm):  # Check first, so that the snapshots follow each other closely.
+        if not is_outbox(realm, name):
+            await check.of_leader(name)
     revisions = await _entity_revisions(transport, realm)
     for pattern in ORDER:
-        # The streams are listed each time, because a handler may have created one for its effects.
-        for stream in realm_streams(realm, await list_streams(transport)):
-            name = stream["config"]["name"]
-            if RESTORING in stream["config"].get("metadata", ()):
-                raise partial_restore(realm)
-            if name not in saved and _rank(realm, name) == pattern:
-                with progress(name, stream["state"]["bytes"]) as advance:
-                    if is_outbox(realm, name):
-                        writer.stream(stream["config"], stream["state"])
-                    else:
-                        await _save_with_retries(transport, stream["config"], writer, advance, warn)
-                saved.append(name)
+        streams = await _streams(transport, realm)  # A handler may have created a stream for its effects.
+        if pattern == LOG_CONSUMERS:
+            writer.consumers(log, await durable_consumers(transport, log, warn) if log in streams else [])
+        for name in (name for name in streams if _rank(realm, name) == pattern):
+            config, state = streams[name]["config"], streams[name]["state"]
+            with progress(name, state["bytes"]) as advance:
+                if is_outbox(realm, name):
+                    writer.stream(config, state)
+                else:
+                    if name != log and state["consumer_count"] and not _overwrites(config):
+                        writer.consumers(name, await durable_consumers(transport, name, warn))
+                    findings.update(await _save_with_retries(transport, config, writer, check, advance, warn))
+            saved.append(name)
     if not saved:
         raise ConfigurationError(f"realm {realm!r} has no stored data at {transport.url}. Check --realm and --url.")
     for entity, _ in sorted(await _entity_revisions(transport, realm) - revisions):
         warn(
-            f"Warning: the entity {entity} was running. A restore can lose events that it published during this "
-            "backup, although its state records them as done. For an exact backup, stop the nodes first."
+            f"Warning: the entity {entity} was running. After a restore, an event that it published during this backup "
+            "can be newer than its state, and can be published again. For an exact backup, stop the nodes first."
         )
+    for finding in sorted(findings):
+        writer.warning(finding.text)
+        warn(f"Warning: {finding.text}")
     writer.finish(max(datetime.fromisoformat(each["ts"]).timestamp() for each in await list_streams(transport)))
+    if any(finding.incomplete for finding in findings):
+        remedy = "Stop or repair that server, and take another backup" if transport.clustered else "Check its disk"
+        raise DamagedData(f"the backup is incomplete, because a server's store is damaged. {remedy}.")
     return saved
+
+
+async def _streams(transport: NatsTransport, realm: str) -> dict[str, Mapping[str, Any]]:
+    streams = realm_streams(realm, await list_streams(transport))
+    if any(RESTORING in stream["config"].get("metadata", ()) for stream in streams):
+        raise partial_restore(realm)
+    return {stream["config"]["name"]: stream for stream in streams}
+
+
+def _overwrites(config: Json) -> bool:
+    return config["max_msgs_per_subject"] > 0 and not config.get("sources")
 
 
 async def _entity_revisions(transport: NatsTransport, realm: str) -> set[tuple[str, int]]:
@@ -111,24 +143,30 @@ async def _save_with_retries(
     transport: NatsTransport,
     config: Json,
     writer: BackupWriter,
+    check: DamageCheck,
     advance: Callable[[int], None],
     warn: Callable[[str], None],
-) -> None:
-    name, overwrites = config["name"], config["max_msgs_per_subject"] > 0 and not config.get("sources")
+) -> list[Finding]:
+    """Save a stream, and return what is wrong with the replica from which it was saved."""
+    name, overwrites = config["name"], _overwrites(config)
+    consumers = not overwrites and not transport.clustered  # See `_consumer_positions`.
     deadline = asyncio.get_running_loop().time() + PATIENCE_S
-    for attempt in count(1):
+    attempt = 0
+    while True:
+        attempt += 1
         try:
             with writer.all_or_nothing():
+                findings = await check.of_leader(name)
                 if config.get("sources"):
                     await _until_outbox_copied(transport, name)
-                async with snapshot(transport, name, consumers=not overwrites) as (current, state, chunks):
+                async with snapshot(transport, name, consumers=consumers) as (current, state, chunks):
                     writer.stream(current, state)
                     async for chunk in chunks:
                         writer.chunk(chunk)
                         advance(len(chunk))
                 if overwrites and not await _save_changes(transport, name, state["last_seq"], writer):
                     warn(f"keys of {name} were overwritten continuously, so their values are from different moments")
-                return
+                return findings + await check.of_leader(name)  # The leader may have changed.
         except (StorageFailed, NotConnected) as error:
             if attempt >= ATTEMPTS and asyncio.get_running_loop().time() >= deadline:
                 raise
@@ -204,6 +242,8 @@ async def _create_consumer(transport: NatsTransport, name: str, consumer: str, i
         "num_replicas": 1,
     }
     try:
-        await call(transport, f"CONSUMER.CREATE.{name}.{consumer}", {"stream_name": name, "config": config})
+        # The cluster may choose a server that has just died. Only a consumer with a new name is placed again.
+        wanted = {"stream_name": name, "config": config}
+        await request(transport, f"$JS.API.CONSUMER.CREATE.{name}.{consumer}", wanted, timeout_s=TRY_S)
     except Unauthorized:  # The register has no consumers. It changes rarely, so the next snapshot will be exact.
         raise StorageFailed(f"stream {name!r} changed during its snapshot") from None

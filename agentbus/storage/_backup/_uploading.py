@@ -40,7 +40,7 @@ BLOCK_BYTES, MESSAGE_BYTES = 1 << 20, 32
 """The size of a snapshot's blocks, and the least size of a message in a block."""
 FEW = 100
 """Flushing this many messages takes less time than changing the number of replicas."""
-_NO_ROOM = (10002, 10005, 10023, 10047)
+NO_ROOM = (10002, 10005, 10023, 10047)
 
 
 async def time_of_a_write(transport: NatsTransport, subject: str) -> float:
@@ -77,7 +77,7 @@ async def upload(
         try:
             restored = await _send(transport, config | {"num_replicas": 2}, state, chunks())
         except ApiError as error:
-            if config["num_replicas"] > 1 or error.number not in _NO_ROOM:
+            if config["num_replicas"] > 1 or error.number not in NO_ROOM:
                 raise
         else:
             await until_replicated(transport, name)

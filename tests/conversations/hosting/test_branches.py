@@ -20,7 +20,9 @@ from agentbus.conversations import Ask, Budget, Hosted, Part, ScriptedServer
 from agentbus.conversations.sessions import _image_attachments, delete_session
 from agentbus.conversations.sessions._chat_tree import ENDS
 from agentbus.errors import BudgetExceeded
+from agentbus.testing import Cluster
 from tests.conversations.sessions.test_chat_tree import head_of, stored
+from tests.storage.backup.conftest import back_up, restore
 
 from .frameworks import every_framework, hosting, model_of, say, skip
 from .test_pauses import world  # noqa: F401
@@ -60,9 +62,9 @@ async def serve(state: Cart):
     return {"messages": [("ai", ", ".join(state["cart"] + ["document"] * (state.get("document") == DOCUMENT)) or "-")]}
 
 
-def shop(**options):
+def shop(url="memory://", **options):
     graph = StateGraph(Cart).add_node(serve).add_edge(START, "serve").compile()
-    return Node("memory://", agents=[Hosted(graph, name="support", **options)])
+    return Node(url, agents=[Hosted(graph, name="support", **options)])
 
 
 @either_way
@@ -90,6 +92,16 @@ async def test_large_state_is_stored_once_for_all_turns_and_is_deleted_with_the_
         assert len(DOCUMENT) < sum(map(len, await stored(node))) < 1.5 * len(DOCUMENT)
         await delete_session(node.transport, "default", "support", "anna")
         assert await stored(node) == []
+
+
+async def test_large_value_is_restored_from_a_backup(tmp_path, tmp_path_factory):
+    async with Cluster(1, folder=tmp_path_factory.mktemp("old")) as server, shop(server.url) as node:
+        chat = ["read", await ask(node, "read")]
+        await back_up(server.url, "default", tmp_path / "backup")
+    async with Cluster(1, folder=tmp_path_factory.mktemp("new")) as server:
+        await restore(server.url, tmp_path / "backup")
+        async with shop(server.url) as node:
+            assert await ask(node, *chat, "show") == "document"
 
 
 async def test_large_value_is_deleted_with_its_last_branch():

@@ -141,6 +141,24 @@ async def test_two_damaged_servers_keep_their_stores_even_if_one_is_allowed_to_r
     assert contents(cluster.data(3) / "jetstream/jetstream") == before
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+async def test_server_with_a_torn_block_and_the_last_copy_of_events_stays_stopped(cluster, monkeypatch):
+    monkeypatch.setattr(_store_repair, "REPORT_S", 0.0)
+    monkeypatch.setattr(_store_repair, "SUSPICION_S", 120.0)
+    await cluster.stop(1, 2, 3)
+    for number in (1, 2):
+        lost_file(blocks_of(cluster.data(number), LOG))
+    lost_tail(blocks_of(cluster.data(3), LOG))
+    before = contents(cluster.data(3) / "jetstream/jetstream")
+    await cluster.start(1, 2, enroller=False)
+    with capture_logs() as logs:
+        async with machine(cluster, 3) as started:
+            await until(lambda: started or "lack the messages 1 to" in str(refusals(logs)), within_s=180)
+    assert started == set_aside(cluster, 3) == []
+    assert contents(cluster.data(3) / "jetstream/jetstream") == before
+
+
 @pytest.fixture
 async def lonely(tmp_path):
     """The repair of a store with one stream of one replica, on a machine whose peers are down."""

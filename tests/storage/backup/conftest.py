@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from agentbus.storage._backup import _saving
 from agentbus.storage._backup._file import atomic_file, open_backup
 from agentbus.storage._backup._restoring import fill, finish
 from agentbus.storage._backup._saving import Progress, save
@@ -43,6 +44,15 @@ def file(tmp_path: Path) -> Path:
     return tmp_path / "realm.backup"
 
 
+@pytest.fixture
+def log_first(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Save the log before the buckets, as in a backup file of version 1."""
+    log = "agentbus_{realm}_log"
+    monkeypatch.setattr(
+        _saving, "ORDER", (log, *(each for each in _saving.ORDER if each not in (log, _saving.LOG_CONSUMERS)))
+    )
+
+
 def quiet(name: str, size: int) -> nullcontext[Callable[[int], None]]:
     return nullcontext(lambda _: None)
 
@@ -63,11 +73,12 @@ async def back_up(url: str, realm: str, file: Path, progress: Progress = quiet) 
             return await save(transport, realm, "", output, progress, print)
 
 
-async def restore(url: str, file: Path, progress: Progress = quiet) -> None:
+async def restore(url: str, file: Path, progress: Progress = quiet) -> list[str]:
     async with connected(url) as transport:
         with open_backup(file) as backup:
-            await fill(transport, backup, None, progress)
+            warnings = await fill(transport, backup, None, progress)
             await finish(transport, backup)
+    return warnings
 
 
 async def streams_of(url: str, realm: str) -> dict[str, dict]:

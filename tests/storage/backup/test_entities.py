@@ -34,19 +34,42 @@ async def test_backup_of_stopped_entities_restores_exactly(old, new, realm, file
         assert await balance(node, "open") == 7
 
 
+@pytest.mark.parametrize("before", ["_entity-tabs", "_entity-takings", "_log"])
+async def test_backup_loses_no_event_between_two_entities_whenever_they_commit(
+    old, new, realm, file, monkeypatch, before
+):
+    async def commit_and_save(transport, config, *rest, save=_saving._save_with_retries):
+        if config["name"].endswith(before):
+            async with Node(old.url, realm=realm, agents=[Tabs()]) as host:
+                await eventually(lambda: balance(host, "ann"), lambda cents: cents == 0)
+        return await save(transport, config, *rest)
+
+    monkeypatch.setattr(_saving, "_save_with_retries", commit_and_save)
+    async with Node(old.url, realm=realm, agents=[Tabs(), Takings()]) as node:
+        assert await balance(node, "ann") == await balance(node, "all", "takings") == 0
+    async with Node(old.url, realm=realm) as node:
+        await charge(node, "ann", 100, close_in_s=0.01)
+    await back_up(old.url, realm, file)
+    await restore(new.url, file)
+    async with Node(new.url, realm=realm, agents=[Tabs(), Takings()]) as node:
+        assert await eventually(lambda: balance(node, "all", "takings")) in (100, 200)
+
+
+@pytest.mark.usefixtures("log_first")
 async def test_backup_of_a_running_entity_warns_and_skips_no_later_event(old, new, realm, file, capsys, monkeypatch):
     async def save_and_commit(transport, config, *rest, save=_saving._save_with_retries):
-        await save(transport, config, *rest)
+        findings = await save(transport, config, *rest)
         if config["name"].endswith("_log"):
             for _ in range(50):
                 await charge(node, "ann", 1)
             assert await balance(node, "ann") == 150
+        return findings
 
     monkeypatch.setattr(_saving, "_save_with_retries", save_and_commit)
     async with Node(old.url, realm=realm, agents=[Tabs()]) as node:
         await charge(node, "ann", 100)
         await back_up(old.url, realm, file)
-    assert "the entity tabs was running. A restore can lose" in capsys.readouterr().out
+    assert "the entity tabs was running. After a restore, an event" in capsys.readouterr().out
     await restore(new.url, file)
     async with Node(new.url, realm=realm) as till:
         await charge(till, "ann", 1000)

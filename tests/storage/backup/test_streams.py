@@ -65,16 +65,17 @@ async def test_a_backup_takes_causes_before_effects_and_leaves_out_a_realm_with_
             await pay(node, [1])
             await node.transport.ensure_stream(seen_spec(name, 1))
             await Journal(node.transport, name, ShardJob(name="job", shards=1)).ensure()
-        await buckets(old.url, name, "escrow-bank", "audit", "checkpoints", "shard-job-leases")
+        await buckets(old.url, name, "escrow-bank", "audit", "entity-tabs", "checkpoints", "shard-job-leases")
     assert [name.replace(f"{realm}_", "") for name in await back_up(old.url, realm, file)] == [
         "agentbus_seen",
-        "agentbus_log",
         "agentbus_shard_job_out",
         "KV_checkpoints",
+        "KV_entity-tabs",
         "KV_audit",
         "KV_shard-job-leases",
         "KV_escrow-bank",
         "agentbus_dead",
+        "agentbus_log",
         "agentbus_shard_job_in",
     ]
 
@@ -146,6 +147,7 @@ async def test_changes_during_the_snapshot_keep_their_revisions_and_expiry_times
     assert 500 < int(re.search(rb"Nats-TTL: (\d+)s", b64decode(stored["message"]["hdrs"]))[1]) <= 600
 
 
+@pytest.mark.usefixtures("log_first")
 @pytest.mark.parametrize("clock_is_behind", [False, True])
 async def test_a_singleton_ahead_of_the_restored_log_skips_no_new_event(
     old, new, realm, file, monkeypatch, clock_is_behind
@@ -156,12 +158,13 @@ async def test_a_singleton_ahead_of_the_restored_log_skips_no_new_event(
         await pay(node, [1, 2])
 
         async def book_more_after_the_log(transport, config, *rest):
-            await save(transport, config, *rest)
+            findings = await save(transport, config, *rest)
             if config["name"].endswith("_log"):
                 await pay(node, [3, 4, 5])
                 await node.add(till := Till(), name="till")
                 await until(lambda: len(till.numbers) == 5)
                 await node.remove("till")
+            return findings
 
         with monkeypatch.context() as patch:
             patch.setattr(_saving, "_save_with_retries", book_more_after_the_log)

@@ -1,0 +1,75 @@
+"""Backups of damaged stores, and of a cluster with a server that is down."""
+
+import pytest
+
+from agentbus.storage._backup._damage_check import _Tally
+from agentbus.storage._backup._file import DamagedData
+from agentbus.testing import Cluster
+from agentbus.transports.nats._snapshots import call, request
+from bench._harness.damaged_stores import flip_bit, flipped_bit, lost_file, lost_records, stopped, until_complete
+
+from .conftest import back_up, connected, restore, streams_of
+
+pytestmark = pytest.mark.slow
+
+
+async def filled_log(transport, realm, **settings):
+    name = f"agentbus_{realm}_log"
+    config = {"name": name, "subjects": [f"{realm}.log.>"], "max_bytes": 100_000, **settings}  # with small blocks
+    await call(transport, f"STREAM.CREATE.{name}", config)
+    for number in range(40):
+        await request(transport, f"{realm}.log.{number}", b"<%d>" % number + b"x" * 2000)
+    return name
+
+
+async def test_backup_of_a_damaged_single_server_fails_or_warns_and_so_does_its_restore(tmp_path, new, file, capsys):
+    faults = {"events": flipped_bit, "keys": flipped_bit, "oldest": lost_file, "newest": lost_records}
+    async with Cluster(1, folder=tmp_path) as server:
+        async with connected(server.url) as transport:
+            for realm in (*faults, "intact"):
+                await filled_log(transport, realm, max_msgs_per_subject=1 if realm == "keys" else -1)
+        async with stopped(server, 0):
+            for realm, fault in faults.items():
+                fault(sorted(tmp_path.rglob(f"agentbus_{realm}_log/msgs/*.blk")))
+        for realm, warning in (("oldest", "damaged or missing file"), ("newest", "lacks 9 events")):
+            await back_up(server.url, realm, file)
+            assert warning in capsys.readouterr().out
+        await back_up(server.url, "intact", file)
+        assert capsys.readouterr().out == ""
+        good = file.read_bytes()
+        for realm in ("keys", "events"):
+            with pytest.raises(DamagedData, match=r"realm\.backup\.incomplete"):
+                await back_up(server.url, realm, file)
+    assert file.read_bytes() == good
+    (warning,) = await restore(new.url, file.with_name("realm.backup.incomplete"))
+    assert "lacks at least 1 of its messages" in warning
+    assert (await streams_of(new.url, "events"))["agentbus_events_log"]["state"]["messages"] == 39
+
+
+@pytest.mark.timeout(300)
+async def test_backup_refuses_a_damaged_leader_and_works_when_that_server_is_down(tmp_path, new, realm, file):
+    async with Cluster(3, folder=tmp_path) as cluster, connected(cluster.url_of(0)) as transport:
+        log = await filled_log(transport, realm, num_replicas=3)
+        durable = {"durable_name": "work", "ack_policy": "explicit"}
+        await call(transport, f"CONSUMER.CREATE.{log}.work", {"stream_name": log, "config": durable})
+        await call(transport, f"CONSUMER.RESET.{log}.work", {"seq": 8})
+        await until_complete(transport, log)
+        async with stopped(cluster, 2):
+            flip_bit(tmp_path, 2, log, b"<20>")
+        await cluster.elect(log, 2)
+        with pytest.raises(DamagedData):
+            await back_up(cluster.url, realm, file)
+        await transport._replica_probes(log, 600).place(["server-2"], 1)  # a temporary consumer that will not answer
+        await cluster.elect(log, 0)
+        cluster.kill(2)
+        await back_up(cluster.url_of(0), realm, file)
+    await restore(new.url, file)
+    async with connected(new.url) as transport:
+        assert await transport.consumer_position(log, "work") == (7, 33)
+
+
+def test_tally_does_not_let_dropped_or_later_messages_hide_an_unreadable_one():
+    tally = _Tally(by_subject=False)
+    tally._runs = [[1, 2], [4, 14], [16, 30]]
+    assert tally.shortfall({"first_seq": 11, "last_seq": 20, "messages": 10}) == 1
+    assert tally.shortfall({"first_seq": 11, "last_seq": 20, "messages": 9}) == 0
