@@ -55,7 +55,8 @@ def page() -> Iterator[str]:
     yield (
         "The [dashboard](../guides/dashboard.md) reports these problems on its first page, to a webhook, and to "
         "[Prometheus](../guides/alerts.md). The kind is the field `kind` of a notification. A problem with a delay is "
-        "reported when its condition has held for that long. A problem ends when its condition no longer holds."
+        "reported when its condition has held for that long. A problem ends when its condition no longer holds. "
+        "The commands report [the same problems](../guides/troubleshooting.md#one-list-of-problems)."
     )
     rows = [
         (
