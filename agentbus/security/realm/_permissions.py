@@ -258,7 +258,7 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
             deaf=(enrol, f"{realm}.all.{ENROL_TYPE}"),
         ),
         "approver": Permissions(
-            publish=(enrol, own_history, *(f"{realm}.all.{kind}" for kind in APPROVING)),
+            publish=(enrol, own_history, f"{realm}.in.*.keys", *(f"{realm}.all.{kind}" for kind in APPROVING)),
             subscribe=(inbox,),
             subscriptions=64,
         ),

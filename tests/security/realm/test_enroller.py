@@ -507,6 +507,7 @@ def test_two_members_let_a_newcomer_in_and_the_first_is_its_sponsor() -> None:
         until_s=NOW + 3600,
         sponsor=MEMBERS[0].key,
         votes_from_s=NOW,
+        issuer=KEYS["agent"].key,
     )
 
 

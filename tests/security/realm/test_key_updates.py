@@ -1,0 +1,226 @@
+"""Running nodes receive rotations, cuts and revocations from the enrollers."""
+
+import asyncio
+import hashlib
+import time
+import zlib
+from dataclasses import replace
+
+import pytest
+from google.protobuf.wrappers_pb2 import StringValue
+
+from agentbus import Agent, Context, Node, rpc
+from agentbus.approvals import two_of
+from agentbus.errors import NotYetTrusted, Unauthorized
+from agentbus.security import Credentials, Identity, _enrolment_renewal, _key_updates, _worker_identity
+from agentbus.security._realm_keys import RealmKeys
+from agentbus.security.approvals import (
+    AnswerReply,
+    AnswerRequest,
+    Approvals,
+    WaitingReply,
+    WaitingRequest,
+    answer_to,
+    signed_answer,
+)
+from agentbus.security.realm import RealmFolder
+from agentbus.security.realm._server_push_and_drift import push
+from bench._harness.folders import copy_folder
+from bench._harness.machine_fleet import eventually, now
+from bench._harness.realm_servers import World
+from bench._harness.waiting import poll_until
+from tests.cli.commands import agentbus
+
+
+@pytest.fixture(autouse=True)
+def quick(tmp_path, monkeypatch):
+    monkeypatch.setenv("AGENTBUS_HOME", str(tmp_path / "home"))
+    monkeypatch.setattr(_key_updates, "POLL_S", 0.2)
+    monkeypatch.setattr(_key_updates, "START_S", 30.0)
+    monkeypatch.setattr(_enrolment_renewal, "ROTATION_S", (0.1, 0.2))
+    monkeypatch.setattr(_enrolment_renewal, "LOOK_S", 0.05)
+    monkeypatch.setattr(_worker_identity, "LOOK_S", 0.05)
+
+
+@pytest.fixture
+def offline(tmp_path):
+    """A realm whose server is not started."""
+    return World(tmp_path)
+
+
+def refusal(receiver, signer, *, durable=False):
+    sender = Identity(signer)
+    frame = sender.guard.seal(b"", subject="s", reply="", source=sender.node, epoch=time.time_ns(), durable=durable)
+    try:
+        receiver.guard.open(frame, subject="s", reply="", ear="", durable=durable)
+    except Unauthorized as error:
+        return error
+    return None
+
+
+def learn(identity, jwt):
+    identity._learn(RealmKeys.of_statement(jwt, identity.credentials.realm))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("role", ["agent", "observer", "operator", "approver"])
+async def test_a_running_node_follows_a_rotation_a_revocation_and_a_cut(world, role):
+    identity, first = world.identity("node", role), world.credentials("first", "joiner")
+    async with world.enroller(), Node(identity=identity):
+        world.realm.rotate("joiner", now())
+        second = world.credentials("second", "joiner")
+        await poll_until(lambda: not refusal(identity, second))
+        world.realm.revoke(second.pair.public, now())
+        await poll_until(lambda: "revoked" in str(refusal(identity, second)))
+        assert not refusal(identity, first)
+        world.realm.rotate("joiner", now(), keep=False)
+        await poll_until(lambda: "was cut" in str(refusal(identity, first)))
+
+
+@pytest.mark.slow
+async def test_a_node_catches_up_at_its_start_and_after_a_disconnection(world):
+    identity, anna, bert = world.identity("node"), world.credentials("anna"), world.credentials("bert")
+    world.realm.revoke(anna.pair.public, now())
+    async with world.enroller(), Node(identity=identity) as node:
+        assert refusal(identity, anna)
+        world.stop()
+        await poll_until(lambda: not node.transport.connected)
+        world.realm.revoke(bert.pair.public, now())
+        world.start()
+        await poll_until(lambda: refusal(identity, bert))
+
+
+@pytest.mark.slow
+async def test_nodes_and_workers_renew_under_each_new_key(world, tmp_path):
+    for name in ("single", "workers"):
+        world.credentials(name, names=()).save(tmp_path / name)
+    single, worker = Identity.load(tmp_path / "single"), _worker_identity.WorkerIdentity.follow(tmp_path / "workers")
+    parent = _worker_identity.renewing(tmp_path / "workers", None)
+    async with world.enroller(), Node(identity=single), parent, Node(identity=worker):
+        await push(world.realm, world.realm.rotate("agent", now()), now())
+        key = world.realm.signing("agent").key
+        await poll_until(lambda: single.guard.enrolment.issuer == worker.guard.enrolment.issuer == key)
+        await push(world.realm, world.realm.rotate("joiner", now()), now())
+        await poll_until(lambda: single.credentials.asking.enrolled.issuer == world.realm.signing("joiner").key)
+
+
+def test_a_renewal_waits_until_an_enroller_has_the_key(offline):
+    held = offline.credentials("node")
+    keys = RealmKeys.of_statement(offline.realm.rotate("agent", now()), held.realm)
+    new, old = keys.roles["agent"]
+    assert not replace(keys, available=frozenset({old})).can_update(held)
+    assert replace(keys, available=frozenset({new})).can_update(held)
+
+
+async def test_a_node_ignores_malformed_replies_and_other_operators(world, tmp_path):
+    identity = world.identity("node")
+    foreign = World(tmp_path).realm.account_jwt(now() + 99)
+    async with world.node("enroller", role="enroller") as relay:
+
+        def answer(subject, body, reply, headers):
+            for wrong in (b"\xff\n", b"\nno zlib", b"\n" + zlib.compress(foreign.encode())):
+                relay.transport.send(reply, wrong)
+            relay.transport.send(reply, b"\n" + zlib.compress(genuine.encode()))
+
+        anna = world.credentials("anna")
+        genuine = world.realm.revoke(anna.pair.public, now())
+        relay.transport.subscribe("plant.in.enroller.keys", answer)
+        await relay.transport.flush()
+        async with Node(identity=identity):
+            await poll_until(lambda: refusal(identity, anna))
+    assert identity.issuers() == world.realm.public.issuers
+
+
+def test_an_older_statement_does_not_remove_a_key(offline):
+    identity, old = offline.identity("node"), offline.realm.account_jwt(now())
+    learn(identity, offline.realm.rotate("agent", now()))
+    learn(identity, old)
+    assert identity.issuers() == offline.realm.public.issuers
+
+
+async def test_a_restored_folder_old_credentials_and_a_restart_undo_nothing(offline, tmp_path):
+    path, revoked, cut = tmp_path / "id", offline.credentials("anna"), offline.credentials("bert", "approver")
+    offline.credentials("node").save(path)
+    copy_folder(offline.realm.folder, tmp_path / "restored")
+    identity = Identity.load(path)
+    offline.realm.revoke(revoked.pair.public, now())
+    learn(identity, offline.realm.rotate("approver", now(), keep=False))
+    learn(identity, RealmFolder(tmp_path / "restored").sign_anew(now() + 99))
+    await identity.take(Credentials.load(path))
+    for each in (identity, Identity.load(path), offline.identity("newcomer")):
+        assert "revoked" in str(refusal(each, revoked))
+        assert "was cut" in str(refusal(each, cut))
+
+
+@pytest.mark.parametrize(("revoked_in_s", "refused"), [(60, False), (-60, True)])
+def test_a_durable_event_counts_if_it_precedes_the_revocation(offline, revoked_in_s, refused):
+    identity, anna = offline.identity("node"), offline.credentials("anna")
+    learn(identity, offline.realm.revoke(anna.pair.public, now() + revoked_in_s))
+    assert bool(refusal(identity, anna, durable=True)) is refused
+
+
+def test_an_event_of_a_new_key_waits_at_a_node_whose_enroller_lags(offline):
+    identity = offline.identity("node", at_s=now() + 50)
+    offline.realm.rotate("agent", now())
+    assert isinstance(refusal(identity, offline.credentials("new"), durable=True), NotYetTrusted)
+
+
+class Till(Agent):
+    @rpc(StringValue, StringValue, approval=two_of("finance", "legal"))
+    async def pay(self, bill: StringValue, ctx: Context) -> StringValue:
+        return bill
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("how", ["revoked", "listed and revoked", "cut"])
+async def test_a_withdrawn_approver_counts_neither_before_nor_afterwards(world, how):
+    anna, bert, cleo = (world.credentials(name, "approver") for name in ("anna", "bert", "cleo"))
+    bank, listed = world.identity("bank"), [bert, cleo, anna] if "listed" in how else [bert, cleo]
+    desk = Approvals([each.pair.public for each in listed], issuers=bank.issuers())
+    async with world.enroller(), Node(identity=bank, agents=[Till(), desk]), world.node("bot") as bot:
+        paying = asyncio.create_task(bot.request(StringValue(value="5"), StringValue, to="till", timeout_s=90))
+        listing = await eventually(lambda: bot.request(WaitingRequest(), WaitingReply), lambda reply: reply.calls)
+
+        async def forward(person):
+            (call,) = listing.calls
+            digest = hashlib.sha256(call.payload).digest()
+            answer = answer_to(listing, call, approved=True, reason="", at_us=bot.bus.clock_us(), payload_sha256=digest)
+            signed = signed_answer(answer, person.pair)
+            request = AnswerRequest(signed=signed, key=person.pair.key, enrolment=person.enrolment)
+            return (await bot.request(request, AnswerReply, timeout_s=60)).error
+
+        assert await forward(anna) == ""
+        if how == "cut":
+            world.realm.rotate("approver", now(), keep=False)
+        else:
+            world.realm.revoke(anna.pair.public, now())
+        await poll_until(lambda: refusal(bank, anna))
+        assert [await forward(each) for each in (anna, bert, cleo)] == ["Unauthorized", "", ""]
+        assert (await paying).value == "5"
+
+
+@pytest.mark.slow
+async def test_rotate_names_the_identities_that_it_locks_out(offline):
+    async def rotate(*options):
+        ended = await agentbus("realm", "rotate", str(offline.realm.folder), "agent", "--no-push", *options)
+        offline.realm = RealmFolder(offline.realm.folder)
+        return ended.err
+
+    offline.credentials("old")
+    offline.credentials("other", "observer")
+    assert "locks out" not in await rotate()
+    offline.credentials("new")
+    assert "locks out the identities of old." in await rotate()
+    assert "locks out the identities of new." in await rotate("--cut")
+
+
+@pytest.mark.slow
+async def test_doctor_lists_the_nodes_that_are_behind(world):
+    async with world.enroller():
+        world.credentials("stopped", "approver")
+    async with world.node("uninformed"):
+        await push(world.realm, world.realm.rotate("approver", now()), now())
+        async with world.node("current"):
+            ended = await agentbus("doctor", str(world.realm.folder))
+    assert "signing keys or revocations: uninformed." in ended.out
+    assert "the next rotation removes: stopped." in ended.out
