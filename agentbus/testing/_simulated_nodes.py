@@ -76,6 +76,16 @@ class NodeController:
         self._supervised = False
         self._exit_watch: asyncio.Task[None] | None = None  # waits for the exit of a supervised node
 
+    @property
+    def hosts_agents(self) -> bool:
+        """Whether the node starts with any agents."""
+        return bool(self._agents)
+
+    @property
+    def is_restarting(self) -> bool:
+        """Whether a restart in the background has not succeeded yet."""
+        return self._restart is not None
+
     async def start(self) -> Node:
         """Start the node with a later epoch than its previous run. Raises the errors of `Node.start`."""
         around = self._around
@@ -150,6 +160,8 @@ class NodeController:
         if (restart := self._cancel_restart()) is not None:
             await asyncio.wait([restart])
         await self._stop()
+        if self._supervised and self.node is None:
+            self._restart_soon(at_once=True)  # This has an effect only if `supervise` was called during the stop.
 
     async def _stop(self) -> None:
         if (node := self.node) is not None:
@@ -169,11 +181,14 @@ class NodeController:
 
     def _restart_soon(self, *, at_once: bool = False) -> None:
         if self._restart is None and not self._stopped:
-            self._restart = spawn(self._start_again(at_once), f"{self.name}: restart", context=outside_processes())
+            self._restart = spawn(
+                self._start_again(self.node, at_once), f"{self.name}: restart", context=outside_processes()
+            )
 
-    async def _start_again(self, at_once: bool) -> None:
+    async def _start_again(self, exited: SimulatedNode | None, at_once: bool) -> None:
         """Restart the node as `agentbus.run` does, with growing pauses, until it has started."""
-        await self._stop()
+        if self.node is exited:
+            await self._stop()
         while self.node is None:
             if not at_once:
                 await asyncio.sleep(self._pauses.next_s(self._around.clock() - self._epoch_ms / 1000))
