@@ -16,9 +16,11 @@ from time import monotonic
 from typing import TYPE_CHECKING
 
 from ..errors import AgentBusError, StorageFailed, Unauthorized
+from ..messaging._durable._retention import EndangeredReader
 from ..messaging._sites._site_placement import locate, site_of
 from ._cluster_state import ClusterState, read_cluster
 from ._durable_names import DurableNames, DurableStatus
+from ._endangered_readers import EndangeredReaders
 from ._entities import Entities, EntityStatus
 from ._queries import CommandConnection
 from ._replica_damage import ReplicaDamage
@@ -56,6 +58,7 @@ class BrokerObserver:
         self._link, self._realm, self._realm_file, self._timeout_s = link, realm, realm_file, timeout_s
         self._durables, self._singletons = DurableNames(link, realm, timeout_s), Singletons(link, realm, timeout_s)
         self._entities = Entities(link, realm, timeout_s)
+        self._endangered = EndangeredReaders(link, realm, timeout_s)
         self._people: tuple[float, list[Expiry]] = -inf, []
         self.cluster = ClusterState((), ())
         self.damage = ReplicaDamage(link)
@@ -63,6 +66,7 @@ class BrokerObserver:
         self.singletons: Sequence[SingletonStatus] = ()
         self.entities: Sequence[EntityStatus] = ()
         self.uplinks: Sequence[UplinkStatus] = ()
+        self.endangered: Sequence[EndangeredReader] = ()
         self.expiries: Sequence[Expiry] = ()
         self.unreadable: dict[str, str] = {}
         self.denied: set[str] = set()
@@ -78,6 +82,8 @@ class BrokerObserver:
         wanted = [(part, read) for part, read in zip(PARTS, readers, strict=True) if part in parts]
         for group in (wanted[:1], wanted[1:]):
             await asyncio.gather(*(self._attempt(part, read) for part, read in group))
+        if "Durable names" in parts and "Durable names" not in self.unreadable:
+            await self._attempt("Durable names", self._read_endangered)  # This needs the singletons and the uplinks.
 
     def blind_spots(self) -> dict[str, str]:
         """Return the names of the unreadable parts as one phrase, for each error."""
@@ -118,6 +124,9 @@ class BrokerObserver:
         singletons = await self._singletons.read(self._stream_names())
         self.durables, self.singletons = await self._durables.read(singletons), singletons
         self.entities = await self._entities.read(self._stream_names())
+
+    async def _read_endangered(self) -> None:
+        self.endangered = await self._endangered.read(self._stream_names(), self.singletons, self.uplinks)
 
     async def _read_uplinks(self) -> None:
         transport, realm = self._link.transport, self._realm

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from math import inf
 from typing import Protocol
 
+from ..messaging._durable._retention import EndangeredReader
 from ._broker_observer import BrokerObserver
 from ._discovery import Service
 from ._durable_names import DurableStatus
@@ -53,6 +54,7 @@ def broker_problems(broker: BrokerObserver, services: Collection[Service], now_s
     for durable in broker.durables:
         yield from _backlog(durable, durable.name in subscribed, now_s)
         yield from _stalled(durable, subscribed.get(durable.name, []), now_s)
+    yield from _at_risk(broker.endangered)
     yield from _singletons(broker, services, now_s)
     outages = (MAJORITY, "unavailable/")
     yield from copy_problems(services, outages)
@@ -124,16 +126,13 @@ def _backlog(durable: DurableStatus, subscribed: bool, now_s: float) -> Iterator
             count=sum(each.waiting for each in abandoned.values()),
             own_remedy=f"Start an agent with this handler. If the handler was removed, run agentbus durable rm {name}.",
         )
-    if durable.at_risk:
-        remedy = f"Start more subscribers, or raise the limit with Node(durable=StreamLimits({durable.at_risk}=...))."
-        yield Problem(
-            key=f"at_risk/{name}",
-            title=f"The stream is about to drop unhandled events of {name}",
-            count=durable.waiting,
-            error=f"The oldest event is close to the stream's limit {durable.at_risk}.",
-            own_remedy=remedy if durable.at_risk != "max_bytes" else "",
-            causes=(f"no_subscriber/{name}", f"stalled/{name}", f"retried/{name}", f"backlog/durable/{name}"),
-        )
+
+
+def _at_risk(readers: Iterable[EndangeredReader]) -> Iterator[Problem]:
+    """These problems name no cause, because the time that remains needs a notification of its own."""
+    for each in readers:
+        subject = each.name if each.kind == "durable name" else f"{each.kind}/{each.name}"
+        yield Problem(key=f"at_risk/{subject}", title=each.title, error=each.detail, own_remedy=each.remedy)
 
 
 def _stalled(durable: DurableStatus, agents: list[Service], now_s: float) -> Iterator[Problem]:

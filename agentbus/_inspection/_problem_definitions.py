@@ -241,12 +241,12 @@ DEFINITIONS = {
     ),
     "at_risk": ProblemDefinition(
         label="At risk",
-        condition="The oldest unhandled event of a durable name has used 80% of a limit of the stream.",
+        condition="The oldest waiting event of a durable name, a singleton, an entity or an uplink has used half of "
+        "a limit of its stream.",
         explanation="The stream drops its oldest events at its limits, whether or not they were handled.",
         remedy="Start more subscribers, or enlarge the stream with agentbus cluster --max-bytes log=SIZE.",
         alert="AgentbusEventsAtRisk",
         source="Durable names",
-        unit="waiting event",
         for_s=15,
     ),
     "lost": ProblemDefinition(
@@ -452,7 +452,7 @@ DEFINITIONS = {
     "entity_storage": ProblemDefinition(
         label="Entity storage",
         condition="The bucket of an entity is full, or a copy has been unable to use its storage for 15 s.",
-        explanation="The entity's events and reminders wait, and its requests fail.",
+        explanation="The entity's events and reminders wait, and requests that change its state fail.",
         remedy="If the bucket is full, enlarge it with agentbus cluster --max-bytes. Otherwise, check the servers.",
         alert="AgentbusEntityCannotCommit",
         source="Agents",

@@ -89,7 +89,7 @@ groups:
         labels: {"severity": "critical"}
         annotations:
           summary: "The bucket of {{ $labels.agent_class }} on {{ $labels.instance }} is full."
-          description: "The entity's events and reminders wait, and its requests fail."
+          description: "The entity's events and reminders wait, and requests that change its state fail."
           remedy: "If the bucket is full, enlarge it with agentbus cluster --max-bytes. Otherwise, check the servers."
       - alert: AgentbusRemindersOverdue
         expr: "agentbus_entity_overdue_reminders > 0"
@@ -218,6 +218,27 @@ groups:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "Events can be skipped and keys can be missing when they are read from this server."
           remedy: "Keep the other servers running. Unless agentbus server repairs this server, stop it, move its store away, and start it again."
+      - alert: AgentbusDiskFull
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"disk\"}[2m]))"
+        labels: {"severity": "critical", "scope": "realm"}
+        annotations:
+          summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
+          description: "The server stores nothing. The disks of a cluster hold the same data, so they fill together."
+          remedy: "Free at least 32 MiB on that disk, but delete nothing in the folder jetstream. The server then recovers by itself."
+      - alert: AgentbusStoreDamaged
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"store\"}[2m]))"
+        labels: {"severity": "critical", "scope": "realm"}
+        annotations:
+          summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
+          description: "The server stays stopped, or it runs without the damaged messages."
+          remedy: "Check the disk. If the server is stopped, its log shows what the repair needs. Otherwise, restore a backup, or accept the loss by deleting jetstream/lost-messages.txt in its data folder."
+      - alert: AgentbusStreamNearlyFull
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"stream_full\"}[2m]))"
+        labels: {"severity": "warning", "scope": "realm"}
+        annotations:
+          summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
+          description: "At the limit, the stream keeps its data, and new writes fail."
+          remedy: "Delete the data that you do not need, or enlarge the stream with agentbus cluster --max-bytes."
       - alert: AgentbusReplicasNotCompared
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"uncompared\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}
@@ -363,7 +384,7 @@ groups:
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
-          description: "The entity's events and reminders wait, and its requests fail."
+          description: "The entity's events and reminders wait, and requests that change its state fail."
           remedy: "If the bucket is full, enlarge it with agentbus cluster --max-bytes. Otherwise, check the servers."
       - alert: AgentbusRemindersOverdue
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"entity_overdue\"}[2m]))"

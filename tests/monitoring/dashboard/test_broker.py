@@ -184,10 +184,13 @@ async def test_a_stopped_subscriber_is_posted_and_exported_and_so_is_its_end(ser
             pass
         await sell(till, 3)
         await until(lambda: posts)
-        await sell(till, 20)
-        await view(page, "problems", lambda v: cards(v) == {"no_subscriber/books": ["at_risk/books", "lost/books"]})
+        await sell(till, 3)
         await until(lambda: len(posts) == 2)
-        assert posts[1]["cause"] == posts[0]["title"] == "No agent subscribes to books"
+        assert posts[1]["title"] in (await agentbus("doctor", "--url", server.url, "--realm", "shop")).out
+        await sell(till, 17)
+        await view(page, "problems", lambda v: cards(v) == {"no_subscriber/books": ["lost/books"], "at_risk/books": []})
+        await until(lambda: len(posts) == 3)
+        assert posts[2]["cause"] == posts[0]["title"] == "No agent subscribes to books"
 
         reader = {"Authorization": f"Bearer {page.dashboard.metrics_token_file.read_text().strip()}"}
         metrics = (await page.get("/metrics", headers=reader)).raise_for_status().text.splitlines()
@@ -196,20 +199,21 @@ async def test_a_stopped_subscriber_is_posted_and_exported_and_so_is_its_end(ser
             'agentbus_realm_problem{kind="no_subscriber",realm="shop",title="No agent subscribes to books"} 10.0'
             in metrics
         )
-        assert not [line for line in metrics if "at_risk" in line]
+        assert [line for line in metrics if "at_risk" in line]
         assert (await page.get("/api/problems", headers=reader)).status_code == 401
         assert (await page.post("/api/actions/drop", headers=reader, json={})).status_code == 401
         assert (await page.get("/metrics", headers={"Authorization": "Bearer "[:-1]})).status_code == 401
 
         async with Node(server.url, realm="shop", agents=[books], durable=limits):
             await view(page, "problems", lambda v: cards(v) == {"lost/books": []})
-            await until(lambda: len(posts) == 3)
+            await until(lambda: len(posts) == 5)
             assert (await act(page, "dismiss", key="lost/books")).is_success
-            await until(lambda: len(posts) == 4)
+            await until(lambda: len(posts) == 6)
         server.kill()
-        await until(lambda: len(posts) == 5)
+        await until(lambda: len(posts) == 7)
         metrics = (await page.get("/metrics", headers=reader)).text
-    assert [(post["kind"], post["status"]) for post in posts] == [
+    assert [post["status"] for post in posts if post["kind"] == "at_risk"] == ["firing", "resolved"]
+    assert [(post["kind"], post["status"]) for post in posts if post["kind"] != "at_risk"] == [
         ("no_subscriber", "firing"),
         ("lost", "firing"),
         ("no_subscriber", "resolved"),

@@ -91,7 +91,7 @@ def after_starts(names, now_s, running=()):
     for at_s in (now_s - 2, now_s):
         fleet.observe(running, [(entry.node, entry.epoch) for entry in history.running.values()], at_s)
     count_replaced_nodes(fleet, history)
-    return causes(node_problems(fleet, history, Incidents(), (), now_s), now_s + 30)
+    return causes(node_problems(fleet, history, Incidents(), now_s), now_s + 30)
 
 
 @pytest.mark.parametrize(

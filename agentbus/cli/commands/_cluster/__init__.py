@@ -37,7 +37,7 @@ from ..._operator_connection import cluster_command, operator_link
 from ..._output import line, note, record, table
 from .._content._progress import sized
 from .._realm._change import UNITS
-from ._stream_changes import apply_changes, planned_changes, until_current
+from ._stream_changes import apply_changes, keep_longer, planned_changes, retention_days, until_current
 
 TIMEOUT_S = 10.0
 """JetStream waits for several seconds before it lists a stream as unavailable."""
@@ -66,6 +66,13 @@ def configure(parser: ArgumentParser) -> None:
         metavar="STREAM=SIZE",
         help="enlarge a stream, for example log=2GiB. STREAM is the full name, or the part after the realm's name; "
         "repeatable",
+    )
+    parser.add_argument(
+        "--keep-days",
+        type=retention_days,
+        default=0,
+        metavar="N",
+        help="keep durable events for N days, in the log and in the outbox",
     )
     parser.add_argument(
         "--wait", type=seconds, default=3600.0, metavar="TIME", help="how long to wait for new replicas (default: 1h)"
@@ -132,11 +139,13 @@ async def _change_and_read(arguments: Namespace) -> tuple[str, BrokerObserver, l
         await refuse_partial_restore(link.transport, realm)
         read_state = partial(read_cluster, link, realm, timeout_s, urls)
         state = await read_state()
-        if arguments.replicas or arguments.max_bytes:
+        if arguments.replicas or arguments.max_bytes or arguments.keep_days:
             if state.error:
                 raise StorageFailed(state.error)
             changes = planned_changes(state, realm, arguments.replicas, dict(arguments.max_bytes))
             await apply_changes(link, changes, timeout_s)
+            if arguments.keep_days:
+                await keep_longer(link, state, realm, arguments.keep_days, timeout_s)
             if arguments.replicas:
                 await until_current(link, state, read_state, timeout_s, arguments.wait)
             state = await read_state()

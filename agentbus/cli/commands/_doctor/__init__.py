@@ -8,7 +8,8 @@ With DIR, it also checks the servers' permissions, account exports and configura
 sites, and the certificates and long-lived identities that expire within 30 days. It suggests batch signatures if all
 nodes that reply are up to date.
 
-With identities, the command reports streams that allow rollups, because one member could empty them.
+With identities, the command reports streams that allow rollups, because one member could empty them. It also lists
+the nodes that are behind after a rotation or a revocation.
 
 The exit status is 1 if a problem is found. Suggestions do not count.
 
@@ -56,6 +57,7 @@ from ..._output import line, note, record
 from ._expiry_checks import connection_findings, findings_beside_machines, folder_findings, identity_findings
 from ._gateway_checks import gateway_findings
 from ._isolation_checks import realm_rollup_findings, rollup_findings, uplink_findings
+from ._key_checks import key_findings, running_key_findings
 from ._member_checks import member_findings
 from ._server_checks import PING_ADVICE, clock_findings, enroller_findings, ping_findings, register_findings
 
@@ -164,6 +166,8 @@ async def _check_link(arguments: Namespace) -> AsyncIterator[Problem]:
         async for finding in _check_streams(link, realm, specs, starter, arguments.timeout, required=False, push=push):
             yield finding
         if identity is not None:
+            for finding in await running_key_findings(link, realm, arguments.timeout):
+                yield finding
             for finding in gateway_findings(await _services(link, arguments.timeout), realm):
                 yield finding
         async for finding in _check_nodes(link, realm, arguments.timeout):
@@ -203,6 +207,8 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Problem]:
         async for finding in enroller_findings(realm, services):
             yield finding
         async for finding in member_findings(realm, now_s):
+            yield finding
+        for finding in await key_findings(link, realm, services, timeout_s):
             yield finding
         async for finding in register_findings(realm, now_s, push):
             yield finding

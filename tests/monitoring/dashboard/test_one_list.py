@@ -1,0 +1,157 @@
+"""``doctor``, ``ps``, ``cluster``, the dashboard and its webhook report the same problems."""
+
+import asyncio
+import json
+from contextlib import nullcontext, suppress
+
+import pytest
+
+from agentbus import Agent, Node
+from agentbus._concurrency._tasks import background
+from agentbus._inspection._broker_observer import BrokerObserver
+from agentbus._inspection._cluster_state import ClusterState, ServerStatus, StreamStatus
+from agentbus._inspection._discovery import Service, read_problems
+from agentbus._inspection._problem_collector import current_problems
+from agentbus._inspection._queries import CommandConnection
+from agentbus.errors import NoResponders
+from agentbus.messaging._requests import _call_outcomes
+from agentbus.observability._counters import Outage
+from agentbus.runtime import _problem_reporter
+from agentbus.runtime._discovery_protocol import PROBLEMS, NodeProblem
+from agentbus.runtime._store_reporter import StoreReporter
+from agentbus.security import Identity
+from agentbus.security.realm._store_repair import FINDING
+from agentbus.storage import Bucket
+from agentbus.transports import open_transport
+from agentbus.transports.embedded import _full_disk
+from agentbus.transports.embedded._store_check import LOSSES
+from bench._harness.damaged_stores import blocks_of, flipped_bit
+from bench._harness.machine_fleet import Fleet, eventually
+from bench._harness.waiting import until
+from tests.cli.commands import agentbus, line, running
+from tests.transports.test_store_check import filled
+
+from .test_broker import Sale, server, short_delays, webhook  # noqa: F401
+from .test_dashboard import opened, problems, view
+
+
+async def reported_everywhere(titles, page, posts, *link):
+    """Return the kinds that doctor prints, and the exit statuses of doctor, ps and cluster."""
+    await view(page, "problems", lambda found: titles <= {card["title"] for card in found["problems"]})
+    await until(lambda: titles <= {post["title"] for post in posts})
+
+    def run(command):
+        return eventually(
+            lambda: agentbus(command, *link, "--json", "--timeout", "10"),
+            lambda ended: all(title in ended.out + ended.err for title in titles),
+        )
+
+    doctor, ps, cluster = await asyncio.gather(*map(run, ("doctor", "ps", "cluster")))
+    assert bool(json.loads(cluster.out)["problems"]) == cluster.status
+    return {each["kind"] for each in doctor.objects}, (doctor.status, ps.status, cluster.status)
+
+
+@pytest.mark.slow
+async def test_failing_calls_and_a_nearly_full_bucket_are_only_warnings_of_cluster(server, tmp_path, monkeypatch):  # noqa: F811
+    for module in (_call_outcomes, _problem_reporter):
+        monkeypatch.setattr(module, "SAMPLE_S", 0.05)
+
+    async def call():
+        while True:
+            with suppress(NoResponders):
+                await web.request(Sale(number=1), Sale, to="billing")
+            await asyncio.sleep(0.02)
+
+    async with (
+        webhook() as (url, posts),
+        Node(server.url, realm="shop", agents=[Agent()]),
+        Node(server.url, realm="shop") as web,
+        opened(tmp_path, server.url, notify=url) as page,
+        background(call(), "calls"),
+    ):
+        bucket = await Bucket.open(web.transport, "prices", realm="shop", max_bytes=1_000_000)
+        for number in range(41):
+            await bucket.put(f"item-{number}", bytes(20_000))
+        titles = {"Most calls to billing fail with NoResponders", "Stream KV_shop_prices is nearly full"}
+        found = await reported_everywhere(titles, page, posts, "--url", server.url, "--realm", "shop")
+    assert found == ({"node", "stream"}, (1, 0, 0))
+
+
+@pytest.mark.slow
+async def test_machine_reports_its_full_disk_and_its_damage_until_they_end(tmp_path, monkeypatch):
+    async with Fleet(tmp_path) as fleet, webhook() as (url, posts):
+        await fleet.start()
+        (operator := fleet.by_hand("admin", "operator")).save(tmp_path / "admin.id")
+        async with opened(tmp_path, identity=Identity(operator), notify=url) as page:
+            monkeypatch.setattr(_full_disk, "free_bytes", lambda _: 0)
+            (fleet.data() / FINDING).write_text("bad records")
+            titles = {"The disk of server plant-1 is full", "The store of server plant-1 is damaged"}
+            kinds, statuses = await reported_everywhere(titles, page, posts, "--identity", str(tmp_path / "admin.id"))
+            assert (kinds - {"expiry"}, statuses) == ({"server"}, (1, 0, 1))
+            (fleet.data() / FINDING).unlink()
+            monkeypatch.setattr(_full_disk, "free_bytes", lambda _: 1 << 30)
+            monkeypatch.setattr("agentbus.monitoring._dashboard._fleet.REPORT_S", 0.1)
+            await view(page, "problems", lambda found: not {"disk/plant-1", "store/plant-1"} & problems(found).keys())
+
+
+@pytest.mark.slow
+async def test_single_server_reports_lost_messages_until_the_operator_accepts_the_loss(tmp_path):
+    def doctor():
+        return agentbus("doctor", "--url", f"embedded://{tmp_path}", "--realm", "shop")
+
+    async with filled(tmp_path, orders={}):
+        pass
+    flipped_bit(blocks_of(tmp_path, "orders"))
+    async with running("server", "--port", "0", "--data", str(tmp_path), "--json") as process:
+        await line(process.stdout)
+        ended = await eventually(doctor, lambda ended: "bad records in orders" in ended.out)
+        assert (ended.status, LOSSES in ended.out) == (1, True)
+        (tmp_path / LOSSES).unlink()
+        await eventually(doctor, lambda ended: ended.status == 0)
+
+
+async def test_reporter_notices_a_failed_write_and_answers_only_to_inboxes(tmp_path, monkeypatch):
+    monkeypatch.setattr(_full_disk, "free_bytes", lambda _: 5 << 20)
+    reporter, stray = StoreReporter(tmp_path, "shop-1", "shop", write_failed=lambda: True), []
+    async with Node("memory://", realm="shop") as node:
+        link = CommandConnection(node.transport, "test", "shop")
+        node.transport.subscribe("shop.register.key", lambda *message: stray.append(message))
+
+        def ask():
+            node.transport.send("$SRV.STATS", PROBLEMS, "shop.register.key")
+            return link.collect("$SRV.STATS", PROBLEMS, timeout_s=0.1)
+
+        async with background(reporter.run(lambda: nullcontext(node.transport)), "reporter"):
+            await eventually(ask)
+            replies = await eventually(ask)
+    assert [(each.kind, each.node) for each in read_problems(replies, "shop")] == [("disk", "shop-1")]
+    assert (read_problems(replies, "other"), stray) == ([], [])
+
+
+def causes(stream, services=(), reports=()):
+    broker = BrokerObserver(CommandConnection(open_transport("memory://", name="test"), "test", "shop"), "shop", None)
+    broker.cluster = ClusterState([ServerStatus(name, True) for name in "abc"], [stream])
+    return {each.key: each.remedy for each in current_problems(broker, services, reports)}
+
+
+@pytest.mark.parametrize(
+    ("usage", "remedy"),
+    [
+        ({"bytes": 79, "max_bytes": 100}, ""),
+        ({"bytes": 80, "max_bytes": 100}, "--max-bytes dead=SIZE"),
+        ({"messages": 8, "max_messages": 10}, "dead --max-msgs"),
+        ({"bytes": 100, "messages": 100}, ""),
+        ({"bytes": 100, "max_bytes": 100, "refuses_when_full": False}, ""),
+    ],
+)
+async def test_stream_is_nearly_full_only_if_it_will_refuse_writes(usage, remedy):
+    found = causes(StreamStatus(name="dead", leader="a", **{"refuses_when_full": True, **usage}))
+    assert [remedy in text for text in found.values()] == [True] * bool(remedy)
+
+
+@pytest.mark.parametrize(("full", "others"), [("a", {"cannot_store/web"}), ("ab", set()), ("abc", set())])
+async def test_full_disks_explain_failing_writes_only_without_a_healthy_majority(full, others):
+    web = Service(id="1", name="shop", node="web", outages={"storage": Outage(for_s=20.0, error="timeout")})
+    reports = [NodeProblem(kind="disk", node=name, count=1) for name in full]
+    found = causes(StreamStatus(name="log", leader="c"), [web], reports)
+    assert found.keys() == {f"disk/{name}" for name in full} | others
