@@ -3,6 +3,9 @@
 Values are numbered, and a value is written only if its number is unused. Of several processes that run a turn, only the
 one that claimed it last can therefore write. The others get `TurnLost`. While one value is being stored, further
 entries are batched for the next value.
+
+A step has effects outside the journal, so it starts only after a recent write or check has proved that the turn is
+still ours. Such a proof dates from its request, because the reply may have been delayed until after a takeover.
 """
 
 from __future__ import annotations
@@ -23,6 +26,7 @@ from ...errors import (
     StorageFailed,
     StorageFull,
 )
+from ...messaging._encoding._caller_scope import CallerScope
 from .._pending_write import OutcomeUnknown, PendingWrite
 from .._store_access import pending_write, read_confirmed
 from .._store_interface import Delete, Put, Store
@@ -42,6 +46,8 @@ LOOK_S = 2.0
 """Idle seconds after which the writer checks that no other process has written."""
 CONFIRMED_S = 0.1
 """Seconds after a write or a check in which a step starts without another check."""
+MAX_PROOF_AGE_S = 0.5
+"""Seconds after its request for which a write or a check proves ownership. A takeover needs much longer."""
 PATIENCE_S = 300.0
 """Seconds for which an unacknowledged write is repeated. After that, the turn is left to its next delivery."""
 FORGOTTEN_S = 60.0
@@ -76,24 +82,31 @@ class TurnJournal:
         self._wake = asyncio.Event()
         self._idle = asyncio.Event()
         self._closed = self._must_check = False
-        self._confirmed_at = 0.0
+        self._requested_at = 0.0  # when the last proof of ownership was requested
+        self._confirmed_at = 0.0  # when that proof arrived
         self._failed: AgentBusError | None = None
 
-    async def begin(self, owner: str = "", *, chosen: bool = False) -> bool:
-        """Record that the turn was requested. Return False if the request must not share the existing turn.
+    async def begin(self, owner: str = "") -> bool:
+        """Record that the turn was requested under a message's id. Return False if a request has chosen that id.
 
-        A `chosen` id is shared unless the owners differ. A message's id is not shared with a request that chose it.
         Raises `StorageFull` and the other errors of the store.
         """
+        _, was_chosen = await self._create(owner, chosen=False)
+        return not was_chosen
+
+    async def reserve(self, scope: CallerScope) -> bool:
+        """Like `begin`, for a chosen id. Return False if the turn belongs to another caller."""
+        owner, _ = await self._create(scope.owner, chosen=True)
+        return scope.owns(owner)
+
+    async def _create(self, owner: str, *, chosen: bool) -> tuple[str, bool]:
+        """Write the first value unless it exists, and return its contents."""
         while True:
             with suppress(Conflict):  # the request is repeated, or the network has delivered it twice
                 await self._store.create(f"{self._key}.0", encode_owner(owner, chosen=chosen), ttl_s=KEEP_S)
-                return True
-            if chosen and not owner:
-                return True
+                return owner, chosen
             if (first := (await read_confirmed(self._store, f"{self._key}.0"))[1]) is not None:
-                found, was_chosen = decode_owner(first, self._what)
-                return found in ("", owner) if chosen else not was_chosen
+                return decode_owner(first, self._what)
 
     async def exists(self) -> bool:
         """Whether the turn was asked for, and its journal has not been removed."""
@@ -122,10 +135,12 @@ class TurnJournal:
         course = ReplayState() if first else await self.read()
         while self._next and course.ended is None and course.event in ("", taken.event):  # 0 means removed
             try:
+                self._requested_at = asyncio.get_running_loop().time()
                 await self._write(encode(taken))
             except Conflict:
                 course = await self.read()
             else:
+                self._confirmed_at = asyncio.get_running_loop().time()
                 return course
         return None
 
@@ -207,9 +222,16 @@ class TurnJournal:
 
     async def confirm(self) -> None:
         """Raise `TurnLost` if the turn was cancelled or taken over while its handler was silent."""
-        if asyncio.get_running_loop().time() - self._confirmed_at > CONFIRMED_S:
+        now = asyncio.get_running_loop().time
+        max_age_s = MAX_PROOF_AGE_S
+        if now() - self._confirmed_at <= CONFIRMED_S and now() - self._requested_at <= max_age_s:
+            return
+        while True:
             self.check_now()
             await self.stored()
+            if now() - self._requested_at <= max_age_s:
+                return
+            max_age_s *= 2  # A turn must also progress on a link that is always slow.
 
     def close(self) -> None:
         """Let `write` return once the queue is empty."""
@@ -226,12 +248,10 @@ class TurnJournal:
         try:
             while self._waiting or self._must_check or not self._closed:
                 must_check, self._must_check = self._must_check, False
-                if self._waiting:
-                    await self._write(self._some())
-                elif must_check or not await self._woken():
-                    if await self._store.revision(f"{self._key}.{self._next}"):
-                        raise Conflict(self._key)
-                    self._confirmed_at = asyncio.get_running_loop().time()
+                if self._waiting or must_check:
+                    await self._write_or_check()
+                elif not await self._woken() and await self._store.revision(f"{self._key}.{self._next}"):
+                    raise Conflict(self._key)
                 if not self._waiting and not self._must_check:
                     self._idle.set()
         except AgentBusError as error:
@@ -239,6 +259,20 @@ class TurnJournal:
             self._failed = lost if isinstance(error, Conflict) else error
             self._idle.set()  # for a handler that ignores its cancellation
             raise self._failed from None
+
+    async def _write_or_check(self) -> None:
+        """Prove ownership by writing queued entries, or else by a confirmed read. Raises `Conflict`."""
+        now = asyncio.get_running_loop().time
+        requested_at = now()
+        if self._waiting:
+            await self._write(self._some())
+        elif (await read_confirmed(self._store, f"{self._key}.{self._next}"))[0]:
+            raise Conflict(self._key)
+        # After a long time, the next number may be unused only because a successor has removed the whole journal.
+        if now() - self._requested_at > FORGOTTEN_S and not await self.exists():
+            raise Conflict(self._key)
+        self._requested_at = requested_at
+        self._confirmed_at = now()
 
     def _some(self) -> bytes:
         """Dequeue as many entries as fit into one value."""
@@ -269,7 +303,6 @@ class TurnJournal:
                 if value is not None:
                     raise Conflict(key) from None
         self._next += 1
-        self._confirmed_at = asyncio.get_running_loop().time()
 
 
 async def _decide(write: PendingWrite) -> None:
