@@ -34,10 +34,10 @@ def joining(arguments: Namespace) -> Generator[None]:
     if not text:
         yield
         return
-    from agentbus.security._environment_identity import default_node_name, read_join_token
+    from agentbus.security._environment_identity import default_node_name, resolve_join_token
     from agentbus.security._token_enrolment import claimed_file
 
-    token = arguments.join_token = read_join_token(text)
+    token = arguments.join_token = resolve_join_token(text)
     with join_override(token.encode()):  # for the nodes that the application creates itself
         if arguments.parent:
             yield

@@ -36,10 +36,17 @@ def further_senders(agents: Iterable[object]) -> list[str]:
 
 def warn_of_ignored_token(url: str | None) -> None:
     """Warn if a node without an identity is about to connect to what may be the token's realm."""
-    if join_setting() and (url or os.environ.get("AGENTBUS_URL", "")).startswith("tls://"):
-        get_logger("agentbus").warning(f"{JOIN} is ignored, because a URL is given. Omit url= and unset AGENTBUS_URL")
+    if join_setting() and (url or "").startswith("tls://"):
+        get_logger("agentbus").warning(f"{JOIN} is ignored, because a URL is given. Omit url=")
 
 
 def uses_environment(url: str | None) -> bool:
-    """Return whether the environment has credentials, and no URL overrides them."""
-    return not (url or os.environ.get("AGENTBUS_URL")) and bool(join_setting() or os.environ.get(IDENTITY))
+    """Return whether the environment has credentials, and no URL overrides them.
+
+    A realm's servers use TLS, so only another scheme in ``AGENTBUS_URL`` overrides a join token.
+    """
+    if url:
+        return False
+    if variable := os.environ.get("AGENTBUS_URL"):
+        return variable.startswith("tls://") and bool(join_setting())
+    return bool(join_setting() or os.environ.get(IDENTITY))

@@ -24,6 +24,7 @@ from ..runtime._environment_credentials import IDENTITY, JOIN, join_setting
 from ..transports._interface import Transport
 from ._credentials import Credentials, read_secret
 from ._node_credential_rotation import Identity
+from ._removed_token import RemovedToken, find_removed_token, record_token_use
 from ._token_enrolment import NAME_LENGTH, claimed_file, covers, enroll_by_token
 from .realm._join_token import PREFIX, JoinToken
 
@@ -38,6 +39,17 @@ def read_join_token(setting: str) -> JoinToken:
             )
         setting = read_secret(setting, "write a join token into it").strip()
     return JoinToken.decode(setting)
+
+
+def resolve_join_token(setting: str) -> JoinToken | RemovedToken:
+    """Like `read_join_token`, but accept a token file that was deleted or emptied after its use."""
+    path = "" if setting.startswith(PREFIX) else setting
+    is_removed = path and (not os.path.exists(path) or (os.path.isfile(path) and not os.path.getsize(path)))
+    if is_removed and (removed := find_removed_token(path)) is not None:
+        return removed
+    token = read_join_token(setting)
+    record_token_use(token.joiner.realm, path)
+    return token
 
 
 def default_node_name(agent: str) -> str:
@@ -83,7 +95,7 @@ class TokenIdentitySource:
     _path: Path
     _identity: Identity
 
-    def __init__(self, token: JoinToken, name: str) -> None:
+    def __init__(self, token: JoinToken | RemovedToken, name: str) -> None:
         self._token = token
         self._claim = ExitStack()
         self._removed = set[str]()
@@ -129,7 +141,10 @@ def identity_source(
     if (identity := _agent_identity()) is not None:
         variable, source = IDENTITY, FileIdentitySource(identity, name)
     elif setting := join_setting():
-        variable, source = JOIN, TokenIdentitySource(read_join_token(setting), name or default_node_name(first_agent))
+        variable, source = (
+            JOIN,
+            TokenIdentitySource(resolve_join_token(setting), name or default_node_name(first_agent)),
+        )
     else:
         return None
     if realm not in (None, source.realm):

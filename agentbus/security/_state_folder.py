@@ -44,6 +44,17 @@ def existing_identity_folders(realm: RealmFile) -> list[Path]:
     return found
 
 
+def all_identity_folders() -> list[Path]:
+    """Like `existing_identity_folders`, for all realms."""
+    found: list[Path] = []
+    for parent in _parents():
+        with suppress(OSError, ConfigurationError):
+            for folder in sorted(_checked(parent()).iterdir()):
+                with suppress(OSError):
+                    found.append(_checked(folder))
+    return found
+
+
 def _parents() -> list[Callable[[], Path]]:
     private = f"agentbus-{user_id()}"
     return [

@@ -29,6 +29,7 @@ from ._credentials import Credentials, write_secret
 from ._enrolment_renewal import NewcomerEvidence, join
 from ._nkeys import KeyPair
 from ._node_credential_rotation import Identity
+from ._removed_token import RemovedToken
 from ._state_folder import identity_folder
 from .realm._identity_issuer import Wanted
 from .realm._join_token import NEW_TOKEN, JoinToken
@@ -40,7 +41,7 @@ NAME_LENGTH = 52
 
 
 @contextmanager
-def claimed_file(token: JoinToken, node: str) -> Generator[Path]:
+def claimed_file(token: JoinToken | RemovedToken, node: str) -> Generator[Path]:
     """Reserve an identity file, whose stem is the node's name. Further processes on the machine get numbered names."""
     folder = identity_folder(token.joiner.realm)
     for number in count(1):
@@ -64,13 +65,17 @@ def stored_identity(path: Path) -> Credentials | None:
     return None
 
 
-async def enroll_by_token(token: JoinToken, path: Path, names: Sequence[str], url: str | None) -> None:
+async def enroll_by_token(token: JoinToken | RemovedToken, path: Path, names: Sequence[str], url: str | None) -> None:
     """Make sure that the file holds an identity that may host these agents. An empty name is the node's own name.
 
     Raises:
         Refused: The token does not admit the node, or the node has been revoked.
         NotConnected, NoResponders, Busy: No enroller has answered within `JOIN_S`.
+        ConfigurationError: The token's file was removed, and the stored identity does not suffice.
     """
+    if isinstance(token, RemovedToken):
+        _check_stored(path, names)
+        return
     pair, held = _stored_key(path), stored_identity(path)
     node, log = held.enrolled.node if held else path.stem, get_logger("agentbus.identity", file=str(path))
     deadline_s = time.monotonic() + JOIN_S
@@ -98,6 +103,23 @@ async def enroll_by_token(token: JoinToken, path: Path, names: Sequence[str], ur
             if attempt in (0, 1):
                 log.warning("waiting for an enroller", why=str(error))
             await asyncio.sleep(backoff_s(attempt, 0.25, 4.0, random=random.random, jitter=(0.25, 1.0)))
+
+
+def _check_stored(path: Path, names: Sequence[str]) -> None:
+    """Raise `ConfigurationError` unless the node can run without a token."""
+    held = stored_identity(path)
+    if held is None:
+        problem = f"node {path.stem!r} has no stored identity"
+    elif missing := [name or held.enrolled.node for name in names if not covers(held, [name])]:
+        problem = f"the identity in {path} does not include the agent {missing[0]!r}"
+    elif not _is_usable(held, names):
+        problem = f"the identity in {path} has expired"
+    else:
+        return
+    raise ConfigurationError(
+        f"the token file in AGENTBUS_JOIN is missing or empty, and {problem}. Write a join token into that file, and "
+        "restart the node."
+    )
 
 
 def _stored_key(path: Path) -> KeyPair:

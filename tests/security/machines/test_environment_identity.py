@@ -73,6 +73,38 @@ async def test_token_gives_each_node_its_own_lasting_key(fleet, monkeypatch, tmp
         Node(realm="other")
 
 
+async def test_node_restarts_without_its_token_file(fleet, monkeypatch, tmp_path, home):
+    (token := tmp_path / "token").touch(0o600)
+    token.write_text(fleet.token().encode())
+    monkeypatch.setenv("AGENTBUS_JOIN", str(token))
+    async with Node(agents=[Shop()]) as node:
+        key = await key_of(node)
+    for remove in (partial(token.write_text, ""), token.unlink):
+        remove()
+        async with Node(agents=[Shop()]) as node:
+            assert await key_of(node) == key
+            with pytest.raises(ConfigurationError, match="does not include the agent 'till'"):
+                await node.add(Shop(), name="till")
+    with pytest.raises(ConfigurationError, match="'other' has no stored identity"):
+        await Node(name="other").start()
+    monkeypatch.setenv("AGENTBUS_JOIN", str(tmp_path / "mistyped"))
+    with pytest.raises(ConfigurationError, match="neither a join token"):
+        Node(agents=[Shop()])
+    next(home.rglob("joined-*")).unlink()  # An earlier release leaves no marker.
+    async with Node(agents=[Shop()]) as node:
+        assert await key_of(node) == key
+
+
+async def test_token_is_used_only_with_a_tls_url_in_the_environment(fleet, monkeypatch):
+    monkeypatch.setenv("AGENTBUS_JOIN", fleet.token().encode())
+    monkeypatch.setenv("AGENTBUS_URL", url := fleet.realm.public.url)
+    async with Node(agents=[Shop()]) as node:
+        assert await key_of(node)
+    assert Node(url).subjects.realm == "default"
+    monkeypatch.setenv("AGENTBUS_URL", url.replace("tls:", "nats:"))
+    assert Node().subjects.realm == "default"
+
+
 async def test_identity_file_serves_one_node_at_a_time_and_only_as_an_agent(fleet, monkeypatch, tmp_path):
     held, file = fleet.by_hand("web", "agent", "shop"), tmp_path / "web.id"
     held.save(file)
