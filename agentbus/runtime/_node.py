@@ -100,7 +100,8 @@ class Node(Speaker):
     file in `AGENTBUS_IDENTITY`, provided that its role is ``agent``. Only one node of a process can use that file at a
     time. Otherwise, the node enrolls with the join token in `AGENTBUS_JOIN`, and gets its own key. `start` then waits
     up to a minute for an enroller, and `add` extends the enrolment. In both cases, read `name`, `peers` and `transport`
-    only after the start. The variables stay in the environment, so subprocesses inherit them.
+    only after the start. The variables stay in the environment, so subprocesses inherit them. If `AGENTBUS_JOIN` is
+    set, an `AGENTBUS_URL` that starts with ``tls://`` counts as not set.
 
     These features are not available on Windows, and need WSL: the content store, messages above the broker's size limit
     (1 MiB by default), ``ctx.work(process=True)``, ``--workers`` above 1, ``agentbus server``, load tests at a fixed
@@ -274,6 +275,7 @@ class Node(Speaker):
             nodes.add(self)
             self._open()
             self._state.state = "running"
+            await self._reserve_names(named)
             await self._start_agents(named)
         except BaseException as error:
             await finish_despite_cancellation(self.stop)
@@ -296,6 +298,12 @@ class Node(Speaker):
         self.bus.settled.set()
         self._stop_if_returned()
         await outages.run(self._transport.flush)  # now the broker knows all subscriptions
+
+    async def _reserve_names(self, named: Sequence[tuple[str | None, Agent]]) -> None:
+        """Keeps other nodes from taking these agents' names, if the identity supports that."""
+        if (reservations := getattr(self._identity, "_reservations", None)) is not None:
+            names = [_enrolled_name(name, agent) for name, agent in named if not isinstance(agent, NodeExtension)]
+            await reservations.reserve(self, [*names, *further_senders(agent for _, agent in named)])
 
     def _start_outages(self) -> StartOutages:
         def stopping() -> bool:
@@ -460,6 +468,7 @@ class Node(Speaker):
         check_agent(agent, "add(...)", alone=True)
         if self._identity_source is not None and not isinstance(agent, NodeExtension):
             await self._identity_source.allow([_enrolled_name(name, agent), *further_senders([agent])])
+        await self._reserve_names([(name, agent)])
         outages = self._start_outages()
         await self._add(agent, name, supervision, outages)
         await outages.run(self._transport.flush)

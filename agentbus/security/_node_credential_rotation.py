@@ -46,6 +46,7 @@ from ._expiry_warnings import (
 from ._frame_signing_guard import Guard
 from ._identity_file import IdentityFile, issue_times
 from ._key_updates import KeyFollower
+from ._name_reservations import NameReservations
 from ._realm_keys import RealmKeys
 from .electorate import Electorate
 from .electorate._voter_set_follower import VoterSetFollower
@@ -130,6 +131,7 @@ class Identity:
         self._key_followers: dict[Transport, KeyFollower] = {}
         self._clock = clock
         self._wire = wire
+        self._reservations = NameReservations(lambda: self.credentials, clock)
         self._transport: NatsTransport | None = None
         self._url: str | None = None
         self._warnings = OwnedTasks()
@@ -343,6 +345,7 @@ class Identity:
         """Stop everything that `begin` has started."""
         await cancel_and_wait(*self._warnings, repeat_s=0.05)
         await self._following.end()
+        await self._reservations.end()
         for transport in list(self._key_followers):
             await self._unfollow_keys(transport)
         if self._renewal is not None:

@@ -39,6 +39,7 @@ class Member:
         token: The public key of the last join token used, empty for none, or None if unknown.
         token_changed_s: When the member last joined with a different token, or 0.
         other_until_s: The latest expiry time of the key's other enrolments, which a renewal does not invalidate.
+        hosted: The agent names that a member with an enrolment for ``*`` has reserved, from the oldest to the newest.
         issuer: The public key that has signed the newest enrolment, or empty if unknown.
     """
 
@@ -55,6 +56,7 @@ class Member:
     token: bytes | None = None
     token_changed_s: float = 0.0
     other_until_s: float = 0.0
+    hosted: tuple[str, ...] = ()
     issuer: bytes = b""
 
     @property

@@ -56,9 +56,9 @@ from ..realm._join_token import (
     token_id,
     verified_grant,
 )
-from ..realm._name_conflicts import check_names, names_of
+from ..realm._name_conflicts import agents_of, check_names, names_of, with_reserved
 from ._codec import decode_application, signed_part
-from ._model import NEWCOMER, RENEWAL, Request
+from ._model import NEWCOMER, RENEWAL, RESERVATION, Request
 
 RESERVED = ("enroller", "joiner")
 """The names that the realm's own identities use."""
@@ -303,7 +303,7 @@ class EnrolmentDecider:
         valid_s = min(wish.valid_s or self._valid_s, self._valid_s) + standing.public.sites.get(wish.site, 0)
         until_s = int(now_s) + valid_s
         revoked = standing.revoked_keys
-        orphaned = {name for each in holders if each.key in revoked for name in each.names or ()}
+        orphaned = {name for each in holders if each.key in revoked for name in agents_of(each)}
         holders = [each for each in holders if each.key not in revoked]
         known = {each.key: each for each in holders}
 
@@ -326,6 +326,8 @@ class EnrolmentDecider:
             for quota in quotas(self._admission):
                 quota.follow(former, wanted.key)
             return issued
+        if request.admission == RESERVATION:
+            return self._reserve(request, register, holders, now_s)
         if request.admission != NEWCOMER:
             raise Refused(f"unknown admission {request.admission!r}: use {NEWCOMER} or {RENEWAL}")
 
@@ -354,6 +356,19 @@ class EnrolmentDecider:
         register.admit(application, Admitted(vote, decision.vote_after_s), now_s, until_s=until_s)
         _record(register, wanted, issued, grant.key if grant else b"", known.get(wanted.key))
         return issued
+
+    def _reserve(
+        self, request: Request, register: Register, holders: Sequence[Member], now_s: float
+    ) -> IssuedCredentials:
+        """Record the agents of a node that is enrolled for ``*``."""
+        wanted = request.wish.wanted
+        held = self._renewal.check(request, now_s)
+        if held.names != ("*",) or held.key != wanted.key:
+            raise Refused("only a key that is enrolled for '*' can reserve names. Enroll the node for its agents.")
+        reserved = with_reserved(register.member(held.key), wanted, holders)
+        self._once(request.wish.nonce, now_s)
+        register.put(reserved)
+        return IssuedCredentials(jwt="", enrolment=request.proof)  # The node keeps its credentials.
 
     def forget(self, request: Request) -> None:
         """Allow a second decision on a request, because the first decision could not be stored."""

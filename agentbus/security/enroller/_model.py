@@ -11,6 +11,8 @@ from ..realm._identity_issuer import Wanted
 NONCE_BYTES = 16
 NEWCOMER, RENEWAL = "newcomer", "renewal"
 """The two kinds of request."""
+RESERVATION = "reservation"
+"""A request that has the form of a renewal, but only reserves the agent names in its wish."""
 PROBE = "probe"
 """A request without a wish. Only an enroller that enforces the expiry and revocation of join tokens accepts it."""
 

@@ -47,7 +47,7 @@ from ._codec import EnrolmentGrant, EnrolmentRequest, decode_request, encode_gra
 from ._enrolment_decisions import RESERVED, EnrolmentDecider, EnrolmentTerms, RenewalPolicy, machine_node, policy_of
 from ._folder_register import FolderRegister, own_set
 from ._key_source import KeySource
-from ._model import PROBE, Request
+from ._model import PROBE, RESERVATION, Request
 from ._register_storage import ROLE, RegisterStorage, unrevoked
 from ._replay_record_room import GROWTH_CHECK_S, make_room_for_records
 from ._shared_register import SharedRegister
@@ -232,6 +232,8 @@ class Enroller(Agent):
             raise
         if isinstance(issued, Challenge):
             return encode_puzzle(issued)
+        if asked.admission == RESERVATION:
+            return EnrolmentGrant()
         assert issuer is not None
         realm = self._storage.snapshot()
         if issuer.public not in realm.public.roles[wanted.role]:

@@ -49,10 +49,12 @@ from ._identity_issuer import JOINER_S, Wanted, issue_with_reentry
 from ._join_token import granting_key
 from ._jwt import revocation_times, revocations, signing_keys
 from ._machine_files import PREVIOUS_KEY, machine_names, write_machine_files
+from ._name_conflicts import check_joined_nodes, names_of
 from ._permissions import Layout
-from ._record_files import write_records
-from ._register_records import RealmRecord
-from ._registry_file import locked, open_books
+from ._record_files import read_cache, write_records
+from ._register_records import RealmRecord, assembled
+from ._register_replica import RegisterReplica
+from ._registry_file import locked, open_books, read_books
 from ._server_folders import ServerFolders, host_of, hosts_of_servers, uplink_addresses
 from ._state_file import MACHINES, REALM, RealmState, read_state
 
@@ -366,12 +368,13 @@ class RealmFolder:
         """Enroll a key by hand with the role's signing key, without an enroller.
 
         The key takes over the node's name, and an `agent` votes from the next voter set. Raises `ConfigurationError`,
-        for example for an unknown role or job, or a revoked key. Unlike ``agentbus identity enroll`` and
-        ``agentbus doctor``, this does not detect conflicts between node and agent names.
+        for example for an unknown role or job, or a revoked key. Raises `Conflict` if a node with a join token has
+        an agent's name. Unlike ``agentbus identity enroll``, this checks only the members that the folder knows.
         """
         self.check(wanted)
         if (public := public_nkey(wanted.key, Kind.USER)) in self.state.revoked:
             raise ConfigurationError(f"{public} has been revoked: make another key")
+        self._check_agent_names(wanted, now_s)
         issued = issue_with_reentry(wanted, self.signing, self.public, now_s, valid_s)
         member = Member(
             key=wanted.key,
@@ -405,6 +408,14 @@ class RealmFolder:
             reentry=issued.reentry,
             revoked={user: self.state.revoked_at.get(user, FOR_EVER_S) for user in self.state.revoked if user != "*"},
         )
+
+    def _check_agent_names(self, wanted: Wanted, now_s: int) -> None:
+        known = read_books(self.enroller).usable(now_s)
+        if cached := read_cache(self.enroller):
+            known += assembled(RegisterReplica(self.public.operator, cached).nodes().values()).usable(now_s)
+        holders = [each for each in known if public_nkey(each.key) not in self.state.revoked]
+        own = next((each for each in holders if each.node == wanted.node), None)
+        check_joined_nodes(wanted, holders, names_of(own))
 
     def check(self, wanted: Wanted) -> None:
         """Raise `ConfigurationError` if `wanted` names a role or a job that the realm does not have."""

@@ -155,6 +155,7 @@ def _member_as_json(member: Member) -> dict[str, Any]:
         "token": None if member.token is None else _text(member.token),
         "token_changed_s": member.token_changed_s,
         "other_until_s": member.other_until_s,
+        **({"hosted": list(member.hosted)} if member.hosted else {}),
         "issuer": _text(member.issuer),
     }
 
@@ -174,6 +175,7 @@ def _read_member(data: Mapping[str, Any]) -> Member:
         token=None if data.get("token") is None else _bytes(data["token"]),
         token_changed_s=float(data.get("token_changed_s", 0.0)),
         other_until_s=float(data.get("other_until_s", 0.0)),
+        hosted=tuple(map(str, data.get("hosted", ()))),
         issuer=_bytes(data.get("issuer", "")),
     )
 

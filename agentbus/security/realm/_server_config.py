@@ -26,7 +26,16 @@ _SYNC = {"sync_interval": "always", "max_outstanding_catchup": 4 << 20}
 The data for an empty replica must not delay the pings on a slow link, or the servers would drop each other."""
 _MACHINE_TLS = {"cert_file": "machine/machine.pem", "key_file": "machine/machine.key", "ca_file": "machine/ca.pem"}
 _CERTIFICATE = {"cert_file": "../tls/server.pem", "key_file": "../tls/server.key"}
-_SHARED_WITH_SITES = ("max_connections", "max_payload", "max_subscriptions", "authorization", "write_deadline")
+_CONTROL_LINE_BYTES = 32768
+"""A client sends its JWT in one line. The JWT lists all agents and jobs, and can exceed the default of 4,096 bytes."""
+_SHARED_WITH_SITES = (
+    "max_connections",
+    "max_payload",
+    "max_control_line",
+    "max_subscriptions",
+    "authorization",
+    "write_deadline",
+)
 MAX_SERVERS = 9
 """The size of the largest cluster."""
 ROUTE_OFFSET = 2000
@@ -120,6 +129,7 @@ def server(
         },
         "max_connections": limits.connections,
         "max_payload": limits.payload,
+        "max_control_line": _CONTROL_LINE_BYTES,
         "max_subscriptions": limits.subscriptions,
         "authorization": {"timeout": limits.auth_timeout_s},
         "write_deadline": "10s",

@@ -304,6 +304,12 @@ def _no_tls(where: str) -> TlsRefused:
 
 
 def _refused(text: str, where: str, *, identity: bool) -> Exception:
+    if "control line" in text.lower():
+        return NotConnected(
+            f"{where} refused the credentials, because they are longer than its max_control_line. Add the line "
+            "`max_control_line: 32768` to each server.conf and restart the servers, or enroll the node for fewer or "
+            "shorter agent names."
+        )
     if "maximum" in text.lower():  # the connection limit is temporary, because another client may disconnect
         return NotConnected(f"{where} accepts no more connections at the moment: {text}")
     if "secure connection not available" in text.lower():
