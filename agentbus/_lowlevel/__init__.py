@@ -42,6 +42,7 @@ from ._answers import AnswerControl
 from ._reports import record_activity, report_wait
 from ._speakers import (
     Handling,
+    caller_scope,
     close_gate,
     knows_other_nodes,
     logger_of,
@@ -64,6 +65,7 @@ __all__ = [
     "Withdrawal",
     "accepts_node",
     "bus_of",
+    "caller_scope",
     "close_gate",
     "create_once",
     "current_instance",

@@ -11,6 +11,7 @@ from ..agents._agent_and_node_views import AgentView
 from ..agents._handler_context import Context, DerivedTrace
 from ..agents._request_and_gather import Speaker, TaggedSpeaker
 from ..messaging._bus import Bus
+from ..messaging._encoding._caller_scope import CallerScope
 from ..messaging._encoding._inbound_message import Inbound
 from ..messaging._encoding._serialization import Cause
 from ..messaging._encoding._user_statements import NOT_SIGNED_IN
@@ -38,6 +39,11 @@ def node_local(speaker: Speaker, kind: Callable[[Bus], T]) -> T:
     If the instance has a method ``aclose``, that method must be a coroutine function. It runs when the node stops.
     """
     return speaker._port().bus.shared(kind)
+
+
+def caller_scope(speaker: Speaker) -> CallerScope:
+    """Return the namespace of the ids that are chosen for the message that a context handles."""
+    return speaker._caller_scope()
 
 
 def knows_other_nodes(speaker: Speaker) -> bool:
@@ -130,6 +136,6 @@ class UserSpeaker(TaggedSpeaker):
     def _cause(self) -> tuple[int, Cause | str]:
         hops, trace = self._speaker._cause()
         assert isinstance(trace, str)
-        if not self._user:
-            return hops, Cause(trace=trace, user=NOT_SIGNED_IN)
-        return hops, Cause(trace=trace, signed_in=self._user) if self._port().bus.users.can_issue else trace
+        if self._user and self._port().bus.users.can_issue:
+            return hops, Cause(trace=trace, signed_in=self._user, scoped_ids=True)
+        return hops, Cause(trace=trace, user=NOT_SIGNED_IN, scoped_ids=True)

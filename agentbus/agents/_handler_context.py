@@ -15,6 +15,7 @@ from ..bidding._awarded_jobs import ActiveContract, Contract
 from ..bidding._decision_history import DecisionRecord
 from ..bidding._job_records import JobRecords
 from ..messaging._bus import Bus
+from ..messaging._encoding._caller_scope import NO_SCOPE, CallerScope
 from ..messaging._encoding._inbound_message import Inbound, is_traceparent
 from ..messaging._encoding._serialization import Cause, Frame, sender_of, traceparent
 from ..messaging._encoding._stable_ids import HandlerRun
@@ -486,6 +487,9 @@ class Context(Speaker):
         if self._trace and type(self._trace) is not DerivedTrace:
             cause = cause._replace(trace=self._trace)
         return inbound.frame.hops + 1, cause
+
+    def _caller_scope(self) -> CallerScope:
+        return NO_SCOPE if self._inbound is None else self._host.port.bus.users.scope(self._inbound, self._index)
 
     def _handler_run(self) -> HandlerRun | None:
         return None if self._inbound is None else self._inbound.handler_run()

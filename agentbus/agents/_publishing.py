@@ -23,8 +23,8 @@ from google.protobuf.message import EncodeError, Message
 from .._support._subjects import check_subject, check_topic
 from ..errors import AgentBusError, ConfigurationError, PayloadTooLarge, StorageFailed, SubjectError
 from ..messaging._encoding._serialization import full_name, serialize
-from ..messaging._encoding._stable_ids import chosen_id
 from ..messaging._pipeline._batching import MESSAGE_BYTES
+from ..messaging._ports._chosen_event_ids import ChosenEvent
 from ..messaging._ports._port_durable_events import DurableEventWriter
 from ..transports._interface import Stored
 from ._cross_thread_calls import in_loop, is_elsewhere
@@ -188,7 +188,8 @@ class PublishMixin(Sender):
             budget: the budget to charge for the model calls that the message causes. The default is `Context.budget`.
             id: an idempotency key for a durable event of this type and topic. A repetition within the duplicate window
                 returns ``duplicate=True``. `Context.message_id` consists of the sender's name and a digest of the id,
-                type and topic.
+                type and topic. For a gateway's user or client, the digest also covers the content, and an event with
+                different content is never a repetition of another caller's event.
 
         Raises:
             ConfigurationError: the arguments cannot be combined, or `id` is not a non-empty string.
@@ -251,16 +252,17 @@ class PublishMixin(Sender):
                 check_time_left(f"{lane.type_name}, which is not stored", remaining, StorageFailed)
             run = self._handler_run() if id is None else None
             payload = serialize(message, run is not None or id is not None)
+            chosen = None if id is None else ChosenEvent.of(id, lane, payload, self._caller_scope())
             if run is not None:
                 stable_id = run.take(self._step_path(), lane.subject, payload)
             else:
-                stable_id = b"" if id is None else chosen_id(id, lane.subject)
+                stable_id = b"" if chosen is None else chosen.stable_id
             try:
                 limit_s = self._store_timeout_s(timeout_s)
                 try:
-                    return await port.store_payload(lane, payload, cause, limit_s, stable_id)
+                    return await port.store_payload(lane, payload, cause, limit_s, stable_id, chosen)
                 except PayloadTooLarge:
-                    return await port.store_large(lane.subject, message, hops, cause, limit_s, stable_id)
+                    return await port.store_large(lane.subject, message, hops, cause, limit_s, stable_id, chosen)
             except BaseException:
                 if run is not None:
                     run.release(stable_id)

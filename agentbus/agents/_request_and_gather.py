@@ -17,6 +17,7 @@ from .. import _upward as upward
 from .._support._subjects import check_subject
 from ..declared._type_description_replies import DescribeTypes, TypeDescriptions
 from ..errors import ConfigurationError
+from ..messaging._encoding._caller_scope import CallerScope
 from ..messaging._encoding._serialization import Cause, full_name
 from ..messaging._ports._port_requests import PATIENT, QUEUE_S, TIMED
 from ..messaging._ports._sending_port import Port
@@ -243,14 +244,15 @@ class Speaker(PublishMixin, RequestMixin, StreamMixin):
         Use it like `stream`. Leaving the block does not end the turn.
 
         Args:
-            turn: the `id` of the `Answer` that `stream` returned.
+            turn: the `id` of the `Answer` that `stream` returned, or the id that the request has chosen. For a
+                gateway's user or client, a chosen id refers to that caller's own turn.
             after: the number of chunks to skip.
 
         Raises:
             TurnNotFound: the turn has not started, or ended more than an hour ago. The error is raised when you read
                 the reply.
         """
-        return upward.follow(self._port(), turn, reply, after)
+        return upward.follow(self._port(), turn, reply, after, self._caller_scope())
 
     async def cancel(self, turn: str) -> None:
         """Cancels a durable turn permanently. Its handler is cancelled within two seconds, on whichever node it runs.
@@ -274,7 +276,7 @@ class Speaker(PublishMixin, RequestMixin, StreamMixin):
         Raises:
             TurnNotFound: no request was made for this turn, or the turn ended more than an hour ago.
         """
-        return await upward.turn_state(self._port(), turn, reply)
+        return await upward.turn_state(self._port(), turn, reply, self._caller_scope())
 
 
 class TracedSender(Speaker):
@@ -327,6 +329,9 @@ class TaggedSpeaker(Speaker):
         if not self._tag:
             return hops, cause
         return hops, Cause("", "", None, cause, self._tag) if isinstance(cause, str) else cause._replace(tab=self._tag)
+
+    def _caller_scope(self) -> CallerScope:
+        return self._speaker._caller_scope()
 
     def _remaining_s(self) -> float | None:
         return self._speaker._remaining_s() if self._tag else None

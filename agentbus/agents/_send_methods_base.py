@@ -17,6 +17,7 @@ from .. import _upward as upward
 from .._support._subjects import check_name
 from ..errors import AgentBusError, DeadlineExceeded
 from ..messaging._encoding._budget_references import PaymentFactory
+from ..messaging._encoding._caller_scope import NO_SCOPE, CallerScope
 from ..messaging._encoding._serialization import Cause
 from ..messaging._encoding._stable_ids import HandlerRun
 from ..messaging._pipeline._batching import MessageBatch
@@ -89,6 +90,10 @@ class Sender(ABC):
     def _handler_run(self) -> HandlerRun | None:
         """Returns the source of stable ids if a durable handler is sending."""
         return None
+
+    def _caller_scope(self) -> CallerScope:
+        """Returns the namespace of the ids that this sender chooses."""
+        return NO_SCOPE
 
     def _step_path(self) -> str:
         """Returns the running step of a durable turn, or an empty string."""

@@ -564,7 +564,9 @@ class Delegation(RequestCall, Generic[R]):
         port = self._port
         _, cause = self._cause
         called, before = job_id(self.key), cause if isinstance(cause, Cause) else NO_CAUSE
-        cause = Cause(called, before.first or called, before.budget, before.trace, user=before.user)
+        cause = Cause(
+            called, before.first or called, before.budget, before.trace, user=before.user, scoped_ids=before.scoped_ids
+        )
         bid = effect.ranked.bid
         bidder, name = bid.bidder, name_of(bid.bidder)
         try:

@@ -21,7 +21,7 @@ from ..agents._request_and_gather import TaggedSpeaker
 from ..errors import ConfigurationError, DeadlineExceeded, HopLimitExceeded, PayloadTooLarge, SchemaMismatch
 from ..messaging._encoding._inbound_message import Inbound
 from ..messaging._encoding._serialization import Cause, Frame, encode_frame, full_name, serialize
-from ..messaging._encoding._stable_ids import HandlerRun, chosen_id
+from ..messaging._encoding._stable_ids import HandlerRun, chosen_id, scoped_event_id
 from ._model import (
     MAX_EVENT_BYTES,
     MAX_EVENTS,
@@ -292,7 +292,10 @@ class EntityContext(Context, Generic[S]):
             )
         if durable:
             where = bus.subjects.durable(full_name(message), topic)
-            stable_id = changes.ids.take("", where, payload) if id is None else chosen_id(id, where)
+            if id is None:
+                stable_id = changes.ids.take("", where, payload)
+            else:
+                stable_id = scoped_event_id(chosen_id(id, where), payload, self._caller_scope())
             changes.events.append(OutgoingEvent(where, self._frame(message, payload, hops, cause, stable_id)))
         elif id is not None:
             raise ConfigurationError("publish: id= applies only to durable events. Add durable=True, or remove id=.")

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
 
-from .._lowlevel import port_of
+from .._lowlevel import caller_scope, port_of
 from .._support._state_folders import state_home
 from .._support._subjects import check_name
 from .._support._validation import check_bytes, listed, number, shown
@@ -127,7 +127,8 @@ async def compute(
         payments: As in `hire`. All tabs together lock at most `limit`.
         fixed_clock: As for `run_wasm`.
         seeded_random: See `run_wasm`. With this option or `fixed_clock`, only providers that list it are used.
-        id: A name under which the job can be continued, of up to 128 letters, digits, ``-`` and ``_``.
+        id: A name under which the job can be continued, of up to 128 letters, digits, ``-`` and ``_``. If `speaker`
+            handles a message from a gateway's user or client, the name belongs to that caller.
         folder: The folder for ``ID.job``, by default ``$AGENTBUS_HOME/jobs/REALM``. The same id in another folder is
             another job. If you restore an older copy of the file, `limit` and `Job.paid` omit what was paid since the
             copy.
@@ -255,7 +256,8 @@ def _journal_path(speaker: Node | Context, name: str | None, folder: str | os.Pa
         if folder is None
         else Path(folder).expanduser().absolute()
     )
-    return parent / f"{name}.job"
+    label = caller_scope(speaker).label
+    return parent / (f"{name}.{label}.job" if label else f"{name}.job")
 
 
 async def _describe(

@@ -242,7 +242,7 @@ async def test_turn_with_a_chosen_id_runs_once_for_each_user(city):
 async def test_turn_of_the_second_user_outlives_the_first_turn(city):
     await city.node("archive", {"records": (records := Records())})
     assert [await record_of(city.signed_in(user), "7") for user in (ANNA, BERT)] == [ANNA, BERT]
-    assert (records.turns[ANNA], await record_of(city.hall, "7")) == ("7", ANNA)
+    assert (records.turns[ANNA], await record_of(city.hall, "7")) == ("7", User())
     journal = await city.hall.bus.shared(JournalStore).journal("records", "7")
     await journal.read()
     await journal.remove()
@@ -279,9 +279,9 @@ async def test_turn_cannot_be_prepared_under_the_id_of_a_future_request(city, us
         await record_of(speaker, "")
 
 
-async def test_turn_without_a_user_is_not_repeated_for_a_user(city):
+async def test_turn_without_a_user_is_not_shared_with_a_user(city):
     await city.node("archive", {"records": Records()})
-    assert [await record_of(each, "7") for each in (city.hall, city.signed_in(ANNA))] == [User(), User()]
+    assert [await record_of(each, "7") for each in (city.hall, city.signed_in(ANNA))] == [User(), ANNA]
 
 
 class Altered(TaggedSpeaker):

@@ -98,6 +98,7 @@ class Cause(NamedTuple):
         tab: The tab on which a request is charged (`agentbus.hire`). Further messages do not inherit it.
         user: The gateway's statement about the chain's user, which is not verified yet. See `_user_statements`.
         signed_in: The user for whom a gateway on this node starts a chain. It becomes `user` when the message is sent.
+        scoped_ids: Whether all senders of a gateway's chain scope chosen ids. Earlier releases drop this flag.
     """
 
     message: str = ""
@@ -107,6 +108,7 @@ class Cause(NamedTuple):
     tab: str = ""
     user: bytes = b""
     signed_in: User | None = None
+    scoped_ids: bool = False
 
     @property
     def payment(self) -> Payment | None:
@@ -139,9 +141,9 @@ def cause_bytes(cause: Cause | str) -> int:
     """Return the maximum bytes that a cause adds to a frame. A string is only a traceparent."""
     if isinstance(cause, str):
         return len(cause)
-    message, first, budget, trace, tab, user, signed_in = cause
+    message, first, budget, trace, tab, user, signed_in, _ = cause
     texts = f"{message}{first}{trace}{tab}"
-    size = CAUSE_BYTES + (3 if tab else 0) + (len(user) + 6 if user else 0)
+    size = CAUSE_BYTES + (3 if tab else 0) + (len(user) + 9 if user else 0)
     if signed_in is not None:
         texts += signed_in.issuer + signed_in.subject
         size += STATEMENT_BYTES
@@ -310,7 +312,7 @@ def encode_frame(frame: Frame) -> bytes:
         if window:
             wire.window = window
     for cause, count in frame.causes:
-        message, first, budget, _, tab, user, _ = cause
+        message, first, budget, _, tab, user, _, scoped_ids = cause
         added = wire.causes.add()
         added.message, added.count = message, count
         if first != message:
@@ -321,6 +323,7 @@ def encode_frame(frame: Frame) -> bytes:
             added.tab = tab
         if user:
             added.user = user
+            added.scoped_ids = scoped_ids
     return wire.SerializeToString()
 
 
@@ -440,7 +443,9 @@ def decode_frame(body: bytes) -> Frame:
                     _payment(cause) if cause.budget else None,
                     "",
                     cause.tab,
-                    cause.user,
+                    user := cause.user,
+                    None,
+                    cause.scoped_ids if user else False,
                 ),
                 cause.count or size,
             )

@@ -207,7 +207,8 @@ class Inbound:
             epoch, number = frame.id_numbers(index) if frame.stable_id else (frame.epoch, frame.sequence + index)
             own = f"{frame.source}:{epoch}:{number}" if frame.source else self._foreign_id()
             trace = frame.traces[index] if frame.traces else ""
-            self._caused = index, Cause(own, before.first or own, before.budget, trace, "", before.user)
+            cause = Cause(own, before.first or own, before.budget, trace, "", before.user, None, before.scoped_ids)
+            self._caused = index, cause
         return self._caused[1]
 
     def _foreign_id(self) -> str:

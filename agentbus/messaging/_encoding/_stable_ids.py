@@ -16,6 +16,7 @@ from hashlib import blake2b
 from heapq import heappop, heappush
 
 from ...errors import ConfigurationError
+from ._caller_scope import CallerScope
 from ._frames import STABLE_ID
 
 
@@ -25,13 +26,27 @@ def _digest(content: bytes, *labels: str) -> bytes:
 
 
 def chosen_id(name: object, subject: str) -> bytes:
-    """Return the stable id for ``publish(id=name)``. Raises `ConfigurationError`."""
+    """Return the digest of ``publish(id=name)`` that all callers share. Raises `ConfigurationError`."""
     if not isinstance(name, str) or not name:
         raise ConfigurationError(
             f"publish: id={name!r:.80} is not a valid id. Pass a non-empty string that identifies the event, such as "
             "'order-7'."
         )
     return _digest(name.encode("utf-8", "surrogatepass"), "chosen", subject)
+
+
+def derived_id(shared_id: bytes, content: bytes, owner: str = "") -> bytes:
+    """Return a variant of a `chosen_id` for one content or one owner."""
+    return _digest(content, "derived", shared_id.hex(), owner)
+
+
+def scoped_event_id(shared_id: bytes, payload: bytes, scope: CallerScope) -> bytes:
+    """Return the stable id of an event with a `chosen_id`.
+
+    Subscribers remove duplicates by this id. It covers the content instead of the caller, so that two callers' events
+    are duplicates exactly if they are equal.
+    """
+    return derived_id(shared_id, payload) if scope.label else shared_id
 
 
 class HandlerRun:

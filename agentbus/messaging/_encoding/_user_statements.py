@@ -20,6 +20,7 @@ from ...errors import Unauthorized
 from ...observability._loggers import get_logger
 from ...transports._interface import FrameGuard
 from ...users import NO_USER, User
+from ._caller_scope import CallerScope
 from ._inbound_message import Inbound
 from ._serialization import Cause, Frame, SignedUserStatement, UserStatement, sender_of
 
@@ -28,7 +29,7 @@ LIFETIME_S = 8 * 86_400
 messages for the user, and no member can be trusted to extend a statement."""
 WARN_EVERY_S = 60.0
 NOT_SIGNED_IN = b"\x0a\x00"
-"""The empty statement, which marks the chain of a client with an API key. It grants nothing, so it is not signed."""
+"""The empty statement, which marks a client's chain without a verified user. It grants nothing, and is not signed."""
 
 
 class UserSignatures(Protocol):
@@ -99,6 +100,10 @@ class UserStatements:
         sent_us = inbound.frame.time_us if inbound.opened is None else inbound.opened.issued_us
         caused = inbound.caused(index)
         return self.user(caused.user, caused.first, sent_us)
+
+    def scope(self, inbound: Inbound, index: int) -> CallerScope:
+        """Return the namespace of the ids that are chosen in or for an incoming message."""
+        return CallerScope.of(inbound.caused(index), self.received(inbound, index))
 
     def user(self, signed: bytes, chain: str, sent_us: int) -> User:
         """Return the user of a message of `chain` that was sent at `sent_us`. It is empty without a valid statement."""

@@ -33,8 +33,8 @@ from .._encoding._serialization import (
     serialize,
 )
 from .._pipeline._batching import MessageBatch
-from .._pipeline._large_message_receiver import read_large
 from ._batch_signing import BatchSigner
+from ._chosen_event_ids import ChosenEvent, content_of
 from ._durability_mismatch import DurabilityCheck
 from ._port_base import LaneKey, PortBase, warn_of_default_package, with_room
 
@@ -91,6 +91,7 @@ class DurableEventPort(PortBase):
         cause: Cause | str,
         timeout_s: float,
         stable_id: bytes = b"",
+        chosen: ChosenEvent | None = None,
     ) -> Stored:
         """Publish a durable event in a frame of its own, and return when the stream has stored it.
 
@@ -113,8 +114,12 @@ class DurableEventPort(PortBase):
             known = await signer.add(frame, subject, self.source, number, hurried=alone)
             if isinstance(known, Stored):
                 return known
+            if chosen is not None:
+                return await chosen.store(bus, subject, known.body, timeout_s)
             return await _store_again(bus, known, timeout_s, stable)
         body = bus.seal_event(lane, payload, cause, number, stable_id)
+        if chosen is not None:
+            return await chosen.store(bus, subject, body, timeout_s)
         message_id = stable or f"{self.source}:{bus.epoch}:{number}"
         return await _store(bus, subject, body, message_id, timeout_s, stable=bool(stable))
 
@@ -132,7 +137,14 @@ class DurableEventPort(PortBase):
         return max(0.0, until_s - self.bus.loop.time())
 
     async def store_large(
-        self, subject: str, message: Message, hops: int, cause: Cause | str, timeout_s: float, stable_id: bytes = b""
+        self,
+        subject: str,
+        message: Message,
+        hops: int,
+        cause: Cause | str,
+        timeout_s: float,
+        stable_id: bytes = b"",
+        chosen: ChosenEvent | None = None,
     ) -> Stored:
         """Like `store`, for an event above the broker's limit. Return when the streams have stored all of it.
 
@@ -152,7 +164,7 @@ class DurableEventPort(PortBase):
                 raise
             large = await self.bus.departures.keep(full_name(message), payload, timeout_s)
         lane = self.lane(subject, LARGE_TYPE, hops)
-        return await self.store_payload(lane, serialize(large), cause, timeout_s, stable_id)
+        return await self.store_payload(lane, serialize(large), cause, timeout_s, stable_id, chosen)
 
 
 async def _store(bus: Bus, subject: str, body: bytes, message_id: str, timeout_s: float, *, stable: bool) -> Stored:
@@ -179,9 +191,7 @@ def _is_same_event(bus: Bus, kept: StoredMessage, subject: str, body: bytes) -> 
 
     def signed_facts(sealed: bytes) -> tuple[object, ...]:
         frame, _ = bus.reading.open(subject, sealed, "", "", True)
-        # Each attempt stores a large payload in another place, so only the payload's hash is compared.
-        content = [read_large(each).root for each in frame.payloads] if frame.type == LARGE_TYPE else frame.payloads
-        return frame.message_id(0), frame.type, content
+        return frame.message_id(0), frame.type, content_of(frame)
 
     if kept.subject.split(".")[2:] != subject.split(".")[2:]:  # The outbox of a site may rename the second token.
         return False

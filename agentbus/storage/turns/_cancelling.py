@@ -7,16 +7,22 @@ from functools import partial
 from ..._support._storage_defaults import STORAGE_S
 from ...agents._cross_thread_calls import in_loop
 from ...agents._request_and_gather import Speaker
+from ...messaging._encoding._caller_scope import CallerScope
 from ...messaging._ports._sending_port import Port
+from ._chosen_ids import FoundTurn, find_turn
 from ._codec import CancelTurn, TurnCancelled
-from ._journal_store import JournalStore, agent_of
+from ._journal_store import JournalStore
+from ._model import missing
 
 
 async def cancel(speaker: Speaker, port: Port, turn: str) -> None:
     """See `Node.cancel`."""
-    found = await in_loop(port, partial(_agent_of, port, turn))
-    await speaker.request(CancelTurn(id=turn), TurnCancelled, to=found, timeout_s=STORAGE_S)
+    scope = speaker._caller_scope()  # pyright: ignore[reportPrivateUsage]
+    found = await in_loop(port, partial(_find, port, turn, scope))
+    if found is None:
+        raise missing(turn)
+    await speaker.request(CancelTurn(id=found.id), TurnCancelled, to=found.agent, timeout_s=STORAGE_S)
 
 
-async def _agent_of(port: Port, turn: str) -> str:
-    return await agent_of(await port.bus.shared(JournalStore).bucket(), turn)
+async def _find(port: Port, turn: str, scope: CallerScope) -> FoundTurn | None:
+    return await find_turn(await port.bus.shared(JournalStore).bucket(), turn, scope)

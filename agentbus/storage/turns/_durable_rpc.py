@@ -6,18 +6,14 @@ that host the agent therefore share its turns.
 One write accepts a turn, which is the durable event. The journal's first value precedes the event, but promises
 nothing. If the caller does not learn whether the event was stored, it withdraws the turn. Either the withdrawal or a
 claim is stored, so the caller receives either the reply or an error that allows it to send the request again.
-
-A verified user must not receive another user's reply by choosing the same id. The journal's first value therefore names
-its owner. The first user's turn has the chosen id, and each further user gets a separate turn under a derived id.
 """
 
 from __future__ import annotations
 
-import json
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Generator
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial, wraps
-from hashlib import sha256
 from typing import Any, Literal, NoReturn, TypeVar
 
 from google.protobuf.message import Message
@@ -41,9 +37,9 @@ from ...errors import (
 )
 from ...messaging._durable._realm_event_history import keep_private
 from ...messaging._encoding._serialization import Signs, full_name
-from ...messaging._encoding._user_statements import NOT_SIGNED_IN
 from ...messaging._ports._port_replies import send_note
 from .._pending_write import REFUSALS
+from ._chosen_ids import reserve_turn
 from ._codec import FORMAT, CancelTurn, JoinTurn, TurnAsked, TurnCancelled, TurnJoined, WithdrawTurn
 from ._detached_requests import DETACHED_FORMAT, PROBE, DetachedRequests
 from ._journal_reader import BEGUN_S, JournalReader
@@ -117,9 +113,11 @@ async def _asked(ctx: Context, behavior: str, request: Message, reply: type[R], 
     shelf = ctx._port().bus.shared(JournalStore)  # pyright: ignore[reportPrivateUsage]
     # A plain NATS client sends no id.
     turn = chosen or ctx.message_id or f"{ctx.me}:{ctx.epoch}:{ctx.rng.getrandbits(64)}"
-    owner = _owner(ctx)
-    if reserved := bool(chosen and owner):  # The caller must never be directed to another user's journal.
-        turn = await _reserve(ctx, shelf, chosen, owner)
+    scope = ctx._caller_scope()  # pyright: ignore[reportPrivateUsage]
+    if chosen:  # This precedes the announcement, which must never direct the caller to another caller's journal.
+        bucket = await shelf.bucket()
+        with _permission_hint(ctx):
+            turn = await reserve_turn(bucket, ctx.me, chosen, scope)
     asked = TurnAsked(
         format=FORMAT,
         id=turn,
@@ -133,8 +131,8 @@ async def _asked(ctx: Context, behavior: str, request: Message, reply: type[R], 
     _announce(ctx, note(pending=True, repeatable=bool(chosen)))
     begun, requests = False, _requests(ctx)
     try:
-        if not reserved and not await _begin(ctx, shelf, turn, owner, chosen=bool(chosen)):
-            raise _taken(turn)
+        if not chosen:
+            await _begin(ctx, shelf, turn, scope.owner)
         detached = await requests.detach(ctx, asked, request)
         begun = True
         await ctx.publish(asked, topic=f"{ctx.me}.{behavior}", durable=True)
@@ -157,32 +155,17 @@ def _announce(ctx: Context, turn: Signs.Turn) -> None:
     send_note(ctx._port(), ctx._inbound, ctx._index, Signs.Note(turn=turn))  # pyright: ignore[reportPrivateUsage]
 
 
-def _owner(ctx: Context) -> str:
-    """Return a hash of the user. All API keys count as one user. Members can read any journal, so they own none."""
-    inbound, index = ctx._inbound, ctx._index  # pyright: ignore[reportPrivateUsage]
-    has_api_key = inbound is not None and inbound.caused(index).user == NOT_SIGNED_IN
-    return sha256(json.dumps(ctx.user).encode()).hexdigest()[:40] if has_api_key or ctx.user else ""
-
-
-async def _reserve(ctx: Context, shelf: JournalStore, chosen: str, owner: str) -> str:
-    """Create or find a user's journal for a chosen id, and return the id of its turn."""
-    derived = f"{chosen} {owner}"
-    # The journal under the derived id can outlive the first user's journal.
-    if not await (await shelf.journal(ctx.me, derived)).exists() and await _begin(ctx, shelf, chosen, owner):
-        return chosen
-    if await _begin(ctx, shelf, derived, owner):
-        return derived
-    raise _taken(chosen)
-
-
-def _taken(turn: str) -> Conflict:
-    return Conflict(f"another caller has taken the id of the turn {turn!r}. Send a new request with another id.")
-
-
-async def _begin(ctx: Context, shelf: JournalStore, turn: str, owner: str, *, chosen: bool = True) -> bool:
+async def _begin(ctx: Context, shelf: JournalStore, turn: str, owner: str) -> None:
     journal = await shelf.journal(ctx.me, turn)
+    with _permission_hint(ctx):
+        if not await journal.begin(owner):
+            raise Conflict(f"another caller has taken the id of the turn {turn!r}. Send a new request with another id.")
+
+
+@contextmanager
+def _permission_hint(ctx: Context) -> Generator[None]:
     try:
-        return await journal.begin(owner, chosen=chosen)
+        yield
     except Unauthorized as error:
         raise Unauthorized(
             f"node {ctx.node!r} may not keep turns of the agent {ctx.me!r}. Let agents write the keys under their "

@@ -12,6 +12,7 @@ from ...agents._cross_thread_calls import in_loop
 from ...agents._request_and_gather import Speaker
 from ...agents._streamed_replies import Answer
 from ...errors import SubjectError
+from ...messaging._encoding._caller_scope import NO_SCOPE, CallerScope
 from ...messaging._ports._sending_port import Port
 from . import _cancelling
 from ._durable_rpc import DurableRpc
@@ -23,9 +24,9 @@ __all__ = ["DurableRpc", "cancel", "follow", "turn_state"]
 R = TypeVar("R", bound=Message)
 
 
-def follow(port: Port, turn: str, kind: type[R], after: int) -> Answer[R]:
+def follow(port: Port, turn: str, kind: type[R], after: int, scope: CallerScope = NO_SCOPE) -> Answer[R]:
     """See `Node.follow`."""
-    return FollowedAnswer(port, _checked(turn), kind, after)
+    return FollowedAnswer(port, _checked(turn), kind, after, scope)
 
 
 async def cancel(speaker: Speaker, port: Port, turn: str) -> None:
@@ -33,9 +34,9 @@ async def cancel(speaker: Speaker, port: Port, turn: str) -> None:
     await _cancelling.cancel(speaker, port, _checked(turn))
 
 
-async def turn_state(port: Port, turn: str, kind: type[R]) -> TurnState[R]:
+async def turn_state(port: Port, turn: str, kind: type[R], scope: CallerScope = NO_SCOPE) -> TurnState[R]:
     """See `Node.turn_state`."""
-    return await in_loop(port, partial(read_state, port, _checked(turn), kind))
+    return await in_loop(port, partial(read_state, port, _checked(turn), kind, scope))
 
 
 def _checked(turn: str) -> str:

@@ -19,11 +19,13 @@ from ...agents._cross_thread_calls import in_loop
 from ...agents._send_argument_validation import is_number
 from ...agents._streamed_replies import Answer
 from ...errors import AgentBusError, Closed, ConfigurationError, SchemaMismatch, TurnCancelled
+from ...messaging._encoding._caller_scope import NO_SCOPE, CallerScope
 from ...messaging._encoding._serialization import full_name
 from ...messaging._ports._sending_port import Port
 from .._key_value_bucket import Bucket
 from .._store_access import entries_confirmed, get_confirmed
 from .._store_interface import Entry as Value
+from ._chosen_ids import find_turn
 from ._codec import decode
 from ._journal_store import JournalStore, agent_of
 from ._journal_writer import key_of
@@ -163,16 +165,17 @@ def _parse(kind: type[R], entry: PartEntry) -> R:
         raise SchemaMismatch(f"a part of the turn is not a {full_name(kind)}: {error}") from None
 
 
-async def read_state(port: Port, turn: str, kind: type[R]) -> TurnState[R]:
+async def read_state(port: Port, turn: str, kind: type[R], scope: CallerScope = NO_SCOPE) -> TurnState[R]:
     """See `Node.turn_state`."""
     bucket = await port.bus.shared(JournalStore).bucket()
-    pattern = f"{key_of('*', turn)}.*"
+    if (found := await find_turn(bucket, turn, scope)) is None:
+        raise missing(turn)
+    agent = found.agent
+    pattern = f"{key_of(agent, found.id)}.*"
     values = await bucket.entries(pattern) or await entries_confirmed(bucket, pattern)
     if not values or not values[0].key.endswith(".0"):
         raise missing(turn)
-    agent = values[0].key.partition(".")[0]
-    own = (value for value in values if value.key.startswith(f"{agent}."))  # others may have got the same request
-    entries = [entry for value in own for entry in decode(value.value, f"turn {turn}")]
+    entries = [entry for value in values for entry in decode(value.value, f"turn {turn}")]
     parts = tuple(_parse(kind, entry) for entry in entries if isinstance(entry, PartEntry))
     end = next((entry for entry in entries if isinstance(entry, TurnEnded)), None)
     if end is None:
@@ -189,12 +192,14 @@ class FollowedAnswer(Answer[R]):
 
     _written = "async with node.follow(...) as answer:"
 
-    def __init__(self, port: Port, turn: str, kind: type[R], after: int) -> None:
+    def __init__(self, port: Port, turn: str, kind: type[R], after: int, scope: CallerScope = NO_SCOPE) -> None:
         super().__init__(port, kind, lambda: None)
         if not is_number(after) or after < 0:
             raise ConfigurationError(f"after={after!r} is invalid. Pass the number of parts that were already read")
         self._turn = turn
         self._after = after
+        self._scope = scope
+        self._bucket: Bucket | None = None  # It is set within the block.
         self._parts: JournalReader[R] | None = None
 
     @property
@@ -207,19 +212,36 @@ class FollowedAnswer(Answer[R]):
         return self
 
     async def _open(self) -> None:
-        bucket = await self._port.bus.shared(JournalStore).bucket()
-        parts = JournalReader(bucket, self._turn, self._kind, after=self._after, begun_s=BEGUN_S)
-        self._parts = await parts.__aenter__()
+        self._bucket = await self._port.bus.shared(JournalStore).bucket()
+
+    async def _next(self, bucket: Bucket) -> R | None:
+        if self._parts is None:
+            self._parts = await self._open_journal(bucket)
+        return await self._parts.next()
+
+    async def _open_journal(self, bucket: Bucket) -> JournalReader[R]:
+        """Wait until the turn has been requested, because only its journal shows whose turn it is."""
+        time = asyncio.get_running_loop().time
+        until_s = time() + BEGUN_S
+        pause_s = POLL_S[0]
+        while (found := await find_turn(bucket, self._turn, self._scope)) is None:
+            if time() >= until_s:
+                raise missing(self._turn)
+            await asyncio.sleep(min(pause_s, until_s - time()))
+            pause_s *= 2
+        parts = JournalReader(bucket, found.id, self._kind, agent=found.agent, after=self._after, begun_s=BEGUN_S)
+        return await parts.__aenter__()
 
     async def __aexit__(self, *_: object) -> None:
+        self._bucket = None
         parts, self._parts = self._parts, None
         if parts is not None:
             await in_loop(self._port, partial(parts.__aexit__))
 
     async def __anext__(self) -> R:
-        if self._parts is None:
+        if self._bucket is None:
             raise Closed(f"a streaming reply must be read within its block. Write `{self._written}`")
-        part = await in_loop(self._port, self._parts.next)
+        part = await in_loop(self._port, partial(self._next, self._bucket))
         if part is None:
             raise StopAsyncIteration
         return part

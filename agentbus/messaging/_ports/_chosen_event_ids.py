@@ -1,0 +1,126 @@
+"""Stores a durable event with ``publish(id=...)``, so that one caller's id never suppresses another caller's event.
+
+The broker compares only ids. Programs rely on that to remove equal events of different users, so every caller first
+tries the same *shared* id. If the broker reports a duplicate, we read the stored event. Unless our event repeats that
+event, we store our event under a *private* id, which removes the caller's own repetitions.
+
+Without identities, an event is a repetition if its content or its caller is the same. With identities, its content and
+its sender must be the same, because any member can store anything under a predictable id.
+"""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+from ..._support._storage_defaults import IMPOSSIBLE_SEQUENCE
+from ...errors import Conflict, PayloadTooLarge, SchemaMismatch, Unauthorized
+from ...transports._interface import Stored
+from .._bus import Bus
+from .._encoding._caller_scope import CallerScope
+from .._encoding._inbound_message import Inbound
+from .._encoding._serialization import LARGE_TYPE, Frame
+from .._encoding._stable_ids import chosen_id, derived_id, scoped_event_id
+from .._pipeline._batching import MessageBatch
+from .._pipeline._large_message_receiver import read_large
+
+
+@dataclass(frozen=True, slots=True)
+class ChosenEvent:
+    """An event with a chosen id. `shared_id` is the result of `chosen_id`."""
+
+    shared_id: bytes
+    payload: bytes
+    sender: str
+    scope: CallerScope
+
+    @classmethod
+    def of(cls, name: object, lane: MessageBatch, payload: bytes, scope: CallerScope) -> ChosenEvent:
+        """Describe the event of ``publish(id=name)``. Raises `ConfigurationError`."""
+        return cls(chosen_id(name, lane.subject), payload, lane.source, scope)
+
+    @property
+    def stable_id(self) -> bytes:
+        """The id in the event's frame, which does not depend on the broker's id."""
+        return scoped_event_id(self.shared_id, self.payload, self.scope)
+
+    async def store(self, bus: Bus, subject: str, body: bytes, timeout_s: float) -> Stored:
+        """Store the event's frame `body` unless the event is a repetition."""
+        return await bus.track_write(_Write(self, bus, subject, body, bus.loop.time() + timeout_s).run())
+
+
+def content_of(frame: Frame) -> Sequence[object]:
+    """Return what equal events have in common. Each attempt stores a large payload elsewhere, so its hash counts."""
+    return [read_large(each).root for each in frame.payloads] if frame.type == LARGE_TYPE else frame.payloads
+
+
+@dataclass(frozen=True, slots=True)
+class _Write:
+    event: ChosenEvent
+    bus: Bus
+    subject: str
+    body: bytes
+    deadline_s: float
+
+    async def run(self) -> Stored:
+        if self.event.scope.owner:
+            # The broker forgets the shared id earlier than the private id, so a repetition could find the shared id
+            # free. A write with an impossible condition stores nothing, but still reports a known id.
+            with suppress(Conflict, Unauthorized):
+                known = await self._store(self._private_id(), b"", expected=IMPOSSIBLE_SEQUENCE)
+                if await self._is_repetition(known, private=True):
+                    return known
+        stored = await self._store(self.event.shared_id, self.body)
+        if not stored.duplicate or await self._is_repetition(stored, private=False):
+            return stored
+        stored = await self._store(self._private_id(), self.body)
+        if not stored.duplicate or await self._is_repetition(stored, private=True):
+            return stored
+        return replace(await self._store(secrets.token_bytes(16), self.body), duplicate=False)
+
+    def _private_id(self) -> bytes:
+        event = self.event
+        if self.bus.guard is None:
+            return derived_id(event.shared_id, b"", event.scope.owner)
+        return derived_id(event.shared_id, event.payload, event.sender)
+
+    def _left_s(self) -> float:
+        return max(0.0, self.deadline_s - self.bus.loop.time())
+
+    async def _store(self, broker_id: bytes, body: bytes, expected: int | None = None) -> Stored:
+        # Headers force a separate acknowledgement. Only that shows whether the stream already has the id.
+        return await self.bus.transport.store(
+            self.subject, body, message_id=broker_id.hex(), headers={}, expected=expected, timeout_s=self._left_s()
+        )
+
+    async def _is_repetition(self, duplicate: Stored, *, private: bool) -> bool:
+        """Return whether our event repeats the stored event that has the same id at the broker."""
+        signed = self.bus.guard is not None
+        if private and not signed:
+            return True
+        first = await self._read(duplicate)
+        if first is None:  # If another caller may be involved, a duplicate is better than a lost event.
+            return not signed and not self.event.scope.owner
+        own = self._open(self.body)
+        is_equal = (first.type, content_of(first)) == (own.type, content_of(own))
+        if signed:
+            ids = (self.event.shared_id, derived_id(self.event.shared_id, self.event.payload))
+            return is_equal and first.source == own.source and first.stable_id in ids
+        return is_equal or self.event.scope.owns(self.bus.users.scope(Inbound(first, self.subject, "", 0.0), 0).owner)
+
+    async def _read(self, stored: Stored) -> Frame | None:
+        """Return a stored event of our subject, or None if it is gone, invalid or unreadable for this node."""
+        with suppress(SchemaMismatch, Unauthorized, PayloadTooLarge):
+            found = await self.bus.transport.after(stored.stream, ">", stored.sequence - 1, timeout_s=self._left_s())
+            if found is None or found.sequence != stored.sequence:
+                return None
+            if found.subject.split(".")[2:] == self.subject.split(".")[2:]:  # A site's outbox renames the second token.
+                frame = self._open(found.body)
+                content_of(frame)  # This raises if the reference to a large payload is invalid.
+                return frame
+        return None
+
+    def _open(self, body: bytes) -> Frame:
+        return self.bus.reading.open(self.subject, body, "", "", True)[0]

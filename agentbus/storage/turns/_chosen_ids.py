@@ -1,0 +1,75 @@
+"""Gives each caller its own turn for a chosen id, and finds that turn again.
+
+A journal's first value names its owner (see `CallerScope`). The first caller's turn has the chosen id itself, so that
+agents can follow it. Each further caller's turn has a derived id. Somebody may have chosen that derived id too, and
+then the id is derived once more.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from ...messaging._encoding._caller_scope import ANY_CLIENT, CallerScope
+from .._key_value_bucket import Bucket
+from .._store_access import entries_confirmed, read_confirmed
+from ._codec import decode_owner
+from ._journal_writer import TurnJournal, key_of
+
+
+class FoundTurn(NamedTuple):
+    """A turn, and the contents of its journal's first value."""
+
+    agent: str
+    id: str
+    owner: str
+    is_chosen: bool
+
+
+def _derived(turn: str, owner: str) -> str:
+    return f"{turn} {owner or 'unscoped'}"
+
+
+async def reserve_turn(bucket: Bucket, agent: str, chosen: str, scope: CallerScope) -> str:
+    """Create or find a caller's journal for a chosen id, and return the id of its turn."""
+    if scope.owns(ANY_CLIENT) and await _owner_of(bucket, agent, _derived(chosen, ANY_CLIENT)) == ANY_CLIENT:
+        return _derived(chosen, ANY_CLIENT)
+    while True:
+        # The derived id comes first, because its journal can outlive the first caller's journal.
+        derived = _derived(chosen, scope.owner)
+        while (owner := await _owner_of(bucket, agent, derived)) is not None:
+            if owner == scope.owner:
+                return derived
+            derived = _derived(derived, scope.owner)
+        owner = await _owner_of(bucket, agent, chosen)
+        if owner is not None and scope.owns(owner):
+            return chosen
+        for turn in (chosen, derived) if owner is None else (derived,):
+            if await TurnJournal(bucket, key_of(agent, turn), turn).reserve(scope):
+                return turn
+
+
+async def _owner_of(bucket: Bucket, agent: str, turn: str) -> str | None:
+    _, first = await read_confirmed(bucket, f"{key_of(agent, turn)}.0")
+    return None if first is None else decode_owner(first, f"turn {turn}")[0]
+
+
+async def find_turn(bucket: Bucket, turn: str, scope: CallerScope) -> FoundTurn | None:
+    """Return the turn that a caller means by an id, at any agent.
+
+    The caller's own turn has priority. A user or client never gets a turn whose id another user or client has chosen.
+    """
+    direct = await _turns_with_id(bucket, turn)
+    if own := [each for each in direct if each.owner == scope.owner or not each.is_chosen]:
+        return own[0]
+    derived = _derived(turn, scope.owner)
+    while found := await _turns_with_id(bucket, derived):
+        if own := [each for each in found if each.owner == scope.owner]:
+            return own[0]
+        derived = _derived(derived, scope.owner)
+    return next((each for each in direct if not scope.owner or not each.owner or scope.owns(each.owner)), None)
+
+
+async def _turns_with_id(bucket: Bucket, turn: str) -> list[FoundTurn]:
+    pattern = f"{key_of('*', turn)}.0"
+    values = await bucket.entries(pattern) or await entries_confirmed(bucket, pattern)
+    return [FoundTurn(each.key.partition(".")[0], turn, *decode_owner(each.value, f"turn {turn}")) for each in values]
