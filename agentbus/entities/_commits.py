@@ -22,6 +22,7 @@ from .._support._storage_defaults import FORGOTTEN_S
 from ..agents._agent_and_node_views import AgentView
 from ..errors import AgentBusError, Conflict, StorageFull
 from ..storage import Delete, Put
+from ..storage._bucket_reserve import OVERHEAD_BYTES
 from ..transports._stream_specs import MAX_BATCH
 from ._codec import DUE, EntityMarker, EntityPartition, encode_entry, encode_record
 from ._machine import BatchRoom, Outcome, Partition
@@ -74,6 +75,7 @@ class Committer:
             partitions, outcomes, changes = self._collect()
             if not partitions:
                 continue
+            granted = self._take_granted_bytes()
             try:
                 await self._write(partitions, changes)
                 if sending := [each for each in partitions if each.outbox]:
@@ -85,9 +87,17 @@ class Committer:
             else:
                 self.count += 1
                 self._ended(partitions, outcomes, None)
+            self._store.bucket.reserve.release(granted)
             if any(each.outcomes for each in self._held.values()):
                 self.wanted.set()
             linger_until_s = now() + min(MAX_LINGER_S, LINGER_FACTOR * (now() - began_s))
+
+    def _take_granted_bytes(self) -> int:
+        """Return the granted room that this commit uses. The rest belongs to the outcomes that it leaves behind."""
+        left = sum(each.outcome_bytes + OVERHEAD_BYTES * len(each.outcomes) for each in self._held.values())
+        taken = max(0, self._store.granted_bytes - left)
+        self._store.granted_bytes -= taken
+        return taken
 
     async def _linger(self, until_s: float) -> None:
         """Collect more outcomes while no reply, outgoing event or handler waits for the commit.
@@ -106,6 +116,12 @@ class Committer:
     def _collect(self) -> tuple[list[Partition], list[Outcome], list[Put | Delete]]:
         outbox_bytes = min(MAX_EVENT_BYTES, self._store.transport.max_payload // 2)
         room = BatchRoom(MAX_BATCH - PARTITIONS, MAX_BATCH - PARTITIONS, outbox_bytes=outbox_bytes)
+        if (reserve := self._store.bucket.reserve).size:  # A batch needs room beside the values that it replaces.
+            room.size = int(min(room.size, max(reserve.free, reserve.size) / 4))
+            room.writes = min(
+                room.writes,
+                max(2, room.size // OVERHEAD_BYTES) + max(map(self._pages.changed, self._held.values()), default=0),
+            )
         partitions: list[Partition] = []
         outcomes: list[Outcome] = []
         changes: list[Put | Delete] = []
@@ -130,6 +146,10 @@ class Committer:
         for partition, record in records.items():
             released = EntityPartition.FromString(record)
             released.holder = ""
+            for key in released.open:
+                if key.running:  # The full bucket has ended this attempt, so it does not count.
+                    key.running = False
+                    key.charged = max(0, key.charged - 1)
             partition.record = released.SerializeToString()
         with suppress(PartitionLost, AgentBusError):
             await self._write(list(records))

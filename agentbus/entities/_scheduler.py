@@ -18,7 +18,7 @@ from google.protobuf.message import DecodeError, Message
 
 from .._concurrency._tasks import OwnedTasks, cancel
 from ..agents._agent_and_node_views import AgentView
-from ..errors import AgentBusError, HandlerFailed, NotYetTrusted, SchemaMismatch
+from ..errors import AgentBusError, Busy, HandlerFailed, NotYetTrusted, SchemaMismatch
 from ..messaging._durable._dead_letters import bury
 from ..messaging._durable._retry_policy import Attempts, RetryPolicy
 from ..messaging._encoding._inbound_message import Inbound
@@ -34,6 +34,7 @@ from ._events import CommittedJob, EventDecoder, LogEvent, letter_headers
 from ._machine import Lane, Partition
 from ._model import ABSENT, NO_KEY, KeyEntry, Reminder, entry_key, key_token
 from ._replays import ReplayPages
+from ._room import BucketRoom
 from ._store import READS_AT_ONCE, EntityStore, seal_events
 from ._throttles import GROUP_SIZES, SuspectGroups
 from ._workers import KeyedEventWorker, KeyedRequest, call_handler, count_failure, reminder_consumer
@@ -61,6 +62,7 @@ class Scheduler:
         healed: The tasks that healing cancels, each with whether that counts as an attempt.
         transactions: The transaction of each lane whose handler is running.
         hungry: Set when a lane needs events that it has left in the log.
+        bucket_room: Holds back the results that do not fit into the bucket.
     """
 
     def __init__(
@@ -96,6 +98,7 @@ class Scheduler:
         self.lanes: dict[asyncio.Task[None], Lane] = {}
         self.healed = WeakKeyDictionary[asyncio.Task[None], bool]()
         self.publishing = OwnedTasks()
+        self.bucket_room = BucketRoom(store)
 
     def room(self) -> int:
         """Return how many more lanes may be opened now."""
@@ -109,6 +112,9 @@ class Scheduler:
         if lane.busy or not partition.active or not self._host.running or (lane.uncommitted and partition.congested):
             return
         if partition.lanes.get(lane.key) is not lane or self._exit.program.raised is not None:
+            return
+        if lane in self.bucket_room.waiting:
+            self._refuse_requests(lane)
             return
         if lane.key == NO_KEY:
             lane.entry = ABSENT
@@ -128,8 +134,16 @@ class Scheduler:
         elif not lane.uncommitted:
             partition.close(lane)
 
+    def _refuse_requests(self, lane: Lane) -> None:
+        """Fail the requests of a key whose event waits for room, because they must not overtake the event."""
+        while lane.requests:
+            request = lane.requests.pop(0)
+            request.worker.counters.dropped += 1
+            request.worker.close(request, self._store.full_error())
+
     def interrupt(self, partition: Partition) -> None:
         """Cancel the handlers and the retries of a partition that is no longer active."""
+        self.bucket_room.forget(partition)
         for lane in partition.lanes.values():
             cancel(self.tasks.get(lane), self._retries.pop(lane, None))
 
@@ -228,6 +242,22 @@ class Scheduler:
         lane.add_outcome(sequence, transaction.entry, transaction.events, committed if live else respond)
         self._commit()
 
+    def _has_room(self, lane: Lane, transaction: Transaction) -> Awaitable[bool]:
+        transaction.closed = True
+        return self.bucket_room.take(lane, transaction.entry, transaction.began_s)
+
+    def _finish(self, lane: Lane, sequence: int, transaction: Transaction) -> None:
+        lane.finish(sequence)
+        self._apply(lane, sequence, transaction)
+
+    def _wait_for_room(self, lane: Lane, sequence: int, transaction: Transaction, before: Attempts) -> None:
+        """Hold a result back. Its attempt is withdrawn, so that another holder can repeat it despite `max_deliver`."""
+        lane.attempts = before if before.begun else None
+        lane.running = False
+        lane.partition.dirty = True
+        self.bucket_room.wait(lane, transaction.entry, partial(self._finish, lane, sequence, transaction))
+        self._commit()
+
     async def _publish_live(self, events: Sequence[Callable[[], Awaitable[object]]]) -> None:
         for publish in events:
             try:
@@ -257,6 +287,13 @@ class Scheduler:
             del lane.requests[0]
             transaction = self._begin(lane, lane.entry, request.inbound, request.time_s)
             reply = await worker.execute(request, transaction)
+        if reply is not None and not isinstance(reply, Exception):
+            try:
+                if not await self._has_room(lane, transaction):
+                    reply = self._store.full_error()
+            except asyncio.CancelledError:
+                worker.close(request, Busy("the request was interrupted before its commit. Send it again."))
+                raise
         if reply is None or self._held.get(lane.partition.number) is not lane.partition:
             worker.close(request)
             return
@@ -359,8 +396,10 @@ class Scheduler:
                     transaction.entry = lane.paced(
                         transaction.entry, time_s, self._bus.loop.time() - transaction.began_s
                     )
-                lane.finish(sequence)
-                self._apply(lane, sequence, transaction)
+                if await self._has_room(lane, transaction):
+                    self._finish(lane, sequence, transaction)
+                else:
+                    self._wait_for_room(lane, sequence, transaction, before)
                 return
         await self._failed(lane, work, worker, first.policy, attempts, error)
         self._count_repetition(lane, worker, error, attempts.begun)
@@ -476,7 +515,7 @@ def _start_of(lane: Lane, work: LogEvent | Reminder) -> tuple[int, float, KeyEnt
 
 
 def _attempts_at(lane: Lane, sequence: int, policy: RetryPolicy) -> Attempts:
-    """Return the earlier attempts. Only `max_deliver` counts one that a stop, a handover or a full bucket ended."""
+    """Return the earlier attempts. Only `max_deliver` counts one that a stop or a handover ended."""
     if lane.attempts is None or lane.attempted != sequence:
         return _NO_ATTEMPTS
     return lane.attempts.excused() if lane.running and not policy.exact else lane.attempts

@@ -120,6 +120,7 @@ class EntityService:
         for work in (
             *(heartbeats.keep_sending, heartbeats.follow, self._tick, self._acquire, self._committer.run),
             *(intake.poll_end, intake.read_log, intake.reread_log, intake.load_reminders, self.scheduler.load_entries),
+            self.scheduler.bucket_room.apply_waiting,
         ):
             self._tasks.spawn(work(), f"{self._host.name}: {work.__name__}", context=Context(), on_failure=on_failure)
         await wait_for_event(self._started, STORAGE_S)
@@ -421,7 +422,7 @@ class EntityService:
             commits=self._committer.count,
             missing_types=self.types.missing,
             dropped_events=self._intake.dropped,
-            bucket_full=self._bucket_full,
+            bucket_full=self._bucket_full or self._now() - self._store.no_room_s < 2 * REFUSED_PAUSE_S,
             error=next(iter(self._store.errors.values()), ""),
         )
 

@@ -21,6 +21,7 @@ from ..messaging._encoding._serialization import PLAIN, SEALED, decode_frame
 from ..messaging._ports._sending_port import Port
 from ..messaging._sites._site_placement import site_of
 from ..storage import Bucket, Delete, Put
+from ..storage._bucket_reserve import using_reserve
 from ..storage._bucket_stream import BucketStream
 from ..storage._pending_write import REFUSALS, OutcomeUnknown, PendingWrite
 from ..storage._store_access import get_confirmed
@@ -47,6 +48,8 @@ class EntityStore:
     Attributes:
         errors: The last error of each activity that is failing.
         full_s: The loop time at which the bucket last refused a write because it was full.
+        no_room_s: The loop time at which the result of a handler last found no room outside the reserve.
+        granted_bytes: The room that `BucketRoom` has granted since the last commit began.
     """
 
     def __init__(self, host: AgentView, streams: DurableStreams) -> None:
@@ -57,7 +60,8 @@ class EntityStore:
         self._marker_stream = self._marker_prefix = ""
         self._outage = OutageLog(host.log, "an entity cannot use its storage")
         self.errors: dict[object, str] = {}
-        self.full_s = self._warned_s = -inf
+        self.full_s = self.no_room_s = self._warned_s = -inf
+        self.granted_bytes = 0
 
     async def open(self, max_bytes: int) -> None:
         """Create the bucket, and prepare the log. Raises the errors of `Bucket.open`."""
@@ -126,7 +130,8 @@ class EntityStore:
     async def write(self, changes: Sequence[Put | Delete]) -> tuple[int, ...]:
         """Apply a conditional batch, and wait until it is decided. Raises `PartitionLost` or one of `REFUSALS`."""
         try:
-            return await self.persist(PendingWrite(self.bucket, changes).send, (OutcomeUnknown, *REFUSALS))
+            with using_reserve():
+                return await self.persist(PendingWrite(self.bucket, changes).send, (OutcomeUnknown, *REFUSALS))
         except (Conflict, OutcomeUnknown) as error:
             raise PartitionLost(str(error)) from None
         except StorageFull:
@@ -137,14 +142,20 @@ class EntityStore:
         self.full_s = asyncio.get_running_loop().time()
         return self.full_error()
 
+    def note_no_room(self) -> None:
+        """Record that the result of a handler does not fit, and log the start of each shortage."""
+        before_s, self.no_room_s = self.no_room_s, self.bucket.now()
+        if self.no_room_s - before_s >= WARN_EVERY_S:
+            self._host.log.error("the bucket of an entity is full", error=str(self.full_error()))
+
     def _enlarge_command(self) -> str:
         return self._bus.subjects.command(f"cluster --max-bytes {bucket_name(self._host.name)}=SIZE")
 
     def full_error(self) -> StorageFull:
         """Return the error of a full bucket."""
         return StorageFull(
-            f"the bucket {bucket_name(self._host.name)!r} is full, so the entity commits nothing, and its events wait "
-            f"in the log unless they reach `max_deliver`. Enlarge the bucket with `{self._enlarge_command()}`."
+            f"the bucket {bucket_name(self._host.name)!r} is full, so no state can grow, and the events that need room "
+            f"wait in the log. Delete keys, or enlarge the bucket with `{self._enlarge_command()}`."
         )
 
     async def markers(self, partitions: Sequence[int]) -> Sequence[StoredMessage | None]:

@@ -13,6 +13,7 @@ from .._support._subjects import check_subject
 from ..errors import SubjectError
 from ..transports._interface import StoredMessage, Transport, Write, last_confirmed
 from ..transports._stream_specs import MARKER
+from ._bucket_reserve import BucketReserve
 from ._pending_write import Version
 from ._store_interface import Delete, Entry, Put
 
@@ -26,6 +27,7 @@ class BucketStream:
 
     Attributes:
         name: The name of the stream.
+        reserve: The room that is kept for deletions and leases.
     """
 
     remembers_ids_s = 100.0
@@ -34,6 +36,7 @@ class BucketStream:
     def __init__(self, transport: Transport, bucket: str, timeout_s: float, new_id: Callable[[], str]) -> None:
         self.name = f"KV_{bucket}"
         self.timeout_s = timeout_s
+        self.reserve = BucketReserve(transport, self.name, self._last_entry)
         self._transport = transport
         self._prefix = f"$KV.{bucket}."
         self._new_id = new_id
@@ -74,6 +77,10 @@ class BucketStream:
         else:
             message = await self._transport.last(self.name, self.subject(key), timeout_s=self.timeout_s)
         return None if message is None else Version(self.entry(message), message.message_id or None, message.time_s)
+
+    async def _last_entry(self, key: str) -> Entry | None:
+        found = await self.latest(key, confirmed=False)
+        return None if found is None else found.entry
 
     def entry(self, message: StoredMessage) -> Entry:
         """Convert a message of the stream."""

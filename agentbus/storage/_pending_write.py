@@ -20,6 +20,7 @@ from typing import NamedTuple, Protocol
 
 from ..errors import ConfigurationError, Conflict, PayloadTooLarge, StorageFailed, StorageFull, SubjectError
 from ..transports._stream_specs import WriteRefused
+from ._bucket_reserve import BucketReserve
 from ._store_interface import Delete, Entry, Put
 
 REFUSALS = (Conflict, StorageFull, WriteRefused, PayloadTooLarge, ConfigurationError, SubjectError)
@@ -58,6 +59,11 @@ class Backend(Protocol):
 
     timeout_s: float
     remembers_ids_s: float
+
+    @property
+    def reserve(self) -> BucketReserve | None:
+        """The room that ordinary writes must leave free, if the store has a reserve."""
+        ...
 
     def now(self) -> float:
         """Return the event loop's time."""
@@ -116,12 +122,24 @@ class PendingWrite:
         if self._revisions is None:
             try:
                 self.undecided = True
-                self._revisions = await self._attempt(self._backend.timeout_s if timeout_s is None else timeout_s)
+                self._revisions = await self._admitted(self._backend.timeout_s if timeout_s is None else timeout_s)
             except (OutcomeUnknown, *REFUSALS):
                 self.undecided = False
                 raise
             self.undecided = False
         return self._revisions
+
+    async def _admitted(self, timeout_s: float) -> tuple[int, ...]:
+        reserve = self._backend.reserve
+        if reserve is None or self._forgotten_s is not None:  # Only the broker can refuse what it may have stored.
+            return await self._attempt(timeout_s)
+        began_s = self._backend.now()
+        size = await reserve.admit(self.changes, began_s, timeout_s)
+        spent_s = round(self._backend.now() - began_s, 1)  # Error messages show the timeout.
+        try:
+            return await self._attempt(max(timeout_s / 2, timeout_s - spent_s))
+        finally:
+            reserve.release(size)
 
     def _attempt(self, timeout_s: float) -> Awaitable[tuple[int, ...]]:
         now, memory_s = self._backend.now(), self._backend.remembers_ids_s

@@ -8,6 +8,7 @@ from contextlib import suppress
 
 from .._support._storage_defaults import IMPOSSIBLE_SEQUENCE, STORAGE_S
 from ..errors import Conflict, Unauthorized
+from ._bucket_reserve import using_reserve
 from ._key_value_bucket import Bucket
 from ._pending_write import Backend, PendingWrite, Version
 from ._store_interface import Delete, Entry, Put, Store
@@ -50,7 +51,7 @@ async def check_writable(bucket: Bucket, key: str, refusal: str = "") -> None:
     Nothing is written. The attempt expects an impossible revision, so a conflict proves the permission.
     """
     try:
-        with suppress(Conflict):
+        with suppress(Conflict), using_reserve():
             await bucket.update(key, b"", IMPOSSIBLE_SEQUENCE)
     except Unauthorized as error:
         raise Unauthorized(refusal or str(error)) from error
@@ -61,6 +62,7 @@ class _OwnStore:
 
     timeout_s: float = STORAGE_S
     remembers_ids_s = 0.0
+    reserve = None
 
     def __init__(self, store: Store) -> None:
         self._store = store

@@ -227,8 +227,8 @@ async def test_a_full_bucket_is_reported_and_loses_nothing(sim, max_deliver):
         await lines(node, "k", "refused")
     await sim.stop("a")
     node = await sim.node("b", agents={"journal": Large()})
-    assert await lines(node, "k") == ([] if max_deliver else ["x" * 60_000])
-    assert dead_lettered(node) == (1 if max_deliver else 0)
+    assert await lines(node, "k") == ["x" * 60_000]
+    assert dead_lettered(node) == 0
 
 
 @pytest.mark.parametrize("cause", ["stopped", "frozen", "stuck", "none"])

@@ -63,6 +63,8 @@ LOOK_S = 5.0
 """Seconds to wait for the next letter of a listing."""
 HEAD = 1024
 """The maximum bytes of the headers of a piece."""
+UNFINISHED_LETTERS = 1024
+"""The number of partly stored letters that a node remembers."""
 TRACEBACK_BYTES = 8000
 """The maximum size of a stored traceback. It is also at most an eighth of the broker's size limit."""
 _LIBRARIES = (*map(sysconfig.get_path, ("stdlib", "purelib")), f"{PurePath(__file__).parents[2]}{os.sep}")
@@ -149,8 +151,29 @@ async def bury(
     except PayloadTooLarge:
         # The second half comes first, because the letter contains its number.
         half = len(body) // 2
-        rest = await store(subjects.dead(_REST), body[half:], message_id=f"{identity}:rest")
-        await store(subject, body[:half], message_id=identity, headers={**headers, DEAD_REST: str(rest.sequence)})
+        rest = await _store_piece(port.bus, identity, "rest", body[half:], None)
+        await store(subject, body[:half], message_id=identity, headers={**headers, DEAD_REST: str(rest)})
+    port.bus.shared(_unfinished_letters).pop(identity, None)
+
+
+def _unfinished_letters(_: Bus) -> dict[str, dict[str, int]]:
+    """Create a node's table of the letters that are stored in part, with the sequence number of each piece."""
+    return {}
+
+
+async def _store_piece(bus: Bus, identity: str, name: str, body: bytes, headers: Mapping[str, str] | None) -> int:
+    """Store a piece of a letter, unless an earlier attempt has stored it, and return its sequence number.
+
+    A full queue can refuse a letter for longer than it remembers ids. Repeated pieces would fill all freed room.
+    """
+    letters = bus.shared(_unfinished_letters)
+    if (sequence := letters.get(identity, {}).get(name)) is not None:
+        return sequence
+    stored = await bus.transport.store(bus.subjects.dead(_REST), body, message_id=f"{identity}:{name}", headers=headers)
+    letters.setdefault(identity, {})[name] = stored.sequence
+    if len(letters) > UNFINISHED_LETTERS:  # Another node may have finished a letter.
+        del letters[next(iter(letters))]
+    return stored.sequence
 
 
 def _origin_headers(error: BaseException, limit: int) -> dict[str, str]:
@@ -312,11 +335,11 @@ async def keep_content(bus: Bus, job: LargeJob, identity: str) -> str:
         The value of the `DEAD_CONTENT` header: the payload's location in the content stream, and the number of the last
             piece.
     """
-    most, subject, last = bus.transport.max_payload, bus.subjects.dead(_REST), 0
+    most, last = bus.transport.max_payload, 0
     size = max(most - HEAD, most // 2)
     for at in range(0, len(job.content), size):
         piece, before = job.content[at : at + size], {DEAD_CONTENT: f"{job.where} {last}"}
-        last = (await bus.transport.store(subject, piece, message_id=f"{identity}:{at}", headers=before)).sequence
+        last = await _store_piece(bus, identity, str(at), piece, before)
     return f"{job.where} {last}"
 
 

@@ -28,6 +28,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from math import inf
+from traceback import clear_frames
 from typing import Any, TypeVar
 
 from ..._concurrency._backoff import backoff_s
@@ -45,6 +46,7 @@ from ...errors import (
     PayloadTooLarge,
     SchemaMismatch,
     StorageFailed,
+    StorageFull,
     Unauthorized,
 )
 from ...messaging._durable._dead_letters import bury
@@ -78,6 +80,8 @@ SETTLED = 16384
 SETTLED_S = 600.0
 """The time in seconds, beyond `ack_wait_s`, for which settled events are remembered. Without this limit, the memory
 use of a worker with little traffic grows for hours."""
+REFUSED_LETTERS = 1024
+"""The number of errors that are remembered while the dead letter queue is full."""
 EXCUSE_S = 1.0
 """The time limit in seconds for recording that a handler was cancelled."""
 STOP_NOTICE_S = 0.1
@@ -117,6 +121,7 @@ class DurableWorker(BehaviorWorker):
         "_notes",
         "_patience",
         "_prepared",
+        "_refused_letters",
         "_reported_s",
         "_retries_s",
         "_settled",
@@ -153,6 +158,7 @@ class DurableWorker(BehaviorWorker):
         self._unsaved: dict[Hashable, Job] = {}  # the handled events that no checkpoint contains yet
         self._unsaved_attempts: dict[Hashable, tuple[Job, Attempts]] = {}  # the unsaved events with a stored attempt
         self._prepared: set[Hashable] = set()  # the running events whose attempt `prepare_cancel` has stored
+        self._refused_letters: dict[Hashable, tuple[Exception, int]] = {}  # the error and attempts of each
         self.returned = 0
         self._settled: set[Hashable] = set()
         self._settled_before: set[Hashable] = set()
@@ -337,6 +343,9 @@ class DurableWorker(BehaviorWorker):
         except SchemaMismatch as error:
             await self._give_up(job, error, 0)
             return
+        if self._refused_letters and (refused := self._refused_letters.pop(known, None)):
+            await self._give_up(job, *refused)
+            return
         # The attempt is counted before its handler starts. The module docstring explains why.
         attempts = _FIRST
         attempt = self._first
@@ -469,6 +478,7 @@ class DurableWorker(BehaviorWorker):
             text = f"attempt {before.begun} did not finish because its process died or was disconnected"
             text += ", or its handler exited or was cancelled"
             text += ", or its handler exceeded stuck_after_s" if self.spec.stuck_after_s else ""
+            text += ", or it failed while the dead letter queue was full"
             await self._give_up(job, HandlerFailed(text, error_type="Lost"), before.begun)
             return None
         # Unless an entry says otherwise, the first delivery may have reached a handler of another process.
@@ -661,6 +671,13 @@ class DurableWorker(BehaviorWorker):
         """Runs a coroutine as one of this worker's tasks, alongside the handlers."""
         self.keep(spawn(work, f"{self.spec.name}: unread", expected=Exception))
 
+    def _remember_refused(self, job: Job, error: Exception, begun: int) -> None:
+        """Keeps the reason of a letter that the full queue has refused, for the event's next delivery."""
+        clear_frames(error.__traceback__)  # The handler's variables may be large.
+        if len(self._refused_letters) >= REFUSED_LETTERS:
+            self._refused_letters.popitem()  # Events return in a cycle, so evicting the oldest would lose them all.
+        self._refused_letters[identity_of(job)] = error, begun
+
     async def _give_up(self, job: Job, error: Exception, begun: int) -> None:
         """Stores an event as a dead letter, or tries that again later."""
         behavior = f"{self.host.name}.{self.spec.name}"
@@ -672,6 +689,8 @@ class DurableWorker(BehaviorWorker):
             self._retry(job, 0.0)
             raise
         except (AgentBusError, TimeoutError) as failure:
+            if isinstance(failure, StorageFull) and begun:
+                self._remember_refused(job, error, begun)
             self._retry(job, self.on_spec.backoff.max_s)
             text = f"a dead letter was not stored: {type(failure).__name__}: {failure}"
             self.host.failed(self.spec.name, StorageFailed(text))

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from ...agents._handler_context import Context
-from ...errors import StorageFull, Unauthorized
+from ...errors import StorageFailed, StorageFull, Unauthorized
 from ...messaging._durable._durable_streams import log_spec
 from ...runtime._singletons._stream_position import Progress
 from ...transports._interface import StreamLimits
@@ -67,8 +69,9 @@ class AgentCheckpoints(Checkpoints):
 
     async def _keep_copy(self, name: str, saved: Saved, new_bytes: int) -> None:
         log = self._log.bind(version=saved.head.version)
+        kept = KeptCheckpoints(self._bucket, name)
         try:
-            label = await KeptCheckpoints(self._bucket, name).add(saved, new_bytes, self._transport, self._stream)
+            label = await kept.add(saved, new_bytes, self._transport, self._stream)
         except (StorageFull, Unauthorized) as error:
             log.warning(
                 "the last checkpoint of the previous version is not kept, so this change of version cannot be undone",
@@ -78,6 +81,9 @@ class AgentCheckpoints(Checkpoints):
             )
         else:
             log.info("the last checkpoint of the previous version is kept", checkpoint=label)
+            with suppress(StorageFailed, Unauthorized):  # The next upgrade tries again.
+                if deleted := await kept.delete_oldest():
+                    self._log.info("the oldest kept checkpoints were deleted", checkpoints=deleted)
 
     async def is_superseded(self, name: str, *, confirmed: bool) -> bool:
         """Return whether another process has saved under this name since `claim`."""

@@ -12,12 +12,15 @@ from typing import NamedTuple
 
 from ...errors import CheckpointInvalid, StorageFailed, StorageFull
 from ...transports._interface import Inspecting, Transport
+from .._bucket_reserve import reserve_of
 from .._key_value_bucket import Bucket
 from .._pending_write import Backend
 from .._store_access import backend_of
 from .._store_interface import Put
 from ._codec import Head, joined, read_head, split
 
+MAX_KEPT = 10
+"""The number of kept checkpoints that remain after an upgrade."""
 SPARE_BYTES = 4096
 """The room that a kept checkpoint leaves for heads and leases."""
 
@@ -83,7 +86,8 @@ class KeptCheckpoints:
             # Both slots may grow, and a save needs room while it replaces a slot.
             needed = len(saved.state) + 2 * max(0, new_bytes - len(saved.state)) + new_bytes + SPARE_BYTES
             bucket = await transport.stream_state(self._bucket.stream)
-            if bucket.limits.max_bytes > 0 and (free := bucket.limits.max_bytes - bucket.size) < needed:
+            limit = bucket.limits.max_bytes
+            if limit > 0 and (free := max(0, limit - reserve_of(limit) - bucket.size)) < needed:
                 raise StorageFull(f"bucket {self._bucket.name} has {free:,} free bytes, but needs {needed:,}")
         saved = await _with_next_events(saved, transport, log)
         old, label = saved.head, label_of(saved.head)
@@ -106,6 +110,13 @@ class KeptCheckpoints:
     async def read(self, label: str, head: Head) -> Saved:
         """Return a checkpoint that `heads` has listed. Raises `CheckpointInvalid` if it is damaged."""
         return Saved(head, await read_state(self._backend, self._prefix + label, head, f"checkpoint {label}"))
+
+    async def delete_oldest(self) -> list[str]:
+        """Delete all but the newest `MAX_KEPT` checkpoints, and return their labels."""
+        labels = list(await self.heads())[:-MAX_KEPT]
+        for label in labels:
+            await self.delete(label)
+        return labels
 
     async def delete(self, label: str) -> None:
         """Delete a checkpoint. A full bucket accepts single deletions, and the head goes last to allow a retry."""

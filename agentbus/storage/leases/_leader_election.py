@@ -93,6 +93,8 @@ class LeaderElection(Leases):
         expects_blocking: whether an extended lease is respected even if its holder seems to have crashed.
     """
 
+    _acquires_from_reserve = True
+
     def __init__(
         self,
         node: Node | Context,

@@ -18,6 +18,7 @@ from ..._support._subjects import worker_number
 from ..._support._validation import check_duration
 from ...errors import AgentBusError, Closed, Conflict, DeadlineExceeded, StorageFull
 from ...runtime._node_state import nodes
+from .._bucket_reserve import using_reserve
 from .._key_value_bucket import Bucket
 from .._store_access import get_confirmed
 from ._codec import decode, encode
@@ -265,6 +266,9 @@ class Leases:
         unavailable: Whether the store's last operation failed, or its first operation has not ended yet.
     """
 
+    _acquires_from_reserve = False
+    """Whether a full bucket admits a new lease. It always admits the renewal and the release of a lease."""
+
     def __init__(
         self,
         store: LeaseStore,
@@ -363,7 +367,9 @@ class Leases:
     async def _try(self, key: str, effect: Effect, held_at: int) -> Event:
         try:
             async with asyncio.timeout(self.config.ask_s):
-                answer = await self._ask(key, effect, held_at)
+                is_takeover = isinstance(effect, Write) and effect.expected > 0
+                with using_reserve(held_at > 0 or is_takeover or self._acquires_from_reserve):
+                    answer = await self._ask(key, effect, held_at)
             self.full = self.full and isinstance(effect, Read)
             return answer
         except Conflict:

@@ -252,6 +252,9 @@ async def test_the_command_says_what_it_does_not_understand(world: World) -> Non
         ("--remove-bucket", "a", "--bucket", "a=>", "--delete-data"): "a is removed and added at once",
         ("--room", "checkpoints=much"): "write NAME=SIZE",
         ("--room", "cellar=1GiB"): "no entity, bucket or ledger 'cellar'",
+        ("--remove-bucket", "checkpoints", "--delete-data"): "'checkpoints' cannot be removed",
+        ("--entity", "orders", "--room", "orders=999GiB"): "no room for KV_plant_entity-orders",
+        ("--no-push", *(f"--entity=e{number}" for number in range(200))): "no room for KV_plant_entity-e0",
         ("--cluster", "3"): "stop it first",
     }.items():
         done = await agentbus("realm", "change", folder, *words)
@@ -260,15 +263,25 @@ async def test_the_command_says_what_it_does_not_understand(world: World) -> Non
 
 
 @pytest.mark.slow
+async def test_a_change_counts_the_room_of_streams_that_have_grown(world: World) -> None:
+    words = ("realm", "change", str(world.realm.folder), "--entity", "orders")
+    async with world.node("admin", role="operator") as admin:
+        await Bucket.open(admin, "checkpoints", max_bytes=world.realm.state.disk_bytes - (500 << 20))
+    assert "no room for KV_plant_entity-orders" in (await agentbus(*words)).err
+    assert "orders" not in RealmFolder(world.realm.folder).state.layout.entities
+
+
+@pytest.mark.slow
 async def test_what_could_not_be_deleted_is_still_there_for_the_next_try(world: World) -> None:
-    words = ("realm", "change", str(world.realm.folder), "--remove-bucket", "checkpoints", "--delete-data")
+    await changed(world, beside(world.realm.state.layout, buckets={"notes": (">",)}))
+    words = ("realm", "change", str(world.realm.folder), "--remove-bucket", "notes", "--delete-data")
     world.stop()
     assert (await agentbus(*words)).status != 0
-    assert "checkpoints" in RealmFolder(world.realm.folder).state.layout.buckets
+    assert "notes" in RealmFolder(world.realm.folder).state.layout.buckets
     world.start()
     done = await agentbus(*words)
     assert done.status == 0, done.err
-    assert "checkpoints" not in RealmFolder(world.realm.folder).state.layout.buckets
+    assert "notes" not in RealmFolder(world.realm.folder).state.layout.buckets
 
 
 @pytest.mark.slow

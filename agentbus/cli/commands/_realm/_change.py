@@ -149,6 +149,8 @@ def _change(arguments: Namespace, realm: RealmFolder) -> None:
     from agentbus.security.realm._permissions import beside, without
     from agentbus.security.realm._server_push_and_drift import delete_data
 
+    from ._layout_checks import check_keeps_checkpoints, check_room, existing_streams
+
     now_s = int(time())
     reachable = not arguments.no_push and take_over(realm, now_s)
     before = realm.state.layout
@@ -168,6 +170,11 @@ def _change(arguments: Namespace, realm: RealmFolder) -> None:
         rooms=dict(map(_room, arguments.room)),
     )
     gone = sorted({*before.streams} - {*left.streams})
+    check_keeps_checkpoints(before, layout)
+    if layout != left:
+        existing = asyncio.run(existing_streams(realm, now_s)) if reachable else {}
+        deleted = gone if arguments.delete_data else ()
+        check_room(realm.state, layout, {name: each for name, each in existing.items() if name not in deleted})
     # Delete first, while the permission exists. After a failure, the command can be repeated.
     if arguments.delete_data:
         if remote := before.entity_sites.keys() & arguments.remove_entity:

@@ -1,0 +1,72 @@
+"""Keeps the results that a full bucket has no room for out of the commits.
+
+A commit contains many keys, so one result that does not fit would also fail the reads and deletions of the other keys.
+Each result therefore gets its room before it joins a commit, and the commits may use the bucket's reserve. The result
+of an event waits in memory until it fits, so that its handler need not run again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from ..storage._bucket_reserve import OVERHEAD_BYTES
+from ._machine import Lane, Partition
+from ._model import ABSENT, KeyEntry
+from ._store import EntityStore
+
+POLL_S = 1.0
+
+
+class BucketRoom:
+    """Grants room to the results of one copy's handlers.
+
+    Attributes:
+        waiting: The new entry of each lane whose result has no room, and the function that applies the result.
+    """
+
+    def __init__(self, store: EntityStore) -> None:
+        self._store = store
+        self._wanted = asyncio.Event()
+        self.waiting: dict[Lane, tuple[KeyEntry, Callable[[], None]]] = {}
+
+    async def take(self, lane: Lane, entry: KeyEntry, now_s: float) -> bool:
+        """Return whether a lane's new entry fits. If so, the caller must add its outcome before any ``await``."""
+        assert lane.entry is not None
+        growth = _stored_bytes(lane.key, entry) - _stored_bytes(lane.key, lane.entry)
+        if growth <= 0:
+            return True
+        if await self._store.bucket.reserve.try_take(growth, now_s):
+            self._store.granted_bytes += growth
+            return True
+        self._store.note_no_room()
+        return False
+
+    def wait(self, lane: Lane, entry: KeyEntry, apply: Callable[[], None]) -> None:
+        """Call `apply` when the lane's new entry fits."""
+        self.waiting[lane] = entry, apply
+        lane.partition.entry_bytes += entry.size
+        self._wanted.set()
+
+    def forget(self, partition: Partition) -> None:
+        """Drop the results of a partition that is no longer active. Its next holder runs their handlers again."""
+        for lane in partition.lanes.values():
+            self.waiting.pop(lane, None)
+
+    async def apply_waiting(self) -> None:
+        """Apply the waiting results as room becomes free."""
+        while True:
+            await self._wanted.wait()
+            await asyncio.sleep(POLL_S)
+            now_s = self._store.bucket.now()
+            for lane, (entry, apply) in list(self.waiting.items()):
+                if await self.take(lane, entry, now_s) and self.waiting.pop(lane, None):
+                    lane.partition.entry_bytes -= entry.size
+                    apply()
+            if not self.waiting:
+                self._wanted.clear()
+
+
+def _stored_bytes(key: str, entry: KeyEntry) -> int:
+    messages = (entry != ABSENT) + bool(entry.reminders)  # A key with reminders is also in their index.
+    return entry.size + messages * (OVERHEAD_BYTES + 2 * len(key))

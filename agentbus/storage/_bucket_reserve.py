@@ -1,0 +1,164 @@
+"""Keeps the end of each bucket free for deletions and leases.
+
+A cluster counts a write in addition to the value that it replaces. A bucket that has reached its limit therefore
+refuses even a deletion marker or the renewal of a lease, and with identities, agents may not purge. The broker has no
+second limit, so the writers stop adding data a little earlier.
+
+A writer reads the bucket's size only when it has used its *credit*, which is a small share of the room that it last
+saw. The credit shrinks as the bucket fills, and near the limit each write is checked.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Generator, Sequence
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
+from math import inf
+
+from ..errors import AgentBusError, StorageFull
+from ..transports._interface import Inspecting, Transport
+from ._store_interface import Delete, Entry, Put
+
+OVERHEAD_BYTES = 200
+"""The approximate size of a stored message without its key and its value."""
+MARKER_BYTES = 64
+"""The most by which the headers of a deletion exceed the headers of a value."""
+WRITERS = 16
+"""The number of writers among which the free room is divided."""
+FRESH_S = 1.0
+"""Seconds after which other writers may have filled the bucket, so that all credits must fit into the reserve."""
+READ_S = 1.0
+"""The timeout for reading the size."""
+BLIND_S = 5.0
+"""Seconds for which writes are not checked after a failed read. The broker still enforces the limit."""
+_PRIVILEGED = ContextVar("agentbus_uses_reserve", default=False)
+
+
+def reserve_of(max_bytes: int) -> int:
+    """Return the size of a bucket's reserve, in bytes."""
+    return min(max_bytes // 8, max(32 << 10, max_bytes // 64))
+
+
+@contextmanager
+def using_reserve(allowed: bool = True) -> Generator[None]:
+    """Let the writes of a block use the reserve. A context variable also reaches a bucket inside a user's store."""
+    token = _PRIVILEGED.set(allowed)
+    try:
+        yield
+    finally:
+        _PRIVILEGED.reset(token)
+
+
+class BucketReserve:
+    """One writer's view of the room in a bucket.
+
+    Args:
+        last_entry: Returns the last write of a key.
+
+    Attributes:
+        size: The size of the reserve, or 0 if it is unknown or the bucket has no limit.
+        free: The estimated room outside the reserve, which is negative while the reserve is in use.
+    """
+
+    def __init__(self, transport: Transport, stream: str, last_entry: Callable[[str], Awaitable[Entry | None]]) -> None:
+        self._transport = transport
+        self._stream = stream
+        self._last_entry = last_entry
+        self._queue = asyncio.Lock()  # keeps concurrent writes in the order of their calls
+        self._read_s = -inf
+        self._blind_until_s = -inf
+        self._credit = 0.0
+        self._in_flight = 0  # admitted bytes that the broker may not have counted yet
+        self._idle = asyncio.Event()
+        self._idle.set()
+        self.size = 0
+        self.free = inf
+
+    async def admit(self, changes: Sequence[Put | Delete], now_s: float, timeout_s: float) -> int:
+        """Raise `StorageFull`, or return the bytes that the caller must `release` when the write has ended."""
+        if _PRIVILEGED.get():
+            return 0
+        size = sum(map(_stored_bytes, changes))
+        async with self._queue:
+            if not self._has_credit(size, now_s):
+                with suppress(TimeoutError):  # The write itself reports an outage.
+                    async with asyncio.timeout_at(now_s + timeout_s / 2):
+                        await self._check(changes, size)
+            self._take(size)
+        return size
+
+    async def try_take(self, size: int, now_s: float) -> bool:
+        """Like `admit`, for a writer that knows how many bytes it adds. Return whether they fit."""
+        async with self._queue:
+            if not self._has_credit(size, now_s):
+                if self._read_s < now_s or size <= self.free:  # One read serves all refusals that have waited for it.
+                    await self._read()
+                if size > self.free:
+                    return False
+            self._take(size)
+        return True
+
+    def release(self, size: int) -> None:
+        """Record that an admitted write has been stored or given up."""
+        self._in_flight -= size
+        if not self._in_flight:
+            self._idle.set()
+
+    def _take(self, size: int) -> None:
+        self._in_flight += size
+        self._credit -= size
+        self.free -= size
+        if self._in_flight:
+            self._idle.clear()
+
+    def _has_credit(self, size: int, now_s: float) -> bool:
+        if now_s - self._read_s > FRESH_S and self.size:
+            self._credit = min(self._credit, self.size / (4 * WRITERS))
+        return size <= self._credit or now_s < self._blind_until_s
+
+    async def _read(self) -> None:
+        if not isinstance(self._transport, Inspecting):
+            self._credit = inf
+            return
+        now, in_flight = asyncio.get_running_loop().time, self._in_flight
+        try:
+            state = await self._transport.stream_state(self._stream, timeout_s=READ_S)
+        except AgentBusError:
+            self._blind_until_s = now() + BLIND_S
+            self.free = inf
+            return
+        limit = state.limits.max_bytes
+        self.size = reserve_of(limit) if limit > 0 else 0
+        self.free = limit - self.size - state.size - in_flight if limit > 0 else inf
+        self._credit = min(self.free / WRITERS, self.size / 4) if limit > 0 else inf
+        self._read_s = now()
+
+    async def _check(self, changes: Sequence[Put | Delete], size: int) -> None:
+        is_exact = self._idle.is_set()
+        await self._read()
+        if size > self.free and not is_exact:  # The writes in flight may only replace values.
+            await self._idle.wait()
+            await self._read()
+        if size > self.free and not await self._fits_as_replacement(changes):
+            raise StorageFull(
+                f"stream {self._stream} is full, except for the {self.size:,} bytes that are reserved for deletions "
+                "and leases. Delete or purge the keys that are not needed, or raise max_bytes"
+            )
+
+    async def _fits_as_replacement(self, changes: Sequence[Put | Delete]) -> bool:
+        # Headers, older revisions and permanent markers add bytes too, so they may use only half of the reserve.
+        has_slack = self.free > -self.size / 2
+        if all(isinstance(change, Delete) and (has_slack or change.ttl_s) for change in changes):
+            return True
+        entries = await asyncio.gather(*(self._last_entry(change.key) for change in changes))
+        growth = 0
+        for change, entry in zip(changes, entries, strict=True):
+            if change.expected not in (None, entry.revision if entry else 0):
+                return True  # The broker reports the conflict.
+            growth += _stored_bytes(change) - (_stored_bytes(Put(entry.key, entry.value)) if entry else 0)
+        return growth <= (max(0, self.free) if has_slack else -MARKER_BYTES * len(changes))
+
+
+def _stored_bytes(change: Put | Delete) -> int:
+    return OVERHEAD_BYTES + len(change.key) + (len(change.value) if isinstance(change, Put) else 0)

@@ -1,0 +1,73 @@
+"""A full bucket keeps room for deletions and leases."""
+
+import asyncio
+from contextlib import suppress
+from itertools import count
+
+import pytest
+
+from agentbus import Agent, Message, rpc
+from agentbus.errors import Conflict, StorageFull
+from agentbus.storage import Bucket, Delete
+from tests.entities.journal import simulated
+
+SIZE = 64 << 10
+
+
+class Ping(Message, package="full"):
+    node: str
+
+
+class Leader(Agent):
+    singleton = True
+
+    @rpc(Ping, Ping)
+    async def ping(self, ping, ctx):
+        return Ping(node=ctx.node)
+
+
+async def fill(bucket, prefix="shop"):
+    """Write until even an empty value is refused, and return the keys."""
+    keys = []
+    for size in (1000, 10, 0):
+        with suppress(StorageFull):
+            for number in count(len(keys)):
+                await bucket.put(f"{prefix}.{number}", bytes(size))
+                keys.append(f"{prefix}.{number}")
+    return keys
+
+
+@pytest.mark.parametrize(("writers", "tasks"), [(1, 1), (1, 100), (4, 1)])
+@simulated
+async def test_writers_leave_the_reserve_free(sim, writers, tasks):
+    node = await sim.node("a")
+    buckets = [await Bucket.open(node, "things", max_bytes=SIZE) for _ in range(writers)]
+    await asyncio.gather(*(fill(bucket, f"w{number}") for number, bucket in enumerate(buckets * tasks)))
+    assert 0.85 * SIZE < (await node.transport.stream_state(buckets[0].stream)).size < 0.95 * SIZE
+
+
+@simulated
+async def test_a_full_bucket_accepts_what_adds_no_data(sim):
+    bucket = await Bucket.open(await sim.node("a"), "things", max_bytes=SIZE)
+    keys = await fill(bucket)
+    await bucket.put(keys[0], b"x" * 1000)
+    with pytest.raises(StorageFull, match="reserved for deletions"):
+        await bucket.put(keys[0], bytes(2000))
+    with pytest.raises(Conflict):
+        await bucket.create(keys[0], bytes(2000))
+    await bucket.commit([Delete(key) for key in keys[1:4]])
+    await bucket.put(keys[0], bytes(2000))
+
+
+@simulated
+async def test_a_singleton_starts_stays_and_moves_while_its_bucket_is_full(sim):
+    client = await sim.node("client")
+    bucket = await Bucket.open(client, "checkpoints", max_bytes=SIZE)
+    await fill(bucket)
+    for name in ("a", "standby-with-a-longer-name"):
+        await sim.node(name, agents=[Leader()])
+    await fill(bucket, "more")
+    await sim.sleep(30)
+    assert (await client.request(Ping(), Ping, to="leader")).node == "a"
+    await sim.stop("a")
+    assert (await client.request(Ping(), Ping, to="leader")).node == "standby-with-a-longer-name"
