@@ -12,7 +12,6 @@ last live deployment, under their own node names. The exit status is 0 if all ev
 from __future__ import annotations
 
 import asyncio
-import re
 from argparse import ArgumentParser, Namespace
 from contextlib import AsyncExitStack
 from itertools import count
@@ -117,10 +116,6 @@ def main() -> None:
     with TemporaryDirectory() as folder:
         world = World(Path(folder))
         try:
-            world.stop()
-            config = world.realm.server(1) / "server.conf"
-            config.write_text(re.sub(r'(sync_interval"?: *)"?always"?', r'\1"2m"', config.read_text()))
-            world.start()
             asyncio.run(measure(world, options))
         finally:
             world.stop()

@@ -133,7 +133,7 @@ class Guard:
     * A leaked key can backdate durable events to any time within its enrolment. Run
       ``agentbus realm rotate DIR ROLE --cut`` for the node's role.
     * A malicious node can withhold durable events from a consumer with false claims, or stop all durable events by
-      filling the 64 MiB of the claims' stream. Revoke the node, purge ``{realm}.seen.{node}.>``, and restart the
+      filling the 4 GiB of the claims' stream. Revoke the node, purge ``{realm}.seen.{node}.>``, and restart the
       consumers.
     * For each sending key, a consumer remembers about 10,000 recently used frame sequences (see `GuardCounters`). An
       event of an unknown sequence becomes a dead letter unless it is newer than all forgotten events, so avoid very

@@ -8,7 +8,8 @@ import pytest
 
 from agentbus import Agent, Message, rpc
 from agentbus.errors import Conflict, StorageFull
-from agentbus.storage import Bucket, Delete
+from agentbus.storage import Bucket, CheckpointedAgent, Delete
+from agentbus.storage.checkpoints._kept_checkpoints import KeptCheckpoints
 from tests.entities.journal import simulated
 
 SIZE = 64 << 10
@@ -57,6 +58,29 @@ async def test_a_full_bucket_accepts_what_adds_no_data(sim):
         await bucket.create(keys[0], bytes(2000))
     await bucket.commit([Delete(key) for key in keys[1:4]])
     await bucket.put(keys[0], bytes(2000))
+
+
+@simulated
+async def test_upgrades_keep_only_the_newest_checkpoints(sim):
+    for version in range(1, 14):
+
+        class Till(CheckpointedAgent):
+            singleton = True
+            checkpoint_version = version
+
+            def snapshot(self):
+                return b"state"
+
+            def restore(self, state):
+                assert state == b"state"
+
+            def upgrade_checkpoint(self, state, version):
+                return state
+
+        await sim.node(f"v{version}", agents=[Till()])
+        await sim.stop(f"v{version}")
+    kept = await KeptCheckpoints(await Bucket.open(await sim.node("a"), "checkpoints"), "till").heads()
+    assert [head.version for head, _ in kept.values()] == list(range(3, 13))
 
 
 @simulated
