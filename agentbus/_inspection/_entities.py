@@ -110,6 +110,21 @@ async def _read(link: CommandConnection, realm: str, name: str, timeout_s: float
     )
 
 
+async def stored_position(
+    link: CommandConnection, realm: str, name: str, timeout_s: float
+) -> tuple[tuple[str, ...], int]:
+    """Return the subjects of an entity's events, and the sequence number up to which it has finished all of them."""
+    bucket = f"{realm}_{bucket_name(name)}"
+
+    async def body(key: str) -> bytes:
+        stored = await link.transport.last(f"KV_{bucket}", f"$KV.{bucket}.{key}", timeout_s=timeout_s)
+        return stored.body if stored else b""
+
+    filters = _filters(realm, EntityTypes.FromString(await body(TYPES_KEY)).types)
+    records = await asyncio.gather(*(body(record_key(partition)) for partition in range(PARTITIONS)))
+    return filters, min(_settled(EntityPartition.FromString(each)) for each in records)
+
+
 def _settled(record: EntityPartition) -> int:
     return min([record.position, *(key.first - 1 for key in record.open if key.first)])
 

@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from .._concurrency._tasks import cancel, wait_for_event
 from ..agents._agent_and_node_views import AgentView
+from ..messaging._durable._reader_records import ReaderRecord, ReaderRecords
 from ..transports._current_reads import lost_by_leader, read_current
 from ..transports._interface import StreamState
 from ._codec import DUE
@@ -79,6 +80,8 @@ class LogIntake:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s, self._offset_s = inf, 0.0
         self._slow_reads, self._warn_after_s = False, -inf
+        self._name, self._recorded_s = host.name, -inf
+        self._reading = False  # whether `read_log` has room for new events
         self.end, self.dropped = LogEnd(), 0
 
     @property
@@ -146,8 +149,20 @@ class LogIntake:
                         request.after, request.time_s = self.end.last, self.end.time_s
                     self._timer_s = inf
                     self.advance()
+                    self._record_positions()
         finally:
             cancel(self._timer)
+
+    def _record_positions(self) -> None:
+        """Show the positions to the nodes that may not read the entity's bucket."""
+        records, now_s = self._bus.shared(ReaderRecords), self._bus.loop.time()
+        if records.enabled and self._decoder.has_events and now_s - self._recorded_s >= POLL_S / 2:
+            self._recorded_s = now_s
+            settled = {
+                each.number: min([each.position, *(lane.first - 1 for lane in each.lanes.values() if lane.first)])
+                for each in self._active()
+            }
+            records.note("entity", self._name, ReaderRecord(self._decoder.filters, settled))
 
     async def _read_end(self, positions: dict[Partition, int]) -> None:
         read = partial(read_current, self._store.transport, self._store.streams.log)
@@ -166,13 +181,16 @@ class LogIntake:
         await self._confirm()
         if state.last < max(positions.values()):
             self._rewound()
+        watched = self._reading and state.time_s - self.end.time_s <= 3 * POLL_S
         self.end = LogEnd(newest, state.last, state.time_s or self._bus.clock_us() / 1e6)
         self._offset_s = self.end.time_s - read_s
         self._rereader.wake.set()
         self._warn_of_full_log(state)
         self._report_dropped(max(min(state.first - 1, position) - each.checked for each, position in positions.items()))
         for partition, position in positions.items():
-            partition.checked = max(partition.checked, position)
+            # An idle reader would have received its events, however soon the log has dropped them.
+            idle = watched and newest <= position == partition.position
+            partition.checked = max(partition.checked, state.last if idle else position)
 
     async def _leader_hides_events(self, newest: int, state: StreamState, positions: dict[Partition, int]) -> bool:
         """Return whether a damaged leader has lost unread events after `newest`, which the partitions would pass over.
@@ -232,7 +250,8 @@ class LogIntake:
                 if not partitions:
                     self._reader.close()
                 blocked = any(each.full or self._pages.changed(each) > MAX_CHANGED_PAGES for each in partitions)
-                if not partitions or blocked or self._scheduler.room() <= 0:
+                self._reading = bool(partitions) and not blocked and self._scheduler.room() > 0
+                if not self._reading:
                     self._room.clear()
                     await self._room.wait()
                     continue

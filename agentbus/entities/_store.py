@@ -17,6 +17,7 @@ from ..agents._agent_and_node_views import AgentView
 from ..agents._handler_context import Context
 from ..errors import AgentBusError, ConfigurationError, Conflict, StorageFailed, StorageFull, Unauthorized
 from ..messaging._durable._durable_streams import DurableStreams
+from ..messaging._durable._growth_gate import GrowthGate
 from ..messaging._encoding._serialization import PLAIN, SEALED, decode_frame
 from ..messaging._ports._sending_port import Port
 from ..messaging._sites._site_placement import site_of
@@ -170,6 +171,8 @@ class EntityStore:
 
         `markers` has the new marker of each partition, and the sequence number that its last marker must have.
         """
+        if events:
+            await self._bus.shared(GrowthGate).wait(sum(len(frame) for _, frame in events), STORAGE_S)
         bodies = seal_events(self._host.port, events)
         writes: list[Write] = [
             Append(subject=each.subject, body=body) for each, body in zip(events, bodies, strict=True)

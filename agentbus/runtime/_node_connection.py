@@ -15,6 +15,7 @@ from ..messaging._bus import Bus
 from ..messaging._durable._durable_stream_monitor import StreamMonitor
 from ..messaging._durable._durable_streams import DurableStreams
 from ..messaging._durable._growth_gate import GrowthGate
+from ..messaging._durable._reader_records import ReaderRecords
 from ..messaging._durable._realm_event_history import HistoryWriter
 from ..messaging._durable._site_monitor import SiteMonitor
 from ..messaging._encoding._serialization import AgentFailed, full_name
@@ -111,7 +112,12 @@ class NodeConnection:
         gate = bus.shared(GrowthGate)
         gate.begin(self.streams, self._stream_limits)
         self.stream_watch = StreamMonitor(
-            self.transport, self.streams, log, dead=self._identity is None, grow=gate.grow
+            self.transport,
+            self.streams,
+            log,
+            dead=self._identity is None,
+            grow=gate.grow,
+            records=bus.shared(ReaderRecords),
         )
         self._sites = SiteMonitor(bus, self.streams, log)
         self.streams.when_ready = self._streams_ready

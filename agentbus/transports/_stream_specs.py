@@ -38,7 +38,7 @@ class StreamLimits:
 
     Attributes:
         max_bytes: The size in bytes including headers, or -1 for no limit. The server reserves this space when it
-            creates the stream.
+            creates the stream. On NATS, a log without an explicit size starts with 256 MiB, and grows to 2 GiB.
         max_age_s: The retention time in seconds, or 0 for no limit. The default is seven days.
         max_messages: The number of messages, or -1 for no limit.
         duplicate_window_s: The number of seconds for which message ids are deduplicated, at least 0.1.
@@ -162,6 +162,7 @@ class StreamState:
         last: The sequence number of the newest message. In an empty stream, `last` is ``first - 1``.
         consumers: The number of the stream's consumers, or None if the transport does not report it.
         time_s: The Unix time of this state by the broker's clock, or 0 if the transport does not report it.
+        first_s: The Unix time at which the oldest message was stored, or 0 if the transport does not report it.
     """
 
     messages: int
@@ -171,6 +172,7 @@ class StreamState:
     limits: StreamLimits
     consumers: int | None = None
     time_s: float = field(default=0.0, compare=False, repr=False)
+    first_s: float = field(default=0.0, compare=False, repr=False)
 
     @property
     def fullest(self) -> tuple[str, float]:
@@ -190,10 +192,11 @@ class Position(NamedTuple):
 class DetailedPosition(Position):
     """A `Position` that also counts the unsettled messages, and those of them that were delivered more than once.
 
-    `settled_up_to` is a sequence number up to which all of the consumer's messages are settled.
+    `settled_up_to` is a sequence number up to which all of the consumer's messages are settled. `deliveries` counts
+    all deliveries to all subscribers.
     """
 
-    unsettled = redelivered = settled_up_to = 0
+    unsettled = redelivered = settled_up_to = deliveries = 0
 
 
 class NoConsumer(StorageFailed):

@@ -294,7 +294,7 @@ def test_a_full_log_is_told_before_it_drops_and_after() -> None:
         node.stream_watch._log = Told(told)  # type: ignore[assignment]
         await order(node, *map(str, range(85)))
         await sim.sleep(11.0)
-        assert [entry["event"] for entry in told] == ["a stream is nearly full"]
+        assert [entry["event"] for entry in told] == ["unhandled events are approaching a limit of their stream"]
         assert "max_messages" in told[0]["remedy"]
 
     Simulation(seed=3, limit_s=1e6).run(scenario)

@@ -1,12 +1,13 @@
 """Default streams grow before they drop events, and a size that a user has chosen stays."""
 
 import asyncio
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 import pytest
 from structlog.testing import capture_logs
 
 from agentbus import Message, Node, StreamLimits
+from agentbus.errors import StorageFailed
 from agentbus.messaging._durable import _stream_growth
 from agentbus.messaging._durable._durable_streams import log_spec
 from agentbus.messaging._durable._stream_growth import FULL_BYTES, StreamGrowth
@@ -81,7 +82,9 @@ async def test_log_of_a_cluster_takes_half_of_the_free_storage_while_a_server_is
         await node.transport.ensure_stream(log_spec("other", StreamLimits(max_bytes=(8192 - 512 - 1024) * MIB)))
         await node.publish(Recording(), durable=True)
         cluster.kill(2)
+        limit = 0
         async with asyncio.timeout(90):
-            while (limit := (await node.transport.stream_state(LOG)).limits.max_bytes) == 256 * MIB:
-                await node.publish(Recording(data=bytes(500_000)), durable=True)
+            while not limit:
+                with suppress(StorageFailed):  # an election
+                    limit = await limit_after_growth(node)
         assert 720 * MIB <= limit <= 768 * MIB

@@ -1,6 +1,6 @@
 """Monitors the realm's streams for durable events.
 
-The monitor warns when a stream is nearly full of unhandled events, reports events that were dropped before they were
+The monitor warns of readers whose waiting events approach a limit, reports events that were dropped before they were
 handled, and removes payloads and age limits that are not needed.
 """
 
@@ -8,17 +8,23 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from math import inf
 
 from structlog.typing import FilteringBoundLogger
 
+from ... import _upward as upward
 from ..._concurrency._tasks import cancel, restarting, spawn
-from ...errors import AgentBusError
+from ...errors import AgentBusError, Unauthorized
+from ...transports._domains import DomainTransport
 from ...transports._interface import ConsumerSpec, Inspecting, RestrictedTransport, StreamState, Transport
 from ...transports._stream_specs import StreamLimits
 from ._durable_streams import DurableStreams, dead_spec, log_spec
 from ._loss_detection import Loss, LossDetector
+from ._reader_records import ReaderRecord, ReaderRecords
+from ._retention import EndangeredReader, Reader, RetentionEstimator, RetentionWarnings
 
 LOOK_S = 10.0
 """Seconds between two checks."""
@@ -26,6 +32,9 @@ FIRST_CHECK_S = 2.0
 """Seconds for which the first check may delay a subscriber, for example one that may not read single events."""
 NEARLY_FULL, CALM = 0.8, 0.7
 """A warning is logged above the first fraction of a limit. It can repeat after usage has fallen below the second."""
+SURVEY_S, SURVEY_SHARE = 300.0, 0.02
+"""A log that is full of handled events is normal. Its readers are therefore checked again only after these seconds, or
+after this fraction of the log's events or of its age limit."""
 _DAY_S = 86400
 
 
@@ -38,6 +47,7 @@ class StreamMonitor:
         log: Receives the warnings.
         dead: Whether this node may read the state of the dead-letter stream.
         grow: Enlarges the streams, which older nodes and other clients may be filling.
+        records: The node's records of readers. Without them, only the node's own consumers are checked.
     """
 
     def __init__(
@@ -48,14 +58,20 @@ class StreamMonitor:
         *,
         dead: bool = True,
         grow: Callable[[], Awaitable[object]] | None = None,
+        records: ReaderRecords | None = None,
     ) -> None:
         self._wire = transport
         self._streams = streams
         self._log = log
         self._grow = grow
+        self._records = records
         looks = (self._look_at_log, self._look_at_content)
         self._looks = (*looks, self._look_at_dead) if dead else looks
         self._expiry = DeadLetterExpiry(transport, streams.subjects.realm, log)
+        self._retention = RetentionEstimator(transport, streams.subjects.realm, streams.log)
+        self._warnings = RetentionWarnings()
+        self._survey: upward.ReaderSurvey | None = None
+        self._surveyed = 0, -inf  # the log's last sequence number and the loop time at the last survey
         self._full: set[str] = set()
         self._readers: dict[str, tuple[LossDetector, Callable[[int], None]]] = {}
         self._task: asyncio.Task[None] | None = None
@@ -68,6 +84,8 @@ class StreamMonitor:
     def end(self) -> None:
         """Stop the checks."""
         cancel(self._task)
+        if self._records is not None:
+            self._records.end()
 
     async def read_by(
         self, spec: ConsumerSpec, received: Callable[[], int], lost: Callable[[int], None]
@@ -105,23 +123,38 @@ class StreamMonitor:
         state = await transport.stream_state(self._streams.log)
         for consumer in list(self._readers):
             await self._look_at(state, consumer)
-        setting, share = state.fullest
-        if share >= CALM:  # A log that is full of handled events is normal. Only the unhandled part counts.
-            found = [await detector.oldest_unhandled() for detector, _ in list(self._readers.values())]
-            oldest = min(filter(None, found), default=state.last + 1)
-            share *= min(1.0, (state.last + 1 - oldest) / max(1, state.messages))
-        remedy = f"raise {setting} by Node(durable=StreamLimits({setting}=...)); in a realm, by Enroller(streams=...)"
-        if setting == "max_bytes":
-            remedy = f"raise max_bytes with {self._streams.subjects.command('cluster --max-bytes log=SIZE')}"
-        self._warn(self._streams.log, setting, share, f"unhandled events will be dropped. Add subscribers, or {remedy}")
+        last, surveyed_s = self._surveyed
+        now_s = asyncio.get_running_loop().time()
+        pause_s = min(SURVEY_S, SURVEY_SHARE * state.limits.max_age_s or inf)
+        if abs(state.last - last) > SURVEY_SHARE * state.messages or now_s - surveyed_s >= pause_s:
+            endangered = await self._endangered(state) if await self._retention.may_endanger(state) else []
+            self._warnings.update(self._log, endangered, now_s)
+            self._surveyed = state.last, now_s
+
+    async def _endangered(self, state: StreamState) -> list[EndangeredReader]:
+        """Check all readers of the realm. If the broker does not list them, check the consumers of this node."""
+        if self._records is not None and isinstance(self._wire, DomainTransport):
+            self._survey = self._survey or upward.ReaderSurvey(self._wire, self._streams.subjects.realm, self._records)
+            with suppress(Unauthorized):
+                return await self._survey.read(state)
+        found = [
+            await self._retention.judge(state, Reader("durable name", consumer.rpartition("--")[0]), oldest)
+            for consumer, (detector, _) in list(self._readers.items())
+            if (oldest := await detector.oldest_unhandled())
+        ]
+        return [each for each in found if each is not None]
 
     async def _look_at(self, state: StreamState, consumer: str) -> None:
         """Report events that the log dropped before a consumer received them."""
-        detector, lost = self._readers[consumer]
-        loss = await detector.check(state)
+        if self._records is not None:
+            self._records.note("consumer", consumer, ReaderRecord())
+        self.report(consumer, state, await self._readers[consumer][0].check(state))
+
+    def report(self, consumer: str, state: StreamState, loss: Loss) -> None:
+        """Log and count a loss of a consumer that `read_by` has registered."""
         if loss.at_most:
             self._dropped(consumer, state, loss)
-            lost(loss.certain)
+            self._readers[consumer][1](loss.certain)
 
     async def _look_at_content(self, transport: Inspecting) -> None:
         """Remove the payloads of events that the log has dropped. In a realm with identities, the age limit does

@@ -31,11 +31,13 @@ from structlog.typing import FilteringBoundLogger
 from ..._concurrency._tasks import cancel, restarting, spawn, wait_for_event
 from ...errors import AgentBusError, StorageFailed
 from ...transports._domains import DomainTransport, SourceState, StreamLayout
+from ...transports._interface import Inspecting
 from ...transports._unguessable_ids import unguessable_id
 from .._bus import Bus
 from .._sites._site_placement import Placement, in_domain, outbox_name, site_of
 from ._durable_streams import DurableStreams
 from ._realm_event_history import HistoryWriter
+from ._retention import Reader, RetentionEstimator, RetentionWarnings
 
 PROBE_S = 60.0
 """Seconds between two probes."""
@@ -58,6 +60,8 @@ class SiteMonitor:
         self._behind: set[str] = set()  # the places that were not copying at the last check
         self._unlisted: set[str] = set()  # the places that were reported for not having this outbox as a source
         self._saved = b""
+        self._retention = RetentionEstimator(bus.transport, self._realm, outbox_name(self._realm))
+        self._warnings = RetentionWarnings()
 
     def probe_soon(self) -> None:
         """Probe now, and start the periodic work. This does nothing until the log exists."""
@@ -128,6 +132,14 @@ class SiteMonitor:
             (self._behind.add if behind else self._behind.discard)(other)
         self._copied = {other: copied[other] for other in place.neighbors}
         await self._save()
+        await self._warn_in_time(self._copied)
+
+    async def _warn_in_time(self, copied: dict[str, int]) -> None:
+        assert isinstance(self._bus.transport, Inspecting)
+        state = await self._bus.transport.stream_state(outbox_name(self._realm))
+        places = copied.items() if await self._retention.may_endanger(state) else ()
+        found = [await self._retention.judge(state, Reader("uplink", other), last + 1) for other, last in places]
+        self._warnings.update(self._log, filter(None, found), self._bus.loop.time())
 
     async def _source_at(self, other: str, place: Placement) -> SourceState | None:
         """Return the state of this outbox as a source of another place's log, or None if that is not known."""

@@ -12,7 +12,7 @@ from types import MethodType
 
 from google.protobuf.message import DecodeError
 
-from ..._support._subjects import type_token
+from ..._support._subjects import matches, type_token
 from ...agents._agent import is_singleton
 from ...agents._agent_and_node_views import NodeView
 from ...agents._behavior_specs import TURNS_OF, OnSpec
@@ -28,6 +28,7 @@ from .._singletons._unsaved_events import PositionedEvents
 from ._backlog_poller import BacklogPoller
 from ._consumer_progress import ConsumerProgress
 from ._durable_worker import DurableWorker
+from ._retry_watch import RetryWatch, RetryWatches
 
 OPERATOR = "operator"
 
@@ -35,12 +36,13 @@ OPERATOR = "operator"
 class ReturnedJob(JobView):
     """A dead letter that was sent back. It presents the original event in place of the message that carried it."""
 
-    __slots__ = ("_body", "_headers", "_stored_s", "_subject")
+    __slots__ = ("_body", "_headers", "_stored_s", "_subject", "accepted")
 
     def __init__(self, job: Job, event: ReturnedEvent, rest: bytes) -> None:
         super().__init__(job)
         self._subject, self._body, self._headers = event.subject, event.body + rest, dict(event.headers)
         self._stored_s = event.stored_s
+        self.accepted = event.accepted  # see `FrameDecoder.decode_stored`
 
     @property
     def stored_s(self) -> float:
@@ -118,8 +120,24 @@ class DurableConsumer:
             worker.source = ConsumerProgress(transport, events, worker)
         watch = self._realm.stream_watch
         consumptions: list[Consumption] = [await watch.read_by(events, lambda: worker.counters.received, worker.lost)]
+        retries = self._bus.shared(RetryWatches).of.setdefault(
+            self._name, RetryWatch(self._bus, self._realm.streams, self._name, partial(watch.report, self._name))
+        )
+        delivered = retries.pending.delivered
+
+        def receive(job: Job) -> None:
+            delivered(job.sequence)
+            self._hear(job)
+
+        def note_retry(job: Job, delay_s: float) -> None:
+            if not isinstance(job, ReturnedJob) and not any(matches(each, job.subject) for each in returned.filters):
+                retries.returned(job, delay_s)
+
+        worker.on_retry = note_retry
         try:
-            consumptions.append(await transport.consume(events, self._hear))
+            await retries.begin()
+            consumptions.append(retries)
+            consumptions.append(await transport.consume(events, receive))
             consumptions.append(await transport.consume(returned, self._hear_returned))
         except BaseException:
             for consumption in consumptions:

@@ -133,6 +133,7 @@ class DurableWorker(BehaviorWorker):
         "_watching",
         "backlog",
         "delays",
+        "on_retry",
         "on_spec",
         "order",
         "position_name",
@@ -145,6 +146,7 @@ class DurableWorker(BehaviorWorker):
         super().__init__(host, spec, handler)
         self.on_spec = spec
         self.backlog = Backlog()
+        self.on_retry: Callable[[Job, float], None] = lambda _job, _delay_s: None
         self._retries_s: deque[float] = deque(maxlen=SETTLED)  # when events that failed once are delivered again
         self._patience = RetryPolicy(spec.max_deliver, spec.exact)
         self.delays = RetryDelays(spec.backoff, host.rng.random)
@@ -624,6 +626,7 @@ class DurableWorker(BehaviorWorker):
 
     def _retry(self, job: Job, delay_s: float) -> None:
         self._held.pop(identity_of(job), None)
+        self.on_retry(job, delay_s)
         job.retry(delay_s)
         if delay_s and job.attempt == 1:
             self._retries_s.append(self.host.port.bus.loop.time() + delay_s)

@@ -23,12 +23,15 @@ from ...errors import AgentBusError
 from ...messaging._encoding._frames import MAX_NUMBER
 from ...transports._interface import Consumption, Inspecting, StoredMessage, Transport
 from ._catch_up import last_event
+from ._idle_advance import idle_end
 from ._stream_reader import StreamReader
 
 POLL_S = 1.0
 """Seconds between two attempts to follow the stream, and between two updates of the backlog."""
 HOLD_BACK_S = 30.0
 """Seconds after which a running handler stops holding back the events of other behaviors."""
+LATE_S = 5.0
+"""If two polls are further apart, the node was paused or disconnected, and may not have received its events."""
 
 
 class ReaderGroup:
@@ -49,6 +52,7 @@ class ReaderGroup:
         self._waiters: list[tuple[StreamReader, int, asyncio.Future[None]]] = []
         self._following: Consumption | None = None
         self._previous = 0  # the sequence number of the last message of `_following`
+        self._polled: tuple[int, float] | None = None  # the log's end and the loop time, while all readers are fed
         self._hungry = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         self.receivers_of = lru_cache(maxsize=1024)(self._match)
@@ -140,6 +144,25 @@ class ReaderGroup:
         if not set(wanted := self._to_feed()) <= set(self._fed):
             await self._follow(wanted)
         await self._report_backlogs()
+        if self._fed == self.readers:
+            await self.advance_if_idle()
+
+    async def advance_if_idle(self) -> None:
+        """Move the readers to the end of the log, if it has no unread event for them. Raises `AgentBusError`."""
+        first, read = self.readers[0], min(reader.read_up_to for reader in self.readers)
+        if not isinstance(self._transport, Inspecting) or (first.reads_letters and not first.position.time_s):
+            return
+        if first.stopped and (self._polled is None or read < self._previous):  # It has discarded unhandled events.
+            return
+        state = await self._transport.stream_state(self._stream)
+        polled, self._polled = self._polled, (state.last, self._loop.time())
+        if polled is not None and self._loop.time() - polled[1] > LATE_S:
+            first.report_gap(polled[0], state.first)
+        previous = self._previous
+        end = await idle_end(self._transport, self._stream, state, self._filters(), read)
+        if end is not None and self._previous == previous:
+            for reader in self.readers:
+                reader.receive(end, own=False, restored=False)
 
     def _to_feed(self) -> list[StreamReader]:
         """Return the readers that have room, or none if reading should wait for another reader."""
@@ -179,6 +202,7 @@ class ReaderGroup:
         receivers = self.receivers_of(message.subject)
         for reader in self._fed:
             if not reader.receive(message, reader in receivers, restored):
+                self._polled = None
                 self._pause()
 
     def _pause(self) -> None:

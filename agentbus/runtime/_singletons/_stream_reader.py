@@ -128,6 +128,7 @@ class StreamReader:
         """
         if position is not None:
             self.repetition = position.repetition
+            await self._check_empty_gap(position)
         if position is None or (self.repetition.until and not position.after):
             position = StreamPosition(await _consumer_position(self._transport, self.spec))
         self._last = self._read = await self._rewound(position.after, position.time_s)
@@ -320,11 +321,33 @@ class StreamReader:
         found = await next_in_any_replica(self._transport, self.spec.stream, sequence - 1)
         if found is None or (found.sequence == sequence and abs(found.time_s - time_s) > TIME_TOLERANCE_S):
             self._since_s = time_s
-        elif found.sequence > sequence + 1 and found.sequence != self._reported_gap:
-            self._reported_gap = found.sequence
+        else:
+            self.report_gap(sequence, found.sequence)
+
+    async def _check_empty_gap(self, position: StreamPosition) -> None:
+        """Report the gaps that `check_history` cannot see, because there is no event at one of their ends."""
+        if position.filters and not self.reads_letters and isinstance(self._transport, Inspecting):
+            state = await self._transport.stream_state(self.spec.stream)
+            if not state.messages or not (position.time_s or position.repetition.until):
+                self.report_gap(position.after, state.first)
+
+    @property
+    def reads_letters(self) -> bool:
+        """Whether this reader receives the dead letters that an operator has returned."""
+        return self.spec.name.endswith("--returned")
+
+    @property
+    def read_up_to(self) -> int:
+        """The sequence number of the last event that was read, or 0 while a restored stream is searched."""
+        return 0 if self._since_s else self._read[0]
+
+    def report_gap(self, read: int, first: int) -> None:
+        """Log the events between the last one that was read and the stream's first one, if there are any."""
+        if first > read + 1 and first != self._reported_gap:
+            self._reported_gap = first
             self._log.error(
                 "the stream dropped events before this singleton read them, so it may have missed some of its events",
-                at_most=found.sequence - sequence - 1,
+                at_most=first - read - 1,
                 remedy="raise the limits with Node(durable=StreamLimits(...))",
             )
 
@@ -381,8 +404,8 @@ async def _consumer_position(transport: Transport, spec: ConsumerSpec) -> int:
         return 0
     try:
         position = await transport.consumer_position(spec.stream, spec.name)
-    except NoConsumer:
-        return 0
+    except NoConsumer:  # A new reader is not owed the events that the stream has already dropped.
+        return max(0, (await transport.stream_state(spec.stream)).first - 1)
     if not isinstance(position, DetailedPosition) or not position.unsettled:
         return position.reached
     delivered = 0  # the events from the first unsettled one on

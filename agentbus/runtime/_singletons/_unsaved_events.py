@@ -32,7 +32,7 @@ from ...transports._interface import ConsumerSpec, Job
 from .._behaviors._task_errors import failure_of, is_cancelling
 from ._handler_gate import HandlerGate
 from ._ownership_check import OwnershipCheck
-from ._reader_group import ReaderGroup
+from ._reader_group import POLL_S, ReaderGroup
 from ._stream_position import Progress, StreamPosition
 from ._stream_reader import MAX_BYTES, MAX_EVENTS, StreamReader
 
@@ -359,6 +359,11 @@ class PositionedEvents(UnsavedEvents):
         return len(self._held) >= SAVE_EVENTS or self._bytes >= SAVE_BYTES
 
     async def _begin_save(self) -> None:
+        for group in self._groups.values():
+            if group.readers[0].stopped:  # The last checkpoint should have the latest position.
+                with suppress(StorageFailed, NotConnected, TimeoutError):
+                    async with asyncio.timeout(POLL_S):
+                        await group.advance_if_idle()
         try:
             async with asyncio.timeout(None if asyncio.current_task() is self._early else MAX_WAIT_S):
                 await self._lock_between_handlers()

@@ -311,6 +311,7 @@ class JetStream:
             raise
         position = DetailedPosition(found["delivered"]["stream_seq"], found["num_pending"])
         position.unsettled, position.redelivered = found["num_ack_pending"], found["num_redelivered"]
+        position.deliveries = found["delivered"]["consumer_seq"]
         position.settled_up_to = found["ack_floor"]["stream_seq"]
         return position
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import datetime
 from typing import Any
 
 from ..._support._subjects import matches
@@ -26,6 +27,7 @@ def state_of(found: dict[str, Any]) -> StreamState:
         last=state["last_seq"],
         limits=spec_of(found["config"]).limits,
         consumers=state.get("consumer_count"),
+        first_s=datetime.fromisoformat(state["first_ts"]).timestamp() if state["messages"] else 0.0,
     )
 
 

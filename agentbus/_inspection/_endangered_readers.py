@@ -1,0 +1,110 @@
+"""Find the readers whose waiting events the log or the outbox will drop, whether or not those readers are running.
+
+A durable name has its position in a consumer, a singleton in its checkpoint, and an entity in its bucket. None of them
+is read while even the oldest event of the log is safe.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple, cast
+
+from google.protobuf.message import DecodeError
+
+from .._support._storage_defaults import HUB
+from ..entities._model import bucket_name
+from ..errors import Unauthorized
+from ..messaging._durable._retention import EndangeredReader, Reader, RetentionEstimator
+from ..messaging._sites._site_placement import outbox_name, site_of
+from ..transports._interface import Inspecting, StreamState
+from ._cluster_state import list_all
+from ._durable_names import split_consumer
+from ._entities import stored_position
+from ._queries import CommandConnection
+from ._singletons import SingletonStatus
+from ._uplinks import UplinkStatus
+
+
+class ReaderPosition(NamedTuple):
+    """The reader has finished all events that match `filters` up to the sequence number `settled`."""
+
+    reader: Reader
+    filters: Sequence[str]
+    settled: int
+
+
+class EndangeredReaders:
+    """Checks the readers of one realm repeatedly. Raises `StorageFailed`, `Unauthorized` or `NotConnected`."""
+
+    def __init__(self, link: CommandConnection, realm: str, timeout_s: float) -> None:
+        self._link, self._realm, self._timeout_s = link, realm, timeout_s
+        self._log = f"agentbus_{realm}_log"
+        self._in_log = RetentionEstimator(link.transport, realm, self._log)
+        self._in_outbox = RetentionEstimator(link.transport, realm, outbox_name(realm))
+        self._forbidden: set[str] = set()  # the buckets that this connection may not read
+
+    async def read(
+        self, streams: Sequence[str], singletons: Sequence[SingletonStatus], uplinks: Sequence[UplinkStatus] = ()
+    ) -> list[EndangeredReader]:
+        """Return the endangered readers. `streams` are the names of the realm's streams."""
+        found: list[EndangeredReader | None] = []
+        if self._log in streams and await self._in_log.may_endanger(await self._state(self._log)):
+            consumers, _ = await list_all(self._link, f"CONSUMER.LIST.{self._log}", "consumers", self._timeout_s)
+            entities = [each async for each in self._of_entities(streams)]
+            found += await self.judge([*consumer_and_singleton_positions(consumers, singletons), *entities])
+        if uplinks and outbox_name(self._realm) in streams:
+            state = await self._state(outbox_name(self._realm))
+            if await self._in_outbox.may_endanger(state):
+                found += [await self._judge_uplink(state, each) for each in uplinks]
+        return [each for each in found if each is not None]
+
+    async def _state(self, stream: str) -> StreamState:
+        return await cast("Inspecting", self._link.transport).stream_state(stream, timeout_s=self._timeout_s)
+
+    async def _judge_uplink(self, state: StreamState, uplink: UplinkStatus) -> EndangeredReader | None:
+        at_site = uplink.site == site_of(self._link.transport)
+        other, waiting = (HUB, uplink.at_site) if at_site else (uplink.site, uplink.at_hub)
+        oldest = state.first if waiting is None else state.last + 1 - waiting
+        return await self._in_outbox.judge(state, Reader("uplink", other), oldest)
+
+    async def judge(self, positions: Iterable[ReaderPosition]) -> list[EndangeredReader]:
+        """Return the readers whose positions in the log are endangered."""
+        oldest: dict[Reader, int] = {}
+        for reader, filters, settled in positions:
+            for pattern in filters:
+                if event := await self._link.transport.after(self._log, pattern, settled, timeout_s=self._timeout_s):
+                    oldest[reader] = min(event.sequence, oldest.get(reader, event.sequence))
+        state = await self._state(self._log)
+        if not await self._in_log.may_endanger(state):
+            return []
+        found = [await self._in_log.judge(state, reader, sequence) for reader, sequence in oldest.items()]
+        return [each for each in found if each is not None]
+
+    async def _of_entities(self, streams: Sequence[str]) -> AsyncIterator[ReaderPosition]:
+        prefix = f"KV_{self._realm}_{bucket_name('')}"
+        for name in (each.removeprefix(prefix) for each in streams if each.startswith(prefix)):
+            try:
+                if name not in self._forbidden:
+                    filters, settled = await stored_position(self._link, self._realm, name, self._timeout_s)
+                    yield ReaderPosition(Reader("entity", name), filters, settled)
+            except (DecodeError, Unauthorized):  # an application's own bucket, or an entity that the realm has removed
+                self._forbidden.add(name)
+
+
+def consumer_and_singleton_positions(
+    consumers: Iterable[Mapping[str, Any]], singletons: Sequence[SingletonStatus]
+) -> Iterator[ReaderPosition]:
+    """Yield the positions that may have waiting events. `consumers` are JetStream's descriptions."""
+    for singleton in singletons:
+        for each in singleton.positions.values():
+            settled = min(each.open, default=each.after + 1) - 1
+            yield ReaderPosition(Reader("singleton", singleton.name), each.filters, settled)
+    replaced = {name for singleton in singletons for name in singleton.positions}
+    for info in consumers:
+        config, unsettled = info["config"], info["num_ack_pending"]
+        if config.get("durable_name") and info["name"] not in replaced and unsettled + info["num_pending"]:
+            yield ReaderPosition(
+                Reader("durable name", split_consumer(info["name"])[0]),
+                config.get("filter_subjects") or [config.get("filter_subject") or ">"],
+                info["ack_floor" if unsettled else "delivered"]["stream_seq"],
+            )

@@ -1,0 +1,195 @@
+"""Estimates how soon a stream will drop a waiting event, and describes that danger.
+
+An event is dropped when it and all later events exceed a limit. The broker reports only the size of the whole stream,
+and events may differ in size by orders of magnitude. That size is therefore divided by samples of the earlier and the
+later events. The sampled sequence numbers do not depend on the reader, so that the samples can be reused.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from functools import partial
+from math import inf
+from statistics import fmean
+from typing import Literal, NamedTuple
+from zlib import crc32
+
+from structlog.typing import FilteringBoundLogger
+
+from ..._support._storage_defaults import ENTITY_PREFIX
+from ..._support._subjects import Subjects
+from ...transports._interface import StreamState, Transport
+
+ENDANGERED = 0.5
+"""A reader is endangered when its oldest waiting event has used this fraction of a limit."""
+URGENT = 0.9
+REPEAT_S = 3600.0
+SAMPLES = 16
+"""A range of events is estimated from about half this number to this number of samples."""
+MAX_CACHED = 4096
+RECORD_BYTES = 30
+"""What nats-server stores in addition to a message's subject, headers and body."""
+
+ReaderKind = Literal["durable name", "singleton", "entity", "uplink"]
+
+
+class Reader(NamedTuple):
+    """Whoever still needs events. The name of an uplink is the place at its other end."""
+
+    kind: ReaderKind
+    name: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EndangeredReader:
+    """A reader whose oldest waiting event has used the fraction `used` of `limit`, a field of `StreamLimits`."""
+
+    realm: str
+    kind: ReaderKind
+    name: str
+    limit: str
+    used: float
+    remaining_s: float
+
+    @property
+    def title(self) -> str:
+        if self.kind == "uplink":
+            return f"The outbox will drop events that {self.name} has not copied"
+        return f"The log will drop unhandled events of the {self.kind} {self.name}"
+
+    @property
+    def detail(self) -> str:
+        rate = "" if self.limit == "max_age_s" else " if events keep arriving at the same rate"
+        return (
+            f"The oldest waiting event has used {self.used:.0%} of the limit {self.limit}. It will be dropped in "
+            f"about {_duration(self.remaining_s)}{rate}."
+        )
+
+    @property
+    def remedy(self) -> str:
+        command, name = Subjects(self.realm).command, self.name
+        stream, first = ("out", "Repair the uplink") if self.kind == "uplink" else ("log", "Let the reader catch up")
+        enlarge = {
+            "max_bytes": command(f"cluster --max-bytes {stream}=SIZE"),
+            "max_age_s": command("cluster --keep-days N"),
+            "max_messages": "StreamLimits(max_messages=...)",
+        }
+        remove = {
+            "durable name": f"it with `{command(f'durable rm {name}')}`",
+            "singleton": f"it and its state with `Checkpoints.forget({name!r})`",
+            "entity": f"it with `agentbus realm change DIR --remove-entity {name}`, or without identities delete its "
+            f"state with `nats kv del {self.realm}_{ENTITY_PREFIX}{name}`",
+            "uplink": "the site with `agentbus site rm DIR SITE`",
+        }
+        return (
+            f"{first}, or raise the limit with `{enlarge[self.limit]}`. If it is obsolete, remove {remove[self.kind]}."
+        )
+
+
+def _duration(seconds: float) -> str:
+    for unit, length_s in (("days", 86400), ("hours", 3600), ("minutes", 60)):
+        if seconds >= 2 * length_s:
+            return f"{seconds // length_s:.0f} {unit}"
+    return f"{seconds:.0f} s"
+
+
+class _Sample(NamedTuple):
+    size: int
+    time_s: float
+
+
+class RetentionEstimator:
+    """Judges the waiting events of one stream. Its methods raise the errors of `Transport.after`."""
+
+    def __init__(self, transport: Transport, realm: str, stream: str) -> None:
+        self._transport = transport
+        self._realm = realm
+        self._stream = stream
+        self._samples: dict[int, _Sample] = {}
+        self._last = 0
+
+    async def may_endanger(self, state: StreamState) -> bool:
+        """Return whether any event of the stream has used enough of a limit to endanger its readers."""
+        if state.last < self._last or len(self._samples) > MAX_CACHED:  # A restored stream uses its numbers again.
+            self._samples.clear()
+        self._last = state.last
+        if state.fullest[1] >= ENDANGERED:
+            return True
+        if not (state.messages and state.limits.max_age_s):
+            return False
+        # A node that only publishes may lack the permission to read an event.
+        age_s = state.time_s - state.first_s if state.first_s else await self._age_s(state, state.first)
+        return age_s >= ENDANGERED * state.limits.max_age_s
+
+    async def judge(self, state: StreamState, reader: Reader, oldest: int) -> EndangeredReader | None:
+        """Return the most urgent danger to a reader whose oldest waiting event has the sequence number `oldest`."""
+        oldest, limits = max(oldest, state.first), state.limits
+        if oldest > state.last:
+            return None
+        danger = partial(EndangeredReader, realm=self._realm, kind=reader.kind, name=reader.name)
+        found: list[EndangeredReader] = []
+        age_s = await self._age_s(state, oldest)
+        if limits.max_age_s and (used := min(1.0, age_s / limits.max_age_s)) >= ENDANGERED:
+            found.append(danger(limit="max_age_s", used=used, remaining_s=(1 - used) * limits.max_age_s))
+        counted = min(state.messages, state.last + 1 - oldest) / limits.max_messages  # negative without a limit
+        for limit, used in (("max_bytes", await self._share_of_bytes(state, oldest)), ("max_messages", counted)):
+            if used >= ENDANGERED:
+                # After a quiet night, only the newer half of the events shows the present rate.
+                filling_s = min(age_s, 2 * await self._age_s(state, (oldest + state.last) // 2))
+                found.append(danger(limit=limit, used=used, remaining_s=filling_s * max(0.0, 1 / used - 1)))
+        return min(found, key=lambda each: each.remaining_s, default=None)
+
+    async def _share_of_bytes(self, state: StreamState, oldest: int) -> float:
+        """Return the fraction of the size limit that the events from `oldest` on use, or 0 if it is surely harmless."""
+        later = range(oldest, state.last + 1)
+        if min(state.size, len(later) * self._transport.max_payload) / state.limits.max_bytes < ENDANGERED:
+            return 0.0
+        share = state.size / state.limits.max_bytes
+        if oldest == state.first:
+            return share
+        later_bytes = await self._bytes_of(later)
+        return share * later_bytes / (later_bytes + await self._bytes_of(range(state.first, oldest)))
+
+    async def _bytes_of(self, sequences: range) -> float:
+        stride = 1 << (len(sequences) // SAMPLES).bit_length()
+        starts = range(sequences.start - sequences.start % stride, sequences.stop, stride)
+        # Equal distances could always hit the same type in a regular mix of events.
+        picks = [start + crc32(str(start).encode()) % stride for start in starts]
+        return len(sequences) * fmean([(await self._sample(each)).size for each in picks if each in sequences])
+
+    async def _age_s(self, state: StreamState, sequence: int) -> float:
+        return max(0.0, state.time_s - (await self._sample(sequence)).time_s)
+
+    async def _sample(self, sequence: int) -> _Sample:
+        if sequence not in self._samples:
+            event = await self._transport.after(self._stream, ">", sequence - 1)
+            if event is None:
+                return _Sample(RECORD_BYTES, inf)
+            size = RECORD_BYTES + len(event.subject) + len(event.message_id) + len(event.body)
+            self._samples[sequence] = _Sample(size, event.time_s)
+        return self._samples[sequence]
+
+
+class RetentionWarnings:
+    """Logs an endangered reader at once, again when the danger becomes `URGENT`, and then every `REPEAT_S`."""
+
+    def __init__(self) -> None:
+        self._logged_s: dict[tuple[str, str, bool], float] = {}
+
+    def update(self, log: FilteringBoundLogger, readers: Iterable[EndangeredReader], now_s: float) -> None:
+        """Take the readers that are endangered now."""
+        before, self._logged_s = self._logged_s, {}
+        for reader in readers:
+            key = reader.kind, reader.name, reader.used >= URGENT
+            self._logged_s[key] = self._logged_s.get(key, before.get(key, -inf))
+            if now_s - self._logged_s[key] >= REPEAT_S:
+                self._logged_s[key] = now_s
+                log.warning(
+                    "unhandled events are approaching a limit of their stream",
+                    reader=reader.name,
+                    kind=reader.kind,
+                    used=f"{reader.used:.0%} of {reader.limit}",
+                    remaining=_duration(reader.remaining_s),
+                    remedy=reader.remedy,
+                )

@@ -1,0 +1,195 @@
+"""Nodes warn before the log drops waiting events, and report exactly the events that it has dropped."""
+
+import pytest
+from structlog.testing import capture_logs
+
+from agentbus import Agent, Backoff, Context, Message, Node, StreamLimits, on
+from agentbus.entities import Entity
+from agentbus.messaging._durable import _durable_stream_monitor
+from agentbus.storage import CheckpointedAgent
+from agentbus.testing import Simulation
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
+
+WARNING = "unhandled events are approaching a limit of their stream"
+SMALL = StreamLimits(max_messages=100)
+
+
+class Order(Message, package="retention"):
+    customer: str = ""
+
+
+class Click(Message, package="retention"):
+    data: bytes = b""
+
+
+def billing(failures=0, delay_s=100.0):
+    class Billing(Agent):
+        @on(Order, durable="billing", backoff=Backoff(first_s=delay_s, max_s=delay_s))
+        async def bill(self, order: Order, ctx: Context) -> None:
+            if ctx.delivery.attempt <= failures:
+                raise ConnectionError("The bank does not answer.")
+
+    return Billing()
+
+
+class Totals(CheckpointedAgent):
+    singleton = True
+
+    def snapshot(self):
+        return b""
+
+    def restore(self, state):
+        pass
+
+    @on(Order, durable="sums")
+    async def add(self, order: Order, ctx: Context) -> None:
+        pass
+
+
+class Customers(Entity):
+    state = Order
+
+    @on(Order, key="customer")
+    async def note(self, order: Order, ctx) -> None:
+        pass
+
+
+async def publish(node, orders=0, clicks=0, size=0):
+    for event in [Order(customer="ada")] * orders + [Click(data=bytes(size))] * clicks:
+        await node.publish(event, durable=True)
+
+
+def losses(sim):
+    return [each for each in sim.logs if "dropped" in each["event"] and "at_most" in each]
+
+
+def warnings(logs):
+    return {each["reader"]: each for each in logs if each["event"] == WARNING}
+
+
+@pytest.mark.parametrize("delay_s", [0.1, 100.0])
+@pytest.mark.parametrize("limits", [SMALL, StreamLimits(max_age_s=20.0, duplicate_window_s=1.0)], ids=["count", "age"])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_retry_that_the_log_drops_is_counted_once(delay_s, limits, restarts):
+    async def scenario(sim):
+        shop = await sim.node("shop", durable=limits)
+        await sim.node("a", agents=[billing(10**6, delay_s)], durable=limits)
+        await publish(shop, orders=3)
+        await sim.sleep(1)
+        if restarts:
+            await sim.stop("a")
+        await publish(shop, clicks=100)
+        await sim.sleep(30)
+        for name in ("b", "c"):
+            await sim.node(name, agents=[billing()], durable=limits)
+        assert sum(each["lost"] for each in losses(sim)) == 3
+
+    Simulation(seed=1).run(scenario)
+
+
+@pytest.mark.parametrize("nodes", ["a", "abc"])
+def test_retry_that_any_node_has_handled_is_not_reported(nodes):
+    async def scenario(sim):
+        for name in nodes:
+            node = await sim.node(name, agents=[billing(1, 1.0)], durable=SMALL)
+        await publish(node, orders=7)
+        await sim.sleep(5)
+        await publish(node, clicks=150)
+        await sim.sleep(30)
+        assert not losses(sim)
+
+    Simulation(seed=1).run(scenario)
+
+
+@pytest.mark.parametrize("agent", [Totals, Customers])
+@pytest.mark.parametrize("orders", [0, 1])
+def test_quiet_reader_reports_only_the_gap_of_its_downtime(agent, orders):
+    async def scenario(sim):
+        shop = await sim.node("shop", durable=SMALL)
+        await sim.node("a", agents=[agent()], durable=SMALL)
+        await publish(shop, orders=orders)
+        for _ in range(2):
+            await sim.sleep(3)
+            await publish(shop, clicks=150)
+        await sim.sleep(0 if agent is Totals else 2)
+        await sim.stop("a")
+        await sim.node("b", agents=[agent()], durable=SMALL)
+        await sim.sleep(5)
+        assert not losses(sim)
+
+        await sim.stop("b")
+        await publish(shop, orders=2, clicks=100)
+        await sim.node("c", agents=[agent()], durable=SMALL)
+        await sim.sleep(5)
+        assert [each["at_most"] >= 2 for each in losses(sim)] == [True]
+
+    Simulation(seed=1).run(scenario)
+
+
+@pytest.mark.parametrize("handled", [0, 1])
+def test_singleton_reports_events_that_have_all_expired(handled):
+    async def scenario(sim):
+        shop = await sim.node("shop", durable=StreamLimits(max_age_s=20.0, duplicate_window_s=1.0))
+        await shop.streams.ensure()
+        await sim.node("a", agents=[Totals()])
+        await publish(shop, orders=handled)
+        await sim.sleep(2)
+        await sim.stop("a")
+        await publish(shop, orders=2)
+        await sim.sleep(30)
+        await sim.node("b", agents=[Totals()])
+        await sim.sleep(2)
+        assert [each["at_most"] >= 2 for each in losses(sim)] == [True]
+
+    Simulation(seed=1).run(scenario)
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "warns"), [((200, 0), (6, 100_000), True), ((6, 100_000), (200, 0), False)]
+)
+def test_warning_counts_bytes_instead_of_events(before, after, warns):
+    async def scenario(sim):
+        node = await sim.node("a", agents=[billing(9)], durable=StreamLimits(max_bytes=1 << 20))
+        await publish(node, 0, *before)
+        await publish(node, 1, *after)
+        await sim.sleep(11)
+        assert bool(warnings(sim.logs)) == warns
+
+    Simulation(seed=1).run(scenario)
+
+
+def test_warning_comes_at_half_of_the_age_limit():
+    async def scenario(sim):
+        node = await sim.node("a", agents=[billing(99)], durable=StreamLimits(max_age_s=590.0))
+        await publish(node, orders=1)
+        await sim.sleep(290)
+        assert not warnings(sim.logs)
+        await sim.sleep(30)
+        assert warnings(sim.logs)["billing"]["remaining"] == "4 minutes"
+
+    Simulation(seed=1).run(scenario)
+
+
+async def fill_behind_stopped_readers(shop, make_office):
+    """Fill 60% of a log of 1 MiB while a consumer, a singleton and an entity are down."""
+    async with make_office([billing(), Totals(), Customers()]) as office:
+        await publish(shop, orders=1)
+        await until(lambda: office.agent_statistics("totals").behaviors["add"].handled)
+        await until(lambda: office.agent_statistics("customers").behaviors["note"].handled)
+    await publish(shop, orders=1, clicks=6, size=100_000)
+
+
+@pytest.mark.slow
+async def test_publisher_warns_of_stopped_readers(tmp_path, monkeypatch):
+    monkeypatch.setattr(_durable_stream_monitor, "LOOK_S", 0.2)
+    server, limits = NatsServer(tmp_path).start(), StreamLimits(max_bytes=1 << 20)
+    try:
+        with capture_logs() as logs:
+            async with Node(server.url, durable=limits) as shop:
+                await fill_behind_stopped_readers(shop, lambda agents: Node(server.url, agents=agents, durable=limits))
+                await until(lambda: warnings(logs))
+    finally:
+        server.stop()
+    assert set(warnings(logs)) == {"billing", "totals", "customers"}
+    assert "agentbus durable rm billing" in warnings(logs)["billing"]["remedy"]

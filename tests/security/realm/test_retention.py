@@ -1,0 +1,63 @@
+"""Growth and warnings work with the permissions of ordinary agents, and at sites."""
+
+import pytest
+from structlog.testing import capture_logs
+
+from agentbus import StreamLimits
+from agentbus.messaging._durable import _durable_stream_monitor, _growth_gate, _stream_growth
+from bench._harness.site_network import SiteNetwork
+from bench._harness.waiting import until
+from tests.cli.commands import agentbus
+from tests.runtime.test_retention import fill_behind_stopped_readers, publish, warnings
+
+pytestmark = pytest.mark.slow
+LOG = "agentbus_plant_log"
+
+
+async def test_publisher_waits_for_the_enroller_to_enlarge_the_log(world, monkeypatch):
+    monkeypatch.setattr(_stream_growth, "GROW_AT_BYTES", 1)
+    monkeypatch.setattr(_growth_gate, "CHECK_BYTES", 1)
+    monkeypatch.setattr(_growth_gate, "WAIT_FROM", 1e-9)
+    async with world.enroller(), world.node("shop") as shop:
+        await publish(shop, orders=2)
+        assert (await shop.transport.stream_state(LOG)).limits.max_bytes == 2 << 30
+
+
+async def test_agent_warns_of_stopped_readers_that_it_may_not_list(worlds, monkeypatch):
+    monkeypatch.setattr(_durable_stream_monitor, "LOOK_S", 0.2)
+    world, names = worlds(entities=("customers",)), ("billing", "totals", "customers")
+    with capture_logs() as logs:
+        async with world.enroller(streams=StreamLimits(max_bytes=1 << 20)), world.node("shop") as shop:
+            await fill_behind_stopped_readers(shop, lambda agents: world.node("office", agents, names=names))
+            await until(lambda: warnings(logs))
+    assert set(warnings(logs)) == set(names)
+
+
+async def test_cluster_command_fixes_the_size_and_raises_the_age(world, monkeypatch):
+    monkeypatch.setattr(_stream_growth, "GROW_AT_BYTES", 1)
+    async with world.enroller():
+        ended = await agentbus("cluster", str(world.realm.folder), "--max-bytes", "log=256MiB", "--keep-days", "20")
+        assert "20 days" in ended.err
+    async with world.node("shop") as shop:
+        await publish(shop, orders=1)
+        async with world.enroller():
+            log = (await shop.transport.stream_state(LOG)).limits
+            content = (await shop.transport.stream_state("agentbus_plant_content")).limits
+    assert (log.max_bytes, log.max_age_s) == (256 << 20, 20 * 86400)
+    assert content.max_age_s > log.max_age_s
+
+
+@pytest.mark.parametrize("secure", [False, True])
+async def test_site_starts_with_full_sizes_and_warns_while_it_is_offline(tmp_path, monkeypatch, secure):
+    monkeypatch.setattr("agentbus.messaging._durable._retention.ENDANGERED", 1e-3)
+    async with SiteNetwork(tmp_path, secure=secure, realm="plant") as network:
+        async with network.connection("hub") as hub:
+            assert (await hub.stream_state(LOG)).limits.max_bytes == 2 << 30
+        network.uplinks["north"].cut()
+        with capture_logs() as logs:
+            async with network.node("north", "shop") as shop:
+                for kind in ("out", "log", "content_out", "content"):
+                    assert (await shop.transport.stream_state(f"agentbus_plant_{kind}")).limits.max_bytes == 2 << 30
+                await publish(shop, clicks=5, size=500_000)
+                await until(lambda: warnings(logs))
+    assert "--max-bytes out=SIZE" in warnings(logs)["hub"]["remedy"]
