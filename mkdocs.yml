@@ -56,6 +56,7 @@ nav:
       - guides/lifecycle.md
       - guides/storage.md
       - guides/testing.md
+      - guides/fault-injection.md
       - guides/causes.md
       - guides/middleware.md
       - guides/fastapi.md

@@ -14,7 +14,7 @@ _baseline_blocks = sys.getallocatedblocks()
 
 def collect_earlier_runs() -> None:
     """Run a full collection if the heap has grown enough. Call this between runs, where finalizers affect no seed."""
-    global _baseline_blocks
+    global _baseline_blocks  # noqa: PLW0603 - it describes the heap of the whole process
     if sys.getallocatedblocks() > GROWTH * _baseline_blocks:
         gc.collect()
         _baseline_blocks = sys.getallocatedblocks()

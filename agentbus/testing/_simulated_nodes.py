@@ -111,7 +111,7 @@ class NodeController:
         try:
             await node.start()
         except BaseException:
-            if self.node is node:
+            if self.node is node and not node.has_started:  # A cancellation can come too late to prevent the start.
                 self.resume()
                 self.node = None
                 if self._supervised:

@@ -175,7 +175,10 @@ class SimulatedNode(Node):
         super().__init__(transport=self.wire, name=process.name, **options)
 
     async def start(self, *, timeout_s: float = 10.0) -> None:
-        await self._in_its_process(super().start(timeout_s=timeout_s), "start")
+        await self._in_its_process(self._start_in_process(timeout_s), "start")
+
+    async def _start_in_process(self, timeout_s: float) -> None:
+        await super().start(timeout_s=timeout_s)
         self.has_started = True
 
     async def add(self, agent: Agent, *, name: str | None = None, supervision: Supervision | None = None) -> None:

@@ -28,7 +28,7 @@ MIB, KIB = 1 << 20, 1 << 10
 LATE = re.compile(r"\bupward\.")
 LIMITED = re.compile(r"^Annotated\[((?:int|float)(?: \| None)?), .*\]$")
 BEHAVIORS = ("on", "rpc", "every", "on_start", "on_stop", "lifespan")
-JOINED = frozenset({"Speaker"})
+JOINED = frozenset({"Simulation", "Speaker"})
 """Classes that are shown with what they inherit."""
 INTERNAL_TYPES = re.compile(r"\b(Bus|Port|Inbound)\b")
 """Only agentbus itself can pass an argument of these types, so the reference omits such arguments."""

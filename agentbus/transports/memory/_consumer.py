@@ -73,6 +73,7 @@ class MemoryConsumer:
         self.pulls: deque[PullSubscription] = deque()
         self._next_sequence = 1
         self._delivered = 0
+        self._deliveries = 0
         self._unsettled: dict[int, UnsettledDelivery] = {}
         self._again: dict[int, int] = {}
         self._ready: deque[int] = deque()
@@ -87,6 +88,7 @@ class MemoryConsumer:
         attempts |= {sequence: each.attempt for sequence, each in self._unsettled.items()}
         position.unsettled, position.redelivered = len(attempts), sum(attempt > 1 for attempt in attempts.values())
         position.settled_up_to = min(attempts, default=self._delivered + 1) - 1
+        position.deliveries = self._deliveries
         return position
 
     def dispatch(self, now: float, reachable: Callable[[MemoryConnection], bool]) -> Iterator[UnsettledDelivery]:
@@ -103,6 +105,7 @@ class MemoryConsumer:
             self._set_timer(delivery.deadline, entry.sequence, delivery)
             self.pulls.remove(pull)
             self.pulls.append(pull)
+            self._deliveries += 1
             yield delivery
 
     def settle(self, delivery: UnsettledDelivery, settlement: SettlementKind, delay_s: float, now: float) -> None:
