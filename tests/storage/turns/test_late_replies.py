@@ -1,0 +1,111 @@
+"""A process that has lost its turn starts no further step, however late or stale the broker's replies are."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+
+import pytest
+
+from agentbus import Agent, Context, Node, rpc
+from agentbus.storage.turns import _journal_store
+from agentbus.testing import Simulation
+from examples.climate.v1.climate_pb2 import Reading
+
+
+class Shop(Agent):
+    """Stores a step after one second, and charges `think_s` later."""
+
+    def __init__(self, charges: list[str], think_s: float) -> None:
+        self.charges = charges
+        self.think_s = think_s
+
+    @rpc(Reading, Reading, durable=True)
+    async def sell(self, order: Reading, ctx: Context) -> AsyncIterator[Reading]:
+        yield order
+        await ctx.step("reserve", asyncio.sleep, 1.0)
+        await asyncio.sleep(self.think_s)
+        await ctx.step("charge", self.charges.append, ctx.node)
+
+
+async def order(client: Node) -> None:
+    async with client.stream(Shop.sell, Reading(), to="shop") as reply:
+        await anext(reply)
+
+
+async def start_turn(sim: Simulation, think_s: float = 0.0) -> tuple[list[str], Node]:
+    charges: list[str] = []
+    await sim.node("first", agents=[Shop(charges, think_s)])
+    second = await sim.node("second")
+    await order(second)
+    await second.add(Shop(charges, think_s))
+    return charges, second
+
+
+async def recover(sim: Simulation, charges: list[str]) -> list[str]:
+    await sim.until(lambda: charges)
+    await sim.sleep(0.1)
+    sim.thaw("first")
+    sim.resume("first")
+    sim.reconnect("first")
+    await sim.sleep(20)
+    return charges
+
+
+@pytest.mark.parametrize("fault", [Simulation.freeze, Simulation.pause, Simulation.disconnect])
+def test_late_acknowledgement_does_not_prove_ownership(fault: Callable[[Simulation, str], None]) -> None:
+    async def scenario(sim: Simulation) -> list[str]:
+        charges, _ = await start_turn(sim)
+        await sim.sleep(0.5)
+        sim.at_event("store", lambda: fault(sim, "first"), source="first", subject=".turns.")
+        return await recover(sim, charges)
+
+    assert Simulation().run(scenario) == ["second"]
+
+
+def test_late_reply_to_a_check_does_not_prove_ownership() -> None:
+    async def scenario(sim: Simulation) -> list[str]:
+        charges, _ = await start_turn(sim, think_s=1.0)
+        await sim.sleep(1.5)
+        sim.link("first", delay_s=(0.2, 0.2))
+        await sim.sleep(0.6)
+        sim.freeze("first")
+        return await recover(sim, charges)
+
+    assert Simulation().run(scenario) == ["second"]
+
+
+def test_stale_read_does_not_prove_ownership() -> None:
+    async def scenario(sim: Simulation) -> list[str]:
+        charges, _ = await start_turn(sim, think_s=1.0)
+        await sim.sleep(1.5)
+        sim.pause("first")
+        await sim.until(lambda: charges)
+        sim.storage_faults(stale_read=1.0)
+        return await recover(sim, charges)
+
+    assert [Simulation(seed).run(scenario) for seed in range(3)] == [["second"]] * 3
+
+
+@pytest.mark.parametrize("pause_at_s", [0.5, 1.5])
+def test_removed_journal_does_not_prove_ownership(pause_at_s: float, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_journal_store, "ENDED_S", 60.0)
+
+    async def scenario(sim: Simulation) -> list[str]:
+        charges, second = await start_turn(sim, think_s=1.0)
+        await sim.sleep(pause_at_s)
+        sim.pause("first")
+        sim.disconnect("first")
+        await sim.sleep(100)
+        await order(second)  # The end of this turn removes the journal of the first turn.
+        await sim.sleep(100)
+        return await recover(sim, charges)
+
+    assert Simulation().run(scenario) == ["second", "second"]
+
+
+def test_turn_continues_on_a_link_whose_replies_are_always_late() -> None:
+    async def scenario(sim: Simulation) -> list[str]:
+        charges, _ = await start_turn(sim)
+        sim.link("first", delay_s=(2.5, 2.5))
+        return await recover(sim, charges)
+
+    assert Simulation().run(scenario) == ["first"]
