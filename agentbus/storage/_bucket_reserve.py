@@ -140,13 +140,15 @@ class BucketReserve:
         if size > self.free and not is_exact:  # The writes in flight may only replace values.
             await self._idle.wait()
             await self._read()
-        if size > self.free and not await self._fits_as_replacement(changes):
+        if size > self.free and not await self._may_send_when_full(changes):
             raise StorageFull(
                 f"stream {self._stream} is full, except for the {self.size:,} bytes that are reserved for deletions "
                 "and leases. Delete or purge the keys that are not needed, or raise max_bytes"
             )
 
-    async def _fits_as_replacement(self, changes: Sequence[Put | Delete]) -> bool:
+    async def _may_send_when_full(self, changes: Sequence[Put | Delete]) -> bool:
+        if any(isinstance(change, Put) and len(change.value) >= self._transport.max_payload for change in changes):
+            return True  # The transport raises `PayloadTooLarge`, which more room would not cure.
         # Headers, older revisions and permanent markers add bytes too, so they may use only half of the reserve.
         has_slack = self.free > -self.size / 2
         if all(isinstance(change, Delete) and (has_slack or change.ttl_s) for change in changes):
