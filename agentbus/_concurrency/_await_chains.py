@@ -28,6 +28,11 @@ def await_chains(task: asyncio.Task[Any]) -> Iterator[list[FrameType]]:
     return _chains(task, {task})
 
 
+def suspended_frames(task: asyncio.Task[Any]) -> list[FrameType]:
+    """Return the frames of one task, outermost first."""
+    return [frame for _, frame in _calls(task)]
+
+
 def waits_for_lock(task: asyncio.Task[Any]) -> bool:
     """Return whether a task waits for a lock or a semaphore of asyncio."""
     return any((module_of(each), each.f_code.co_name) == ("asyncio.locks", "acquire") for _, each in _calls(task))
@@ -50,7 +55,7 @@ def _held(task: asyncio.Task[Any]) -> Iterator[Any]:
 
 
 def _chains(task: asyncio.Task[Any], seen: set[asyncio.Task[Any]]) -> Iterator[list[FrameType]]:
-    frames = [frame for _, frame in _calls(task)]
+    frames = suspended_frames(task)
     own = [frame for frame in frames if not module_of(frame).startswith("asyncio.")]
     unseen = (each for each in _awaited_tasks(task, frames) if each not in seen)
     children = list(islice(unseen, MAX_TASKS - len(seen)))

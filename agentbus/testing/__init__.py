@@ -1,6 +1,7 @@
 """Tools for testing agents without a broker and in virtual time, and for testing transports.
 
 * `Simulation` runs nodes on a faulty network in virtual time. See docs/guides/testing.md.
+* `explore` searches for faults that make a simulated scenario fail.
 * `SimulationFailed`, its subclasses and `NotSimulated` are the errors of a simulation.
 * `EventLog` and `Event` record what happened in a simulation.
 * `Cluster` runs real nats-servers that can be killed and restarted. `RealmCluster` does so for a secure realm.
@@ -13,11 +14,13 @@ from importlib import import_module as import_module  # a released name of this 
 from typing import TYPE_CHECKING
 
 from .._support._lazy import lazy_exports
+from ._explore import explore
 from ._nats_cluster import Cluster
 from ._simulated_nodes import NodeOptions
 from ._simulation import Simulation
 from ._simulation_errors import (
     BackgroundFailed,
+    NotDeterministic,
     NotSimulated,
     SimulationDeadlock,
     SimulationFailed,
@@ -44,6 +47,7 @@ __all__ = [
     "Event",
     "EventLog",
     "NodeOptions",
+    "NotDeterministic",
     "NotSimulated",
     "RealmCluster",
     "Simulation",
@@ -54,4 +58,5 @@ __all__ = [
     "TasksLeft",
     "VirtualTimeLoop",
     "check_transport",
+    "explore",
 ]

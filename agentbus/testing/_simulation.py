@@ -12,7 +12,7 @@ import gc
 import random
 from collections import deque
 from collections.abc import Callable, Collection, Coroutine, Generator, Mapping, MutableMapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractAsyncContextManager, contextmanager
 from random import Random
 from typing import Any, NoReturn, TypeVar, Unpack
 
@@ -24,6 +24,9 @@ from ..errors import ConfigurationError
 from ..runtime._node import Node
 from ..transports.memory._connection import BROKER
 from ..transports.memory._transport import MemoryBroker
+from ._chaos import Chaos
+from ._fault_plans import FaultTuple, parse_faults
+from ._garbage import collect_earlier_runs
 from ._simulated_faults import SimulatedFaults
 from ._simulated_nodes import NodeOptions, NodeRegistry, SimulationEnvironment
 from ._simulated_process import outside_processes
@@ -57,6 +60,11 @@ class Simulation(SimulatedFaults):
     Args:
         seed: The seed of all randomness: the network, the nodes, `rng` and the global `random` module.
         limit_s: The limit of virtual time, after which the run fails with `SimulationTimeout`.
+        faults: The faults that `chaos` injects, as `explore` prints them. Each is a tuple ``(at_s, kind, node,
+            for_s)``, whose time counts from the start of the block. An optional fifth item delays the fault until the
+            node reaches a point in its code or traffic, and a sixth item skips that many visits to the point. The
+            node ``"*"`` is whichever node reaches the point. With `faults`, each link and queue group has its own
+            random generator, so the seed gives a different run.
 
     Attributes:
         rng: A random generator for the scenario.
@@ -64,7 +72,7 @@ class Simulation(SimulatedFaults):
         logs: The last 10,000 structlog entries, oldest first. Each has its virtual time in ``at_s``.
     """
 
-    def __init__(self, seed: int = 0, *, limit_s: float = LIMIT_S) -> None:
+    def __init__(self, seed: int = 0, *, limit_s: float = LIMIT_S, faults: Sequence[FaultTuple] | None = None) -> None:
         if limit_s <= 0:
             raise ConfigurationError(f"limit_s={limit_s}: write seconds of virtual time, above 0")
         self.seed = seed
@@ -79,6 +87,10 @@ class Simulation(SimulatedFaults):
         )
         members = NodeRegistry(SimulationEnvironment(broker, self.log, self.now, self._derive))
         super().__init__(broker, members, self.log)
+        self._faults = None if faults is None else parse_faults(faults)
+        self._chaos = Chaos(self, broker, members, self._faults)
+        if faults is not None:
+            self._separate_random_generators()
 
     # -- running ---------------------------------------------------------------------------------------------------
 
@@ -91,6 +103,11 @@ class Simulation(SimulatedFaults):
             SimulationDeadlock, SimulationTimeout, SimulationStalled: The scenario did not end.
             BackgroundFailed, TasksLeft, NotSimulated: Something outside the scenario failed.
         """
+        result = self._run(scenario)
+        self._chaos.check_plan_was_used()
+        return result
+
+    def _run(self, scenario: Callable[[Simulation], Coroutine[Any, Any, T]]) -> T:
         if self._loop is not None:
             raise ConfigurationError("a Simulation runs once. Create a new one, with the same seed to repeat the run.")
         _refuse_inside_a_loop()
@@ -147,19 +164,50 @@ class Simulation(SimulatedFaults):
         failed.__cause__ = cause
         return failed
 
-    def _note_of(self, failure: BaseException, ended_s: float) -> str:
+    def _constructor_call(self) -> str:
         limit = "" if self.limit_s == LIMIT_S else f", limit_s={self.limit_s!r}"
-        again = f"Simulation(seed={self.seed!r}{limit})"
+        faults = "" if self._faults is None else f", faults={self._faults!r}"
+        return f"Simulation(seed={self.seed!r}{limit}{faults})"
+
+    def _note_of(self, failure: BaseException, ended_s: float) -> str:
+        again = self._constructor_call()
         beside = [f"{text}: {cause!r}" for text, cause in self._background if cause is not failure.__cause__]
         beside += [str(breach) for breach in self._running().breaches if breach is not failure]
         warned = [entry for entry in self.logs if entry["level"] in ("warning", "error", "critical")]
         parts: list[tuple[str, list[str]]] = [
+            ("faults:", self._chaos.story),
             ("other failures:", beside[:NOTED]),
             ("warnings and errors logged:", [_log_line(entry) for entry in warned[-NOTED:]]),
             ("last events:", [str(event) for event in self.log.tail(NOTED)]),
         ]
         replay = f"seed={self.seed!r}, at {ended_s:.6f} s of virtual time; to replay it: {again}.run(...)"
         return "\n".join([replay, *("\n  ".join([title, *lines]) for title, lines in parts if lines)])
+
+    def chaos(
+        self, *nodes: str, kinds: Collection[str] | None = None, max_faults: int = 4, settle_s: float = 60.0
+    ) -> AbstractAsyncContextManager[None]:
+        """Inject faults during an ``async with`` block, and let the system recover at its end.
+
+        The faults come from `explore`, from ``faults=``, or else from the seed. They last up to 40 s, and can also
+        begin shortly after the body of the block, while the agents are still working. A node that exits is restarted,
+        as with `supervise`. The block ends when all faults are over, the nodes run again, and `settle_s` has passed.
+
+        Args:
+            nodes: The names of the nodes that may fail. The default is all nodes that exist. A node that was started
+                without agents has only faults of its connection, so the scenario can make calls through it. The
+                broker can fail too, unless `kinds` excludes its faults.
+            kinds: The kinds of faults to generate. The default is all that agentbus promises to survive: ``crash``,
+                ``stop`` and ``pause`` of a process; ``disconnect``, ``partition``, ``freeze`` and ``delay`` of a
+                connection; and ``outage`` and ``election`` of the broker. The other kinds are ``stale_read``,
+                ``power_loss`` and ``clock``.
+            max_faults: The maximum number of faults in a generated plan.
+            settle_s: The virtual seconds for failovers and redeliveries after the last fault.
+
+        Raises:
+            ConfigurationError: A node or kind does not exist, or another block is open.
+            SimulationFailed: A node cannot start again after the faults.
+        """
+        return self._chaos.block(nodes, kinds, max_faults, settle_s, self._derive("chaos"))
 
     # -- members ---------------------------------------------------------------------------------------------------
 
@@ -400,6 +448,7 @@ def isolated(seed: int, on_log: Callable[[LogEntry], None]) -> Generator[None]:
     finalizers have visible effects, such as the task that closes an abandoned async generator. Existing objects are
     frozen during the block, and all objects are unfrozen afterwards.
     """
+    collect_earlier_runs()
     state = random.getstate()
     random.seed(seed)
     collecting = gc.isenabled()

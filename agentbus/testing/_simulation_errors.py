@@ -8,6 +8,7 @@
     |   |-- SimulationTimeout         the limit of virtual time is reached
     |   |-- SimulationStalled         callbacks run forever, and time does not advance
     |   |-- BackgroundFailed          a task or callback raised unnoticed
+    |   |-- NotDeterministic          two runs with the same seed and faults differ
     |   `-- TasksLeft                 tasks that outlive the scenario and its nodes
     `-- NotSimulated                threads, sockets and processes, which are not virtual
 """
@@ -41,6 +42,10 @@ class BackgroundFailed(SimulationFailed):
 
     The first such exception is the ``__cause__`` of this error.
     """
+
+
+class NotDeterministic(SimulationFailed):
+    """Two runs of `explore` with the same seed and faults differed. The error message shows the first difference."""
 
 
 class TasksLeft(SimulationFailed):

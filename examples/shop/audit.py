@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -28,7 +27,7 @@ class Books:
 
 async def read_books(node: Node, purchases: Sequence[Purchase]) -> Books:
     """Wait until the orders have ended, and then read the accounts. A request sees all events that precede it."""
-    deadline_s = time.monotonic() + PATIENCE_S
+    deadline_s = asyncio.get_running_loop().time() + PATIENCE_S
     orders = {each.order: await _final_state(node, each.order, deadline_s) for each in purchases}
     accounts = {key: await node.request(Lookup(key=key), Account, to="accounts") for key in ACCOUNTS}
     return Books(orders, {key: account.cents for key, account in accounts.items()})
@@ -37,7 +36,7 @@ async def read_books(node: Node, purchases: Sequence[Purchase]) -> Books:
 async def _final_state(node: Node, key: str, deadline_s: float) -> Order:
     while True:
         order = await node.request(Lookup(key=key), Order, to="orders", timeout_s=PATIENCE_S)
-        if order.status not in ("open", "paid") or time.monotonic() > deadline_s:
+        if order.status not in ("open", "paid") or asyncio.get_running_loop().time() > deadline_s:
             return order
         await asyncio.sleep(0.2)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-import time
 from dataclasses import dataclass
 
 from agentbus import Node
@@ -30,13 +29,13 @@ class Purchase:
 async def buy(node: Node, order: str, delay_s: float | None) -> Purchase:
     """Place an order, and pay after a delay."""
     customer, cents = random.choice(CUSTOMERS), random.randint(1000, 5000)
-    started_s = time.monotonic()
+    started_s = asyncio.get_running_loop().time()
     await node.publish(Placed(order=order, km=random.randint(1, 25)), durable=True)
     if delay_s is None:
         return Purchase(order, customer, cents, in_time=False)
     await asyncio.sleep(delay_s)
     await node.publish(Paid(order=order, customer=customer, cents=cents), durable=True)
-    if time.monotonic() - started_s < PAY_WITHIN_S:
+    if asyncio.get_running_loop().time() - started_s < PAY_WITHIN_S:
         return Purchase(order, customer, cents, in_time=True)
     return Purchase(order, customer, cents, in_time=False if delay_s > PAY_WITHIN_S else None)
 

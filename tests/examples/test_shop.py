@@ -7,9 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from agentbus.testing import explore
 from examples.shop.agents import Order
 from examples.shop.audit import Books, report
 from examples.shop.customers import Purchase
+from examples.shop.test_books import shopping
 from tests.examples.programs import processes_with, run
 
 DELIVERED, CANCELLED = Order(status="delivered", courier="van", fee=100), Order(status="cancelled")
@@ -25,6 +27,11 @@ def test_books_are_exact_after_kills_a_freeze_and_an_outage(tmp_path: Path) -> N
     assert re.search(r"delivered \d\d+ orders, and cancelled \d\d+", done.out)
     assert re.search(r"van [1-9]\d+, taxi [1-9]\d+, bike [1-9]\d+", done.out)
     assert not processes_with(str(tmp_path / "tmp"))
+
+
+@pytest.mark.slow
+def test_books_are_exact_after_generated_faults() -> None:
+    explore(shopping, runs=5)
 
 
 @pytest.mark.parametrize(

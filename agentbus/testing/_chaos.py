@@ -1,0 +1,196 @@
+"""Injects a plan of faults during a block of a scenario, and lets the system recover afterwards."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncGenerator, Collection, Generator, Sequence
+from contextlib import asynccontextmanager, contextmanager
+from math import floor, inf
+from random import Random
+from types import FrameType
+
+from .._concurrency._tasks import cancel
+from ..errors import ConfigurationError
+from ..transports.memory._connection import BROKER
+from ..transports.memory._transport import MemoryBroker
+from ._fault_kinds import DEFAULT_KINDS, KINDS, FaultInjector, check_kind
+from ._fault_plans import ANY_NODE, PlannedFault, Planner, Profile
+from ._fault_points import PointDetector, describe_point
+from ._simulated_faults import SimulatedFaults
+from ._simulated_nodes import NodeRegistry
+from ._simulated_process import outside_processes
+from ._simulation_errors import SimulationFailed
+from ._virtual_time import VirtualTimeLoop
+
+TAIL_S = 10.0
+"""Faults can begin this long after the body of a block or another fault, because the agents may still be working."""
+RESTART_S = 300.0
+"""The time in which all nodes must be running again after the last fault."""
+INSTANT_S = 1e-6
+"""A timer of this length fires when the nodes have done all that they can do without waiting."""
+
+
+class Chaos:
+    """The faults of one simulation. Each chaos block runs the whole plan, as far as it concerns the block's nodes.
+
+    Attributes:
+        plan: The faults to inject. If it is None, the first block generates them.
+        profile: The observations from which `explore` generates further plans.
+        injected: The faults that have happened. A fault does not happen if its node never reaches its point.
+        story: The lines that describe those faults.
+    """
+
+    def __init__(
+        self, sim: SimulatedFaults, broker: MemoryBroker, members: NodeRegistry, plan: list[PlannedFault] | None
+    ) -> None:
+        self.plan = plan
+        self.profile = Profile()
+        self.injected: list[PlannedFault] = []
+        self.story: list[str] = []
+        self._sim = sim
+        self._members = members
+        self._injector = FaultInjector(sim, broker, members)
+        # The remaining fields belong to the open block.
+        self._targets: dict[str, Sequence[str]] = {}  # the permitted kinds by node, which is empty outside a block
+        self._began_s = 0.0
+        self._armed: list[PlannedFault] = []  # the faults that wait for their points
+        self._passes = Counter[PlannedFault]()  # how often each of them has seen its point
+        self._timers: list[asyncio.TimerHandle] = []
+
+    @asynccontextmanager
+    async def block(
+        self, nodes: Sequence[str], kinds: Collection[str] | None, max_faults: int, settle_s: float, rng: Random
+    ) -> AsyncGenerator[None]:
+        """See `Simulation.chaos`."""
+        if self._targets:
+            raise ConfigurationError("another chaos block is still open. Pass all nodes to one call of sim.chaos.")
+        if type(max_faults) is not int or max_faults < 1:
+            raise ConfigurationError(f"max_faults={max_faults!r} is invalid. Write a whole number of at least 1.")
+        if not 0 <= settle_s < inf:
+            raise ConfigurationError(f"settle_s={settle_s!r} is invalid. Write a finite number of seconds from 0.")
+        targets = self._choose_targets(nodes, DEFAULT_KINDS if kinds is None else kinds)
+        self.profile.kinds |= targets
+        self.profile.max_faults = max(self.profile.max_faults, max_faults)
+        if self.plan is None:
+            self.plan = Planner(Profile(targets, max_faults, TAIL_S)).plan(rng)
+        plan = [fault for fault in self.plan if fault.node in (*targets, BROKER, ANY_NODE)]
+        for member in self._members:
+            if member.hosts_agents and member.node is not None:
+                member.supervise()
+        async with self._injector.active:
+            with self._injecting(targets, plan):
+                yield
+                self.profile.duration_s = max(self.profile.duration_s, self._elapsed_s())
+                await self._finish(plan)
+        await self._wait_for_restarts()
+        await asyncio.sleep(settle_s)
+
+    def check_plan_was_used(self) -> None:
+        """Raise `ConfigurationError` if no block could have injected a fault, so that a typo does not pass a test."""
+        for fault in self.plan or ():
+            if not self.profile.kinds or fault.node not in (*self.profile.kinds, BROKER, ANY_NODE):
+                raise ConfigurationError(
+                    f"the fault {fault!r} was not injected, because no chaos block covers {fault.node!r}. "
+                    "Check the name, and put the scenario's work inside `async with sim.chaos():`."
+                )
+
+    def _choose_targets(self, nodes: Sequence[str], kinds: Collection[str]) -> dict[str, Sequence[str]]:
+        if isinstance(kinds, str):
+            raise ConfigurationError(f"kinds={kinds!r} is a string. Write kinds=[{kinds!r}].")
+        if any(type(name) is not str for name in nodes):
+            raise ConfigurationError("sim.chaos takes the names of nodes. Write, for example, sim.chaos('a', 'b').")
+        for kind in kinds:
+            check_kind(kind)
+        targets: dict[str, Sequence[str]] = {}
+        for name in nodes or [member.name for member in self._members]:
+            scopes = ["broker"] if name == BROKER else ["broker", "connection"]
+            # The scenario makes its calls through the nodes without agents, and could not use them after a restart.
+            if name != BROKER and self._members.get(name).hosts_agents:
+                scopes.append("process")
+            if permitted := [kind for kind in KINDS if kind in kinds and KINDS[kind].scope in scopes]:
+                targets[name] = permitted
+        if not targets:
+            raise ConfigurationError(
+                "sim.chaos has no fault that it could inject. Start the nodes with `await sim.node(name, agents=...)` "
+                "before the block, and permit at least one kind of fault."
+            )
+        return targets
+
+    @contextmanager
+    def _injecting(self, targets: dict[str, Sequence[str]], plan: Sequence[PlannedFault]) -> Generator[None]:
+        loop = asyncio.get_running_loop()
+        assert isinstance(loop, VirtualTimeLoop)
+        self._targets = targets
+        self._began_s = loop.time()
+        self._armed = [fault for fault in plan if fault.point]
+        self._passes.clear()
+        self._timers = [
+            loop.call_later(fault.at_s, self._inject, fault, fault.node) for fault in plan if not fault.point
+        ]
+        detector = PointDetector(self._reached)
+        loop.on_step = detector.on_step
+        self._sim.log.listeners.append(detector.on_event)
+        try:
+            yield
+        finally:
+            self._sim.log.listeners.remove(detector.on_event)
+            loop.on_step = None
+            cancel(*self._timers)
+            self._targets = {}
+
+    def _reached(self, node: str, point: str, frames: Sequence[FrameType]) -> None:
+        if node not in self._targets:
+            return
+        elapsed_s = floor(self._elapsed_s() * 1000 + INSTANT_S) / 1000
+        self.profile.visits.setdefault((point, node), []).append(elapsed_s)
+        for fault in [each for each in self._armed if each.point == point and each.at_s <= elapsed_s]:
+            if fault.node != node and not (fault.node == ANY_NODE and fault.kind in self._targets[node]):
+                continue
+            self._passes[fault] += 1
+            if self._passes[fault] <= fault.skip:
+                continue
+            self._armed.remove(fault)
+            details = describe_point(node, point, frames)
+            if frames:
+                self._inject(fault, node, details)
+            else:
+                self._injector.hold_traffic(node, "point")
+                self._injector.active.spawn(
+                    self._inject_soon(fault, node, details), "chaos", context=outside_processes()
+                )
+
+    async def _inject_soon(self, fault: PlannedFault, node: str, details: Sequence[str]) -> None:
+        """Let the node work while its traffic is held, so that an effect happens but its acknowledgement is lost."""
+        await asyncio.sleep(INSTANT_S)
+        self._inject(fault, node, details)
+        self._injector.release_traffic(node, "point")
+
+    def _inject(self, fault: PlannedFault, node: str, details: Sequence[str] = ()) -> None:
+        if self._injector.inject(fault.kind, node, fault.for_s):
+            sentence = KINDS[fault.kind].story.format(node=node, time=f"{fault.for_s:g} s")
+            self._sim.log.record("note", "chaos", reason=sentence)
+            self.injected.append(fault)
+            self.story.append(f"At {asyncio.get_running_loop().time():.3f} s, {sentence}")
+            self.story += [f"  {line}" for line in details]
+
+    async def _finish(self, plan: Sequence[PlannedFault]) -> None:
+        """Wait until each fault has had its chance to begin, and until all have ended."""
+        await asyncio.sleep(max([0.0, *(fault.at_s - self._elapsed_s() for fault in plan)]) + TAIL_S)
+        while active := list(self._injector.active):
+            await asyncio.wait(active)
+            if self._armed:
+                await asyncio.sleep(TAIL_S)
+
+    async def _wait_for_restarts(self) -> None:
+        deadline_s = self._elapsed_s() + RESTART_S
+        while late := [member.name for member in self._members if member.is_restarting]:
+            if self._elapsed_s() > deadline_s:
+                raise SimulationFailed(
+                    f"the node {late[0]!r} has not started again within {RESTART_S:g} s of the last fault. "
+                    "Replay the run to see the errors of its agents."
+                )
+            await asyncio.sleep(0.5)
+
+    def _elapsed_s(self) -> float:
+        return asyncio.get_running_loop().time() - self._began_s
