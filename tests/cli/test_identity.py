@@ -248,7 +248,7 @@ def test_the_servers_of_a_realm_move(
 def test_rotating_changes_the_key_that_issues(realm: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     before = RealmFolder(realm).public.roles["agent"]
     assert main(["realm", "rotate", realm, "agent", "--no-push"]) == 0
-    assert "until a node renews its identity" in capsys.readouterr().err
+    assert "check that no node is behind" in capsys.readouterr().err
     after = RealmFolder(realm).public.roles["agent"]
     assert after[1:] == before[:1]
     assert main(["realm", "rotate", realm, "agent", "--cut", "--no-push"]) == 0

@@ -36,6 +36,7 @@ from .._encoding._inbound_message import header
 from .._encoding._serialization import ReturnedEvent
 from .._pipeline._large_message_receiver import LargeJob
 from .._ports._sending_port import Port
+from ._distrusted_letters import checked_return
 from ._durable_streams import (
     DEAD_ATTEMPTS,
     DEAD_BEHAVIOR,
@@ -256,15 +257,17 @@ class DeadLetters:
             letter = replace(letter, body=event.body, headers=event.headers or {})
         return letter
 
-    async def retry(self, number: int, *, durable: str = "") -> None:
+    async def retry(self, number: int, *, durable: str = "", accept: bool = False) -> None:
         """Deliver the event again, only to the durable name that gave up on it, and then drop the letter.
 
         Args:
             number: The letter's number.
             durable: The durable name to deliver to, if the letter records none.
+            accept: Whether to deliver the event even if its key has been cut or revoked, so that it could be forged.
 
         Raises:
             ConfigurationError: The letter does not exist, or its durable name is unknown.
+            Refused: The receivers would refuse the event's signature again. The letter is kept.
             StorageFailed, NotConnected, Unauthorized.
         """
         letter = await self.show(number)
@@ -281,17 +284,18 @@ class DeadLetters:
         if _is_foreign(letter.body) and MESSAGE_ID not in letter.headers:
             event.headers[MESSAGE_ID] = str(letter.sequence)  # keeps the id of `Inbound.stored_id`
         bus = self._port.bus
+        event = checked_return(bus.reading, number, event, accept=accept)
         if found := (await self._found(number))[2]:
             await self._asked(give_back(bus, self._streams, found))
         where = bus.subjects.durable(RETURNED, consumer)
         try:
             await self._port.store(where, event, 0, "", storage_timeout_s(bus.transport))
         except PayloadTooLarge:
-            half = len(letter.body) // 2
+            half = len(event.body) // 2
             identity = unguessable_id(f"returned:{bus.node}:{bus.epoch:x}:{number}")
             rest = bus.subjects.durable(REST_TYPE)
-            stored = await bus.transport.store(rest, letter.body[half:], message_id=identity, headers={})
-            event.body, event.rest = letter.body[:half], stored.sequence
+            stored = await bus.transport.store(rest, event.body[half:], message_id=identity, headers={})
+            event.body, event.rest = event.body[:half], stored.sequence
             await self._port.store(where, event, 0, "", storage_timeout_s(bus.transport))
         await self.drop(number)  # last, so that an earlier failure does not lose the event
 

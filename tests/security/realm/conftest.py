@@ -11,6 +11,12 @@ import pytest
 from bench._harness.realm_servers import World, Worlds
 
 
+@pytest.fixture(autouse=True)
+def private_home(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nodes store the rotations and revocations that they receive."""
+    monkeypatch.setenv("AGENTBUS_HOME", str(tmp_path_factory.mktemp("home")))
+
+
 @pytest.fixture
 def worlds(tmp_path: Path) -> Iterator[Worlds]:
     """Makes realms, their servers started; ended with the test."""

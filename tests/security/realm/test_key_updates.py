@@ -33,8 +33,7 @@ from tests.cli.commands import agentbus
 
 
 @pytest.fixture(autouse=True)
-def quick(tmp_path, monkeypatch):
-    monkeypatch.setenv("AGENTBUS_HOME", str(tmp_path / "home"))
+def quick(monkeypatch):
     monkeypatch.setattr(_key_updates, "POLL_S", 0.2)
     monkeypatch.setattr(_key_updates, "START_S", 30.0)
     monkeypatch.setattr(_enrolment_renewal, "ROTATION_S", (0.1, 0.2))
