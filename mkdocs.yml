@@ -99,6 +99,7 @@ nav:
       - guides/alerts.md
       - guides/troubleshooting.md
       - guides/dashboard.md
+      - guides/capacity.md
       - guides/backup.md
       - guides/operating-entities.md
       - upgrading.md

@@ -55,16 +55,24 @@ class BucketReserve:
 
     Args:
         last_entry: Returns the last write of a key.
+        refused: Called with the last key of each refused write, and the error.
 
     Attributes:
         size: The size of the reserve, or 0 if it is unknown or the bucket has no limit.
         free: The estimated room outside the reserve, which is negative while the reserve is in use.
     """
 
-    def __init__(self, transport: Transport, stream: str, last_entry: Callable[[str], Awaitable[Entry | None]]) -> None:
+    def __init__(
+        self,
+        transport: Transport,
+        stream: str,
+        last_entry: Callable[[str], Awaitable[Entry | None]],
+        refused: Callable[[str, StorageFull], None],
+    ) -> None:
         self._transport = transport
         self._stream = stream
         self._last_entry = last_entry
+        self._refused = refused
         self._queue = asyncio.Lock()  # keeps concurrent writes in the order of their calls
         self._read_s = -inf
         self._blind_until_s = -inf
@@ -141,10 +149,12 @@ class BucketReserve:
             await self._idle.wait()
             await self._read()
         if size > self.free and not await self._may_send_when_full(changes):
-            raise StorageFull(
+            error = StorageFull(
                 f"stream {self._stream} is full, except for the {self.size:,} bytes that are reserved for deletions "
                 "and leases. Delete or purge the keys that are not needed, or raise max_bytes"
             )
+            self._refused(changes[-1].key, error)
+            raise error
 
     async def _may_send_when_full(self, changes: Sequence[Put | Delete]) -> bool:
         if any(isinstance(change, Put) and len(change.value) >= self._transport.max_payload for change in changes):

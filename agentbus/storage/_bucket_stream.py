@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Sequence
 
 from .._support._subjects import check_subject
-from ..errors import SubjectError
+from ..errors import StorageFull, SubjectError
 from ..transports._interface import StoredMessage, Transport, Write, last_confirmed
 from ..transports._stream_specs import MARKER
 from ._bucket_reserve import BucketReserve
@@ -36,7 +36,7 @@ class BucketStream:
     def __init__(self, transport: Transport, bucket: str, timeout_s: float, new_id: Callable[[], str]) -> None:
         self.name = f"KV_{bucket}"
         self.timeout_s = timeout_s
-        self.reserve = BucketReserve(transport, self.name, self._last_entry)
+        self.reserve = BucketReserve(transport, self.name, self._last_entry, self._count_refusal)
         self._transport = transport
         self._prefix = f"$KV.{bucket}."
         self._new_id = new_id
@@ -81,6 +81,11 @@ class BucketStream:
     async def _last_entry(self, key: str) -> Entry | None:
         found = await self.latest(key, confirmed=False)
         return None if found is None else found.entry
+
+    def _count_refusal(self, key: str, error: StorageFull) -> None:
+        """Let the transport's statistics count a write that was not sent, as if the broker had refused it."""
+        if (write_failed := getattr(self._transport, "_write_failed", None)) is not None:
+            write_failed(self.subject(key), error)
 
     def entry(self, message: StoredMessage) -> Entry:
         """Convert a message of the stream."""

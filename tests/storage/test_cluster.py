@@ -10,6 +10,7 @@ from structlog.testing import capture_logs
 from agentbus import Node
 from agentbus.errors import Conflict, StorageFailed, StorageFull
 from agentbus.storage import Bucket
+from agentbus.storage._bucket_reserve import using_reserve
 from agentbus.testing import Cluster
 from agentbus.transports.nats import NatsTransport
 from agentbus.transports.nats._quorum import Leadership
@@ -78,7 +79,8 @@ async def test_a_deposed_leader_confirms_nothing_and_reports_no_conflict():
     async with Cluster(3, partitions=True) as cluster, Node(cluster.url_of(1)) as far:
         there = await Bucket.open(far.transport, "seats", max_bytes=4000)
         await there.put("a", b"Ada")
-        await there.put("filler", bytes(3500))
+        with using_reserve():
+            await there.put("filler", bytes(3500))
         with pytest.raises(StorageFull):
             await there.put("more", bytes(500))
         # The second connection may not purge, like an agent with an identity.

@@ -156,6 +156,7 @@ def test_a_holder_that_can_read_but_not_write_stops_being_sure():
 def test_a_lease_counts_from_the_time_at_which_its_write_was_sent():
     async def scenario(sim):
         bucket = await Bucket.open((await sim.node("a")).transport, "leases")
+        await bucket.put("first", b"")  # The first write also reads the bucket's size.
         sim.link(delay_s=(0.4, 0.4))
         async with Leases(bucket, Holder(name="a", epoch=1)) as leases:
             lease = await leases.acquire("till")

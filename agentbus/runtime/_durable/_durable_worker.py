@@ -345,9 +345,6 @@ class DurableWorker(BehaviorWorker):
         except SchemaMismatch as error:
             await self._give_up(job, error, 0)
             return
-        if self._refused_letters and (refused := self._refused_letters.pop(known, None)):
-            await self._give_up(job, *refused)
-            return
         # The attempt is counted before its handler starts. The module docstring explains why.
         attempts = _FIRST
         attempt = self._first
@@ -457,6 +454,9 @@ class DurableWorker(BehaviorWorker):
 
     async def _next_attempt(self, job: Job) -> tuple[Attempts, int] | None:
         """Stores the attempt that starts now, and returns it with its number. Returns None if the job was settled."""
+        if refused := self._refused_letters.pop(identity_of(job), None):
+            await self._give_up(job, *refused)
+            return None
         before: Attempts | None = None
         try:
             before = await self._in_order(partial(self._log.of, job, self.on_spec.max_deliver))

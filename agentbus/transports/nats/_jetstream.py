@@ -219,7 +219,14 @@ class JetStream:
         changed = {**found, **needed_changes(spec, found)}
         if self.restricted:
             changed = without_rollups(changed)
-        if changed != found:
+        if changed != found and changed == {**found, "discard": "new"}:
+            # The dead letters of an older release drop the oldest, and its permissions may not allow an update.
+            what = f"stream {spec.name!r} drops its oldest messages when it is full"
+            try:
+                await self.api_if_permitted(f"STREAM.UPDATE.{spec.name}", changed, what, deadline)
+            except Unauthorized:
+                self.wire.note("stream", f"{what}. Run: nats stream edit {spec.name} --discard new")
+        elif changed != found:
             await self.api(
                 f"STREAM.UPDATE.{spec.name}", changed, f"stream {spec.name!r} could not be changed", deadline
             )

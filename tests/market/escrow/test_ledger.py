@@ -27,6 +27,7 @@ from agentbus.market.escrow import Audit, HoldState
 from agentbus.market.escrow._codec import EscrowAnswer, EscrowQuery, EscrowReply, EscrowRequest
 from agentbus.membership import Membership, local
 from agentbus.storage import Bucket
+from agentbus.storage._bucket_reserve import using_reserve
 from agentbus.testing import Simulation
 
 ISSUER = "bank"
@@ -447,7 +448,7 @@ def test_a_full_ledger_that_starts_again_with_too_little_room_says_so() -> None:
         late_node = await sim.node("late")
         bucket = await Bucket.open(late_node.transport, "escrow-escrow", realm="default", max_bytes=20_000)
         for size in (1_000, 100, 10, 1):
-            with suppress(StorageFull):
+            with suppress(StorageFull), using_reserve():
                 for number in range(1_000):
                     await bucket.put(f"filler.{size}-{number}", bytes(size))
         name = "two-whose-lease-takes-more-room"
