@@ -54,7 +54,8 @@ async def time_of_a_write(transport: NatsTransport, subject: str) -> float:
         return asyncio.get_running_loop().time() - began_s
 
     round_trip_s = min([await timed(0) for _ in range(3)])
-    return (await timed(FEW) - round_trip_s) / FEW
+    # One delay on a busy machine must not look like a slow disk, because small blocks are slow for a large log.
+    return (min([await timed(FEW) for _ in range(3)]) - round_trip_s) / FEW
 
 
 async def upload(

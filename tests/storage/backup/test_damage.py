@@ -43,7 +43,7 @@ async def test_backup_of_a_damaged_single_server_fails_or_warns_and_so_does_its_
     assert file.read_bytes() == good
     (warning,) = await restore(new.url, file.with_name("realm.backup.incomplete"))
     assert "lacks at least 1 of its messages" in warning
-    assert (await streams_of(new.url, "events"))["agentbus_events_log"]["state"]["messages"] == 39
+    assert (await streams_of(new.url, "events"))["agentbus_events_log"]["state"]["last_seq"] == 40
 
 
 @pytest.mark.timeout(300)
