@@ -1,6 +1,6 @@
 """Key rotation under load, and the time until every node refuses a revoked or cut key.
 
-Run ``python -m bench.rotation``. It takes about four minutes. The realm has three machines and a site, which are real
+Run ``python -m bench.rotation``. It takes a few minutes. The realm has three machines and a site, which are real
 nats-servers on loopback. The enrollers and the nodes share one process, and the operator's commands are subprocesses.
 
 A node at the hub and a node at the site each publish up to 20 durable events a second, and send as many requests to
@@ -20,7 +20,7 @@ import io
 import os
 import sys
 import tempfile
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AsyncExitStack, redirect_stdout, suppress
 from functools import partial
 from itertools import count
@@ -141,7 +141,7 @@ class Load:
         began_s = monotonic()
         while True:
             try:
-                await node.request(Order(), Order, to=f"shop-{place}", timeout_s=2.0)
+                await node.request(Order(number=0), Order, to=f"shop-{place}", timeout_s=2.0)
             except AgentBusError:
                 self.failed += 1
                 await asyncio.sleep(PAUSE_S)
@@ -173,11 +173,17 @@ async def rotate_and_join(realm: Deployment, load: Load, nodes: AsyncExitStack, 
 
 
 async def time_refusal(
-    signer: Credentials, courier: Node, listeners: dict[Identity, Listener], withdraw: Callable[[], Awaitable[object]]
+    signer: Credentials,
+    courier: Node,
+    listeners: dict[Identity, Listener],
+    withdraw: Callable[[], Coroutine[None, None, object]],
 ) -> float:
+    def forward(subject: str, body: bytes, reply: str, headers: object) -> None:
+        courier.transport.send(subject, body)
+
     name = signer.enrolled.node
     async with Node("memory://", realm="plant", name=name, guard=Identity(signer).guard) as outside:
-        outside.transport.subscribe("plant.ev.>", lambda subject, body, *_: courier.transport.send(subject, body))
+        outside.transport.subscribe("plant.ev.>", forward)
         async with background(repeat(partial(outside.publish, Forwarded())), "forwarded events"):
             await poll_until(lambda: all(name in each.senders for each in listeners.values()))
             before = {each: each.guard.counters.strangers for each in listeners}
