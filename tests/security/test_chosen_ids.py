@@ -214,7 +214,8 @@ async def test_event_ids_work_without_the_permission_to_read_the_log(tmp_path):
     denied = {"publish": {"deny": ["$JS.API.STREAM.MSG.GET.>", "$JS.API.DIRECT.>", "$JS.API.CONSUMER.>"]}}
     users = [{"user": "web", "password": "secret", "permissions": denied}]
     server = NatsServer(tmp_path, extra=f"authorization: {json.dumps({'users': users})}\nno_auth_user: web")
-    async with server, AsyncExitStack() as stack:
+    async with AsyncExitStack() as stack:
+        stack.callback(server.start().stop)
         office = Office(lambda name, agents: stack.enter_async_context(Node(server.url, name=name, agents=agents)))
         node = await office.start_node("office", [office.front])
         anna = await office.context("web", ANNA)

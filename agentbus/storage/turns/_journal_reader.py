@@ -214,7 +214,7 @@ class FollowedAnswer(Answer[R]):
     async def _open(self) -> None:
         self._bucket = await self._port.bus.shared(JournalStore).bucket()
 
-    async def _next(self, bucket: Bucket) -> R | None:
+    async def _next_part(self, bucket: Bucket) -> R | None:
         if self._parts is None:
             self._parts = await self._open_journal(bucket)
         return await self._parts.next()
@@ -241,7 +241,7 @@ class FollowedAnswer(Answer[R]):
     async def __anext__(self) -> R:
         if self._bucket is None:
             raise Closed(f"a streaming reply must be read within its block. Write `{self._written}`")
-        part = await in_loop(self._port, partial(self._next, self._bucket))
+        part = await in_loop(self._port, partial(self._next_part, self._bucket))
         if part is None:
             raise StopAsyncIteration
         return part
