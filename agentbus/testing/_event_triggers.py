@@ -55,6 +55,8 @@ class EventTriggers:
 
     def observe(self, event: Event) -> None:
         """Schedule the actions of the triggers that match an event."""
+        if not self._armed:
+            return
         for trigger in tuple(self._armed):
             if matches(event, trigger.kind, trigger.source, trigger.target, trigger.subject):
                 del self._armed[trigger]

@@ -13,6 +13,10 @@ from typing import Any
 
 from ._simulated_process import Process, ProcessState, process_of
 
+# These lookups are slow, and every callback of a simulation needs them.
+_RUNNING = ProcessState.RUNNING
+_popleft = deque[asyncio.Handle].popleft
+
 
 class ReadyQueue(deque[asyncio.Handle]):
     """Holds back the callbacks of paused processes, and drops the timers of crashed processes.
@@ -36,11 +40,11 @@ class ReadyQueue(deque[asyncio.Handle]):
         self._skipped.cancel()
 
     def popleft(self) -> asyncio.Handle:
-        handle: Any = super().popleft()
+        handle: Any = _popleft(self)
         process = process_of(handle._context)
         if process is None or handle._cancelled:
             return handle
-        if process.state is ProcessState.RUNNING:
+        if process.state is _RUNNING:
             return self._before_callback(handle)
         if process.state is ProcessState.PAUSED:
             process.held.append(handle)

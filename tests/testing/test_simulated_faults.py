@@ -207,6 +207,16 @@ def test_late_acknowledgement_completes_a_write(delay_s: float) -> None:
     Simulation().run(scenario)
 
 
+def test_write_during_a_freeze_gets_the_reply_to_its_last_attempt() -> None:
+    async def scenario(sim: Simulation) -> None:
+        transport = await connection(sim)
+        sim.freeze("a")
+        asyncio.get_running_loop().call_later(1.5, sim.thaw, "a")
+        assert (await transport.store("orders.tea", b"", message_id="1")).duplicate
+
+    Simulation().run(scenario)
+
+
 @pytest.mark.parametrize("direction", ["link", "uplink"])
 def test_follower_whose_creation_has_failed_receives_nothing(direction: str) -> None:
     async def scenario(sim: Simulation) -> list[Any]:
@@ -328,7 +338,7 @@ async def overlapping_faults(sim: Simulation) -> None:
     await sim.until(lambda: len(set(seen) - {"stopped"}) == 6, every_s=1, timeout_s=300)
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", [*range(4), 279])  # The last seed supervises a node during its stop.
 def test_overlapping_faults_end_and_replay(seed: int) -> None:
     first, second = Simulation(seed), Simulation(seed)
     first.run(overlapping_faults)

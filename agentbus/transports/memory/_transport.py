@@ -346,6 +346,8 @@ class MemoryTransport:
                 return await self._ask(operate, left_s, what, loss=True, reply=reply, size=size)
             except NotConnected as error:
                 reason = str(error)
+                if "freeze" in self._link.holds:  # The thaw answers all attempts, and released seeds use the last one.
+                    reply = PendingReply()
                 if self._exchange.uplinks.is_busy(self._link):  # Back off as on NATS, or retries would fill the uplink.
                     try_s *= 2
                 if isinstance(error, Undecided):

@@ -67,7 +67,7 @@ def test_late_reply_to_a_check_does_not_prove_ownership() -> None:
         await sim.sleep(1.5)
         sim.link("first", delay_s=(0.2, 0.2))
         await sim.sleep(0.6)
-        sim.freeze("first")
+        sim.pause("first")
         return await recover(sim, charges)
 
     assert Simulation().run(scenario) == ["second"]
