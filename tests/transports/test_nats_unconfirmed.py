@@ -101,3 +101,14 @@ def test_a_busy_link_is_confirmed_several_times_a_second() -> None:
             assert transport.unconfirmed == 0
 
     run_on_loopback(work())
+
+
+async def test_new_counter_ignores_what_was_confirmed_under_the_previous_one(nats_server, connect):
+    transport = await connect(nats_server.url)
+    transport.send("a", b"")
+    await transport.flush()
+    pending = transport._links.link.ping()
+    transport.count_by(lambda: 0)
+    await pending
+    await transport.close()
+    assert transport.unconfirmed == 0

@@ -235,6 +235,12 @@ class NatsConnection(asyncio.Protocol):
         if not self.alive:
             raise NotConnected(f"the link to {self.where} was lost: {self._error}")
 
+    def count_by(self, sent: Callable[[], int]) -> None:
+        """Replace the counter `sent`, and forget the values of the previous counter."""
+        self.sent = sent
+        self.confirmed = sent()
+        self._pings = deque((answered, asked_s, 0) for answered, asked_s, _ in self._pings)
+
     def ping(self) -> asyncio.Future[None]:
         """Send a PING, and return a future for the PONG. It fails with `NotConnected` if the connection is lost."""
         answered: asyncio.Future[None] = self._loop.create_future()

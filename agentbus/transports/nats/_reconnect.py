@@ -424,7 +424,7 @@ class ConnectionSupervisor:
         """See `Confirming.count_by`."""
         self.sent = sent
         if self.link is not None:
-            self.link.sent = sent
+            self.link.count_by(sent)
 
     def _miss(self, link: NatsConnection) -> int:
         """Count the messages that the server had not confirmed when a connection closed."""
