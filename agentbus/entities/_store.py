@@ -17,8 +17,8 @@ from ..agents._agent_and_node_views import AgentView
 from ..agents._handler_context import Context
 from ..errors import AgentBusError, ConfigurationError, Conflict, StorageFailed, StorageFull, Unauthorized
 from ..messaging._durable._durable_streams import DurableStreams
-from ..messaging._durable._growth_gate import GrowthGate
 from ..messaging._encoding._serialization import PLAIN, SEALED, decode_frame
+from ..messaging._ports._growth_gate import GrowthGate
 from ..messaging._ports._sending_port import Port
 from ..messaging._sites._site_placement import site_of
 from ..storage import Bucket, Delete, Put

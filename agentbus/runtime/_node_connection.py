@@ -14,11 +14,12 @@ from ..limits import Limits
 from ..messaging._bus import Bus
 from ..messaging._durable._durable_stream_monitor import StreamMonitor
 from ..messaging._durable._durable_streams import DurableStreams
-from ..messaging._durable._growth_gate import GrowthGate
 from ..messaging._durable._reader_records import ReaderRecords
 from ..messaging._durable._realm_event_history import HistoryWriter
 from ..messaging._durable._site_monitor import SiteMonitor
+from ..messaging._durable._stream_growth import StreamGrowth
 from ..messaging._encoding._serialization import AgentFailed, full_name
+from ..messaging._ports._growth_gate import GrowthGate
 from ..messaging._ports._sending_port import Port
 from ..messaging._sites._site_placement import cut_off_hint
 from ..transports._interface import FrameGuard, StreamLimits, Transport
@@ -110,7 +111,7 @@ class NodeConnection:
         self.streams = DurableStreams(self.transport, self._subjects, self._stream_limits)
         bus.shared(CleanContexts)
         gate = bus.shared(GrowthGate)
-        gate.begin(self.streams, self._stream_limits)
+        gate.begin(self.streams, StreamGrowth(self.transport, self._subjects.realm, self._stream_limits))
         self.stream_watch = StreamMonitor(
             self.transport,
             self.streams,

@@ -68,7 +68,7 @@ def warnings(logs):
     return {each["reader"]: each for each in logs if each["event"] == WARNING}
 
 
-@pytest.mark.parametrize("delay_s", [0.1, 100.0])
+@pytest.mark.parametrize("delay_s", [0.5, 100.0])
 @pytest.mark.parametrize("limits", [SMALL, StreamLimits(max_age_s=20.0, duplicate_window_s=1.0)], ids=["count", "age"])
 @pytest.mark.parametrize("restarts", [False, True])
 def test_retry_that_the_log_drops_is_counted_once(delay_s, limits, restarts):
@@ -83,6 +83,7 @@ def test_retry_that_the_log_drops_is_counted_once(delay_s, limits, restarts):
         await sim.sleep(30)
         for name in ("b", "c"):
             await sim.node(name, agents=[billing()], durable=limits)
+        await sim.sleep(30)
         assert sum(each["lost"] for each in losses(sim)) == 3
 
     Simulation(seed=1).run(scenario)

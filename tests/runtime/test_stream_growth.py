@@ -29,7 +29,7 @@ def grows_at_once(monkeypatch):
 
 @asynccontextmanager
 async def publisher(folder, storage_mib=16384, **options):
-    server = NatsServer(folder, jetstream=f"max_file_store: {storage_mib * MIB}").start()
+    server = NatsServer(folder, jetstream=f"max_file: {storage_mib * MIB}").start()
     try:
         async with Node(server.url, realm="shop", **options) as node:
             yield node

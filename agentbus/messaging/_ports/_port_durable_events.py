@@ -23,7 +23,6 @@ from ...transports._interface import (
     UnsequencedMessage,
 )
 from .._bus import Bus
-from .._durable._growth_gate import GrowthGate
 from .._encoding._frames import SingleFrames
 from .._encoding._serialization import (
     LARGE_TYPE,
@@ -36,6 +35,7 @@ from .._pipeline._batching import MessageBatch
 from ._batch_signing import BatchSigner
 from ._chosen_event_ids import ChosenEvent, content_of
 from ._durability_mismatch import DurabilityCheck
+from ._growth_gate import GrowthGate
 from ._port_base import LaneKey, PortBase, warn_of_default_package, with_room
 
 

@@ -2,7 +2,7 @@
 
 The subscriber may be down by then. The waiting events are therefore stored in ``{realm}.seen.{node}.retries.CONSUMER``,
 together with the consumer's number of deliveries. If the next subscriber finds that number unchanged, nobody can have
-handled them.
+handled them. The record also lists the latest losses, so that a second node does not report them again.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from ...transports._interface import Inspecting, Job, StreamState
 from ...transports._stream_specs import DetailedPosition
 from ...transports._unguessable_ids import unguessable_id
 
-CHECK_S = 3.0
-"""Seconds between two checks while events wait for a retry."""
+CHECK_S, QUIET_S = 3.0, 30.0
+"""Seconds between two checks while events arrive or a retry is due, and while events only wait."""
 MAX_STORED = 1024
 
 
@@ -47,6 +47,7 @@ class RetryWatch:
         self._stored: tuple[int, list[int]] | None = None  # the stored record, unless it is empty
         self._task: asyncio.Task[None] | None = None
         self._subscribers = 0
+        self._reported: list[int] = []
 
     async def begin(self) -> None:
         """Report what was lost while no subscriber ran. Call this before consuming."""
@@ -80,9 +81,13 @@ class RetryWatch:
             self._task = spawn(self._run(), f"{self._consumer}: retries", context=Context())
 
     async def _run(self) -> None:
-        while self.pending.due_s or self._stored:
+        pending, received, quiet_until_s = self.pending, -1, 0.0
+        while pending.due_s or self._stored:
             await asyncio.sleep(CHECK_S)
-            await self.flush()
+            now_s = self._bus.loop.time()
+            if received != pending.received or min([quiet_until_s, *pending.due_s.values()]) <= now_s + CHECK_S:
+                received, quiet_until_s = pending.received, now_s + QUIET_S
+                await self.flush()
 
     async def _check(self, *, load: bool = False) -> None:
         transport = self._bus.transport
@@ -93,31 +98,39 @@ class RetryWatch:
         if not isinstance(position, DetailedPosition):
             return
         state = await transport.stream_state(self._streams.log)
-        if load and (state.first > 1 or position.unsettled):
-            await self._load(position.deliveries)
+        if (load and (state.first > 1 or position.unsettled)) or self._before(state.first):
+            await self._load(position.deliveries, adopt=load)
+        dropped = self._before(state.first)
         position.deliveries += self.pending.received - received
         loss = Loss(*self.pending.check(position, state.first, self._bus.loop.time()))
         if loss.at_most:
             self._report(state, loss)
-        await self._store(position.deliveries, self.pending.surely_waiting()[:MAX_STORED])
+        await self._store(position.deliveries, self.pending.surely_waiting()[:MAX_STORED], dropped)
+
+    def _before(self, first: int) -> list[int]:
+        return [sequence for sequence in self.pending.due_s if sequence < first]
 
     def _subject(self, node: str) -> str:
         return f"{self._bus.subjects.realm}.seen.{node}.retries.{self._consumer}"
 
-    async def _load(self, deliveries: int) -> None:
-        with suppress(AgentBusError, ValueError, TypeError):  # The stream may not exist, and any member can write here.
+    async def _load(self, deliveries: int, *, adopt: bool) -> None:
+        with suppress(AgentBusError, ValueError, TypeError, OverflowError):  # Any member can write here.
             if stored := await self._bus.transport.last(self._streams.seen, self._subject("*")):
-                count, sequences = json.loads(stored.body)
-                if count == deliveries and sequences:
+                count, sequences, reported = json.loads(stored.body)
+                self._reported = [int(each) for each in reported]
+                for sequence in self._reported:
+                    self.pending.due_s.pop(sequence, None)
+                if adopt and count == deliveries and sequences:
                     self._stored = deliveries, [int(each) for each in sequences]
                     self.pending.adopt(self._stored[1], deliveries, self._bus.loop.time())
 
-    async def _store(self, deliveries: int, sequences: list[int]) -> None:
+    async def _store(self, deliveries: int, sequences: list[int], dropped: list[int]) -> None:
+        self._reported = [*self._reported, *dropped][-MAX_STORED:]
         bus, record = self._bus, (deliveries, sequences) if sequences else None
         if record != self._stored:
             await self._streams.ensure_seen()
             message_id = unguessable_id(f"retries:{bus.node}:{bus.epoch:x}:{self._consumer}:{bus.clock_us()}")
-            body = json.dumps([deliveries, sequences]).encode()
+            body = json.dumps([deliveries, sequences, self._reported]).encode()
             await bus.transport.store(self._subject(bus.node), body, message_id=message_id)
             self._stored = record
 

@@ -4,7 +4,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from agentbus import StreamLimits
-from agentbus.messaging._durable import _durable_stream_monitor, _growth_gate, _stream_growth
+from agentbus.messaging._durable import _durable_stream_monitor, _stream_growth
+from agentbus.messaging._ports import _growth_gate
 from bench._harness.site_network import SiteNetwork
 from bench._harness.waiting import until
 from tests.cli.commands import agentbus

@@ -11,14 +11,16 @@ import asyncio
 from contextlib import suppress
 from contextvars import Context
 from math import inf
+from typing import TYPE_CHECKING
 
 from ..._concurrency._tasks import cancel, spawn, wait_for_event
 from ...errors import AgentBusError, NotConnected, StorageFailed
 from ...transports._domains import DomainTransport
-from ...transports._stream_specs import StreamLimits
 from .._bus import Bus
-from ._durable_streams import DurableStreams
-from ._stream_growth import StreamGrowth
+
+if TYPE_CHECKING:
+    from .._durable._durable_streams import DurableStreams
+    from .._durable._stream_growth import StreamGrowth
 
 CHECK_BYTES = 8 << 20
 OVERHEAD_BYTES = 256
@@ -42,11 +44,11 @@ class GrowthGate:
         self._checked = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
-    def begin(self, streams: DurableStreams, limits: StreamLimits) -> None:
+    def begin(self, streams: DurableStreams, growth: StreamGrowth) -> None:
         """Start to count, if the broker is one that reserves storage."""
         if isinstance(self._transport, DomainTransport):
             self._streams = streams
-            self._growth = StreamGrowth(self._transport, streams.subjects.realm, limits)
+            self._growth = growth
             self._credit = 0
 
     def end(self) -> None:
