@@ -22,12 +22,14 @@ class BucketRoom:
     """Grants room to the results of one copy's handlers.
 
     Attributes:
+        checking: The number of results that wait for a read of the bucket's size.
         waiting: The new entry of each lane whose result has no room, and the function that applies the result.
     """
 
     def __init__(self, store: EntityStore) -> None:
         self._store = store
         self._wanted = asyncio.Event()
+        self.checking = 0
         self.waiting: dict[Lane, tuple[KeyEntry, Callable[[], None]]] = {}
 
     async def take(self, lane: Lane, entry: KeyEntry, now_s: float) -> bool:
@@ -36,7 +38,12 @@ class BucketRoom:
         growth = _stored_bytes(lane.key, entry) - _stored_bytes(lane.key, lane.entry)
         if growth <= 0:
             return True
-        if await self._store.bucket.reserve.try_take(growth, now_s):
+        self.checking += 1
+        try:
+            fits = await self._store.bucket.reserve.try_take(growth, now_s)
+        finally:
+            self.checking -= 1
+        if fits:
             self._store.granted_bytes += growth
             return True
         self._store.note_no_room()

@@ -103,7 +103,7 @@ class Scheduler:
     def room(self) -> int:
         """Return how many more lanes may be opened now."""
         size = sum(each.event_bytes + each.entry_bytes + each.outcome_bytes for each in self._held.values())
-        uncommitted = sum(len(each.outcomes) for each in self._held.values())
+        uncommitted = self.bucket_room.checking + sum(len(each.outcomes) for each in self._held.values())
         return min(MAX_LOADING - len(self._loading), MAX_UNCOMMITTED - uncommitted) if size < MAX_BYTES else 0
 
     def step(self, lane: Lane) -> None:
