@@ -45,11 +45,11 @@ from ._expiry_warnings import (
 )
 from ._frame_signing_guard import Guard
 from ._identity_file import IdentityFile, issue_times
-from ._key_updates import KeyFollower
 from ._name_reservations import NameReservations
 from ._realm_keys import RealmKeys
 from .electorate import Electorate
 from .electorate._voter_set_follower import VoterSetFollower
+from .enroller._key_updates import KeyFollower
 from .sealing._group_encryption import unsealed_key
 
 REPORT_S = 15.0

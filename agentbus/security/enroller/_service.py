@@ -31,7 +31,6 @@ from ...errors import AgentBusError, Busy, Refused
 from ...messaging._durable._durable_stream_monitor import StreamMonitor
 from ...messaging._durable._durable_streams import DurableStreams
 from ...transports._interface import StreamLimits
-from .._key_updates import KeyRelay
 from .._nkeys import KeyPair
 from ..admission import Admission, AllOf, Challenge, longest_quota_s, quotas
 from ..electorate._model import Member
@@ -47,6 +46,7 @@ from ._codec import EnrolmentGrant, EnrolmentRequest, decode_request, encode_gra
 from ._enrolment_decisions import RESERVED, EnrolmentDecider, EnrolmentTerms, RenewalPolicy, machine_node, policy_of
 from ._folder_register import FolderRegister, own_set
 from ._key_source import KeySource
+from ._key_updates import KeyRelay
 from ._model import PROBE, RESERVATION, Request
 from ._register_storage import ROLE, RegisterStorage, unrevoked
 from ._replay_record_room import GROWTH_CHECK_S, make_room_for_records

@@ -12,7 +12,7 @@ from google.protobuf.wrappers_pb2 import StringValue
 from agentbus import Agent, Context, Node, rpc
 from agentbus.approvals import two_of
 from agentbus.errors import NotYetTrusted, Unauthorized
-from agentbus.security import Credentials, Identity, _enrolment_renewal, _key_updates, _worker_identity
+from agentbus.security import Credentials, Identity, _enrolment_renewal, _worker_identity
 from agentbus.security._realm_keys import RealmKeys
 from agentbus.security.approvals import (
     AnswerReply,
@@ -23,6 +23,7 @@ from agentbus.security.approvals import (
     answer_to,
     signed_answer,
 )
+from agentbus.security.enroller import _key_updates
 from agentbus.security.realm import RealmFolder
 from agentbus.security.realm._server_push_and_drift import push
 from bench._harness.folders import copy_folder

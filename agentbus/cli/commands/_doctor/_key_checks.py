@@ -17,7 +17,7 @@ from agentbus.errors import Unauthorized
 from .._realm._members import known_members
 
 if TYPE_CHECKING:
-    from agentbus.security._key_updates import KeyStatus
+    from agentbus.security.enroller._key_updates import KeyStatus
     from agentbus.security.realm._operator_folder import RealmFolder
 
 QUIET_S = 1.0
@@ -75,7 +75,7 @@ async def running_key_findings(link: CommandConnection, realm: str, timeout_s: f
 
 
 async def _survey(link: CommandConnection, realm: str, timeout_s: float) -> list[KeyStatus]:
-    from agentbus.security._key_updates import KeyStatus, survey_subject
+    from agentbus.security.enroller._key_updates import KeyStatus, survey_subject
 
     statuses: list[KeyStatus] = []
     with suppress(Unauthorized):  # The other checks report a role that may not use discovery.

@@ -22,13 +22,13 @@ from functools import partial
 from hashlib import sha256
 from typing import Any, NamedTuple
 
-from .._concurrency._tasks import cancel_and_wait, restarting, spawn, wait_for_event
-from ..errors import AgentBusError, Unauthorized
-from ..transports._interface import Denial, Headers, Subscription, Transport
-from ._credentials import Credentials, RealmFile
-from ._nkeys import Kind, public_nkey
-from ._realm_keys import SELF_ISSUED, RealmKeys
-from .enroller._enrolment_decisions import machine_node
+from ..._concurrency._tasks import cancel_and_wait, restarting, spawn, wait_for_event
+from ...errors import AgentBusError, Unauthorized
+from ...transports._interface import Denial, Headers, Subscription, Transport
+from .._credentials import Credentials, RealmFile
+from .._nkeys import Kind, public_nkey
+from .._realm_keys import SELF_ISSUED, RealmKeys
+from ._enrolment_decisions import machine_node
 
 POLL_S = 3.0
 DENIED_S = 60.0
