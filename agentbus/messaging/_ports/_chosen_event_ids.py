@@ -11,13 +11,13 @@ its sender must be the same, because any member can store anything under a predi
 from __future__ import annotations
 
 import secrets
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from ..._support._storage_defaults import IMPOSSIBLE_SEQUENCE
-from ...errors import Conflict, PayloadTooLarge, SchemaMismatch, Unauthorized
-from ...transports._interface import Stored
+from ...errors import Conflict, PayloadTooLarge, SchemaMismatch, StorageFailed, Unauthorized
+from ...transports._interface import Stored, StoredMessage
 from .._bus import Bus
 from .._encoding._caller_scope import CallerScope
 from .._encoding._inbound_message import Inbound
@@ -25,6 +25,9 @@ from .._encoding._serialization import LARGE_TYPE, Frame
 from .._encoding._stable_ids import chosen_id, derived_id, scoped_event_id
 from .._pipeline._batching import MessageBatch
 from .._pipeline._large_message_receiver import read_large
+
+FIRST_READ_S = 1.0
+"""Seconds after which an unanswered read is checked for a missing permission."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,13 +116,28 @@ class _Write:
     async def _read(self, stored: Stored) -> Frame | None:
         """Return a stored event of our subject, or None if it is gone, invalid or unreadable for this node."""
         with suppress(SchemaMismatch, Unauthorized, PayloadTooLarge):
-            found = await self.bus.transport.after(stored.stream, ">", stored.sequence - 1, timeout_s=self._left_s())
+            found = await self._fetch(stored)
             if found is None or found.sequence != stored.sequence:
                 return None
             if found.subject.split(".")[2:] == self.subject.split(".")[2:]:  # A site's outbox renames the second token.
                 frame = self._open(found.body)
                 content_of(frame)  # This raises if the reference to a large payload is invalid.
                 return frame
+        return None
+
+    async def _fetch(self, stored: Stored) -> StoredMessage | None:
+        """A publisher need not be permitted to read the log. Without an identity, a denied read gets no reply."""
+        transport = self.bus.transport
+        was_denied: Callable[[str], bool] | None = getattr(transport, "was_denied", None)
+        patience_s = FIRST_READ_S
+        while was_denied is None or not was_denied(f"$JS.API.STREAM.MSG.GET.{stored.stream}"):
+            timeout_s = min(patience_s, self._left_s() / 2)  # The other half remains for storing the event.
+            try:
+                return await transport.after(stored.stream, ">", stored.sequence - 1, timeout_s=timeout_s)
+            except StorageFailed:
+                if patience_s > max(FIRST_READ_S, self._left_s()):
+                    raise
+                patience_s *= 4
         return None
 
     def _open(self, body: bytes) -> Frame:
