@@ -127,6 +127,10 @@ class BrokerObserver:
 
     async def _read_endangered(self) -> None:
         self.endangered = await self._endangered.read(self._stream_names(), self.singletons, self.uplinks)
+        limits = {(each.kind, each.name): each.limit for each in self.endangered}
+        for each in self.durables:
+            reader = ("singleton", each.singleton) if each.singleton else ("durable name", each.name)
+            each.at_risk = limits.get(reader, "") if each.waiting else ""
 
     async def _read_uplinks(self) -> None:
         transport, realm = self._link.transport, self._realm

@@ -25,8 +25,6 @@ from ._cluster_state import call_jetstream, list_all
 from ._queries import CommandConnection
 from ._singletons import SingletonStatus
 
-AT_RISK = 0.8
-"""An unhandled event is at risk when it has used this fraction of a limit of the log."""
 ABANDONED_S = 15.0
 MAX_FETCHES = 100
 """The number of positions at which one read fetches an event."""
@@ -50,7 +48,7 @@ class DurableStatus:
         settled_s: When a subscriber last finished an event, or 0 if that is unknown.
         pulling: Whether a subscriber is asking for events. A busy subscriber does not ask.
         singleton: The agent whose checkpoint holds the position, or an empty string.
-        at_risk: The limit of the log that will soon drop waiting events, or an empty string.
+        at_risk: The limit of the log that will soon drop waiting events, or an empty string. The observer sets it.
         lost: The events that are known to have been dropped unhandled since the previous read.
     """
 
@@ -172,7 +170,6 @@ class DurableNames:
         if oldest := await self._first_after(position.filters, after, log):
             stored_s = oldest[1] + clock_offset_s
             status.oldest_s = min(stored_s, status.oldest_s or stored_s)
-            status.at_risk = status.at_risk or _nearest_limit(oldest, log)
 
     async def _count_lost(self, position: _Position, previous: _Undelivered | None, log: Json) -> int:
         """A loss is certain if an event that waited at the previous read is gone, and nothing was delivered since."""
@@ -266,18 +263,6 @@ def _consumer_position(info: Json) -> _Position:
         settled_s=_seconds(settled["last_active"]) if "last_active" in settled else 0.0,
         pulling=bool(info["num_waiting"] or info.get("push_bound")),
     )
-
-
-def _nearest_limit(event: Event, log: Json) -> str:
-    """Return the limit of which an event, together with all later events, has used `AT_RISK`, or an empty string."""
-    state, config = log["state"], log["config"]
-    later = min(1.0, (state["last_seq"] - event[0] + 1) / max(1, state["messages"]))
-    used = {
-        "max_bytes": later * state["bytes"] / config["max_bytes"],  # A limit of -1 means that there is none.
-        "max_messages": later * state["messages"] / config["max_msgs"],
-        "max_age_s": (_seconds(log["ts"]) - event[1]) * 1e9 / config["max_age"] if config["max_age"] else 0.0,
-    }
-    return next((limit for limit, share in used.items() if share >= AT_RISK), "")
 
 
 def _seconds(timestamp: str) -> float:
