@@ -492,7 +492,7 @@ async def test_a_dead_letter_never_returns_to_a_key_that_has_handled_it(sim, fix
 async def test_an_entity_without_events_misses_none_but_warns_of_its_bucket(sim):
     class Asked(Journal):
         note = cancel = None
-        max_bytes = 100_000
+        max_bytes = 104_000
 
     node = await sim.node("a", agents={"journal": Asked()}, durable=StreamLimits(max_messages=20))
     for number in range(40):

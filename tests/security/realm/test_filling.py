@@ -9,6 +9,7 @@ from agentbus import Agent, Backoff, Node, on
 from agentbus.agents._handler_context import Context
 from agentbus.errors import StorageFailed
 from agentbus.messaging._durable import _durable_streams as streams
+from agentbus.messaging._durable import _record_growth
 from agentbus.messaging._encoding._serialization import SEALED, Frame, encode_frame, full_name
 from agentbus.security import _replay_claim_pages as pages
 from agentbus.security import _replay_claim_store as positions
@@ -42,6 +43,7 @@ async def filled(node: Node, below: str) -> None:
 @pytest.fixture(autouse=True)
 def small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(streams, "SEEN_BYTES", ROOM)
+    monkeypatch.setattr(_record_growth, "MAX_BYTES", ROOM)
     monkeypatch.setattr(positions, "PAGES", 4)
     monkeypatch.setattr(pages, "PAGE_BYTES", 512)
 
