@@ -405,7 +405,11 @@ async def _consumer_position(transport: Transport, spec: ConsumerSpec) -> int:
     try:
         position = await transport.consumer_position(spec.stream, spec.name)
     except NoConsumer:  # A new reader is not owed the events that the stream has already dropped.
-        return max(0, (await transport.stream_state(spec.stream)).first - 1)
+        first = (await transport.stream_state(spec.stream)).first
+        # A damaged leader seems to have dropped events that the other replicas still have.
+        if first > 1 and (kept := await next_in_any_replica(transport, spec.stream, 0)) is not None:
+            first = min(first, kept.sequence)
+        return max(0, first - 1)
     if not isinstance(position, DetailedPosition) or not position.unsettled:
         return position.reached
     delivered = 0  # the events from the first unsettled one on
