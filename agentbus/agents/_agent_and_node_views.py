@@ -110,6 +110,11 @@ class AgentView(Protocol):
     # -- state ---------------------------------------------------------------------------------------------------------
 
     @property
+    def state(self) -> str:
+        """The state in the agent's lifecycle, as in `AgentStatistics.state`."""
+        ...
+
+    @property
     def running(self) -> bool:
         """Whether handlers may run now."""
         ...

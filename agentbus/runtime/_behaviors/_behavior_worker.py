@@ -222,6 +222,8 @@ class BehaviorWorker(ABC):
                     self._fresh = set()
                 self._fresh.add(task)
                 self.keep(task)
+        elif self.host.state == "standby":  # The broker sent these messages before the singleton's term ended.
+            self.reject_waiting("its agent has moved to another node")
 
     def keep(self, task: asyncio.Task[None]) -> None:
         """Tracks a task as one of this worker's tasks until it ends."""

@@ -73,6 +73,7 @@ class SingletonLease:
         self._ended = ended
         self._connection = connections(), self._bus.loop.time()  # the current connection, and when it was noticed
         self._election: LeaderElection | None = None
+        self._closed = False
         self._tasks: list[asyncio.Task[None]] = []
         self._replaced_token: int | None = None
         self._start_s = min(start_s, MAX_START_S)
@@ -94,6 +95,8 @@ class SingletonLease:
             await check_writable(bucket, key)
             if self._has_checkpoints and (site := site_of(bus.transport)):
                 await _check_site(bucket, ctx.me, site)
+        if self._closed:  # Nobody would end the tasks that start below.
+            raise Closed(f"agent {ctx.me!r} was stopped before it had started")
         # A holder supersedes an earlier holder of the same name, which must only be an earlier run of this node.
         me = Holder(name=f"{bus.name}/{ctx.me}", epoch=bus.epoch, node=bus.name)
         election = self._election = LeaderElection(ctx, bucket, key, me, ended_by="broker", on_lost=self._lost)
@@ -189,6 +192,7 @@ class SingletonLease:
 
     def abort(self) -> None:
         """Stop all tasks without releasing the lease."""
+        self._closed = True
         opened, self._election = self._election, None
         if opened is not None and (task := opened.leadership.end()) is not None:
             self._tasks.append(task)
