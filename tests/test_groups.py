@@ -43,7 +43,7 @@ def test_the_quick_tier_has_tests_of_every_package(folder: str) -> None:
 
 
 def test_test_folders_are_named_after_packages() -> None:
-    assert {"bench", "docs", "examples", "integration", "released", "typing"} == FOLDERS - PACKAGE_FOLDERS
+    assert {"bench", "docs", "examples", "explorer", "integration", "released", "typing"} == FOLDERS - PACKAGE_FOLDERS
 
 
 def test_every_package_is_in_exactly_one_group():

@@ -1,0 +1,41 @@
+"""All situations in which the explorer skips a check.
+
+An exemption either quotes the manual, or describes a known defect. The fix for such a defect deletes its exemption.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class Exemption:
+    """`reason` is a quotation from `page` in docs/guides. Without a page, it describes a defect."""
+
+    reason: str
+    page: str = ""
+
+    def applies(self, condition: object) -> bool:
+        """Return the condition. The call marks the place that the exemption affects."""
+        return bool(condition)
+
+
+# Known defects.
+
+UNNOTICED_REWIND = Exemption("An entity skips new events if a rewound log regains its length before the next poll.")
+TIME_STAYS_AHEAD = Exemption("After the broker's clock was ahead, an entity runs new reminders too early.")
+RETRIES_FLOOD_SLOW_UPLINK = Exemption("A write is sent again while it is still queued, so writes on a slow line fail.")
+
+# Documented limits.
+
+REDELIVERY = Exemption(
+    "An event can arrive again if the handling process or the broker crashed just after the handler returned",
+    "events.md",
+)
+DEAD_LETTER = Exemption("After its last attempt, an event moves to the dead letter queue", "events.md")
+RETRY_IS_OVERTAKEN = Exemption(
+    "Later events overtake an event that is waiting for a retry.", "singleton-applications.md"
+)
+PAUSED_LOCK_HOLDER = Exemption("unless its event loop is blocked or its process is paused", "requests.md")
+UNKNOWN_OUTCOME = Exemption("fails with an unknown outcome, and is not sent again", "entities.md")
+LOST_AWARD_OR_RESULT = Exemption("with `DeadlineExceeded` if no result arrived in time", "jobs.md")

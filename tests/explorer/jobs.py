@@ -1,0 +1,56 @@
+"""Bidders with one of the three policies, and a buyer that is patient or impatient."""
+
+import math
+from functools import partial
+
+from agentbus import competitive, cooperative, hybrid
+
+from .application import Application, Ask, Call, Hooked
+from .exemptions import LOST_AWARD_OR_RESULT
+from .promises import Promise
+
+RESULT = Promise("jobs.md", "The first result is used")
+DEADLINE = Promise("jobs.md", "with `DeadlineExceeded` if no result arrived in time")
+REPLACED = Promise("jobs.md", "A failed winner is always replaced by the next best bidder.")
+PATIENT_S = 300.0
+"""A deadline that is so long that a job reaches it only if the buyer waits for a lost winner."""
+
+
+class Jobs(Application):
+    def __init__(self, sim, kinds):
+        super().__init__(sim, kinds)
+        self.done = set()
+
+    def agent_class(self):
+        policy = self.sim.rng.choice((cooperative, competitive, partial(hybrid, weight=0.5)))
+
+        class Bidder(Hooked):
+            singleton = self.sim.rng.random() < 0.2
+
+            @policy(Ask, Ask, concurrency=self.concurrency)
+            async def perform(self, job, ctx):
+                await self.app.work(job, ctx)
+                self.app.done.add(job.id)
+                return job
+
+            @perform.cost
+            def cost(self, job):
+                return 1.0 + job.id % 3
+
+        return Bidder
+
+    async def send(self, call):
+        deadline_s, patience_s = (PATIENT_S, math.inf) if call.variant % 2 else (call.timeout_s, None)
+        began_s = self.sim.now()
+        try:
+            result = await self.web.delegate(Ask(id=call.id), Ask, deadline_s=deadline_s, patience_s=patience_s)
+        finally:
+            took_s = self.sim.now() - began_s
+            self.expect(DEADLINE, took_s < deadline_s + 1, call, took_s)
+            if took_s > PATIENT_S - 1:
+                connection_broke = self.sim.log.find("disconnect") or self.sim.log.find("stop", source="broker")
+                self.expect(REPLACED, LOST_AWARD_OR_RESULT.applies(connection_broke), call)
+        RESULT.check(result.id == call.id and call.id in self.done, call, result)
+
+    async def check(self):
+        await self.send(Call())

@@ -1,0 +1,106 @@
+"""Races that generated plans have found. Each is an ordinary test, because any change of timing invalidates a seed."""
+
+import asyncio
+from contextlib import suppress
+
+import pytest
+
+from agentbus import Agent, AgentBusError, on, rpc
+from agentbus.entities import Entity
+from agentbus.errors import Busy, Closed, NoResponders
+from agentbus.testing import Simulation
+
+from .application import Ask, Lines, Post
+
+
+class Lonely(Agent):
+    singleton = True
+
+    @rpc(Ask, Ask)
+    async def echo(self, request, ctx):
+        return request
+
+    @rpc(Lines, Lines)
+    async def recite(self, request, ctx):
+        yield request
+
+    @on(Post)
+    async def post(self, event, ctx):
+        pass
+
+
+class Diary(Entity):
+    state = Lines
+
+    @rpc(Ask, Lines, key="key")
+    async def write(self, request, ctx):
+        ctx.state.lines.append(str(request.id))
+        return ctx.state
+
+
+@pytest.mark.parametrize("kind", ["request", "stream", "event"])
+def test_standby_keeps_no_message_that_arrives_after_its_term(kind):
+    async def scenario(sim):
+        former, web = [await sim.node(name, agents=[Lonely()]) for name in "ab"]
+        sim.freeze("a")
+        with suppress(AgentBusError):
+            if kind == "request":
+                await web.request(Ask(), Ask, to="lonely")
+            elif kind == "event":
+                await web.send(Post(), to="lonely")
+            else:
+                async with web.stream(Lines(), Lines, to="lonely") as answer:
+                    await anext(answer)
+        await sim.until(lambda: former.agent_statistics("lonely").state == "standby", every_s=0.5)
+        sim.thaw("a")
+        await sim.sleep(1.0)
+        statistics = former.agent_statistics("lonely")
+        assert (statistics.state, statistics.queued) == ("standby", 0)
+
+    Simulation().run(scenario)
+
+
+@pytest.mark.parametrize("round_trips", range(5))
+@pytest.mark.parametrize("agent", [Lonely, Diary])
+def test_no_task_outlives_a_node_that_stops_while_an_agent_is_added(agent, round_trips):
+    async def scenario(sim):
+        node = await sim.node("a", agents={"agent": agent()})
+        await node.remove("agent")
+        sim.link(delay_s=(0.01, 0.02))
+        adding = asyncio.create_task(node.add(agent(), name="agent"))
+        await sim.sleep(0.001 + 0.01 * round_trips)
+        await sim.stop("a")
+        with suppress(Closed):
+            await adding
+        assert [task.get_name() for task in asyncio.all_tasks()] == ["scenario"]
+
+    Simulation().run(scenario)
+
+
+@pytest.mark.parametrize("gap_s", [0.0, 0.12, 0.3, 0.6])
+def test_entity_requests_are_not_lost_in_overlapping_stops(gap_s):
+    """On a slow link, each stop interrupts a takeover, so a request can pass through all copies before it ends."""
+
+    async def scenario(sim):
+        for name in "abc":
+            await sim.node(name, agents=[Diary()])
+        web = await sim.node("web")
+        sim.link(delay_s=(0.05, 0.1))
+
+        async def deploy(name, after_s):
+            await sim.sleep(after_s)
+            for _ in range(2):
+                await sim.restart(name)
+
+        async def write(number):
+            await sim.sleep(0.05 * number)
+            while True:
+                with suppress(Busy, NoResponders):  # Both promise that the request has had no effect.
+                    reply = await web.request(Ask(id=number, key=str(number)), Lines, to="diary", timeout_s=30)
+                    assert reply.lines == [str(number)]
+                    return
+                await sim.sleep(0.5)
+
+        await asyncio.gather(*(deploy(name, gap_s * n) for n, name in enumerate("abc")), *map(write, range(20)))
+
+    Simulation().run(scenario)
