@@ -25,7 +25,7 @@ from contextlib import AsyncExitStack, redirect_stdout, suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
-from time import monotonic
+from time import monotonic, time
 
 from agentbus import Agent, AgentBusError, Context, Message, Node, on, rpc
 from agentbus._concurrency._tasks import background
@@ -177,7 +177,9 @@ async def time_refusal(
     courier: Node,
     listeners: dict[Identity, Listener],
     withdraw: Callable[[], Coroutine[None, None, object]],
-) -> float:
+) -> tuple[float, float]:
+    """Return the Unix times of the command's start, and of the last listener's first refusal."""
+
     def forward(subject: str, body: bytes, reply: str, headers: object) -> None:
         courier.transport.send(subject, body)
 
@@ -187,11 +189,11 @@ async def time_refusal(
         async with background(repeat(partial(outside.publish, Forwarded())), "forwarded events"):
             await poll_until(lambda: all(name in each.senders for each in listeners.values()))
             before = {each: each.guard.counters.strangers for each in listeners}
-            began_s = monotonic()
+            began_s = time()
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(withdraw())
                 await poll_until(lambda: all(each.guard.counters.strangers > before[each] for each in listeners))
-                return monotonic() - began_s
+                return began_s, time()
 
 
 async def refusals(realm: Deployment, courier: Node, nodes: AsyncExitStack) -> dict[str, float]:
@@ -206,7 +208,10 @@ async def refusals(realm: Deployment, courier: Node, nodes: AsyncExitStack) -> d
         signer = realm.fleet.by_hand(f"signer-{number}", "approver")
         revoke = ("identity", "revoke", signer.enrolled.node, "--realm-dir", realm.folder)
         command = revoke if kind == "revoked" else ("realm", "rotate", realm.folder, "approver", "--cut")
-        longest[kind] = max(longest[kind], await time_refusal(signer, courier, listeners, partial(realm.run, *command)))
+        began_s, refused_s = await time_refusal(signer, courier, listeners, partial(realm.run, *command))
+        total_s, spread_s = refused_s - began_s, refused_s - (realm.folder / "enroller/account.jwt").stat().st_mtime
+        print(f"{kind}: refused after {total_s:.1f} s, {spread_s:.1f} s after the change was signed", file=sys.stderr)
+        longest[kind] = max(longest[kind], total_s)
     return longest
 
 
@@ -221,7 +226,9 @@ async def measure(folder: Path, rotations: int) -> list[tuple[str, str, bool]]:
             for host, other in zip(hosts, reversed(PLACES), strict=True):
                 for action in (partial(load.publish, host), partial(load.request, host, other)):
                     await traffic.enter_async_context(background(repeat(action), "load"))
-            joined_s = max([await rotate_and_join(realm, load, nodes, number) for number in range(rotations)])
+            joined_s = max(
+                [await rotate_and_join(realm, load, nodes, number) for number in range(rotations)], default=0.0
+            )
             refused_s = await refusals(realm, hosts[0], nodes)
         with suppress(TimeoutError):
             await poll_until(lambda: all(load.stored <= shop.shipped for shop in shops.values()))
