@@ -159,6 +159,7 @@ async def check_events(office, size=1):
     stored = [await is_stored(ctx, content * size) for ctx, content in steps]
     assert stored == [True, False, False, True, False, True, False]
     assert [await is_stored(office.node, b"own") for _ in range(2)] == [True, False]
+    assert not await is_stored(await office.context("web", ANNA), b"z" * size)
     return anna, bert
 
 
@@ -169,6 +170,23 @@ async def test_event_is_a_duplicate_if_its_content_or_its_caller_is_the_same(off
     assert not await is_stored(office.node, b"x")
     await asyncio.sleep(1)
     assert office.press.events == [b"x", b"y", b"z", b"own"]
+
+
+@simulated
+async def test_equal_events_of_later_callers_are_stored_once(office):
+    first, *later = [await office.context(client) for client in "abcde"]
+    await is_stored(first, b"x")
+    assert [await is_stored(ctx, b"y") for ctx in (*later, office.node)] == [True, False, False, False, False]
+    assert sorted(await asyncio.gather(*(is_stored(ctx, b"") for ctx in later[1:]))) == [False, False, True]
+
+
+@simulated
+async def test_changed_repetition_of_a_later_caller_names_its_stored_event(office):
+    await is_stored(await office.context("a"), b"x")
+    for number, speaker in enumerate((await office.context("b"), office.node)):
+        events = [BytesValue(value=bytes([number, attempt])) for attempt in range(2)]
+        stored, repeated = [await speaker.publish(event, durable=True, id="7") for event in events]
+        assert (stored.duplicate, repeated.duplicate, repeated.sequence) == (False, True, stored.sequence)
 
 
 @simulated

@@ -2,10 +2,14 @@
 
 The broker compares only ids. Programs rely on that to remove equal events of different users, so every caller first
 tries the same *shared* id. If the broker reports a duplicate, we read the stored event. Unless our event repeats that
-event, we store our event under a *private* id, which removes the caller's own repetitions.
+event, we store our event under a *content* id, which removes the equal events that follow.
 
 Without identities, an event is a repetition if its content or its caller is the same. With identities, its content and
 its sender must be the same, because any member can store anything under a predictable id.
+
+A message has only one id at the broker. Without identities, an event under a content id is therefore followed by a
+marker under a *caller* id. The marker removes that caller's repetitions with other content, such as a later timestamp.
+It is written last, so that a crash between the two writes cannot lose the event.
 """
 
 from __future__ import annotations
@@ -16,7 +20,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from ..._support._storage_defaults import IMPOSSIBLE_SEQUENCE
-from ...errors import Conflict, PayloadTooLarge, SchemaMismatch, StorageFailed, Unauthorized
+from ...errors import AgentBusError, Conflict, PayloadTooLarge, SchemaMismatch, StorageFailed, Unauthorized
 from ...transports._interface import Stored, StoredMessage
 from .._bus import Bus
 from .._encoding._caller_scope import CallerScope
@@ -28,6 +32,8 @@ from .._pipeline._large_message_receiver import read_large
 
 FIRST_READ_S = 1.0
 """Seconds after which an unanswered read is checked for a missing permission."""
+MARKER_S = 1.0
+"""Seconds to wait for a marker's acknowledgement, which never arrives if the marker's subject is not permitted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,26 +74,57 @@ class _Write:
     deadline_s: float
 
     async def run(self) -> Stored:
-        if self.event.scope.owner:
-            # The broker forgets the shared id earlier than the private id, so a repetition could find the shared id
-            # free. A write with an impossible condition stores nothing, but still reports a known id.
-            with suppress(Conflict, Unauthorized):
-                known = await self._store(self._private_id(), b"", expected=IMPOSSIBLE_SEQUENCE)
-                if await self._is_repetition(known, private=True):
-                    return known
+        has_owner = bool(self.event.scope.owner)
+        # The broker forgets the shared id earlier than the other ids, so a repetition could find the shared id free.
+        if has_owner and (known := await self._find_by_content() or await self._find_by_caller()):
+            return known
         stored = await self._store(self.event.shared_id, self.body)
-        if not stored.duplicate or await self._is_repetition(stored, private=False):
+        if not stored.duplicate or await self._is_repetition(stored, by_content=False):
             return stored
-        stored = await self._store(self._private_id(), self.body)
-        if not stored.duplicate or await self._is_repetition(stored, private=True):
-            return stored
-        return replace(await self._store(secrets.token_bytes(16), self.body), duplicate=False)
+        if not has_owner and (known := await self._find_by_caller()):
+            return known
+        stored = await self._store(self._content_id(), self.body)
+        if not stored.duplicate:
+            await self._mark_caller(stored)
+        elif not await self._is_repetition(stored, by_content=True):
+            return replace(await self._store(secrets.token_bytes(16), self.body), duplicate=False)
+        return stored
 
-    def _private_id(self) -> bytes:
-        event = self.event
-        if self.bus.guard is None:
-            return derived_id(event.shared_id, b"", event.scope.owner)
-        return derived_id(event.shared_id, event.payload, event.sender)
+    def _content_id(self) -> bytes:
+        return derived_id(self.event.shared_id, self.event.payload, "" if self.bus.guard is None else self.event.sender)
+
+    def _caller_id(self) -> bytes:
+        return derived_id(self.event.shared_id, b"", f"caller {self.event.scope.owner}")
+
+    async def _find(self, broker_id: bytes) -> Stored | None:
+        """A write with an impossible condition stores nothing, but still reports a known id."""
+        with suppress(Conflict, Unauthorized):
+            return await self._store(broker_id, b"", expected=IMPOSSIBLE_SEQUENCE)
+        return None
+
+    async def _find_by_content(self) -> Stored | None:
+        known = await self._find(self._content_id())
+        return known if known and await self._is_repetition(known, by_content=True) else None
+
+    async def _find_by_caller(self) -> Stored | None:
+        if self.bus.guard is not None or (known := await self._find(self._caller_id())) is None:
+            return None
+        with suppress(Unauthorized, ValueError):
+            if (marker := await self._fetch(known)) is not None and marker.sequence == known.sequence:
+                return replace(known, sequence=int(marker.body))
+        return known
+
+    async def _mark_caller(self, event: Stored) -> None:
+        if self.bus.guard is not None:
+            return
+        with suppress(AgentBusError):  # The event is stored, so its `publish` must not fail.
+            await self.bus.transport.store(
+                f"{self.bus.subjects.realm}.log.chosen-id",
+                b"%d" % event.sequence,
+                message_id=self._caller_id().hex(),
+                headers={},
+                timeout_s=min(MARKER_S, self._left_s()),
+            )
 
     def _left_s(self) -> float:
         return max(0.0, self.deadline_s - self.bus.loop.time())
@@ -98,10 +135,10 @@ class _Write:
             self.subject, body, message_id=broker_id.hex(), headers={}, expected=expected, timeout_s=self._left_s()
         )
 
-    async def _is_repetition(self, duplicate: Stored, *, private: bool) -> bool:
+    async def _is_repetition(self, duplicate: Stored, *, by_content: bool) -> bool:
         """Return whether our event repeats the stored event that has the same id at the broker."""
         signed = self.bus.guard is not None
-        if private and not signed:
+        if by_content and not signed:
             return True
         first = await self._read(duplicate)
         if first is None:  # If another caller may be involved, a duplicate is better than a lost event.
