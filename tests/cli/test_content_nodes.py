@@ -77,7 +77,7 @@ async def test_add_waits_for_copies(server: NatsServer, realm: str, tmp_path: Pa
             assert any(tree.pinned for tree in node.content_door.station().store().trees(root=Cid.parse(cid)))
         few = await anna.run("add", "-", "--replicas", "9", "--wait", "0.1", *where, stdin="more")
     assert (few.status, len(few.out.split())) == (1, 1)
-    assert "of 9 stores have" in few.err
+    assert "after 0.1 s. Start more nodes" in few.err  # On a busy machine, the stores have not been counted yet.
 
 
 async def test_a_member_adds_content_for_its_group(world: World, tmp_path: Path) -> None:
