@@ -94,6 +94,11 @@ class Chaos:
                     f"the fault {fault!r} was not injected, because no chaos block covers {fault.node!r}. "
                     "Check the name, and put the scenario's work inside `async with sim.chaos():`."
                 )
+            if fault.point and fault not in self.injected:
+                raise ConfigurationError(
+                    f"the fault {fault!r} was not injected, because its point was never reached. "
+                    "If you have changed the code, check it with explore(scenario) instead of this replay."
+                )
 
     def _choose_targets(self, nodes: Sequence[str], kinds: Collection[str]) -> dict[str, Sequence[str]]:
         if isinstance(kinds, str):
@@ -167,6 +172,8 @@ class Chaos:
         self._injector.release_traffic(node, "point")
 
     def _inject(self, fault: PlannedFault, node: str, details: Sequence[str] = ()) -> None:
+        if fault.kind in ("crash", "stop") and (added := ", ".join(self._members.get(node).added_agents)):
+            details = [*details, f"The restart omits the added agents {added}. Pass them to sim.node(agents=...)."]
         if self._injector.inject(fault.kind, node, fault.for_s):
             sentence = KINDS[fault.kind].story.format(node=node, time=f"{fault.for_s:g} s")
             self._sim.log.record("note", "chaos", reason=sentence)

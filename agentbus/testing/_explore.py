@@ -7,6 +7,7 @@ from collections.abc import Callable, Coroutine, Iterator, Sequence
 from itertools import zip_longest
 from random import Random
 from typing import Any
+from unittest import SkipTest
 
 from ..errors import AgentBusError, Closed, ConfigurationError
 from ._fault_plans import DURATIONS_S, PlannedFault, Planner
@@ -113,6 +114,8 @@ class Trial(Simulation):
 
 def _is_test_failure(error: BaseException) -> bool:
     """`pytest.fail` and `pytest.raises` do not raise an `Exception`. A timeout of the test raises the same type."""
+    if isinstance(error, SkipTest):
+        return False
     modules = [frame.f_globals.get("__name__") for frame, _ in traceback.walk_tb(error.__traceback__)]
     return isinstance(error, Exception) or (type(error).__name__ == "Failed" and "pytest_timeout" not in modules)
 

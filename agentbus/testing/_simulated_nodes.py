@@ -66,6 +66,7 @@ class NodeController:
         self.node: SimulatedNode | None = None
         self.clock_offset_s = 0.0
         self._agents = agents
+        self._initial_names: set[str] = set()  # the agents of the node when it had started
         self._options = options
         self._around = surroundings
         self._life = 0
@@ -80,6 +81,13 @@ class NodeController:
     def hosts_agents(self) -> bool:
         """Whether the node starts with any agents."""
         return bool(self._agents)
+
+    @property
+    def added_agents(self) -> list[str]:
+        """The names of the agents that the running node has added since its start."""
+        if self.node is None or not self.node.has_started:
+            return []
+        return [name for name in self.node.cells if name not in self._initial_names]
 
     @property
     def is_restarting(self) -> bool:
@@ -117,6 +125,7 @@ class NodeController:
                 if self._supervised:
                     self._restart_soon()
             raise
+        self._initial_names = set(node.cells)
         if self._supervised and not self._stopped:
             self._watch_for_exit(node)
         return node

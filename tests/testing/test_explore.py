@@ -9,6 +9,7 @@ import sys
 import uuid
 from functools import partial
 from pathlib import Path
+from unittest import SkipTest
 
 import pytest
 
@@ -197,9 +198,34 @@ async def nested(sim):
         (lambda: Simulation(faults=(1, "crash", "a", 1)), "is not a fault"),
         (lambda: Simulation(faults=[(-1, "crash", "a", 1)]), "is not a fault"),
         (lambda: Simulation(faults=[(1, "crash", "broker", 1)]), "'outage'"),
+        (lambda: Simulation(faults=[(0, "crash", "a", 1, "await Idle.work+9")]).run(idle), "never reached"),
         (lambda: Simulation(faults=[(1, "crash", "b", 1)]).run(idle), "no chaos block covers 'b'"),
     ],
 )
 def test_wrong_use_is_refused(call, message):
     with pytest.raises(ConfigurationError, match=message):
         call()
+
+
+def test_story_names_an_added_agent_that_a_restart_omits():
+    async def scenario(sim):
+        node = await sim.node("a", agents=[Idle()])
+        await node.add(Idle(), name="late")
+        async with sim.chaos(kinds=["crash"], settle_s=1.0):
+            await sim.sleep(1.0)
+        assert "late" in sim.running("a").cells
+
+    with pytest.raises(AssertionError, match=r"The restart omits the added agents late\."):
+        explore(scenario)
+
+
+def test_skipped_scenario_is_not_repeated():
+    runs = []
+
+    async def scenario(sim):
+        runs.append(sim)
+        raise SkipTest
+
+    with pytest.raises(SkipTest):
+        explore(scenario)
+    assert len(runs) == 1
