@@ -29,10 +29,13 @@ from ._enrolment_decisions import machine_node
 
 PAGE = 256
 ANSWER_S = 3.0
-_QUERY = {"auth": True, "state": 2, "limit": PAGE}  # The state 2 selects open and closed connections.
+_OPEN = 0
+_OPEN_AND_CLOSED = 2
 
 
-async def connected_keys(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> list[Member]:
+async def connected_keys(
+    realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0, open_only: bool = False
+) -> list[Member]:
     """Return the newest enrolment of each key that has connected. Raises `NotConnected` or `Unauthorized`.
 
     Joiners, the operator's commands and the machines' enrollers are left out, because they are never registered.
@@ -41,8 +44,9 @@ async def connected_keys(realm: RealmFolder, now_s: int, *, timeout_s: float = 5
         connection, account = system_connection(realm, now_s, timeout_s), realm.public.account
     else:
         connection, account = connect_as(realm, "operator", now_s, timeout_s), "PING"
+    query = {"auth": True, "state": _OPEN if open_only else _OPEN_AND_CLOSED, "limit": PAGE}
     async with connection as transport:
-        jwts = await _presented_jwts(transport, f"$SYS.REQ.ACCOUNT.{account}.CONNZ", realm.state.servers)
+        jwts = await _presented_jwts(transport, f"$SYS.REQ.ACCOUNT.{account}.CONNZ", query, realm.state.servers)
     own = {("joiner", "joiner"), (OPERATOR_NODE, "joiner"), (OPERATOR_NODE, "operator")}
     own |= {(machine_node(number + 1), "enroller") for number in range(len(realm.public.urls)) if realm.state.machines}
     members = sorted(_members(jwts, realm.public), key=lambda each: each.issued_s)
@@ -66,9 +70,9 @@ def with_connected(register: RegistryFile, connected: Iterable[Member]) -> Regis
     return replace(register, members=members, former=(*former, *seen.values()))
 
 
-async def _presented_jwts(transport: NatsTransport, subject: str, servers: int) -> set[str]:
+async def _presented_jwts(transport: NatsTransport, subject: str, query: dict[str, Any], servers: int) -> set[str]:
     jwts = set[str]()
-    answers = await ask(transport, subject, json.dumps(_QUERY).encode(), servers, ANSWER_S)
+    answers = await ask(transport, subject, json.dumps(query).encode(), servers, ANSWER_S)
     while answers:
         answer = answers.pop()
         page: list[dict[str, Any]] = answer.get("data", {}).get("connections") or []
@@ -79,7 +83,7 @@ async def _presented_jwts(transport: NatsTransport, subject: str, servers: int) 
                 "exact_match": True,
                 "offset": answer["data"]["offset"] + PAGE,
             }
-            answers += await ask(transport, subject, json.dumps(_QUERY | rest).encode(), 1, ANSWER_S)
+            answers += await ask(transport, subject, json.dumps(query | rest).encode(), 1, ANSWER_S)
     return jwts
 
 

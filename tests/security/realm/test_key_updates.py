@@ -224,3 +224,16 @@ async def test_doctor_lists_the_nodes_that_are_behind(world):
             ended = await agentbus("doctor", str(world.realm.folder))
     assert "signing keys or revocations: uninformed." in ended.out
     assert "the next rotation removes: stopped." in ended.out
+
+
+@pytest.mark.slow
+async def test_rotate_and_doctor_name_a_connected_node_that_does_not_follow_the_keys(world):
+    async with world.node("stopped"):
+        pass
+    older = Identity(world.credentials("older"))
+    async with world.node("current"), Node(identity=older) as node:
+        await older._unfollow_keys(node.bus.transport)
+        rotated = await agentbus("realm", "rotate", str(world.realm.folder), "agent")
+        checked = await agentbus("doctor", str(world.realm.folder))
+    assert "an older release: older." in rotated.err
+    assert "do not report their signing keys and revocations: older." in checked.out

@@ -208,7 +208,7 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Problem]:
             yield finding
         async for finding in member_findings(realm, now_s):
             yield finding
-        for finding in await key_findings(link, realm, services, timeout_s):
+        for finding in await key_findings(link, realm, timeout_s):
             yield finding
         async for finding in register_findings(realm, now_s, push):
             yield finding

@@ -2,33 +2,29 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterable, Iterator
-from contextlib import suppress
+from collections.abc import Iterator
 from time import time
 from typing import TYPE_CHECKING
 
-from agentbus._inspection._discovery import Service
 from agentbus._inspection._problem_tracking import Problem, setup_problem
 from agentbus._inspection._queries import CommandConnection
-from agentbus._support._subjects import node_of
-from agentbus.errors import Unauthorized
 
+from .._realm._key_survey import silent_nodes, survey
 from .._realm._members import known_members
 
 if TYPE_CHECKING:
-    from agentbus.security.enroller._key_updates import KeyStatus
     from agentbus.security.realm._operator_folder import RealmFolder
 
-QUIET_S = 1.0
-"""Seconds without a further reply after which the survey ends."""
 _UNINFORMED = (
     "These nodes are behind, because they lack the realm's newest signing keys or revocations",
     "Run agentbus realm push DIR, and check that the nodes can reach an enroller of this version.",
 )
 _SILENT = (
     "These nodes may be behind, because they do not report their signing keys and revocations",
-    "Upgrade them. An older node receives new signing keys only when it renews, and receives no revocations.",
+    (
+        "Upgrade them before you copy the machine files. An older node refuses a new signing key until it renews, and "
+        "receives no revocations."
+    ),
 )
 _UNRENEWED = (
     "These nodes are behind, because their identities have a previous signing key, which the next rotation removes",
@@ -39,9 +35,7 @@ _UNRENEWED = (
 )
 
 
-async def key_findings(
-    link: CommandConnection, realm: RealmFolder, services: Iterable[Service], timeout_s: float
-) -> list[Problem]:
+async def key_findings(link: CommandConnection, realm: RealmFolder, timeout_s: float) -> list[Problem]:
     """Compare the running nodes and the register with the realm's folder."""
     from agentbus.security._realm_keys import SELF_ISSUED
 
@@ -49,9 +43,8 @@ async def key_findings(
     trusted = {key for keys in public.roles.values() for key in keys}
     if not revoked and not public.cut and len(trusted) == len(public.roles):
         return []  # The keys have never changed.
-    statuses, known = await _survey(link, public.realm, timeout_s), await known_members(realm)
+    statuses, known = await survey(link, public.realm, timeout_s), await known_members(realm)
     members = known.register.members
-    running = {node_of(each.node) for each in services if each.realm == public.realm}
     informed = {each.node for each in members if each.issued_s > public.issued_s and not revoked}
     current = {each.key for each in members if each.until_s > time() and each.role not in SELF_ISSUED}
     unrenewed = {
@@ -60,29 +53,18 @@ async def key_findings(
     uninformed = {each.node for each in statuses if {*each.trusted} != trusted or each.revocations < len(revoked)}
     return [
         *_listed(_UNINFORMED, uninformed),
-        *_listed(_SILENT, running - informed - {each.node for each in statuses}),
+        *_listed(_SILENT, await silent_nodes(link, realm, timeout_s) - informed - {each.node for each in statuses}),
         *_listed(_UNRENEWED, unrenewed | {each.node for each in statuses if each.outdated}),
     ]
 
 
 async def running_key_findings(link: CommandConnection, realm: str, timeout_s: float) -> list[Problem]:
     """Without the realm's folder, compare the running nodes with the best informed node."""
-    if not (statuses := await _survey(link, realm, timeout_s)):
+    if not (statuses := await survey(link, realm, timeout_s)):
         return []
     best = max(statuses, key=lambda each: (each.issued_s, each.revocations))
     uninformed = {e.node for e in statuses if {*e.trusted} != {*best.trusted} or e.revocations < best.revocations}
     return [*_listed(_UNINFORMED, uninformed), *_listed(_UNRENEWED, {each.node for each in statuses if each.outdated})]
-
-
-async def _survey(link: CommandConnection, realm: str, timeout_s: float) -> list[KeyStatus]:
-    from agentbus.security.enroller._key_updates import KeyStatus, survey_subject
-
-    statuses: list[KeyStatus] = []
-    with suppress(Unauthorized):  # The other checks report a role that may not use discovery.
-        for reply in await link.collect(survey_subject(realm), timeout_s=timeout_s, quiet_s=QUIET_S):
-            with suppress(ValueError, KeyError, TypeError, OverflowError, RecursionError):  # Any member can reply.
-                statuses.append(KeyStatus.of_json(json.loads(reply)))
-    return statuses
 
 
 def _listed(texts: tuple[str, str], nodes: set[str]) -> Iterator[Problem]:
