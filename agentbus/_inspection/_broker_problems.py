@@ -129,7 +129,7 @@ def _backlog(durable: DurableStatus, subscribed: bool, now_s: float) -> Iterator
 
 
 def _at_risk(readers: Iterable[EndangeredReader]) -> Iterator[Problem]:
-    """These problems name no cause, because the time that remains needs a notification of its own."""
+    """These problems have no parent cause, so that the remaining time is reported in a separate notification."""
     for each in readers:
         subject = each.name if each.kind == "durable name" else f"{each.kind}/{each.name}"
         yield Problem(key=f"at_risk/{subject}", title=each.title, error=each.detail, own_remedy=each.remedy)

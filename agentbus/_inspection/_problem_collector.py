@@ -3,8 +3,8 @@
 A *source* is a function that takes facts and yields `Problem` values. To add a source, define its kind in
 `_problem_definitions`, and call it in `collect`. If it needs new facts, let `BrokerObserver` read them.
 
-The dashboard calls `collect` after each poll, and adds the problems that show only over time. A command reads the facts
-once, with `read_once`.
+The dashboard calls `collect` after each poll, and adds the problems that appear only over time. A command reads the
+facts once, with `read_once`.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ def collect(
 def current_problems(
     broker: BrokerObserver, services: Collection[Service], reports: Iterable[NodeProblem], more: Iterable[Problem] = ()
 ) -> list[Problem]:
-    """Return the problems without their effects, the severe ones first, for a command that reads the facts once."""
+    """Return the root problems, most severe first, for a command that reads the facts once."""
     now_s = time()
     symptoms = collect(broker, services, [each for each in reports if each.count], now_s, more)
     return [each for each in ProblemTracker().update(symptoms, now_s, first_look=True, dismissed={}) if not each.cause]

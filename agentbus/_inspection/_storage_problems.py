@@ -1,4 +1,4 @@
-"""Find the reasons why data cannot be stored, or soon cannot be. This module does no I/O."""
+"""Find the causes of current and imminent write failures. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def store_problems(reports: Iterable[NodeProblem]) -> Iterator[Problem]:
 
 
 def with_disk_causes(problems: Collection[Problem], servers: int) -> Iterator[Problem]:
-    """Explain failing storage by the full disks, unless a majority of the servers can still store."""
+    """Attribute storage failures to the full disks, unless a majority of the servers can still write."""
     disks = tuple(sorted(each.key for each in problems if each.kind == "disk"))
     for each in problems:
         explained = each.kind in _DISK_EFFECTS or each.key == "unreadable/"
@@ -63,7 +63,7 @@ def full_streams(streams: Iterable[StreamStatus], others: Collection[Problem]) -
 def failing_writes(services: Collection[Service], outages: tuple[str, ...], asked_s: float) -> Iterator[Problem]:
     """Yield the failing writes and the old checkpoints that nodes have reported at `asked_s`.
 
-    `outages` are the keys of the broker's problems that can keep a node from storing.
+    `outages` are the keys of the broker's problems that can prevent a node from storing data.
     """
     failing = {each.node: outage for each in services if (outage := each.outages.get("storage"))}
     copies = [each for each in services if each.entity]

@@ -12,7 +12,7 @@ FilePath = str | os.PathLike[str]
 
 
 def tls_context(cert: FilePath | None, key: FilePath | None) -> ssl.SSLContext | None:
-    """Return a server context that follows these PEM files, or None if there is no certificate.
+    """Return a server context that reloads these PEM files when they change, or None if there is no certificate.
 
     Raises:
         ConfigurationError: The files cannot be loaded.

@@ -189,7 +189,7 @@ class PublishMixin(Sender):
             id: an idempotency key for a durable event of this type and topic. A repetition within the duplicate window
                 returns ``duplicate=True``. `Context.message_id` consists of the sender's name and a digest of the id,
                 type and topic. For a gateway's user or client, the digest also covers the content, and an event with
-                different content is never a repetition of another caller's event.
+                different content is never a duplicate of another caller's event.
 
         Raises:
             ConfigurationError: the arguments cannot be combined, or `id` is not a non-empty string.

@@ -93,7 +93,7 @@ class Committer:
             linger_until_s = now() + min(MAX_LINGER_S, LINGER_FACTOR * (now() - began_s))
 
     def _take_granted_bytes(self) -> int:
-        """Return the granted room that this commit uses. The rest belongs to the outcomes that it leaves behind."""
+        """Return the granted bytes that this commit uses. The rest is kept for the outcomes of later commits."""
         left = sum(each.outcome_bytes + OVERHEAD_BYTES * len(each.outcomes) for each in self._held.values())
         taken = max(0, self._store.granted_bytes - left)
         self._store.granted_bytes -= taken

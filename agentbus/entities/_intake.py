@@ -154,7 +154,7 @@ class LogIntake:
             cancel(self._timer)
 
     def _record_positions(self) -> None:
-        """Show the positions to the nodes that may not read the entity's bucket."""
+        """Record the positions for the nodes that are not allowed to read the entity's bucket."""
         records, now_s = self._bus.shared(ReaderRecords), self._bus.loop.time()
         if records.enabled and self._decoder.has_events and now_s - self._recorded_s >= POLL_S / 2:
             self._recorded_s = now_s

@@ -99,8 +99,9 @@ class A2aAgent(Agent):
         url: The base URL, under which ``/.well-known/agent-card.json`` is read.
         headers: As for `McpTools`.
         auth: As for `McpTools`, or a ``CredentialService`` of the A2A SDK.
-        allow_origin: Further origins that may receive `headers` and `auth`, such as ``https://api.example.org``. If the
-            agent card names any other origin than these and that of `url`, the questions are sent without credentials.
+        allow_origin: Additional origins that may receive `headers` and `auth`, such as ``https://api.example.org``. If
+            the agent card names an origin that is neither listed here nor the origin of `url`, the questions are sent
+            without credentials.
 
     Raises:
         ConfigurationError: An argument is not valid.

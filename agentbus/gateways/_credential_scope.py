@@ -1,4 +1,4 @@
-"""Keeps the credentials of an `A2aAgent` from origins that only the server's agent card names."""
+"""Prevents an `A2aAgent` from sending credentials to an origin that appears only in the server's agent card."""
 
 from __future__ import annotations
 

@@ -83,7 +83,7 @@ class Machine:
                 await self._serve(started)
 
     async def _report_store(self) -> None:
-        """Report through any server of the realm, because the own server may be stopped."""
+        """Report through any server of the realm, because the local server may be stopped."""
         realm = self.file.state.public.realm
         reporter = StoreReporter(self.data, own_name(self.file), realm, (LOSSES, FINDING), self._server.write_failed)
         await reporter.run(lambda: connect(self.file, list(self.file.state.server_urls.values())))

@@ -30,7 +30,8 @@ class RealmKeys:
     Attributes:
         account, issued_s, roles, former, cut: As in `RealmFile`.
         revoked: As in `Credentials`.
-        available: The signing keys that an enroller has reported to hold. This is unsigned, and only times a renewal.
+        available: The signing keys that an enroller reports having. This list is unsigned, and affects only the timing
+            of a renewal.
     """
 
     account: str
@@ -70,7 +71,7 @@ class RealmKeys:
         )
 
     def merged(self, other: RealmKeys) -> RealmKeys:
-        """Combine two versions. If they are equally new, the signing keys of this version count."""
+        """Combine two versions. If they have the same date, the signing keys of this version take precedence."""
         if other.account != self.account:
             return self
         newest = other if other.issued_s > self.issued_s else self

@@ -94,8 +94,8 @@ class Bucket:
             history: The revisions kept of each key, 1 to 64.
             replicas: The number of copies, 1 to 5, by default up to three. Only an explicit number adds replicas to an
                 existing bucket. `StreamLimits`, `ShardJob`, `EscrowConfig` and `InBucket` have the same argument.
-            max_bytes: The size, or -1 for no limit. A full bucket refuses writes that add data. A 64th of the size is
-                reserved for deletions and leases, or up to an eighth in a bucket below 2 MiB.
+            max_bytes: The size, or -1 for no limit. A full bucket refuses writes that add data. The bucket reserves
+                1/64 of its size for deletions and leases, or up to 1/8 if it is smaller than 2 MiB.
             timeout_s: The timeout of each operation. The default covers two leader elections, or is 5 s behind an
                 uplink.
             new_id: Generates message ids, which are random by default.

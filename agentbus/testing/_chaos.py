@@ -1,4 +1,4 @@
-"""Injects a plan of faults during a block of a scenario, and lets the system recover afterwards."""
+"""Injects a fault plan during a block of a scenario, and lets the system recover afterwards."""
 
 from __future__ import annotations
 

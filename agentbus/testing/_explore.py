@@ -18,7 +18,7 @@ Scenario = Callable[[Simulation], Coroutine[Any, Any, object]]
 
 
 def explore(scenario: Scenario, *, runs: int = 200, seed: int = 0, limit_s: float = LIMIT_S) -> None:
-    """Run a scenario with many plans of faults, and raise its first failure. See docs/guides/testing.md.
+    """Run a scenario with many fault plans, and raise its first failure. See docs/guides/testing.md.
 
     The scenario does its work inside `Simulation.chaos`, and then asserts what must always hold. It first runs twice
     without faults, which shows whether it is deterministic, and where it can be interrupted. A plan that fails is
@@ -28,7 +28,7 @@ def explore(scenario: Scenario, *, runs: int = 200, seed: int = 0, limit_s: floa
     Args:
         scenario: An async function that takes a `Simulation`. It must create all its state itself.
         runs: The number of plans to try.
-        seed: The seed of the first run. Each further run has the next number.
+        seed: The seed of the first run. It increases by one for each later run.
         limit_s: The limit of virtual time for each run.
 
     Raises:

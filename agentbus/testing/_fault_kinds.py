@@ -61,7 +61,7 @@ def check_kind(kind: str) -> None:
 
 
 class FaultInjector:
-    """Begins faults, and ends them on time. Overlapping faults that change the same setting end together.
+    """Starts faults, and ends them on time. Overlapping faults that change the same setting end together.
 
     Attributes:
         active: One task for each fault that is in effect.
@@ -76,7 +76,7 @@ class FaultInjector:
         self._undo: dict[tuple[str, str], Callable[[], None]] = {}  # restores the state before the first of them
 
     def inject(self, kind: str, node: str, for_s: float) -> bool:
-        """Begin a fault at once. Return False if it does not apply, because the node is down."""
+        """Start a fault immediately. Return False if it does not apply, because the node is down."""
         name = BROKER if KINDS[kind].scope == "broker" else node
         if KINDS[kind].scope == "process" and self._members.get(name).node is None:
             return False

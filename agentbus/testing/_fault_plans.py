@@ -1,4 +1,4 @@
-"""Plans of faults, and their generation.
+"""Defines and generates fault plans.
 
 A fault at a random time almost never falls between two particular awaits. The planner therefore learns from earlier
 runs at which *points* each node can be interrupted, and aims most faults at them. It prefers the combinations of point

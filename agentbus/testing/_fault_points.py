@@ -34,7 +34,7 @@ def is_in_code(point: str) -> bool:
 
 
 def describe_point(node: str, point: str, frames: Sequence[FrameType]) -> list[str]:
-    """Return the lines of a story that explain the point which a node has just reached."""
+    """Return the report lines that describe the point which a node has just reached."""
     verb, _, rest = point.partition(" ")
     match verb:
         case "await":

@@ -23,8 +23,8 @@ class ReadyQueue(deque[asyncio.Handle]):
 
     Args:
         loop: The loop that takes handles from this queue.
-        timer_dropped: Is called instead of a timer of a crashed process.
-        before_callback: Is called with each handle of a running process, and may replace it.
+        timer_dropped: Called instead of a timer of a crashed process.
+        before_callback: Called with each handle of a running process, and may replace it.
     """
 
     def __init__(

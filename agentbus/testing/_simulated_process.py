@@ -39,7 +39,7 @@ class Process:
     """The simulated process of one node, from its start until it stops or crashes.
 
     Attributes:
-        state: Is changed with `change_state`.
+        state: The current state. Use `change_state` to change it.
         held: The callbacks that have become due during a pause, oldest first.
     """
 

@@ -194,11 +194,11 @@ class Simulation(SimulatedFaults):
 
         Args:
             nodes: The names of the nodes that may fail. The default is all nodes that exist. A node that was started
-                without agents has only faults of its connection, so the scenario can make calls through it. The
+                without agents gets only connection faults, so the scenario can make calls through it. The
                 broker can fail too, unless `kinds` excludes its faults.
-            kinds: The kinds of faults to generate. The default is all that agentbus promises to survive: ``crash``,
-                ``stop`` and ``pause`` of a process; ``disconnect``, ``partition``, ``freeze`` and ``delay`` of a
-                connection; and ``outage`` and ``election`` of the broker. The other kinds are ``stale_read``,
+            kinds: The kinds of faults to generate. The default is every kind that agentbus promises to survive:
+                ``crash``, ``stop`` and ``pause`` of a process; ``disconnect``, ``partition``, ``freeze`` and ``delay``
+                of a connection; and ``outage`` and ``election`` of the broker. The other kinds are ``stale_read``,
                 ``power_loss`` and ``clock``.
             max_faults: The maximum number of faults in a generated plan.
             settle_s: The virtual seconds for failovers and redeliveries after the last fault.
@@ -349,7 +349,7 @@ class Simulation(SimulatedFaults):
         self._broker.heal()
 
     def freeze(self, name: str) -> None:
-        """Pause a node's traffic until `thaw`. Unlike with `pause`, its code runs on. Raises `ConfigurationError`."""
+        """Pause a node's traffic until `thaw`. Unlike `pause`, this lets its code run. Raises `ConfigurationError`."""
         self._members.get(name)
         self._broker.freeze(name)
 

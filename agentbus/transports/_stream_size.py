@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import NamedTuple, Protocol
 
 CHOSEN_KEY = "agentbus-chosen-bytes"
-"""The key in a stream's metadata under which a size that a user has set is recorded."""
+"""The stream metadata key for a size limit that a user has set."""
 GROWN_KEY = "agentbus-grown-bytes"
-"""The key under which the size is recorded to which agentbus has enlarged the stream."""
+"""The stream metadata key for a size limit that agentbus has raised."""
 
 
 class StreamSize(NamedTuple):
@@ -34,7 +34,7 @@ class StreamSizing(Protocol):
         ...
 
     async def record_choice(self) -> None:
-        """Record that a user has chosen the present limit."""
+        """Record that a user has chosen the current limit."""
         ...
 
 

@@ -165,7 +165,8 @@ def _unfinished_letters(_: Bus) -> dict[str, dict[str, int]]:
 async def _store_piece(bus: Bus, identity: str, name: str, body: bytes, headers: Mapping[str, str] | None) -> int:
     """Store a piece of a letter, unless an earlier attempt has stored it, and return its sequence number.
 
-    A full queue can refuse a letter for longer than it remembers ids. Repeated pieces would fill all freed room.
+    A full queue can refuse a letter for longer than its duplicate window. Duplicate pieces would then fill any space
+    that is freed.
     """
     letters = bus.shared(_unfinished_letters)
     if (sequence := letters.get(identity, {}).get(name)) is not None:
@@ -263,7 +264,7 @@ class DeadLetters:
         Args:
             number: The letter's number.
             durable: The durable name to deliver to, if the letter records none.
-            accept: Whether to deliver the event even if its key has been cut or revoked, so that it could be forged.
+            accept: Whether to deliver the event even if its key has been cut or revoked. Such an event could be forged.
 
         Raises:
             ConfigurationError: The letter does not exist, or its durable name is unknown.

@@ -1,8 +1,9 @@
 """Estimates how soon a stream will drop a waiting event, and describes that danger.
 
 An event is dropped when it and all later events exceed a limit. The broker reports only the size of the whole stream,
-and events may differ in size by orders of magnitude. That size is therefore divided by samples of the earlier and the
-later events. The sampled sequence numbers do not depend on the reader, so that the samples can be reused.
+and events may differ in size by orders of magnitude. The size is therefore split between the earlier and the later
+events according to samples of both. The sampled sequence numbers do not depend on the reader, so that the samples can
+be reused.
 """
 
 from __future__ import annotations
@@ -26,16 +27,16 @@ ENDANGERED = 0.5
 URGENT = 0.9
 REPEAT_S = 3600.0
 SAMPLES = 16
-"""A range of events is estimated from about half this number to this number of samples."""
+"""The approximate maximum number of samples for a range of events. The minimum is about half as many."""
 MAX_CACHED = 4096
 RECORD_BYTES = 30
-"""What nats-server stores in addition to a message's subject, headers and body."""
+"""The bytes that nats-server stores in addition to a message's subject, headers and body."""
 
 ReaderKind = Literal["durable name", "singleton", "entity", "uplink"]
 
 
 class Reader(NamedTuple):
-    """Whoever still needs events. The name of an uplink is the place at its other end."""
+    """A reader that still needs events. An uplink is named after the site or hub at its other end."""
 
     kind: ReaderKind
     name: str
@@ -100,7 +101,7 @@ class _Sample(NamedTuple):
 
 
 class RetentionEstimator:
-    """Judges the waiting events of one stream. Its methods raise the errors of `Transport.after`."""
+    """Estimates when one stream will drop waiting events. Its methods raise the errors of `Transport.after`."""
 
     def __init__(self, transport: Transport, realm: str, stream: str) -> None:
         self._transport = transport
@@ -178,7 +179,7 @@ class RetentionWarnings:
         self._logged_s: dict[tuple[str, str, bool], float] = {}
 
     def update(self, log: FilteringBoundLogger, readers: Iterable[EndangeredReader], now_s: float) -> None:
-        """Take the readers that are endangered now."""
+        """Replace the set of endangered readers, and log the warnings that are due."""
         before, self._logged_s = self._logged_s, {}
         for reader in readers:
             key = reader.kind, reader.name, reader.used >= URGENT

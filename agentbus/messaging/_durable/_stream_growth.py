@@ -39,7 +39,7 @@ class _Stream:
 
     Attributes:
         initial: Its default limit before it has grown.
-        grow_at: The size from which it takes whatever storage it may.
+        grow_at: The size at which the stream grows as far as the storage allows.
         early: Whether it grows before that, provided that there is room for the full size.
     """
 
@@ -50,7 +50,7 @@ class _Stream:
 
 
 def _streams_of(realm: str, place: Placement | None) -> list[_Stream]:
-    """Return a place's streams. The stream that captures its events comes first."""
+    """Return the streams of a site or hub. The stream that captures its events comes first."""
     log, content = log_spec(realm, StreamLimits()), content_spec(realm, StreamLimits())
     at_site = place is not None and not place.at_hub
     streams = [
@@ -76,7 +76,7 @@ class StreamGrowth:
         self._warned: set[str] = set()
 
     async def size_before_growth(self, place: Placement | None) -> StreamSize | None:
-        """Return the size of the stream that captures events, or None if no growth is to be expected."""
+        """Return the size of the stream that captures events, or None if no growth is expected."""
         stream = _streams_of(self._realm, place)[0]
         sizing = stream_sizing(self._transport, stream.name, stream.initial)
         size = await sizing.read() if sizing and stream.name not in self._warned else None

@@ -1,7 +1,7 @@
-"""Decides whose id a chosen id is. Every feature that accepts a caller's id uses this rule.
+"""Determines the namespace of a caller-chosen id. Every feature that accepts a caller's id uses this rule.
 
 Two customers may both call their document "1". An id therefore belongs to the gateway's verified user, or otherwise to
-the gateway's client. The node is no part of the scope, because a retry may come from another web server. All other
+the gateway's client. The node is not part of the scope, because a retry may come from another web server. All other
 senders, such as timers and plain nodes, share the empty scope.
 
 The digests in this module are stored, so they must never change.
@@ -31,7 +31,7 @@ class CallerScope:
 
     Attributes:
         owner: A digest of the user or the client. It is empty if there is neither.
-        earlier_owners: The owners under which an earlier release may have stored work for this very chain of messages.
+        earlier_owners: The owners under which an earlier release may have stored work for this chain of messages.
             It is empty unless such a release has started or forwarded the chain, as with an input that was stored
             before an upgrade.
     """

@@ -44,7 +44,7 @@ def scoped_event_id(shared_id: bytes, payload: bytes, scope: CallerScope) -> byt
     """Return the stable id of an event with a `chosen_id`.
 
     Subscribers remove duplicates by this id. It covers the content instead of the caller, so that two callers' events
-    are duplicates exactly if they are equal.
+    are duplicates if and only if they are equal.
     """
     return derived_id(shared_id, payload) if scope.label else shared_id
 

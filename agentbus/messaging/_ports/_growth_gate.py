@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 CHECK_BYTES = 8 << 20
 OVERHEAD_BYTES = 256
-"""An estimate of what a stored event needs in addition to its payload."""
+"""An estimate of the bytes that a stored event needs in addition to its payload."""
 WAIT_S = 15.0
 """The longest wait for growth. It outlasts the election of the leader that changes streams."""
 POLL_S = 0.1
@@ -45,7 +45,7 @@ class GrowthGate:
         self._task: asyncio.Task[None] | None = None
 
     def begin(self, streams: DurableStreams, growth: StreamGrowth) -> None:
-        """Start to count, if the broker is one that reserves storage."""
+        """Start counting if the broker reserves storage."""
         if isinstance(self._transport, DomainTransport):
             self._streams = streams
             self._growth = growth

@@ -41,7 +41,7 @@ class ProblemList:
         return self._tracker.update(symptoms, now_s, first_look=first_look, dismissed=history.dismissed)
 
     def _with_absence(self, problem: Problem) -> Problem:
-        """Explain unanswered calls and waiting work by the loss of their agent's node."""
+        """Attribute unanswered calls and waiting work to the loss of their agent's node."""
         history, agent = self._facts.history, problem.agent
         if problem.kind in ("no_subscriber", "singleton", "entity_unheld"):
             agent = agent or history.durables.get(problem.key.partition("/")[2], "")
@@ -50,7 +50,7 @@ class ProblemList:
         return replace(problem, causes=(*problem.causes, *causes_of_absence(history, agent)))
 
     def _own_symptoms(self, now_s: float) -> Iterator[Problem]:
-        """Yield the symptoms in the facts that only the dashboard follows."""
+        """Yield the symptoms in the facts that only the dashboard tracks."""
         facts, history = self._facts, self._facts.history
         yield from expiry_problems(expiries(facts), time.time())
         yield from node_problems(facts.fleet, history, facts.incidents, now_s)

@@ -31,7 +31,7 @@ from ._stream_position import TIME_TOLERANCE_S, Repetition, StreamPosition
 MAX_EVENTS, MAX_BYTES = 4096, 64 << 20
 """The limits of the events that are read ahead. The same limits apply to the events that are open."""
 AT_ONCE = 16
-"""The number of open events that are read at the same time. Each can have a megabyte."""
+"""The number of open events that are read at the same time. Each can be a megabyte in size."""
 
 
 class _Delivery:

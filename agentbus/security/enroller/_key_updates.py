@@ -1,8 +1,8 @@
 """Carry the operator's statement about the keys (see `_realm_keys`) from the enrollers to the running nodes.
 
-Each node polls all enrollers. An enroller sends its statement only if the node has another one, and sends a changed
-statement at once to the nodes that have polled recently. Polling covers restarts, reconnections and broken uplinks
-alike, and needs no storage, which may be down or restored from a backup.
+Each node polls all enrollers. An enroller sends its statement only if the node has a different version, and sends a
+changed statement at once to the nodes that have polled recently. Polling covers restarts, reconnections and broken
+uplinks alike, and needs no storage, which may be down or restored from a backup.
 
 The messages are not signed frames, because a node that is behind may not know the enroller's issuer. They travel
 between inboxes, which the permissions and uplinks of older realms already allow, and where older nodes ignore them.

@@ -271,7 +271,7 @@ class Enroller(Agent):
 
     @every(GROWTH_CHECK_S)
     async def grow_replay_records(self, ctx: Context) -> None:
-        """Enlarge the streams that hold the records against replays."""
+        """Enlarge the streams that hold the replay protection records."""
         state = self._storage.state
         sites = state.sites if is_hub(ctx, state) else ()
         await asyncio.gather(*(make_room_for_records(ctx.transport, state, site) for site in ("", *sites)))

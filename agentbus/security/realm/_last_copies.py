@@ -3,7 +3,7 @@
 The other servers can agree with each other and still be wrong, for example after one script has removed the same file
 on all of them. A temporary nats-server therefore opens a copy of each local stream, and its contents are compared with
 the cluster's. The cluster has moved on meanwhile, so a message may be absent for a good reason. Limits, expiry times
-and overwritten keys can be verified. A deletion cannot be told from a loss, so the operator must decide.
+and overwritten keys can be verified. A deletion cannot be distinguished from a loss, so the operator must decide.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from ...transports.nats._snapshots import Json, call, request
 from ...transports.nats._transport import NatsTransport
 
 RECORD_BYTES = 34
-"""The most bytes that a stored message takes in addition to its subject, headers and payload."""
+"""The maximum number of bytes that a stored message takes in addition to its subject, headers and payload."""
 OPEN_S = 600.0
 """The time limit for opening a stream, which may include rebuilding its index."""
 EXPIRY_S = 2.0

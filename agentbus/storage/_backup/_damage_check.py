@@ -6,7 +6,7 @@ There are three signs of damage:
   checksum. A consumer skips it too, and reading the headers is much faster than decompressing the snapshot in Python.
 * The leader has dropped a bad block from its index, and so has fewer messages than another replica.
 * The server remembers that it has cut off a file, or the log has a gap. These signs need no other replica, but they
-  prove nothing, because a power failure or a deletion by hand has the same effect.
+  prove nothing, because a power failure or a manual deletion has the same effect.
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ class DamageCheck:
         return []
 
     async def _unreadable(self, info: Json) -> int:
-        """Return how many of the messages that the leader counts it does not deliver."""
+        """Return the number of messages that the leader counts but does not deliver."""
         if not info["state"]["messages"]:
             return 0
         stream = info["config"]["name"]
@@ -136,7 +136,7 @@ class _Tally:
                     self._runs.append([sequence, sequence])
 
     def shortfall(self, state: Json) -> int:
-        """Return the least number of the messages in a stream's `state` that were not delivered."""
+        """Return a lower bound for the messages in a stream's `state` that were not delivered."""
         if self._by_subject:
             return max(0, state.get("num_subjects", 0) - len(self._subjects))
         overlaps = (min(last, state["last_seq"]) - max(first, state["first_seq"]) + 1 for first, last in self._runs)

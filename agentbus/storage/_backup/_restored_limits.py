@@ -1,4 +1,4 @@
-"""Adapts the limits of the streams of events to the time and the place of a restore.
+"""Adapts the limits of restored event streams to the backup's age and the available storage.
 
 **Age.** Restored messages keep their storage times, so the server would drop the waiting events of an old backup at
 once. The age limit is raised by the age of the backup, which leaves each event the time that it had left.
@@ -24,7 +24,7 @@ from ._saving import is_outbox
 from ._uploading import NO_ROOM
 
 SPARE_BYTES = 64 << 20
-"""The room that a large stream has at least for new messages."""
+"""The minimum free space for new messages in a large stream."""
 RECORD_BYTES = 1024
 """An allowance for the subject and the headers of a replayed message."""
 

@@ -54,9 +54,10 @@ async def _owner_of(bucket: Bucket, agent: str, turn: str) -> str | None:
 
 
 async def find_turn(bucket: Bucket, turn: str, scope: CallerScope) -> FoundTurn | None:
-    """Return the turn that a caller means by an id, at any agent.
+    """Return the turn that an id refers to for this caller, at any agent.
 
-    The caller's own turn has priority. A user or client never gets a turn whose id another user or client has chosen.
+    The caller's own turn has priority. A user or client never gets a turn whose id was chosen by another user or
+    client.
     """
     direct = await _turns_with_id(bucket, turn)
     if own := [each for each in direct if each.owner == scope.owner or not each.is_chosen]:

@@ -5,7 +5,8 @@ one that claimed it last can therefore write. The others get `TurnLost`. While o
 entries are batched for the next value.
 
 A step has effects outside the journal, so it starts only after a recent write or check has proved that the turn is
-still ours. Such a proof dates from its request, because the reply may have been delayed until after a takeover.
+still ours. The age of that proof is measured from the time of the request, because the reply may have been delayed
+until after a takeover.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ LOOK_S = 2.0
 CONFIRMED_S = 0.1
 """Seconds after a write or a check in which a step starts without another check."""
 MAX_PROOF_AGE_S = 0.5
-"""Seconds after its request for which a write or a check proves ownership. A takeover needs much longer."""
+"""Seconds for which a write or a check proves ownership, measured from its request. A takeover takes much longer."""
 PATIENCE_S = 300.0
 """Seconds for which an unacknowledged write is repeated. After that, the turn is left to its next delivery."""
 FORGOTTEN_S = 60.0

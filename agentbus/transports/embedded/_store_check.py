@@ -34,7 +34,7 @@ from ._server_launcher import launch_server, until_listening
 STORE = "jetstream"
 """The store's folder in a data folder."""
 LOSSES = f"{STORE}/lost-messages.txt"
-"""Lists the damage with which the server has run. Once nats-server has cut a block off, no check finds it again."""
+"""Lists the damage that the server has run with. No check can detect it after nats-server has truncated the block."""
 START_S = 30.0
 _LENGTH_MASK = (1 << 31) - 1
 """A record starts with its length in four bytes, of which the highest bit is a flag."""

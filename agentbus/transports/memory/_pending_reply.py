@@ -10,7 +10,7 @@ ResultT = TypeVar("ResultT")
 
 
 class PendingReply(Generic[ResultT]):
-    """Passes the reply to any attempt to the current attempt. As on NATS, a slow round trip thus still succeeds."""
+    """Completes the current attempt with any attempt's reply, so that a slow round trip succeeds, as on NATS."""
 
     __slots__ = ("_attempt", "_late")
 

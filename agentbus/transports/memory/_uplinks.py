@@ -92,11 +92,11 @@ class Uplinks:
         self._later(backlog.due_at - now, partial(self._arrive, link, backlog))
 
     def discard(self, link: MemoryConnection) -> int:
-        """Lose the messages of a connection that has been cut, and return their number."""
+        """Drop the messages of a connection that has been cut, and return their number."""
         return len(self._backlogs.pop(link, _Backlog()).messages)
 
     def clear(self) -> None:
-        """Lose all messages, because the broker has stopped."""
+        """Drop all messages, because the broker has stopped."""
         self._backlogs.clear()
 
     def _arrive(self, link: MemoryConnection, backlog: _Backlog) -> None:

@@ -40,7 +40,7 @@ class PullWindow:
         windows.add(self)
 
     def close(self) -> None:
-        """Leave the share to the other readers."""
+        """Release this reader's share to the other readers."""
         self._windows.discard(self)
 
     @property

@@ -1,7 +1,7 @@
 """Implements `StreamSizing` for JetStream.
 
 Only the system account can read how much storage a server has left. But the server checks the storage before it
-checks most other parts of a request. `has_room_for` therefore sends a request that must fail, and looks at the reason.
+checks most other parts of a request. `has_room_for` therefore sends a request that must fail, and checks the error.
 
 An update replaces all settings and has no precondition. Each update is therefore made from a fresh read, and is not
 retried later, when it could undo somebody else's change.
