@@ -25,7 +25,7 @@ def store_problems(reports: Iterable[NodeProblem]) -> Iterator[Problem]:
             yield Problem(key=f"disk/{server}", title=f"The disk of server {server} is full")
         elif report.kind == "store":
             title = f"The store of server {server} is damaged"
-            yield Problem(key=f"store/{server}", title=title, error=f"Its check has found: {report.detail}.")
+            yield Problem(key=f"store/{server}", title=title, error=f"The store check found: {report.detail}.")
 
 
 def with_disk_causes(problems: Collection[Problem], servers: int) -> Iterator[Problem]:

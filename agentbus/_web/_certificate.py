@@ -62,6 +62,6 @@ class _ReloadingCertificate:
         except OSError as error:
             raise ConfigurationError(
                 f"cannot load the TLS certificate {self._cert} with the key {self._key or 'in that file'} ({error}). "
-                "Set --tls-cert and --tls-key to PEM files that belong together, with an unencrypted key"
+                "Set --tls-cert and --tls-key to the PEM files of a certificate and its unencrypted key"
             ) from error
         return context

@@ -271,7 +271,7 @@ def _converted(error: Exception, agent: str, *, started: bool) -> AgentBusError:
         origin = str(origin_of(response.request.url))
         return Unauthorized(
             f"{server} answered with HTTP status {status}. The credentials were not sent, because the agent card names "
-            f"another origin than url=. If you trust that origin, pass allow_origin={origin!r}"
+            f"a different origin from url=. If you trust that origin, pass allow_origin={origin!r}"
         )
     if status in (401, 403):
         return Unauthorized(f"{server} answered with {cause}")

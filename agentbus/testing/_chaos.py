@@ -66,9 +66,9 @@ class Chaos:
         if self._targets:
             raise ConfigurationError("another chaos block is still open. Pass all nodes to one call of sim.chaos.")
         if type(max_faults) is not int or max_faults < 1:
-            raise ConfigurationError(f"max_faults={max_faults!r} is invalid. Write a whole number of at least 1.")
+            raise ConfigurationError(f"max_faults={max_faults!r} is invalid. Use a whole number of at least 1.")
         if not 0 <= settle_s < inf:
-            raise ConfigurationError(f"settle_s={settle_s!r} is invalid. Write a finite number of seconds from 0.")
+            raise ConfigurationError(f"settle_s={settle_s!r} is invalid. Use a finite number of seconds, at least 0.")
         targets = self._choose_targets(nodes, DEFAULT_KINDS if kinds is None else kinds)
         self.profile.kinds |= targets
         self.profile.max_faults = max(self.profile.max_faults, max_faults)

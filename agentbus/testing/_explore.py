@@ -37,7 +37,7 @@ def explore(scenario: Scenario, *, runs: int = 200, seed: int = 0, limit_s: floa
     """
     __tracebackhide__ = True
     if type(runs) is not int or runs < 1:
-        raise ConfigurationError(f"runs={runs!r} is invalid. Write a whole number of at least 1.")
+        raise ConfigurationError(f"runs={runs!r} is invalid. Use a whole number of at least 1.")
     trial = Trial(scenario, seed, [], limit_s)
     trial.check_determinism()
     if trial.failure is not None:
@@ -101,7 +101,7 @@ class Trial(Simulation):
                 ) from self.failure or again.failure
 
     def explained(self, heading: str) -> BaseException:
-        """Return the failure, with the story in place of the long note that `Simulation.run` has added."""
+        """Return the failure, with the fault report in place of the long note that `Simulation.run` has added."""
         failure = self.failure
         assert failure is not None
         name = getattr(self._scenario, "__name__", "")

@@ -115,7 +115,7 @@ class SimulatedFaults:
         Timers are not affected. The offset survives restarts, and 0 corrects the clock.
         """
         if not isfinite(offset_s):
-            raise ConfigurationError(f"offset_s={offset_s} is invalid. Write a finite number of seconds.")
+            raise ConfigurationError(f"offset_s={offset_s} is invalid. Use a finite number of seconds.")
         self._members.get(name).clock_offset_s = offset_s
         self.log.record("clock", name, reason=f"{offset_s:+g} s")
 
@@ -129,7 +129,7 @@ class SimulatedFaults:
             stream: The name of the only stream that loses writes. By default, all streams and buckets do.
         """
         if not 0 <= last_s <= SYNC_S:
-            raise ConfigurationError(f"last_s={last_s} is invalid. Write a number of seconds from 0 to {SYNC_S:g}.")
+            raise ConfigurationError(f"last_s={last_s} is invalid. Use a number of seconds from 0 to {SYNC_S:g}.")
         storage = self._broker.exchange.storage
         names = [each.spec.name for each in storage.streams]
         if stream and stream not in names:

@@ -53,7 +53,7 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--public-url",
         metavar="URL",
-        help="the URL that browsers use, such as that of a reverse proxy; the URL may include a path",
+        help="the URL that browsers use, such as a reverse proxy's URL; it may include a path",
     )
     parser.add_argument(
         "--tls-cert", metavar="FILE", help="serve HTTPS with this PEM certificate chain, and reload it when it changes"

@@ -11,7 +11,7 @@ again with empty servers. With identities, sites cannot copy events until the re
 'agentbus realm push'. One-time tokens that the backup records as used stay used.
 
 A restored hub copies its sites' events again from the end of the backup. The outbox of a hub or a site is restored
-empty, so a disconnected place misses the events that it had not yet copied.
+empty, so a disconnected site or hub misses the events that it had not yet copied.
 
 If events could expire because of the backup's age, the command raises the log's age limit by that age. If the servers
 cannot reserve the log's size limit, the command lowers that limit, but keeps all events. It reports both changes.

@@ -101,7 +101,7 @@ async def fill(transport: NatsTransport, backup: BackupReader, replicas: int | N
     placeholders, write_s = await _create_placeholders(transport, backup, todo)
     if replicas is None and not (transport.clustered and backup.origin.clustered):
         replicas = 3 if transport.clustered else 1
-    warnings = [f"Warning from the time of the backup: {text}" for text in backup.warnings]
+    warnings = [f"Warning recorded during the backup: {text}" for text in backup.warnings]
     ages = age_limits(backup, time.time(), warnings.append)
     configs: list[Json] = []
     for stream in todo.streams:

@@ -32,7 +32,7 @@ class Uplink:
             case _:
                 raise ConfigurationError(f"delay_s={self.delay_s} is invalid. Write (minimum, maximum) in seconds.")
         if self.bytes_per_s is not None and not self.bytes_per_s > 0:
-            raise ConfigurationError(f"bytes_per_s={self.bytes_per_s} is invalid. Write a number above 0, or None.")
+            raise ConfigurationError(f"bytes_per_s={self.bytes_per_s} is invalid. Use a number above 0, or None.")
 
 
 INSTANT = Uplink()

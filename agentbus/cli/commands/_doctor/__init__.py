@@ -70,7 +70,7 @@ _INCOMPLETE_RESTORE = setup_problem(
     "A restore from a backup is still running, or was interrupted.",
     "Start no node and no enroller. If the restore was interrupted, run the same agentbus restore command again.",
 )
-_CHECK_SERVERS = "Check that the servers run and have free disk space, and read their logs."
+_CHECK_SERVERS = "Check that the servers are running and have free disk space, and read their logs."
 _AREAS = {
     "disk": "server",
     "store": "server",

@@ -29,8 +29,8 @@ _SILENT = (
 _UNRENEWED = (
     "These nodes are behind, because their identities have a previous signing key, which the next rotation removes",
     (
-        "Give the enrollers the new key by copying the machine files, and running nodes renew within seconds. Start, "
-        "enroll again or revoke the other nodes."
+        "Give the enrollers the new key by copying the machine files. Running nodes then renew within seconds. Start, "
+        "re-enroll or revoke the other nodes."
     ),
 )
 
