@@ -1,14 +1,16 @@
 """Durable events wait while the dead letter queue or the record of attempts is full."""
 
 from contextlib import suppress
-from dataclasses import replace
 from itertools import count
 
 import pytest
 
-from agentbus import Agent, Message, StreamLimits, on
+from agentbus import Agent, Message, Node, StreamLimits, on
 from agentbus.errors import StorageFull
-from agentbus.messaging._durable._durable_streams import SEEN_BYTES, dead_spec, seen_spec
+from agentbus.messaging._durable import _durable_streams
+from agentbus.messaging._durable._durable_streams import dead_spec
+from bench._harness.nats_server import NatsServer
+from bench._harness.waiting import until
 from tests.entities.journal import simulated
 
 
@@ -48,15 +50,18 @@ async def test_a_full_dead_letter_queue_keeps_its_letters_and_the_new_reason(sim
     assert (await node.transport.stream_state(node.streams.dead)).size == 0
 
 
-@simulated
-async def test_a_node_enlarges_the_full_record_of_attempts(sim):
-    agent = Failing()
-    node = await sim.node("a", agents=[agent])
-    small = replace(seen_spec(node.subjects.realm, 1), limits=StreamLimits(max_bytes=2000), shrink=True)
-    await node.transport.ensure_stream(small)
-    with suppress(StorageFull):
-        for number in count():
-            await node.transport.store(f"{node.subjects.realm}.seen.retired{number}", b"", message_id=str(number))
-    await node.publish(Click(), durable=True)
-    await sim.until(lambda: agent.runs == 1, timeout_s=60)
-    assert (await node.transport.stream_state(small.name)).limits.max_bytes == SEEN_BYTES
+@pytest.mark.slow
+async def test_a_node_enlarges_the_full_record_of_attempts(tmp_path, monkeypatch):
+    monkeypatch.setattr(_durable_streams, "SEEN_BYTES", 2000)
+    agent, server = Failing(), NatsServer(tmp_path).start()
+    try:
+        async with Node(server.url, realm="shop", agents=[agent]) as node:
+            await node.streams.ensure_seen()
+            with suppress(StorageFull):
+                for number in count():
+                    await node.transport.store(f"shop.seen.retired{number}", b"", message_id=str(number))
+            await node.publish(Click(), durable=True)
+            await until(lambda: agent.runs == 1)
+            assert (await node.transport.stream_state(node.streams.seen)).limits.max_bytes == 4000
+    finally:
+        server.stop()

@@ -142,7 +142,7 @@ class AttemptStore:
         if makes_streams(self._bus.transport):
             with suppress(AgentBusError):  # The caller reports the full stream.
                 spec = seen_spec(self._bus.subjects.realm, REPLICAS)
-                await grow_if_half_full(self._bus.transport, spec, timeout_s=ATTEMPT_S)
+                await grow_if_half_full(self._bus.transport, spec)
 
     def forget(self, job: Job) -> None:
         """Mark the event as settled, so that the next write of its page omits it."""

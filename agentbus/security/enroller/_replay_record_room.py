@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from ..._support._storage_defaults import REPLICAS, UPLINK_S, is_default
+from ..._support._storage_defaults import REPLICAS, is_default
 from ...errors import AgentBusError
 from ...messaging._durable._durable_streams import seen_spec
 from ...messaging._durable._record_growth import grow_if_half_full
@@ -24,8 +24,8 @@ async def make_room_for_records(transport: Transport, state: RealmState, site: s
     """
     there = in_domain(transport, site) if site else transport
     with suppress(AgentBusError):
-        await grow_if_half_full(there, seen_spec(state.public.realm, REPLICAS), timeout_s=UPLINK_S)
+        await grow_if_half_full(there, seen_spec(state.public.realm, REPLICAS))
     for bucket in entity_specs(state, StreamLimits(), Placement(site) if site else None)[1:]:
         if is_default(bucket.limits.max_bytes):
             with suppress(AgentBusError):
-                await grow_if_half_full(there, bucket, keep_custom_limit=True, timeout_s=UPLINK_S)
+                await grow_if_half_full(there, bucket)

@@ -9,11 +9,13 @@ import pytest
 from agentbus import StreamLimits
 from agentbus._support._storage_defaults import default
 from agentbus.errors import StorageFull
-from agentbus.messaging._durable._durable_streams import SEEN_BYTES, seen_spec
+from agentbus.messaging._durable import _durable_streams
+from agentbus.messaging._durable._durable_streams import seen_spec
 from agentbus.security.enroller import _stream_specs
 from agentbus.security.enroller._replay_record_room import make_room_for_records
 from agentbus.storage import Bucket
 from bench._harness.waiting import poll_until
+from tests.cli.commands import agentbus
 from tests.entities.test_full_bucket import Shelf, look, overfill
 from tests.storage.test_full_bucket import SIZE, Leader, Ping, fill
 
@@ -24,16 +26,29 @@ async def limit_of(node, stream):
     return (await node.transport.stream_state(stream)).limits.max_bytes
 
 
-async def test_the_enroller_enlarges_the_records_against_replays(world):
-    small = replace(seen_spec("plant", 1), limits=StreamLimits(max_bytes=10_000), shrink=True)
+async def test_the_enroller_enlarges_the_records_against_replays(world, monkeypatch):
+    monkeypatch.setattr(_durable_streams, "SEEN_BYTES", 10_000)
     async with world.enroller(), world.node("admin", role="operator") as admin, world.node("a") as node:
 
         async def has_grown():
-            return await limit_of(admin, small.name) == SEEN_BYTES
+            return await limit_of(admin, node.streams.seen) == 20_000
 
-        await admin.transport.ensure_stream(small)
         await node.transport.store("plant.seen.a.page", bytes(6000), message_id="1")
         await poll_until(has_grown, timeout_s=60)
+
+
+@pytest.mark.parametrize(("limit", "by_command"), [(10_000, True), (12_000, False), (8000, False)])
+async def test_the_records_against_replays_keep_a_users_limit(world, monkeypatch, limit, by_command):
+    monkeypatch.setattr(_durable_streams, "SEEN_BYTES", 10_000)
+    chosen = replace(seen_spec("plant", 1), limits=StreamLimits(max_bytes=limit), shrink=True)
+    async with world.enroller(), world.node("admin", role="operator") as admin, world.node("a") as node:
+        if by_command:
+            await agentbus("cluster", str(world.realm.folder), "--max-bytes", f"seen={limit}")
+        else:
+            await admin.transport.ensure_stream(chosen)
+        await node.transport.store("plant.seen.a.page", bytes(7000), message_id="1")
+        await make_room_for_records(admin.transport, world.realm.state)
+        assert await limit_of(admin, chosen.name) == limit
 
 
 async def test_an_entitys_bucket_grows_until_a_user_sets_its_limit(worlds, monkeypatch):
