@@ -3,6 +3,9 @@
 A commit contains many keys, so one result that does not fit would also fail the reads and deletions of the other keys.
 Each result therefore gets its room before it joins a commit, and the commits may use the bucket's reserve. The result
 of an event waits in memory until it fits, so that its handler need not run again.
+
+A request must see the key's earlier events, and may see only committed state. The results that hold up a request may
+therefore use a part of the reserve. When that part is used up, only an operator's deletion overtakes them.
 """
 
 from __future__ import annotations
@@ -32,7 +35,7 @@ class BucketRoom:
         self.checking = 0
         self.waiting: dict[Lane, tuple[KeyEntry, Callable[[], None]]] = {}
 
-    async def take(self, lane: Lane, entry: KeyEntry, now_s: float) -> bool:
+    async def take(self, lane: Lane, entry: KeyEntry, now_s: float, *, borrow: bool = False) -> bool:
         """Return whether a lane's new entry fits. If so, the caller must add its outcome before any ``await``."""
         assert lane.entry is not None
         growth = _stored_bytes(lane.key, entry) - _stored_bytes(lane.key, lane.entry)
@@ -40,7 +43,7 @@ class BucketRoom:
             return True
         self.checking += 1
         try:
-            fits = await self._store.bucket.reserve.try_take(growth, now_s)
+            fits = await self._store.bucket.reserve.try_take(growth, now_s, borrow=borrow)
         finally:
             self.checking -= 1
         if fits:
@@ -60,16 +63,27 @@ class BucketRoom:
         for lane in partition.lanes.values():
             self.waiting.pop(lane, None)
 
+    def discard(self, lane: Lane) -> None:
+        """Drop a lane's waiting result."""
+        entry, _ = self.waiting.pop(lane)
+        lane.partition.entry_bytes -= entry.size
+
+    async def try_apply(self, lane: Lane, now_s: float, *, borrow: bool = False) -> None:
+        """Apply a lane's waiting result if it has one, and the result fits."""
+        if (result := self.waiting.get(lane)) is not None:
+            entry, apply = result
+            if await self.take(lane, entry, now_s, borrow=borrow) and self.waiting.get(lane) is result:
+                self.discard(lane)
+                apply()
+
     async def apply_waiting(self) -> None:
         """Apply the waiting results as room becomes free."""
         while True:
             await self._wanted.wait()
             await asyncio.sleep(POLL_S)
             now_s = self._store.bucket.now()
-            for lane, (entry, apply) in list(self.waiting.items()):
-                if await self.take(lane, entry, now_s) and self.waiting.pop(lane, None):
-                    lane.partition.entry_bytes -= entry.size
-                    apply()
+            for lane in list(self.waiting):
+                await self.try_apply(lane, now_s)
             if not self.waiting:
                 self._wanted.clear()
 

@@ -28,7 +28,7 @@ from ..runtime._behaviors._task_errors import failure_of
 from ..runtime._durable._handler_exit import HandlerExit
 from ..runtime._durable._retry_delays import RetryDelays
 from ..transports._interface import Repeated
-from ._codec import decode_entry, reminder_message
+from ._codec import DeleteEntityKey, decode_entry, reminder_message
 from ._context import Transaction
 from ._events import CommittedJob, EventDecoder, LogEvent, letter_headers
 from ._machine import Lane, Partition
@@ -114,7 +114,8 @@ class Scheduler:
         if partition.lanes.get(lane.key) is not lane or self._exit.program.raised is not None:
             return
         if lane in self.bucket_room.waiting:
-            self._refuse_requests(lane)
+            if lane.requests:
+                self._start(lane, lane.requests[0])
             return
         if lane.key == NO_KEY:
             lane.entry = ABSENT
@@ -133,13 +134,6 @@ class Scheduler:
             self._commit()
         elif not lane.uncommitted:
             partition.close(lane)
-
-    def _refuse_requests(self, lane: Lane) -> None:
-        """Fail the requests of a key whose event waits for room, because they must not overtake the event."""
-        while lane.requests:
-            request = lane.requests.pop(0)
-            request.worker.counters.dropped += 1
-            request.worker.close(request, self._store.full_error())
 
     def interrupt(self, partition: Partition) -> None:
         """Cancel the handlers and the retries of a partition that is no longer active."""
@@ -183,7 +177,7 @@ class Scheduler:
         if isinstance(work, LogEvent):
             worker, run = work.targets[lane.key][0], self._handle_event(lane, work)
         elif isinstance(work, KeyedRequest):
-            worker, run = work.worker, self._answer(lane, work)
+            worker, run = work.worker, (self._unblock if lane in self.bucket_room.waiting else self._answer)(lane, work)
         else:
             worker = self._reminders.get(reminder_message(work)[0])
             worker, run = worker or self._any_worker, self._remind(lane, work, worker)
@@ -302,6 +296,21 @@ class Scheduler:
             self._count_repetition(lane, worker, reply)
         # Even a read needs a commit, which proves that no other copy has taken the partition.
         self._apply(lane, 0, transaction, lambda error: worker.close(request, error or reply))
+
+    async def _unblock(self, lane: Lane, request: KeyedRequest) -> None:
+        """Find room for the result that holds up a request, or else end the request. `_room` has the rules."""
+        await self.bucket_room.try_apply(lane, self._store.bucket.now(), borrow=True)
+        if lane not in self.bucket_room.waiting or not lane.requests or lane.requests[0] is not request:
+            return
+        if request.worker.spec.type is DeleteEntityKey:
+            self.bucket_room.discard(lane)  # Its handler runs again, on the empty state.
+            if not lane.attempted:  # The attempts belong to a reminder, which is deleted too.
+                lane.attempts = None
+            await self._answer(lane, request)
+        else:
+            del lane.requests[0]
+            request.worker.counters.dropped += 1
+            request.worker.close(request, self._store.full_error())
 
     async def _handle_event(self, lane: Lane, event: LogEvent) -> None:
         workers = event.targets[lane.key]

@@ -96,13 +96,17 @@ class BucketReserve:
             self._take(size)
         return size
 
-    async def try_take(self, size: int, now_s: float) -> bool:
-        """Like `admit`, for a writer that knows how many bytes it adds. Return whether they fit."""
+    async def try_take(self, size: int, now_s: float, *, borrow: bool = False) -> bool:
+        """Like `admit`, for a writer that knows how many bytes it adds. Return whether they fit.
+
+        With `borrow`, they may use a quarter of the reserve.
+        """
         async with self._queue:
             if not self._has_credit(size, now_s):
-                if self._read_s < now_s or size <= self.free:  # One read serves all refusals that have waited for it.
+                # One read serves all refusals that have waited for it.
+                if borrow or self._read_s < now_s or size <= self.free:
                     await self._read()
-                if size > self.free:
+                if size > self.free + (self.size / 4 if borrow else 0):
                     return False
             self._take(size)
         return True

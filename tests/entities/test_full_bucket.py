@@ -4,6 +4,7 @@ import pytest
 
 from agentbus import Message, on, rpc
 from agentbus.entities import Entity
+from agentbus.entities._codec import DeleteEntityKey, EntityKeyDeleted
 from agentbus.errors import StorageFull
 from tests.entities.journal import simulated
 
@@ -83,3 +84,36 @@ async def test_deletions_make_room_for_the_waiting_events(sim, change):
     assert [await look(client, key) for key in waiting] == [4000] * len(waiting)
     assert sorted(runs) == sorted(KEYS if change == "none" else KEYS + waiting)
     assert not await client.dead_letters.ls()
+
+
+async def block_first_key(sim, sizes):
+    """Fill the bucket, and publish events for a stored key, which must wait."""
+    runs = []
+    node = await sim.node("a", agents=[Shelf(runs)])
+    for key in KEYS:
+        await node.publish(Item(key=key, text="x" * 4000), durable=True)
+        await sim.sleep(0.2)
+    for size in sizes:
+        await node.publish(Item(key="k0", text="x" * size), durable=True)
+    await sim.sleep(3)
+    assert runs.count("k0") == 2
+    return node
+
+
+@pytest.mark.parametrize("remove", [False, True])
+@simulated
+async def test_a_request_sees_the_waiting_events_of_its_key(sim, remove):
+    node = await block_first_key(sim, [4500, 100, 100])
+    assert await look(node, "k0", remove=remove) == 8700
+    assert await look(node, "k0") == (0 if remove else 8700)
+
+
+@simulated
+async def test_an_operator_deletes_a_key_whose_waiting_event_exceeds_the_reserve(sim):
+    node = await block_first_key(sim, [40_000, 100])
+    with pytest.raises(StorageFull):
+        await look(node, "k0")
+    for key in KEYS[:45]:
+        assert (await node.request(DeleteEntityKey(key=key), EntityKeyDeleted, to="shelf")).existed
+    assert await look(node, "k0") == 40_100
+    assert not await node.dead_letters.ls()
