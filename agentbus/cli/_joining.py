@@ -34,7 +34,7 @@ def joining(arguments: Namespace) -> Generator[None]:
     if not text:
         yield
         return
-    from agentbus.security._environment_identity import default_node_name, resolve_join_token
+    from agentbus.security._environment_identity import default_node_name, other_server, resolve_join_token
     from agentbus.security._token_enrolment import claimed_file
 
     token = arguments.join_token = resolve_join_token(text)
@@ -42,6 +42,8 @@ def joining(arguments: Namespace) -> Generator[None]:
         if arguments.parent:
             yield
             return
+        if not arguments.url and other_server(token.joiner.realm):
+            get_logger("agentbus").warning("AGENTBUS_URL is ignored, and the node uses the token's servers. Pass --url")
         if "--realm" in arguments.link and arguments.realm != token.joiner.realm.realm:
             raise UsageError(f"the join token is for the realm {token.joiner.realm.realm!r}. Leave out --realm")
         agent = (arguments.name or [arguments.agents[0].partition("=")[0].rpartition(":")[2]])[0]

@@ -101,7 +101,7 @@ class Node(Speaker):
     time. Otherwise, the node enrolls with the join token in `AGENTBUS_JOIN`, and gets its own key. `start` then waits
     up to a minute for an enroller, and `add` extends the enrolment. In both cases, read `name`, `peers` and `transport`
     only after the start. The variables stay in the environment, so subprocesses inherit them. If `AGENTBUS_JOIN` is
-    set, an `AGENTBUS_URL` that starts with ``tls://`` counts as not set.
+    set, an `AGENTBUS_URL` that starts with ``tls://`` names a server or a site of the token's realm.
 
     These features are not available on Windows, and need WSL: the content store, messages above the broker's size limit
     (1 MiB by default), ``ctx.work(process=True)``, ``--workers`` above 1, ``agentbus server``, load tests at a fixed
@@ -324,7 +324,7 @@ class Node(Speaker):
         if self._state.ending or self._state.state != "starting":
             raise Closed(f"node {self.name!r} was stopped before it had joined the realm")
         self.name = self._state.node = source.node
-        self._identity, self._transport, self._log = identity, identity.connection(None), None
+        self._identity, self._transport, self._log = identity, identity.connection(source.url), None
         self._connection = self._new_connection(self._transport, node=self.name, identity=identity)
         self._presence = DiscoveryService(self.name, identity.realm, self.epoch, self.cells)
         if not self._peers_given:

@@ -65,11 +65,13 @@ class IdentitySource(Protocol):
         realm: the realm's name.
         node: the node's name. `acquire` changes it if the name is taken.
         restart_name: the name that a restarted program must request to get the same identity.
+        url: the server to connect to, or None for the realm's servers.
     """
 
     realm: str
     node: str
     restart_name: str
+    url: str | None
 
     def connection(self) -> Transport:
         """Returns a transport to the realm's servers, which the node holds until it has its identity."""

@@ -14,7 +14,7 @@ import os
 import re
 import socket
 from collections.abc import Collection, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from .._support._subjects import check_name, node_of
@@ -22,7 +22,7 @@ from ..errors import ConfigurationError
 from ..observability._loggers import get_logger
 from ..runtime._environment_credentials import IDENTITY, JOIN, join_setting
 from ..transports._interface import Transport
-from ._credentials import Credentials, read_secret
+from ._credentials import Credentials, RealmFile, read_secret
 from ._node_credential_rotation import Identity
 from ._removed_token import RemovedToken, find_removed_token, record_token_use
 from ._token_enrolment import NAME_LENGTH, claimed_file, covers, enroll_by_token
@@ -44,12 +44,27 @@ def read_join_token(setting: str) -> JoinToken:
 def resolve_join_token(setting: str) -> JoinToken | RemovedToken:
     """Like `read_join_token`, but accept a token file that was deleted or emptied after its use."""
     path = "" if setting.startswith(PREFIX) else setting
-    is_removed = path and (not os.path.exists(path) or (os.path.isfile(path) and not os.path.getsize(path)))
-    if is_removed and (removed := find_removed_token(path)) is not None:
+    if path and _is_blank(path) and (removed := find_removed_token(path)) is not None:
         return removed
     token = read_join_token(setting)
     record_token_use(token.joiner.realm, path)
     return token
+
+
+def _is_blank(path: str) -> bool:
+    """Return whether a file is missing, or holds only white space. A pipe is not read, because that would empty it."""
+    with suppress(OSError):  # `read_join_token` reports an unreadable file.
+        return not os.path.exists(path) or (os.path.isfile(path) and not Path(path).read_bytes().strip())
+    return False
+
+
+def other_server(realm: RealmFile) -> str | None:
+    """Return a ``tls://`` URL in ``AGENTBUS_URL`` that the realm does not list, such as the address of a site.
+
+    For a listed server, the node uses the whole list, so that it can start while that server is down.
+    """
+    url = os.environ.get("AGENTBUS_URL", "")
+    return url if url.startswith("tls://") and not {*url.split(",")} <= {*realm.urls} else None
 
 
 def default_node_name(agent: str) -> str:
@@ -67,9 +82,10 @@ class FileIdentitySource:
         self._identity = identity
         self.realm, self.node = identity.realm, name or identity.node
         self.restart_name = self.node
+        self.url = other_server(identity.credentials.realm)
 
     def connection(self) -> Transport:
-        return self._identity.connection(None)
+        return self._identity.connection(self.url)
 
     async def acquire(self, agents: Sequence[str], in_use: Collection[tuple[str, str]]) -> Identity:
         if (self.realm, self._identity.node) in in_use:
@@ -102,14 +118,15 @@ class TokenIdentitySource:
         self._enrolling = asyncio.Lock()
         self.realm, self.node = token.joiner.realm.realm, check_name(name, "node")
         self.restart_name = name
+        self.url = other_server(token.joiner.realm)
 
     def connection(self) -> Transport:
-        return Identity(self._token.joiner).connection(None)
+        return Identity(self._token.joiner).connection(self.url)
 
     async def acquire(self, agents: Sequence[str], in_use: Collection[tuple[str, str]]) -> Identity:
         self._path = self._claim.enter_context(claimed_file(self._token, self.node))
         self.restart_name = self._path.stem
-        await enroll_by_token(self._token, self._path, sorted(set(agents)), None)
+        await enroll_by_token(self._token, self._path, sorted(set(agents)), self.url)
         self._identity = Identity.load(self._path)
         self.node = self._identity.node
         return self._identity
@@ -120,7 +137,7 @@ class TokenIdentitySource:
             if not covers(held := self._identity.credentials, agents):
                 self._removed &= {*held.enrolled.names}
                 kept = [name for name in held.enrolled.names if name not in self._removed]
-                await enroll_by_token(self._token, self._path, [*kept, *agents], None)
+                await enroll_by_token(self._token, self._path, [*kept, *agents], self.url)
                 await self._identity.take(Credentials.load(self._path))
 
     def withdraw(self, agent: str) -> None:

@@ -57,8 +57,14 @@ class NameReservations:
                 await self._request(speaker, new)
         except Conflict as error:
             raise Unauthorized(str(error)) from None
-        except AgentBusError:
+        except AgentBusError as error:
             self._failures = 1
+            if isinstance(error, Refused):
+                get_logger("agentbus.identity").warning(
+                    "the agents' names are not reserved, so another node could take them",
+                    why=str(error),
+                    remedy="Upgrade the enrollers, and run agentbus realm push DIR.",
+                )
         self._names.update(new)
         if len(self._names) >= MAX_HOSTED:
             get_logger("agentbus.identity").warning("further agent names are not reserved", limit=MAX_HOSTED)

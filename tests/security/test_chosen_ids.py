@@ -143,14 +143,44 @@ async def test_input_of_an_earlier_release_keeps_its_ids(office):
     bucket = await office.node.bus.shared(JournalStore).bucket()
     await translate(await office.context("a", ANNA), "first", "2")
     for turn in "12":
-        stored = await reserve_turn(bucket, "press", turn, CallerScope(ANY_CLIENT))
-        assert await reserve_turn(bucket, "press", turn, caller_scope(old)) == stored
-        assert await reserve_turn(bucket, "press", turn, caller_scope(new)) != stored
+        stored = await reserve_turn(office.node.bus, bucket, "press", turn, CallerScope(ANY_CLIENT))
+        assert await reserve_turn(office.node.bus, bucket, "press", turn, caller_scope(old)) == stored
+        assert await reserve_turn(office.node.bus, bucket, "press", turn, caller_scope(new)) != stored
     await is_stored(old, b"x")
     await asyncio.sleep(1)
     digest = chosen_id("7", office.node.subjects.durable("google.protobuf.BytesValue", ""))
     assert office.press.ids[0].startswith(f"front:{STABLE_ID.unpack(digest)[0]}:")
     assert _journal_path(old, "7", "jobs") == _journal_path(office.node, "7", "jobs") != _journal_path(new, "7", "jobs")
+
+
+async def check_turns_of_an_earlier_release(office, pause_s=0):
+    bus = office.node.bus
+    bucket = await bus.shared(JournalStore).bucket()
+    old = await office.context("a", speaker=OlderGateway)
+    await translate(await office.context("a", ANNA), "user", "3")
+    for turn in "123":
+        await reserve_turn(bus, bucket, "press", turn, CallerScope(ANY_CLIENT))
+        await translate(old, "paid", turn)
+        await asyncio.sleep(pause_s)
+    same, other = await office.context("a"), await office.context("b")
+    other_old = await office.context("c", speaker=OlderGateway)
+    assert await followed(same) == "paid"
+    with pytest.raises(TurnNotFound):
+        await other_old.cancel("1")
+    for turn in "123":
+        assert [await translate(ctx, "new", turn) for ctx in (other, other_old, same)] == ["new", "new", "paid"]
+
+
+@simulated
+async def test_turn_of_an_earlier_release_belongs_to_the_client_of_its_request(office):
+    await check_turns_of_an_earlier_release(office, pause_s=60)
+
+
+async def test_turn_of_an_earlier_release_keeps_its_client_with_identities():
+    async with AsyncExitStack() as stack:
+        city = City(stack)
+        office = await Office(lambda name, agents: city.node(name, agents, gateway=True)).open()
+        await check_turns_of_an_earlier_release(office)
 
 
 async def check_events(office, size=1):

@@ -34,10 +34,12 @@ class CallerScope:
         earlier_owners: The owners under which an earlier release may have stored work for this chain of messages.
             It is empty unless such a release has started or forwarded the chain, as with an input that was stored
             before an upgrade.
+        is_client: Whether the owner is a client without a verified user.
     """
 
     owner: str = ""
     earlier_owners: tuple[str, ...] = ()
+    is_client: bool = False
 
     @classmethod
     def of(cls, cause: Cause, user: User) -> CallerScope:
@@ -45,7 +47,7 @@ class CallerScope:
         if user:
             return cls(_owner(*user), () if cause.scoped_ids else ("",))
         if cause.user:  # The client is the sender of the chain's first message.
-            return cls(_owner(sender_of(cause.first)), () if cause.scoped_ids else ("", ANY_CLIENT))
+            return cls(_owner(sender_of(cause.first)), () if cause.scoped_ids else ("", ANY_CLIENT), is_client=True)
         return NO_SCOPE
 
     @property

@@ -56,7 +56,7 @@ from ..realm._join_token import (
     token_id,
     verified_grant,
 )
-from ..realm._name_conflicts import agents_of, check_names, names_of, with_reserved
+from ..realm._name_conflicts import agents_of, check_joined_nodes, check_names, names_of, with_reserved
 from ._codec import decode_application, signed_part
 from ._model import NEWCOMER, RENEWAL, RESERVATION, Request
 
@@ -365,7 +365,24 @@ class EnrolmentDecider:
         held = self._renewal.check(request, now_s)
         if held.names != ("*",) or held.key != wanted.key:
             raise Refused("only a key that is enrolled for '*' can reserve names. Enroll the node for its agents.")
-        reserved = with_reserved(register.member(held.key), wanted, holders)
+        member = register.member(held.key)
+        check_joined_nodes(wanted, holders, member.hosted if member else ())
+        if member is None or held.issued_s > member.issued_s:
+            # The operator has not pushed this enrolment, or a restore has lost it. A renewal would enter it likewise.
+            register.check(held.key, held.node, now_s)
+            if held.expires_s <= now_s:
+                raise Refused(f"the enrolment of node {held.node!r} has ended. Renew it first.")
+            member = replace(
+                member or Member(key=held.key, node=held.node),
+                role=held.role,
+                issued_s=held.issued_s,
+                until_s=held.expires_s,
+                other_until_s=member.last_expiry_s if member else 0.0,
+                names=held.names,
+                gateway=held.gateway,
+                issuer=held.issuer,
+            )
+        reserved = with_reserved(member, wanted)
         self._once(request.wish.nonce, now_s)
         register.put(reserved)
         return IssuedCredentials(jwt="", enrolment=request.proof)  # The node keeps its credentials.

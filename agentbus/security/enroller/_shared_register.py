@@ -31,7 +31,7 @@ from ..realm._registry_file import RegistryFile
 from ..realm._state_file import RealmState, read_state
 from ._enrolment_decisions import RealmSnapshot
 from ._folder_register import file_stamp
-from ._model import RENEWAL, Request
+from ._model import RENEWAL, RESERVATION, Request
 from ._presence import Presence
 from ._register_storage import ROLE, Decision, unrevoked
 from ._shared_voter_sets import SharedVoterSets
@@ -174,7 +174,7 @@ class SharedRegister:
         entries.tokens = {
             own: token for own, token in entries.tokens.items() if token.used_by and token.until_s > now_s
         }
-        renewal = request.admission == RENEWAL
+        renewal = request.admission in (RENEWAL, RESERVATION)
         unchanged = before.member.key == key if before.member is not None else renewal
         return NodeRecord(
             entries=entries,

@@ -58,11 +58,10 @@ def check_joined_nodes(wanted: Wanted, holders: Sequence[Member], held: Collecti
             )
 
 
-def with_reserved(member: Member | None, wanted: Wanted, holders: Sequence[Member]) -> Member:
-    """Return the entry of a member that hosts the wanted agents. Raises `Conflict` or `Refused`."""
-    if member is None or member.names not in (None, ("*",)):
+def with_reserved(member: Member, wanted: Wanted) -> Member:
+    """Return the entry of a member that hosts the wanted agents. Raises `Refused`."""
+    if member.names not in (None, ("*",)):
         raise Refused(f"the register does not list node {wanted.node!r} with an enrolment for '*'. Enroll it by hand.")
-    check_joined_nodes(wanted, holders, member.hosted)
     older = [name for name in member.hosted if name not in wanted.names]
     return replace(member, hosted=(*older, *wanted.names)[-MAX_HOSTED:])
 

@@ -207,7 +207,7 @@ def combined(by_hand: NodeRecord, enrolled: NodeRecord) -> NodeRecord:
     if other is None or by_hand.bound_s <= enrolled.bound_s:
         return replace(enrolled, entries=entries, keep_s=keep_s)
     if own is not None and own.key == other.key:  # The node has renewed before the operator's record arrived.
-        other = replace(other, until_s=max(other.until_s, own.until_s))
+        other = replace(other, until_s=max(other.until_s, own.until_s), hosted=own.hosted)
     keys = {each.key: each for each in (*by_hand.entries.former, *entries.former, *entries.members)}
     entries = replace(entries, members=(other,), former=tuple(each for each in keys.values() if each.key != other.key))
     return NodeRecord(entries=entries, bound_s=by_hand.bound_s, updated_s=enrolled.updated_s, keep_s=keep_s)

@@ -25,4 +25,4 @@ async def cancel(speaker: Speaker, port: Port, turn: str) -> None:
 
 
 async def _find(port: Port, turn: str, scope: CallerScope) -> FoundTurn | None:
-    return await find_turn(await port.bus.shared(JournalStore).bucket(), turn, scope)
+    return await find_turn(port.bus, await port.bus.shared(JournalStore).bucket(), turn, scope)

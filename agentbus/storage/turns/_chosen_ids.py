@@ -9,10 +9,12 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from ...messaging._bus import Bus
 from ...messaging._encoding._caller_scope import ANY_CLIENT, CallerScope
 from .._key_value_bucket import Bucket
-from .._store_access import entries_confirmed, read_confirmed
+from .._store_access import backend_of, entries_confirmed
 from ._codec import decode_owner
+from ._earlier_owners import client_of_turn
 from ._journal_writer import TurnJournal, key_of
 
 
@@ -29,18 +31,20 @@ def _derived(turn: str, owner: str) -> str:
     return f"{turn} {owner or 'unscoped'}"
 
 
-async def reserve_turn(bucket: Bucket, agent: str, chosen: str, scope: CallerScope) -> str:
+async def reserve_turn(bus: Bus, bucket: Bucket, agent: str, chosen: str, scope: CallerScope) -> str:
     """Create or find a caller's journal for a chosen id, and return the id of its turn."""
-    if scope.owns(ANY_CLIENT) and await _owner_of(bucket, agent, _derived(chosen, ANY_CLIENT)) == ANY_CLIENT:
-        return _derived(chosen, ANY_CLIENT)
+    if scope.is_client:
+        earlier = _derived(chosen, ANY_CLIENT)
+        if (owner := await _owner_of(bus, bucket, agent, earlier, scope)) and scope.owns(owner):
+            return earlier
     while True:
         # The derived id comes first, because its journal can outlive the first caller's journal.
         derived = _derived(chosen, scope.owner)
-        while (owner := await _owner_of(bucket, agent, derived)) is not None:
+        while (owner := await _owner_of(bus, bucket, agent, derived, scope)) is not None:
             if owner == scope.owner:
                 return derived
             derived = _derived(derived, scope.owner)
-        owner = await _owner_of(bucket, agent, chosen)
+        owner = await _owner_of(bus, bucket, agent, chosen, scope)
         if owner is not None and scope.owns(owner):
             return chosen
         for turn in (chosen, derived) if owner is None else (derived,):
@@ -48,12 +52,15 @@ async def reserve_turn(bucket: Bucket, agent: str, chosen: str, scope: CallerSco
                 return turn
 
 
-async def _owner_of(bucket: Bucket, agent: str, turn: str) -> str | None:
-    _, first = await read_confirmed(bucket, f"{key_of(agent, turn)}.0")
-    return None if first is None else decode_owner(first, f"turn {turn}")[0]
+async def _owner_of(bus: Bus, bucket: Bucket, agent: str, turn: str, scope: CallerScope) -> str | None:
+    first = await backend_of(bucket).latest(f"{key_of(agent, turn)}.0", confirmed=True)
+    if first is None or first.entry.deleted:
+        return None
+    owner, _ = decode_owner(first.entry.value, f"turn {turn}")
+    return await client_of_turn(bus, agent, turn, first.time_s) if owner == ANY_CLIENT and scope.is_client else owner
 
 
-async def find_turn(bucket: Bucket, turn: str, scope: CallerScope) -> FoundTurn | None:
+async def find_turn(bus: Bus, bucket: Bucket, turn: str, scope: CallerScope) -> FoundTurn | None:
     """Return the turn that an id refers to for this caller, at any agent.
 
     The caller's own turn has priority. A user or client never gets a turn whose id was chosen by another user or
@@ -67,6 +74,9 @@ async def find_turn(bucket: Bucket, turn: str, scope: CallerScope) -> FoundTurn 
         if own := [each for each in found if each.owner == scope.owner]:
             return own[0]
         derived = _derived(derived, scope.owner)
+    for index, each in enumerate(direct):
+        if each.owner == ANY_CLIENT and scope.is_client:
+            direct[index] = each._replace(owner=await _owner_of(bus, bucket, each.agent, turn, scope) or ANY_CLIENT)
     return next((each for each in direct if not scope.owner or not each.owner or scope.owns(each.owner)), None)
 
 

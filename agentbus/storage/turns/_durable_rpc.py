@@ -110,14 +110,15 @@ class DurableRpc(Rpc[Q, R]):
 
 async def _asked(ctx: Context, behavior: str, request: Message, reply: type[R], chosen: str) -> JournalReader[R]:
     """Store a request, and return a reader for its reply. `chosen` is the id that the request has chosen, if any."""
-    shelf = ctx._port().bus.shared(JournalStore)  # pyright: ignore[reportPrivateUsage]
+    bus = ctx._port().bus  # pyright: ignore[reportPrivateUsage]
+    shelf = bus.shared(JournalStore)
     # A plain NATS client sends no id.
     turn = chosen or ctx.message_id or f"{ctx.me}:{ctx.epoch}:{ctx.rng.getrandbits(64)}"
     scope = ctx._caller_scope()  # pyright: ignore[reportPrivateUsage]
     if chosen:  # This precedes the announcement, which must never direct the caller to another caller's journal.
         bucket = await shelf.bucket()
         with _permission_hint(ctx):
-            turn = await reserve_turn(bucket, ctx.me, chosen, scope)
+            turn = await reserve_turn(bus, bucket, ctx.me, chosen, scope)
     asked = TurnAsked(
         format=FORMAT,
         id=turn,

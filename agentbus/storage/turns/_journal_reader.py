@@ -168,7 +168,7 @@ def _parse(kind: type[R], entry: PartEntry) -> R:
 async def read_state(port: Port, turn: str, kind: type[R], scope: CallerScope = NO_SCOPE) -> TurnState[R]:
     """See `Node.turn_state`."""
     bucket = await port.bus.shared(JournalStore).bucket()
-    if (found := await find_turn(bucket, turn, scope)) is None:
+    if (found := await find_turn(port.bus, bucket, turn, scope)) is None:
         raise missing(turn)
     agent = found.agent
     pattern = f"{key_of(agent, found.id)}.*"
@@ -224,7 +224,7 @@ class FollowedAnswer(Answer[R]):
         time = asyncio.get_running_loop().time
         until_s = time() + BEGUN_S
         pause_s = POLL_S[0]
-        while (found := await find_turn(bucket, self._turn, self._scope)) is None:
+        while (found := await find_turn(self._port.bus, bucket, self._turn, self._scope)) is None:
             if time() >= until_s:
                 raise missing(self._turn)
             await asyncio.sleep(min(pause_s, until_s - time()))

@@ -27,10 +27,12 @@ async def wait_until_reserved(fleet, name):
     await eventually(lambda: known_members(fleet.realm), lambda known: any(name in m.hosted for m in known.admitted))
 
 
-async def test_node_for_any_agent_reserves_the_names_that_it_hosts(fleet, monkeypatch):
+@pytest.mark.parametrize("pushed", ["before", "after", "never"])
+async def test_node_for_any_agent_reserves_the_names_that_it_hosts(fleet, monkeypatch, pushed):
     monkeypatch.setattr("agentbus.security._name_reservations.TIMEOUT_S", 60)
     held = fleet.by_hand("anything", "agent", "*")
-    await fleet.share()
+    if pushed == "before":
+        await fleet.share()
     limited = await fleet.join("early", "greeter")
     await fleet.join("shop", "shop")
     async with Node(identity=Identity(held), agents={"billing": Idle(), "shop": Idle()}) as node:
@@ -39,6 +41,9 @@ async def test_node_for_any_agent_reserves_the_names_that_it_hosts(fleet, monkey
             await node.add(Idle(), name="early")
         with pytest.raises(Refused, match="can reserve names"):
             await NameReservations(lambda: limited, now)._request(node, ["greeter"])
+    if pushed == "after":
+        await fleet.share()
+        assert next(each for each in (await known_members(fleet.realm)).admitted if each.hosted).votes_from_s
     await fleet.renew(held, fresh=KeyPair.create())
     for name in ("billing", "vault"):
         with pytest.raises(Refused, match="agent of node 'anything'"):

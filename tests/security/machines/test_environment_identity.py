@@ -79,7 +79,7 @@ async def test_node_restarts_without_its_token_file(fleet, monkeypatch, tmp_path
     monkeypatch.setenv("AGENTBUS_JOIN", str(token))
     async with Node(agents=[Shop()]) as node:
         key = await key_of(node)
-    for remove in (partial(token.write_text, ""), token.unlink):
+    for remove in (partial(token.write_text, ""), partial(token.write_text, " \r\n"), token.unlink):
         remove()
         async with Node(agents=[Shop()]) as node:
             assert await key_of(node) == key
@@ -100,6 +100,9 @@ async def test_token_is_used_only_with_a_tls_url_in_the_environment(fleet, monke
     monkeypatch.setenv("AGENTBUS_URL", url := fleet.realm.public.url)
     async with Node(agents=[Shop()]) as node:
         assert await key_of(node)
+    monkeypatch.setenv("AGENTBUS_URL", alias := url.replace("127.0.0.1", "localhost"))
+    async with Node(agents=[Shop()]) as node:
+        assert node.transport.url == alias != url
     assert Node(url).subjects.realm == "default"
     monkeypatch.setenv("AGENTBUS_URL", url.replace("tls:", "nats:"))
     assert Node().subjects.realm == "default"
