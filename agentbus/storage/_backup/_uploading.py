@@ -17,6 +17,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
 from functools import partial
+from statistics import median
 
 from ..._concurrency._retry import retry
 from ...errors import StorageFailed
@@ -55,7 +56,7 @@ async def time_of_a_write(transport: NatsTransport, subject: str) -> float:
 
     round_trip_s = min([await timed(0) for _ in range(3)])
     # One delay on a busy machine must not look like a slow disk, because small blocks are slow for a large log.
-    return (min([await timed(FEW) for _ in range(3)]) - round_trip_s) / FEW
+    return (median([await timed(FEW) for _ in range(3)]) - round_trip_s) / FEW
 
 
 async def upload(
