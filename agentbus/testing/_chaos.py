@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, Collection, Generator, Sequence
+from collections.abc import AsyncGenerator, Callable, Collection, Generator, Sequence
 from contextlib import asynccontextmanager, contextmanager
+from functools import partial
 from math import floor, inf
 from random import Random
 from types import FrameType
@@ -53,6 +54,8 @@ class Chaos:
         self._injector = FaultInjector(sim, broker, members)
         # The remaining fields belong to the open block.
         self._targets: dict[str, Sequence[str]] = {}  # the permitted kinds by node, which is empty outside a block
+        self._kinds: Collection[str] = ()
+        self._covers_new_nodes = False
         self._began_s = 0.0
         self._armed: list[PlannedFault] = []  # the faults that wait for their points
         self._passes = Counter[PlannedFault]()  # how often each of them has seen its point
@@ -63,28 +66,46 @@ class Chaos:
         self, nodes: Sequence[str], kinds: Collection[str] | None, max_faults: int, settle_s: float, rng: Random
     ) -> AsyncGenerator[None]:
         """See `Simulation.chaos`."""
-        if self._targets:
+        if self.is_open:
             raise ConfigurationError("another chaos block is still open. Pass all nodes to one call of sim.chaos.")
         if type(max_faults) is not int or max_faults < 1:
             raise ConfigurationError(f"max_faults={max_faults!r} is invalid. Use a whole number of at least 1.")
         if not 0 <= settle_s < inf:
             raise ConfigurationError(f"settle_s={settle_s!r} is invalid. Use a finite number of seconds, at least 0.")
-        targets = self._choose_targets(nodes, DEFAULT_KINDS if kinds is None else kinds)
-        self.profile.kinds |= targets
+        self._kinds = DEFAULT_KINDS if kinds is None else kinds
+        self._covers_new_nodes = not nodes
+        targets = self._choose_targets(nodes, self._kinds)
+        self.profile.permit(targets)
         self.profile.max_faults = max(self.profile.max_faults, max_faults)
         if self.plan is None:
             self.plan = Planner(Profile(targets, max_faults, TAIL_S)).plan(rng)
-        plan = [fault for fault in self.plan if fault.node in (*targets, BROKER, ANY_NODE)]
+        plan = [fault for fault in self.plan if fault.kind in self._kinds]
         for member in self._members:
             if member.hosts_agents and member.node is not None:
                 member.supervise()
         async with self._injector.active:
             with self._injecting(targets, plan):
                 yield
+                self._refuse_unrestartable_agents()
                 self.profile.duration_s = max(self.profile.duration_s, self._elapsed_s())
                 await self._finish(plan)
         await self._wait_for_restarts()
-        await asyncio.sleep(settle_s)
+        # Slow handlers and reminders reach their points only now. Later plans keep the block open until then.
+        with self._observing(partial(self._reached_late, targets)):
+            await asyncio.sleep(settle_s)
+
+    @property
+    def is_open(self) -> bool:
+        """Whether a block is injecting faults."""
+        return bool(self._targets)
+
+    def node_started(self, name: str) -> None:
+        """Include a new node in the open block, unless that block has named its nodes."""
+        if self.is_open and self._covers_new_nodes and (permitted := self._permitted(name, self._kinds)):
+            self._targets[name] = permitted
+            self.profile.permit(self._targets)
+            if (member := self._members.get(name)).hosts_agents:
+                member.supervise()
 
     def check_plan_was_used(self) -> None:
         """Raise `ConfigurationError` if no block could have injected a fault, so that a typo does not pass a test."""
@@ -93,6 +114,11 @@ class Chaos:
                 raise ConfigurationError(
                     f"the fault {fault!r} was not injected, because no chaos block covers {fault.node!r}. "
                     "Check the name, and put the scenario's work inside `async with sim.chaos():`."
+                )
+            if fault not in self.injected and not any(fault.kind in kinds for kinds in self.profile.kinds.values()):
+                raise ConfigurationError(
+                    f"the fault {fault!r} was not injected, because no chaos block permits its kind. "
+                    f"Write sim.chaos(kinds=[{fault.kind!r}])."
                 )
             if fault.point and fault not in self.injected:
                 raise ConfigurationError(
@@ -109,11 +135,7 @@ class Chaos:
             check_kind(kind)
         targets: dict[str, Sequence[str]] = {}
         for name in nodes or [member.name for member in self._members]:
-            scopes = ["broker"] if name == BROKER else ["broker", "connection"]
-            # The scenario makes its calls through the nodes without agents, and could not use them after a restart.
-            if name != BROKER and self._members.get(name).hosts_agents:
-                scopes.append("process")
-            if permitted := [kind for kind in KINDS if kind in kinds and KINDS[kind].scope in scopes]:
+            if permitted := self._permitted(name, kinds):
                 targets[name] = permitted
         if not targets:
             raise ConfigurationError(
@@ -122,10 +144,28 @@ class Chaos:
             )
         return targets
 
+    def _permitted(self, name: str, kinds: Collection[str]) -> list[str]:
+        scopes = ["broker"] if name == BROKER else ["broker", "connection"]
+        # The scenario makes its calls through the nodes without agents, and could not use them after a restart.
+        if name != BROKER and self._members.get(name).hosts_agents:
+            scopes.append("process")
+        return [kind for kind in KINDS if kind in kinds and KINDS[kind].scope in scopes]
+
+    def _refuse_unrestartable_agents(self) -> None:
+        """A test must not pass only because its agents were never restarted."""
+        if not any(KINDS[kind].scope == "process" for kind in self._kinds):
+            return
+        for member in self._members:
+            if member.name in self._targets and member.added_agents and not member.hosts_agents:
+                raise ConfigurationError(
+                    f"sim.chaos cannot restart the node {member.name!r}, because all its agents were added with "
+                    f"node.add. Pass them to sim.node({member.name!r}, agents=...), or name only other nodes in "
+                    "sim.chaos."
+                )
+
     @contextmanager
     def _injecting(self, targets: dict[str, Sequence[str]], plan: Sequence[PlannedFault]) -> Generator[None]:
         loop = asyncio.get_running_loop()
-        assert isinstance(loop, VirtualTimeLoop)
         self._targets = targets
         self._began_s = loop.time()
         self._armed = [fault for fault in plan if fault.point]
@@ -133,7 +173,18 @@ class Chaos:
         self._timers = [
             loop.call_later(fault.at_s, self._inject, fault, fault.node) for fault in plan if not fault.point
         ]
-        detector = PointDetector(self._reached)
+        try:
+            with self._observing(self._reached):
+                yield
+        finally:
+            cancel(*self._timers)
+            self._targets = {}
+
+    @contextmanager
+    def _observing(self, reached: Callable[[str, str, Sequence[FrameType]], None]) -> Generator[None]:
+        loop = asyncio.get_running_loop()
+        assert isinstance(loop, VirtualTimeLoop)
+        detector = PointDetector(reached)
         loop.on_step = detector.on_step
         self._sim.log.listeners.append(detector.on_event)
         try:
@@ -141,13 +192,15 @@ class Chaos:
         finally:
             self._sim.log.listeners.remove(detector.on_event)
             loop.on_step = None
-            cancel(*self._timers)
-            self._targets = {}
+
+    def _reached_late(self, targets: Collection[str], node: str, point: str, _: Sequence[FrameType]) -> None:
+        if node in targets:
+            self.profile.visits.setdefault((point, node), [self._visit_s()])
 
     def _reached(self, node: str, point: str, frames: Sequence[FrameType]) -> None:
         if node not in self._targets:
             return
-        elapsed_s = floor(self._elapsed_s() * 1000 + INSTANT_S) / 1000
+        elapsed_s = self._visit_s()
         self.profile.visits.setdefault((point, node), []).append(elapsed_s)
         for fault in [each for each in self._armed if each.point == point and each.at_s <= elapsed_s]:
             if fault.node != node and not (fault.node == ANY_NODE and fault.kind in self._targets[node]):
@@ -172,6 +225,8 @@ class Chaos:
         self._injector.release_traffic(node, "point")
 
     def _inject(self, fault: PlannedFault, node: str, details: Sequence[str] = ()) -> None:
+        if node != BROKER and node not in self._targets:
+            return
         if fault.kind in ("crash", "stop") and (added := ", ".join(self._members.get(node).added_agents)):
             details = [*details, f"The restart omits the added agents {added}. Pass them to sim.node(agents=...)."]
         if self._injector.inject(fault.kind, node, fault.for_s):
@@ -198,6 +253,10 @@ class Chaos:
                     "Replay the run to see the errors of its agents."
                 )
             await asyncio.sleep(0.5)
+
+    def _visit_s(self) -> float:
+        """Return the elapsed time in whole milliseconds, as plans have it."""
+        return floor(self._elapsed_s() * 1000 + INSTANT_S) / 1000
 
     def _elapsed_s(self) -> float:
         return asyncio.get_running_loop().time() - self._began_s

@@ -92,12 +92,12 @@ class Trial(Simulation):
     def check_determinism(self) -> None:
         """Repeat this run, and raise `NotDeterministic` if its events or its outcome differ."""
         again = self.repeat(self.plan)
-        for first, second in zip_longest([*self.log, self.outcome], [*again.log, again.outcome]):
+        for first, second in zip_longest([self.outcome, *self.log], [again.outcome, *again.log]):
             if first != second:
                 raise NotDeterministic(
                     "the scenario is not deterministic, so its failures cannot be replayed. Create all of its state "
                     "inside the scenario, and use ctx.rng and ctx.clock() instead of uuid, secrets and time.\n"
-                    f"Two runs of {self._constructor_call()} first differ here:\n  {first}\n  {second}"
+                    f"Two runs of {self._constructor_call()} differ here:\n  {first}\n  {second}"
                 ) from self.failure or again.failure
 
     def explained(self, heading: str) -> BaseException:

@@ -102,9 +102,9 @@ class FaultInjector:
             case "crash":
                 sim.log.record("crash", name)
                 member.crash()
-                return member.supervise
+                return member.recover
             case "stop":  # A stop takes time, so the fault's task performs it.
-                return member.supervise
+                return member.recover
             case "pause":
                 member.pause()
                 return member.resume

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from math import inf, sqrt
 from random import Random
@@ -92,6 +92,11 @@ class Profile:
     duration_s: float = 0.0
     visits: dict[tuple[str, str], list[float]] = field(default_factory=dict[tuple[str, str], list[float]])
 
+    def permit(self, kinds: Mapping[str, Sequence[str]]) -> None:
+        """Add the permitted kinds of another block or run."""
+        for node, permitted in kinds.items():
+            self.kinds[node] = list(dict.fromkeys([*self.kinds.get(node, ()), *permitted]))
+
 
 class Planner:
     """Generates plans for one scenario, beginning with the profile of a run without faults."""
@@ -103,7 +108,7 @@ class Planner:
 
     def learn(self, profile: Profile) -> None:
         """Add the nodes and points that another run has reached, such as those in recovery code."""
-        self._profile.kinds |= profile.kinds
+        self._profile.permit(profile.kinds)
         self._runs_at.update(profile.visits.keys())
         for place, times in profile.visits.items():
             self._profile.visits.setdefault(place, times)

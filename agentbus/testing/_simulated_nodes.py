@@ -53,6 +53,7 @@ class NodeController:
     Attributes:
         node: The node while it is starting or running, and otherwise None.
         clock_offset_s: How far the node's wall clock is ahead of the true time.
+        kept_down: Whether the scenario has stopped or crashed the node since its last start.
     """
 
     def __init__(
@@ -65,8 +66,8 @@ class NodeController:
         self.name = name
         self.node: SimulatedNode | None = None
         self.clock_offset_s = 0.0
+        self.kept_down = False
         self._agents = agents
-        self._initial_names: set[str] = set()  # the agents of the node when it had started
         self._options = options
         self._around = surroundings
         self._life = 0
@@ -84,10 +85,8 @@ class NodeController:
 
     @property
     def added_agents(self) -> list[str]:
-        """The names of the agents that the running node has added since its start."""
-        if self.node is None or not self.node.has_started:
-            return []
-        return [name for name in self.node.cells if name not in self._initial_names]
+        """The agents that the scenario has added to the running node."""
+        return [] if self.node is None else self.node.added_by_scenario
 
     @property
     def is_restarting(self) -> bool:
@@ -104,6 +103,7 @@ class NodeController:
             return self.node
         cancel(self._exit_watch)
         self._life += 1
+        self.kept_down = False
         self._stopped = False
         self._epoch_ms = int(around.clock() * 1000)
         self.node = node = SimulatedNode(
@@ -125,7 +125,6 @@ class NodeController:
                 if self._supervised:
                     self._restart_soon()
             raise
-        self._initial_names = set(node.cells)
         if self._supervised and not self._stopped:
             self._watch_for_exit(node)
         return node
@@ -140,6 +139,11 @@ class NodeController:
             self._restart_soon(at_once=True)
         elif self.node.has_started:
             self._watch_for_exit(self.node)
+
+    def recover(self) -> None:
+        """End the downtime of a generated fault, unless the scenario wants the node to stay down."""
+        if not self.kept_down:
+            self.supervise()
 
     def _watch_for_exit(self, node: SimulatedNode) -> None:
         async def watch() -> None:

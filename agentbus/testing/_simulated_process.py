@@ -170,6 +170,7 @@ class SimulatedNode(Node):
     ) -> None:
         self.process = process
         self.has_started = False
+        self.added_by_scenario: list[str] = []  # A restart omits these agents.
         self._start_again = restart
         self.wire = SimulatedTransport(broker, process)
         super().__init__(transport=self.wire, name=process.name, **options)
@@ -183,6 +184,8 @@ class SimulatedNode(Node):
 
     async def add(self, agent: Agent, *, name: str | None = None, supervision: Supervision | None = None) -> None:
         await self._in_its_process(super().add(agent, name=name, supervision=supervision), "add")
+        if process_of(None) is None:
+            self.added_by_scenario.append(name or type(agent).__name__)
 
     async def stop(self) -> None:
         if self._state.state != "stopped":

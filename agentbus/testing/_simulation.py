@@ -193,10 +193,10 @@ class Simulation(SimulatedFaults):
         as with `supervise`. The block ends when all faults are over, the nodes run again, and `settle_s` has passed.
 
         Args:
-            nodes: The names of the nodes that may fail. The default is all nodes that exist. A node that was started
-                without agents gets only connection faults, so the scenario can make calls through it. The
+            nodes: The names of the nodes that may fail. The default is all nodes, even new ones. A node that was
+                started without agents gets only connection faults, so the scenario can make calls through it. The
                 broker can fail too, unless `kinds` excludes its faults.
-            kinds: The kinds of faults to generate. The default is every kind that agentbus promises to survive:
+            kinds: The kinds of faults to inject. The default is every kind that agentbus promises to survive:
                 ``crash``, ``stop`` and ``pause`` of a process; ``disconnect``, ``partition``, ``freeze`` and ``delay``
                 of a connection; and ``outage`` and ``election`` of the broker. The other kinds are ``stale_read``,
                 ``power_loss`` and ``clock``.
@@ -225,7 +225,9 @@ class Simulation(SimulatedFaults):
             ConfigurationError: The name is already used, or is ``broker``.
             NotConnected, AgentStopped: See `Node.start`.
         """
-        return await self._members.add(name, agents, options).start()
+        node = await self._members.add(name, agents, options).start()
+        self._chaos.node_started(name)
+        return node
 
     async def restart(self, name: str) -> Node | None:
         """Restart a node as if its process were restarted. If `name` is ``"broker"``, restart the broker.
@@ -247,7 +249,9 @@ class Simulation(SimulatedFaults):
 
     async def stop(self, name: str) -> None:
         """Stop a node gracefully, as SIGTERM would. Raises `ConfigurationError` if there is no such node."""
-        await self._members.get(name).stop()
+        member = self._members.get(name)
+        member.kept_down = True
+        await member.stop()
 
     def crash(self, name: str) -> None:
         """Kill a node at once. If `name` is ``"broker"``, kill the broker.
@@ -264,11 +268,12 @@ class Simulation(SimulatedFaults):
             self._broker.stop_broker()
             return
         member = self._members.get(name)
-        if member.node is None:
+        if member.node is None and not self._chaos.is_open:  # A generated fault may have come first.
             raise ConfigurationError(
                 f"node {name!r} is not running. Call sim.restart({name!r}) before it can crash again"
             )
         self.log.record("crash", name)
+        member.kept_down = True
         member.crash()
 
     # -- the network -----------------------------------------------------------------------------------------------

@@ -91,7 +91,7 @@ def test_nondeterministic_scenario_is_reported(cause):
         elif cause == "uuid" or sim.log.find("crash"):
             sim.note(str(uuid.uuid4()))
 
-    with pytest.raises(NotDeterministic, match="first differ here"):
+    with pytest.raises(NotDeterministic, match="differ here"):
         explore(scenario, runs=3)
 
 
@@ -130,7 +130,7 @@ def test_uncaught_error_of_a_call_gets_a_hint():
 )
 def test_overlapping_faults_have_ended_after_the_block(kind):
     async def scenario(sim):
-        await idle(sim)
+        await idle(sim, kinds=[kind])
         began_s = sim.now()
         for number in range(10):
             await sim.running("a").publish(mistakes.Order(number=number), durable=True)
@@ -199,6 +199,7 @@ async def nested(sim):
         (lambda: Simulation(faults=[(-1, "crash", "a", 1)]), "is not a fault"),
         (lambda: Simulation(faults=[(1, "crash", "broker", 1)]), "'outage'"),
         (lambda: Simulation(faults=[(0, "crash", "a", 1, "await Idle.work+9")]).run(idle), "never reached"),
+        (lambda: Simulation(faults=[(0, "clock", "a", 1)]).run(idle), "permits its kind"),
         (lambda: Simulation(faults=[(1, "crash", "b", 1)]).run(idle), "no chaos block covers 'b'"),
     ],
 )
