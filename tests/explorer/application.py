@@ -14,6 +14,7 @@ from random import Random
 from agentbus import Agent, AgentBusError, Context, Message, Supervision, on_start, on_stop
 from agentbus._concurrency._tasks import OwnedTasks
 from agentbus.testing import Event, Simulation
+from agentbus.testing._simulated_process import outside_processes
 
 from .exemptions import DEAD_LETTER
 from .promises import BrokenPromise, Promise
@@ -29,6 +30,7 @@ FIVE_ATTEMPTS = Promise("events.md", "becomes a dead letter after the fifth atte
 
 KEYS = "pqr"
 WORK_S = 6.0
+STALL_S = 20.0
 RECOVERY_PAUSES_S = (5, 10, 20, 40, 80, 160)
 
 
@@ -119,6 +121,11 @@ class Application(ABC):
         self.hook_s = sim.rng.choice((0.0, 0.0, 0.3, 2.0))
         self.concurrency = sim.rng.choice((1, 1, 4))
         self.calls = [Call(), *draw_calls(sim.rng)]  # by id; the first is for the checks after the recovery
+        # The label of a handler after which the node's next write is acknowledged only after a takeover.
+        self.stall_after = ""
+        if "freeze" in kinds and sim.rng.random() < 0.25:
+            self.stall_after = f"{sim.rng.choice(('Ask', 'Post'))} {sim.rng.randint(1, 5)}"
+        self.background = OwnedTasks()  # the calls and the stall
         self.open_agents: set[tuple[str, int]] = set()
         self.attempts = Counter[str]()
         self.published: list[str] = []
@@ -149,11 +156,12 @@ class Application(ABC):
         delay_s = sim.rng.choice((0.0, 0.002, 0.05))
         sim.link(delay_s=(delay_s / 2, delay_s))
         sim.log.listeners.append(self._record_stored)
-        async with OwnedTasks() as calls:
+        async with self.background as calls:
             async with self.chaos():
                 for call in self.calls[1:]:
                     calls.spawn(self._make(call), str(call))
                 await self.disturb()
+            self.stall_after = ""
             await self._check_after_recovery(calls)
 
     def chaos(self):
@@ -214,6 +222,19 @@ class Application(ABC):
         self.expect(HOOKS_ENCLOSE_HANDLERS, (ctx.node, ctx.epoch) in self.open_agents, ctx.node, name)
         if attempt <= call.failures:
             raise Injected("Injected")
+        if name == self.stall_after and attempt == 1:
+            node = ctx.node
+            self.sim.at_event("store", lambda: self._stall(node), source=node)
+
+    def _stall(self, name: str) -> None:
+        async def release() -> None:
+            await self.sim.sleep(STALL_S)
+            node.wire.release_traffic("stall")
+
+        if self.stall_after and (node := self.sim.running(name)):
+            self.sim.log.record("note", "chaos", reason=f"the traffic of {name} stalls after a write")
+            node.wire.hold_traffic("stall")
+            self.background.spawn(release(), "stall", context=outside_processes())
 
     async def publish(self, call: Call) -> None:
         event = Post(id=call.id, key=call.key)

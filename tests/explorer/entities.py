@@ -113,6 +113,8 @@ class Entities(Application):
             await self.publish(call)
             if call.variant < 7:
                 return
+        if call.variant == 0:  # The request arrives while the entity is still reading these events.
+            await self.publish_burst(call.key, 12)
         earlier = [name for name in self.published if self.key_of(name) == call.key]
         try:
             self.replies.append((call.key, earlier, await self.request(call)))
@@ -168,8 +170,10 @@ class Entities(Application):
         events = await self.publish_burst()
         TRANSACTION.check_once(await self.request(Call()), events)
 
-    async def publish_burst(self):
-        calls = [Call(len(self.calls) + number) for number in range(20)]
+    async def publish_burst(self, key=KEYS[0], count=20):
+        calls = [Call(len(self.calls) + number, key=key) for number in range(count)]
         self.calls += calls
-        await asyncio.gather(*map(self.publish, calls))
+        for error in await asyncio.gather(*map(self.publish, calls), return_exceptions=True):
+            if error is not None:
+                raise error
         return [f"Post {call.id}" for call in calls]
