@@ -116,6 +116,7 @@ def main() -> None:
     with TemporaryDirectory() as folder:
         world = World(Path(folder))
         try:
+            world.start()
             asyncio.run(measure(world, options))
         finally:
             world.stop()

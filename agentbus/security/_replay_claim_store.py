@@ -41,6 +41,7 @@ from ..errors import AgentBusError, Conflict, StorageFailed
 from ..messaging._durable._durable_streams import SEEN_BYTES, seen_spec
 from ..transports._interface import Job, JobView, StoredMessage, Transport
 from ..transports._unguessable_ids import unguessable_id
+from ._claim_window import ClaimWindow
 from ._replay_claim_pages import NAME_BYTES, PAGES, Page, SharedPage
 from ._replay_claim_records import TENTATIVE, ClaimRecord, settle, tentative_header
 from ._replay_claims import FIRST, ClaimVerdict
@@ -207,6 +208,7 @@ class ClaimStore:
         self._transport = transport
         self._prefix = f"{realm}.seen"
         self._node = node
+        self._window = ClaimWindow()
         self._spec = seen_spec(realm, replicas, age_s)
         self._writer = writer
         self._timeout_s = timeout_s
@@ -299,14 +301,15 @@ class ClaimStore:
             await self._ensure()
             if (pause_s := kept.turn_s - _now_s()) > 0 and not self._flushing:
                 await asyncio.sleep(pause_s)
-            began_s = _now_s()
-            for attempt in range(1, ATTEMPTS + 1):
-                try:
-                    return await self._attempt(f"{consumer}.{page}", kept, deliveries)
-                except Conflict:  # Another node wrote first, so read again.
-                    is_late = attempt >= CONTENDED_ATTEMPTS or _now_s() - began_s > CONTENDED_S
-                    if is_late and (kept.others or not self._shares_name):
-                        kept.contended_until_s = _now_s() + FRESH_S
+            async with self._window.slot():
+                began_s = _now_s()
+                for attempt in range(1, ATTEMPTS + 1):
+                    try:
+                        return await self._attempt(f"{consumer}.{page}", kept, deliveries)
+                    except Conflict:  # Another node wrote first, so read again.
+                        is_late = attempt >= CONTENDED_ATTEMPTS or _now_s() - began_s > CONTENDED_S
+                        if is_late and (kept.others or not self._shares_name):
+                            kept.contended_until_s = _now_s() + FRESH_S
             return StorageFailed(f"{consumer}: the claim conflicted with other nodes in every attempt")
         except AgentBusError as failure:
             return failure

@@ -16,6 +16,7 @@ from agentbus.security._replay_claims import Claims, ClaimVerdict
 from agentbus.transports import open_transport
 from agentbus.transports._interface import Headers, Transport
 from bench._harness.waiting import until
+from tests.entities.journal import simulated
 
 
 class Place:
@@ -211,3 +212,29 @@ def test_streams_of_all_that_differs_have_names_of_their_own_and_those_of_a_key_
     pages = [{page_of(key, epoch, "hall", "x")[0] for epoch in range(5000)} for key in (b"a" * 32, b"b" * 32)]
     assert len(pages[0]) == len(pages[1]) == module.PAGES
     assert not pages[0] & pages[1]
+
+
+@pytest.mark.parametrize(("work_s", "distance_s", "within_s"), [(0.05, 0.0, 20), (0.0, 0.2, 1.5)])
+@simulated
+async def test_claims_of_many_pages_adapt_to_a_slow_or_distant_server(sim, work_s, distance_s, within_s):
+    transport, disk = (await sim.node("one")).transport, asyncio.Lock()
+
+    class SlowServer:
+        def __getattr__(self, name):
+            return getattr(transport, name)
+
+        async def store(self, *arguments, timeout_s, **options):
+            deadline = asyncio.get_running_loop().time() + timeout_s
+            await asyncio.sleep(distance_s)
+            async with disk:
+                await asyncio.sleep(work_s)
+            if asyncio.get_running_loop().time() > deadline:
+                raise StorageFailed("no answer in time")
+            return await transport.store(*arguments, **options)
+
+    desk = Desk(SlowServer(), "one")
+    for page in range(300):
+        desk.deliver(1, page + 1, f"s{page}")
+    await sim.sleep(within_s)
+    desk.positions.close()
+    assert [verdict for *_, verdict in desk.said] == [ClaimVerdict.FIRST] * 300
