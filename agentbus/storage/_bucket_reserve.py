@@ -58,6 +58,7 @@ class BucketReserve:
         refused: Called with the last key of each refused write, and the error.
 
     Attributes:
+        keeps_history: Whether a replaced value stays in the bucket. `Bucket.open` sets this.
         size: The size of the reserve, or 0 if it is unknown or the bucket has no limit.
         free: The estimated room outside the reserve, which is negative while the reserve is in use.
     """
@@ -80,6 +81,7 @@ class BucketReserve:
         self._in_flight = 0  # admitted bytes that the broker may not have counted yet
         self._idle = asyncio.Event()
         self._idle.set()
+        self.keeps_history = False
         self.size = 0
         self.free = inf
 
@@ -155,7 +157,8 @@ class BucketReserve:
         if size > self.free and not await self._may_send_when_full(changes):
             error = StorageFull(
                 f"stream {self._stream} is full, except for the {self.size:,} bytes that are reserved for deletions "
-                "and leases. Delete or purge the keys that are not needed, or raise max_bytes"
+                "and leases. Delete or purge the keys that are not needed, or raise max_bytes. For very small values "
+                "and in a bucket with history, use purge, because delete keeps a marker and the older revisions"
             )
             self._refused(changes[-1].key, error)
             raise error
@@ -172,7 +175,9 @@ class BucketReserve:
         for change, entry in zip(changes, entries, strict=True):
             if change.expected not in (None, entry.revision if entry else 0):
                 return True  # The broker reports the conflict.
-            growth += _stored_bytes(change) - (_stored_bytes(Put(entry.key, entry.value)) if entry else 0)
+            growth += _stored_bytes(change)
+            if entry and (has_slack or not self.keeps_history):
+                growth -= _stored_bytes(Put(entry.key, entry.value))
         return growth <= (max(0, self.free) if has_slack else -MARKER_BYTES * len(changes))
 
 

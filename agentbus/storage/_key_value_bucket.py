@@ -116,6 +116,7 @@ class Bucket:
         transport = await transport_for(transport, realm, name, site)
         timeout_s = storage_timeout_s(transport, timeout_s)
         bucket = cls(transport, full_name, timeout_s=timeout_s, new_id=new_id or _random_id)
+        bucket._backend.reserve.keeps_history = history > 1
         spec = StreamSpec(
             name=bucket.stream,
             subjects=(f"$KV.{full_name}.>",),

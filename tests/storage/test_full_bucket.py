@@ -95,3 +95,19 @@ async def test_a_singleton_starts_stays_and_moves_while_its_bucket_is_full(sim):
     assert (await client.request(Ping(), Ping, to="leader")).node == "a"
     await sim.stop("a")
     assert (await client.request(Ping(), Ping, to="leader")).node == "standby-with-a-longer-name"
+
+
+@simulated
+async def test_deletions_with_history_leave_a_part_of_the_reserve(sim):
+    node = await sim.node("a")
+    bucket = await Bucket.open(node, "things", max_bytes=SIZE, history=5)
+    keys = []
+    with suppress(StorageFull):
+        for number in count():
+            await bucket.put(f"k{number}", bytes(100))
+            keys.append(f"k{number}")
+    refusals = await asyncio.gather(*map(bucket.delete, keys), return_exceptions=True)
+    assert "use purge" in str(refusals[-1])
+    assert (await node.transport.stream_state(bucket.stream)).size < 0.95 * SIZE
+    await asyncio.gather(*map(bucket.purge, keys))
+    await bucket.put("new", bytes(10_000))
