@@ -47,10 +47,19 @@ def with_sites(layout: Layout) -> dict[str, Permissions]:
     making = [f"$JS.API.{verb}.{stream}" for stream in outboxes for verb in _MAKE]
     making += [f"$JS.*.API.{verb}.*" for verb in _MAKE]
     cleaning = [f"$JS.API.STREAM.{verb}.{stream}" for stream in outboxes for verb in ("PURGE", "MSG.DELETE", "DELETE")]
+    probes = ("CREATE", "INFO", "MSG.NEXT", "DELETE")  # for the search for damaged replicas
+    probing = [f"$JS.API.CONSUMER.{verb}.{stream}.*" for stream in outboxes for verb in probes]
     added = {
         "agent": reading,
         "enroller": making,
-        "operator": [*reading, *making, *cleaning, f"{realm}.local.>", f"$JS.*.API.STREAM.MSG.GET.{outboxes[0]}"],
+        "operator": [
+            *reading,
+            *making,
+            *cleaning,
+            *probing,
+            f"{realm}.local.>",
+            f"$JS.*.API.STREAM.MSG.GET.{outboxes[0]}",
+        ],
     }
     return {
         role: replace(

@@ -180,16 +180,17 @@ class JetStream:
 
         If the broker denies the call, this raises `Unauthorized` at once, and does not send the call again.
         """
-        if call in self._denied:
-            raise Unauthorized(f"{what}: this connection may not call {call}")
         subject = f"$JS.API.{call}"
+        denial = f"{what}: this connection may not call {subject}"
+        if call in self._denied:
+            raise Unauthorized(denial)
         try:
             return await self.tried(
                 subject, json.dumps(request).encode(), None, what, deadline, final=final, optional=True
             )
-        except Unauthorized:
+        except Unauthorized as error:
             self._denied.add(call)
-            raise
+            raise Unauthorized(denial) from error
 
     async def ensure_stream(self, spec: StreamSpec, timeout_s: float) -> None:
         """See `Transport.ensure_stream`. If the stream disappears, the next operation that needs it recreates it."""

@@ -311,7 +311,9 @@ async def _check_streams(
         if "config" in answer:
             configs[spec.name] = answer["config"]
             if changes := sorted(needed_changes(spec, answer["config"]).keys() - {"max_age", "metadata"}):
-                yield setup_problem("stream", f"Stream {spec.name} has outdated settings: {', '.join(changes)}.", start)
+                problem = f"Stream {spec.name} has outdated settings: {', '.join(changes)}."
+                needs = "" if push else f" Its NATS user needs the permission $JS.API.STREAM.UPDATE.{spec.name}."
+                yield setup_problem("stream", problem, start + needs)
         elif answer["error"].get("err_code") != STREAM_MISSING:
             problem = f"Stream {spec.name} is not available: {answer['error'].get('description')}."
             yield setup_problem("server", problem, _CHECK_SERVERS)
