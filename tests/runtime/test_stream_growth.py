@@ -11,7 +11,9 @@ from agentbus.errors import StorageFailed
 from agentbus.messaging._durable import _stream_growth
 from agentbus.messaging._durable._durable_streams import log_spec
 from agentbus.messaging._durable._stream_growth import FULL_BYTES, StreamGrowth
+from agentbus.messaging._sites._site_placement import Placement
 from agentbus.testing import Cluster
+from agentbus.transport import StreamSpec
 from bench._harness.nats_server import NatsServer
 
 MIB = 1 << 20
@@ -67,6 +69,19 @@ async def test_log_takes_half_of_the_free_storage_only_once(tmp_path, grows_at_o
             limits = [await limit_after_growth(node) for _ in range(3)]
         assert 720 * MIB <= limits[0] == limits[2] <= 768 * MIB
         assert "a stream cannot grow to its default size" in [each["event"] for each in logs]
+
+
+async def test_unused_content_streams_leave_the_storage_to_the_log_of_a_site(tmp_path):
+    sizes = {"out": 256, "log": 256, "content": 1024, "content_out": 1024}
+    async with publisher(tmp_path, storage_mib=7168) as node:
+        for kind, size in sizes.items():
+            limits = StreamLimits(max_bytes=size * MIB)
+            await node.transport.ensure_stream(
+                StreamSpec(name=f"agentbus_site_{kind}", subjects=(kind,), limits=limits)
+            )
+        await StreamGrowth(node.transport, "site", StreamLimits()).check(Placement("north"))
+        for kind, size in (sizes | {"out": 2048}).items():
+            assert (await node.transport.stream_state(f"agentbus_site_{kind}")).limits.max_bytes == size * MIB
 
 
 @pytest.mark.parametrize("size", [64 * MIB, 256 * MIB, 300 * MIB, -1])

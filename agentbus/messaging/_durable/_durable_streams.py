@@ -13,12 +13,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 
-from ..._support._storage_defaults import FOREVER, default
+from ..._support._storage_defaults import FOREVER, default, is_default
 from ..._support._subjects import Subjects
 from ...errors import StorageFailed
 from ...observability._loggers import get_logger
 from ...transports._interface import Inspecting, Transport
-from ...transports._stream_specs import StreamLimits, StreamSpec
+from ...transports._stream_specs import StreamLimits, StreamSpec, WriteRefused
 from .._sites._site_placement import Placement, locate, outbox_name
 from .._sites._site_streams import content_outbox_name, content_pair, ensure_pair, keep_returned_letters_local, log_pair
 
@@ -122,6 +122,36 @@ def content_spec(realm: str, limits: StreamLimits, log_age_s: float | None = Non
         refuse_when_full=True,
         shrink=False,
     )
+
+
+async def ensure_content_streams(
+    transport: Transport, realm: str, limits: StreamLimits, place: Placement | None, log_age_s: float | None = None
+) -> None:
+    """Create or update the content streams of a place. `content_spec` describes the arguments."""
+
+    async def ensure(spec: StreamSpec) -> None:
+        if place is None:
+            await transport.ensure_stream(spec)
+        else:
+            await ensure_pair(transport, *content_pair(realm, place, spec))
+
+    wanted = content_spec(realm, limits, log_age_s)
+    size, usual = wanted.limits.max_bytes, CONTENT_SHARE * StreamLimits().max_bytes
+    modest = replace(wanted, limits=replace(wanted.limits, max_bytes=default(min(size, usual))))
+    if limits.shrink and not is_default(limits.max_age_s):  # A lower size could drop the payloads of waiting events.
+        await ensure(replace(modest, shrink=True))
+    try:
+        await ensure(wanted)
+    except WriteRefused as error:
+        if size <= usual:
+            raise
+        await ensure(modest)
+        command = Subjects(realm).command("cluster --max-bytes content=SIZE")
+        get_logger("agentbus", realm=realm).warning(
+            "the stream for large events cannot get four times the size of the log",
+            reason=str(error),
+            remedy=f"add storage, or choose its size with `{command}`",
+        )
 
 
 class DurableStreams:
@@ -239,11 +269,7 @@ class DurableStreams:
         log_age_s = None
         if isinstance(self._transport, Inspecting):
             log_age_s = (await self._transport.stream_state(self.log)).limits.max_age_s
-        spec = content_spec(self._realm, self._limits, log_age_s)
-        if place is None:
-            await self._transport.ensure_stream(spec)
-        else:
-            await ensure_pair(self._transport, *content_pair(self._realm, place, spec))
+        await ensure_content_streams(self._transport, self._realm, self._limits, place, log_age_s)
         self._content_ready = True
 
     async def drop_content(self, margin_s: float = CONTENT_MARGIN_S) -> int:

@@ -85,19 +85,23 @@ class StreamGrowth:
     async def check(self, place: Placement | None) -> bool:
         """Enlarge the streams that need it, and return whether any has grown. Raises `AgentBusError`."""
         grown = False
+        has_room = True  # An unused stream must not take the storage that a more important stream still needs.
         for stream in _streams_of(self._realm, place):
             sizing = stream_sizing(self._transport, stream.name, stream.initial)
             if sizing and (size := await sizing.read()) and size.is_default and size.limit < FULL_BYTES:
                 if self._chosen:
                     await sizing.record_choice()
-                else:
-                    grown |= await self._grow(stream, sizing, size)
+                elif size.used >= stream.grow_at or (stream.early and has_room):
+                    limit = await self._grow(stream, sizing, size)
+                    grown |= limit > size.limit
+                    has_room &= limit >= FULL_BYTES
         return grown
 
-    async def _grow(self, stream: _Stream, sizing: StreamSizing, size: StreamSize) -> bool:
+    async def _grow(self, stream: _Stream, sizing: StreamSizing, size: StreamSize) -> int:
+        """Try to enlarge a stream, and return its limit."""
         needed, now_s = size.used >= stream.grow_at, asyncio.get_running_loop().time()
-        if not (needed or stream.early) or now_s < self._retry_s.get((stream.name, needed), -inf):
-            return False
+        if now_s < self._retry_s.get((stream.name, needed), -inf):
+            return size.limit
         reason = "a stream takes at most half of the unreserved storage"
         try:
             limit = await _affordable(sizing, stream.initial, size.limit, partly=needed)
@@ -108,7 +112,7 @@ class StreamGrowth:
             self._retry_s[stream.name, needed] = now_s + RETRY_S
             if needed:
                 self._warn(stream.name, limit, reason)
-        return limit > size.limit
+        return limit
 
     def _warn(self, stream: str, limit: int, reason: str) -> None:
         if stream not in self._warned:

@@ -10,7 +10,7 @@ from typing import Any, cast, get_type_hints
 from ..._support._storage_defaults import HUB
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, ConfigurationError, StorageFailed, Unauthorized
-from ...messaging._durable._durable_streams import content_spec
+from ...messaging._durable._durable_streams import ensure_content_streams
 from ...messaging._durable._realm_event_history import history_spec
 from ...messaging._durable._stream_growth import StreamGrowth
 from ...messaging._sites._site_placement import Placement, site_of
@@ -105,7 +105,7 @@ class StreamProvisioner:
         """Create the stream for large durable events. A failure is only logged, because all else works without it."""
         self.has_content = False  # The realm's settings may have changed.
         try:
-            await ctx.transport.ensure_stream(content_spec(state.public.realm, self.limits(state)))
+            await ensure_content_streams(ctx.transport, state.public.realm, self.limits(state), None)
             self.has_content = True
         except (Unauthorized, StorageFailed) as error:
             if not self._warned:
