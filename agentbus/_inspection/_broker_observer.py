@@ -16,7 +16,7 @@ from time import monotonic
 from typing import TYPE_CHECKING
 
 from ..errors import AgentBusError, StorageFailed, Unauthorized
-from ..messaging._durable._retention import EndangeredReader
+from ..messaging._durable._retention import EndangeredReader, Reader
 from ..messaging._sites._site_placement import locate, site_of
 from ._cluster_state import ClusterState, read_cluster
 from ._durable_names import DurableNames, DurableStatus
@@ -66,6 +66,7 @@ class BrokerObserver:
         self.singletons: Sequence[SingletonStatus] = ()
         self.entities: Sequence[EntityStatus] = ()
         self.uplinks: Sequence[UplinkStatus] = ()
+        self.overtaken: Collection[Reader] = ()
         self.endangered: Sequence[EndangeredReader] = ()
         self.expiries: Sequence[Expiry] = ()
         self.unreadable: dict[str, str] = {}
@@ -127,6 +128,7 @@ class BrokerObserver:
 
     async def _read_endangered(self) -> None:
         self.endangered = await self._endangered.read(self._stream_names(), self.singletons, self.uplinks)
+        self.overtaken = self._endangered.overtaken
         limits = {(each.kind, each.name): each.limit for each in self.endangered}
         for each in self.durables:
             reader = ("singleton", each.singleton) if each.singleton else ("durable name", each.name)

@@ -55,6 +55,7 @@ def broker_problems(broker: BrokerObserver, services: Collection[Service], now_s
         yield from _backlog(durable, durable.name in subscribed, now_s)
         yield from _stalled(durable, subscribed.get(durable.name, []), now_s)
     yield from _at_risk(broker.endangered)
+    yield from _overtaken(broker, subscribed, {each.name for each in services})
     yield from _singletons(broker, services, now_s)
     outages = (MAJORITY, "unavailable/")
     yield from copy_problems(services, outages)
@@ -131,8 +132,24 @@ def _backlog(durable: DurableStatus, subscribed: bool, now_s: float) -> Iterator
 def _at_risk(readers: Iterable[EndangeredReader]) -> Iterator[Problem]:
     """These problems have no parent cause, so that the remaining time is reported in a separate notification."""
     for each in readers:
-        subject = each.name if each.kind == "durable name" else f"{each.kind}/{each.name}"
-        yield Problem(key=f"at_risk/{subject}", title=each.title, error=each.detail, own_remedy=each.remedy)
+        yield Problem(key=_risk_key(each.kind, each.name), title=each.title, error=each.detail, own_remedy=each.remedy)
+
+
+def _overtaken(broker: BrokerObserver, subscribed: Collection[str], running: Collection[str]) -> Iterator[Problem]:
+    """The problem of a stopped reader must not end when its events are dropped. A running reader reports its losses."""
+    endangered = {(each.kind, each.name) for each in broker.endangered}
+    for kind, name in sorted(broker.overtaken):
+        if (kind, name) not in endangered and name not in (subscribed if kind == "durable name" else running):
+            yield Problem(
+                key=_risk_key(kind, name),
+                title=f"The log may have dropped unhandled events of the {kind} {name}",
+                error="The reader is down, and the log has dropped unread events, whose types are unknown.",
+                own_remedy="Start the reader, and publish any missing events again. If it is obsolete, remove it.",
+            )
+
+
+def _risk_key(kind: str, name: str) -> str:
+    return f"at_risk/{name}" if kind == "durable name" else f"at_risk/{kind}/{name}"
 
 
 def _stalled(durable: DurableStatus, agents: list[Service], now_s: float) -> Iterator[Problem]:

@@ -1,7 +1,7 @@
 """Find the readers whose waiting events the log or the outbox will drop, whether or not those readers are running.
 
 A durable name has its position in a consumer, a singleton in its checkpoint, and an entity in its bucket. None of them
-is read while even the oldest event of the log is safe.
+is read while the log has dropped nothing, and even its oldest event is safe.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from google.protobuf.message import DecodeError
 from .._support._storage_defaults import HUB
 from ..entities._model import bucket_name
 from ..errors import Unauthorized
+from ..messaging._durable._cleared_positions import cleared_position
 from ..messaging._durable._retention import EndangeredReader, Reader, RetentionEstimator
 from ..messaging._sites._site_placement import outbox_name, site_of
 from ..transports._interface import Inspecting, StreamState
@@ -23,6 +24,8 @@ from ._entities import stored_position
 from ._queries import CommandConnection
 from ._singletons import SingletonStatus
 from ._uplinks import UplinkStatus
+
+_RETURNED = "--returned"
 
 
 class ReaderPosition(NamedTuple):
@@ -41,6 +44,7 @@ class EndangeredReaders:
         self._log = f"agentbus_{realm}_log"
         self._in_log = RetentionEstimator(link.transport, realm, self._log)
         self._in_outbox = RetentionEstimator(link.transport, realm, outbox_name(realm))
+        self.overtaken: set[Reader] = set()  # those whose positions were before the oldest event at the last `read`
         self._forbidden: set[str] = set()  # the buckets that this connection may not read
 
     async def read(
@@ -48,15 +52,43 @@ class EndangeredReaders:
     ) -> list[EndangeredReader]:
         """Return the endangered readers. `streams` are the names of the realm's streams."""
         found: list[EndangeredReader | None] = []
-        if self._log in streams and await self._in_log.may_endanger(await self._state(self._log)):
+        log = await self._state(self._log) if self._log in streams else None
+        if log is not None and (await self._in_log.may_endanger(log) or log.first > 1):
             consumers, _ = await list_all(self._link, f"CONSUMER.LIST.{self._log}", "consumers", self._timeout_s)
             entities = [each async for each in self._of_entities(streams)]
             found += await self.judge([*consumer_and_singleton_positions(consumers, singletons), *entities])
+            self.overtaken = {each async for each in self._overtaken(log.first, consumers, singletons, entities)}
+        else:
+            self.overtaken = set()
         if uplinks and outbox_name(self._realm) in streams:
             state = await self._state(outbox_name(self._realm))
             if await self._in_outbox.may_endanger(state):
                 found += [await self._judge_uplink(state, each) for each in uplinks]
         return [each for each in found if each is not None]
+
+    async def _overtaken(
+        self,
+        first: int,
+        consumers: Iterable[Mapping[str, Any]],
+        singletons: Sequence[SingletonStatus],
+        entities: Iterable[ReaderPosition],
+    ) -> AsyncIterator[Reader]:
+        """Yield the readers that have not read up to `first`. Readers of returned letters do not follow the log."""
+        for entity in entities:
+            if entity.filters and entity.settled < first - 1:
+                yield entity.reader
+        for singleton in singletons:
+            for name, each in singleton.positions.items():
+                if not name.endswith(_RETURNED) and min(each.open, default=each.after + 1) < first:
+                    yield Reader("singleton", singleton.name)
+        replaced = {name for singleton in singletons for name in singleton.positions}
+        for info in consumers:
+            name = info["config"].get("durable_name", "")
+            if "--" not in name or name in replaced or name.endswith(_RETURNED) or info["num_waiting"]:
+                continue
+            is_behind = info["delivered"]["stream_seq"] < first - 1
+            if is_behind and await cleared_position(self._link.transport, self._realm, name) < first - 1:
+                yield Reader("durable name", split_consumer(name)[0])
 
     async def _state(self, stream: str) -> StreamState:
         return await cast("Inspecting", self._link.transport).stream_state(stream, timeout_s=self._timeout_s)

@@ -81,6 +81,7 @@ class LogIntake:
         self._timer_s, self._offset_s = inf, 0.0
         self._slow_reads, self._warn_after_s = False, -inf
         self._name, self._recorded_s = host.name, -inf
+        self._idle: set[Partition] = set()  # those that were idle at the last poll, and have received nothing since
         self._reading = False  # whether `read_log` has room for new events
         self.end, self.dropped = LogEnd(), 0
 
@@ -187,10 +188,13 @@ class LogIntake:
         self._rereader.wake.set()
         self._warn_of_full_log(state)
         self._report_dropped(max(min(state.first - 1, position) - each.checked for each, position in positions.items()))
+        self._idle.clear()
         for partition, position in positions.items():
             # An idle reader would have received its events, however soon the log has dropped them.
             idle = watched and newest <= position == partition.position
             partition.checked = max(partition.checked, state.last if idle else position)
+            if idle:
+                self._idle.add(partition)
 
     async def _leader_hides_events(self, newest: int, state: StreamState, positions: dict[Partition, int]) -> bool:
         """Return whether a damaged leader has lost unread events after `newest`, which the partitions would pass over.
@@ -281,6 +285,10 @@ class LogIntake:
             lane.add(event)
             self._scheduler.step(lane)
         first, last = events[0].sequence, events[-1].sequence
+        if self._bus.loop.time() + self._offset_s - self.end.time_s <= 3 * POLL_S:
+            for partition in self._idle:  # Its reader was waiting, so no earlier event was for the entity.
+                partition.checked = max(partition.checked, first - 1)
+        self._idle.clear()
         for partition in partitions.values():
             if partition.active:
                 partition.advance(last, events[-1].time_s)

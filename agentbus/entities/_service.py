@@ -96,6 +96,7 @@ class EntityService:
         self._store = store = EntityStore(host, streams)
         self._pages = pages = ReplayPages(store)
         decoder, held = EventDecoder(host, streams, workers), self.held
+        self._decoder = decoder
         self.types = RecordedTypes(store, state, workers)
         self._view = CopyView(host.node, host.epoch)
         self._heartbeats = CopyHeartbeats(host.port.bus, store, self._view, self.types, self.rebalance)
@@ -299,7 +300,7 @@ class EntityService:
         """Try to take partitions, and return whether this copy now holds all of them."""
         if not numbers:
             return True
-        partitions = await load_partitions(self._host, self._store, numbers, self._view.others)
+        partitions = await load_partitions(self._host, self._store, numbers, self._view.others, self._decoder.filters)
         await self.types.refresh()  # This follows the records, so it includes the types of their last holders.
         if not partitions or not self._eligible:
             return False

@@ -6,6 +6,7 @@ from collections.abc import Collection, Sequence
 
 from ..agents._agent_and_node_views import AgentView
 from ..errors import StorageFailed
+from ..messaging._durable._durable_stream_monitor import NEARLY_FULL
 from ..messaging._durable._restore_marks import restore_marks
 from ..transports._current_reads import lost_by_leader, next_in_any_replica, read_current
 from ..transports._domains import DomainTransport
@@ -29,7 +30,7 @@ async def outdated_partitions(store: EntityStore, types: Sequence[str]) -> list[
 
 
 async def load_partitions(
-    host: AgentView, store: EntityStore, numbers: Sequence[int], alive: Collection[int]
+    host: AgentView, store: EntityStore, numbers: Sequence[int], alive: Collection[int], filters: Sequence[str]
 ) -> list[Partition]:
     """Load partitions, except those that a copy in `alive` has taken too recently to have announced them."""
     transport, log = store.transport, store.streams.log
@@ -66,7 +67,19 @@ async def load_partitions(
             )
         partition.revision, partition.restores = stored.sequence if stored else 0, tuple(time_s for _, time_s in marks)
         partitions.append(partition)
+    if state.fullest[1] >= NEARLY_FULL:
+        await _check_ahead(store, [each for each in partitions if each.position >= first - 1], filters, state.last)
     return partitions
+
+
+async def _check_ahead(store: EntityStore, partitions: Sequence[Partition], filters: Sequence[str], last: int) -> None:
+    """Note where the entity's unread events start, because its markers will push other events out of a full log."""
+    if partitions:
+        after = min(each.position for each in partitions)
+        found = [await store.transport.after(store.streams.log, pattern, after) for pattern in filters]
+        end = min([last, *(each.sequence - 1 for each in found if each)])
+        for partition in partitions:
+            partition.checked = max(partition.checked, end)
 
 
 async def lost_partitions(store: EntityStore, partitions: Sequence[Partition], epoch: int) -> list[Partition]:

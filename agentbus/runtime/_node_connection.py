@@ -12,6 +12,7 @@ from .._support._subjects import Subjects
 from ..errors import AgentBusError
 from ..limits import Limits
 from ..messaging._bus import Bus
+from ..messaging._durable._cleared_positions import ClearedPositions
 from ..messaging._durable._durable_stream_monitor import StreamMonitor
 from ..messaging._durable._durable_streams import DurableStreams
 from ..messaging._durable._reader_records import ReaderRecords
@@ -119,6 +120,7 @@ class NodeConnection:
             dead=self._identity is None,
             grow=gate.grow,
             records=bus.shared(ReaderRecords),
+            cleared=bus.shared(ClearedPositions),
         )
         self._sites = SiteMonitor(bus, self.streams, log)
         self.streams.when_ready = self._streams_ready

@@ -1,11 +1,14 @@
 """Nodes warn before the log drops waiting events, and report exactly the events that it has dropped."""
 
+from random import Random
+
 import pytest
 from structlog.testing import capture_logs
 
 from agentbus import Agent, Backoff, Context, Message, Node, StreamLimits, on
 from agentbus.entities import Entity
 from agentbus.messaging._durable import _durable_stream_monitor
+from agentbus.messaging._durable._retention import Reader, RetentionEstimator
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Simulation
 from bench._harness.nats_server import NatsServer
@@ -27,7 +30,7 @@ def billing(failures=0, delay_s=100.0):
     class Billing(Agent):
         @on(Order, durable="billing", backoff=Backoff(first_s=delay_s, max_s=delay_s))
         async def bill(self, order: Order, ctx: Context) -> None:
-            if ctx.delivery.attempt <= failures:
+            if ctx.delivery.attempt <= failures and order.customer != "cash":
                 raise ConnectionError("The bank does not answer.")
 
     return Billing()
@@ -89,6 +92,40 @@ def test_retry_that_the_log_drops_is_counted_once(delay_s, limits, restarts):
     Simulation(seed=1).run(scenario)
 
 
+@pytest.mark.parametrize("ending", ["kill", "stop"])
+@pytest.mark.parametrize("successors_start", ["before", "after"])
+@pytest.mark.parametrize("is_handled", [False, True])
+def test_retry_of_an_ended_node_is_reported_unless_another_node_handles_it(ending, successors_start, is_handled):
+    async def start_successors(sim):
+        for name in "bc":
+            await sim.node(name, agents=[billing()], durable=SMALL)
+
+    async def scenario(sim):
+        shop = await sim.node("shop", durable=SMALL)
+        await sim.node("a", agents=[billing(1)], durable=SMALL)
+        await publish(shop, orders=3)
+        await sim.sleep(0.1)
+        if successors_start == "before":
+            await start_successors(sim)
+        await sim.sleep(0.5)
+        await shop.publish(Order(customer="cash"), durable=True)  # a delivery that the record does not count
+        await sim.sleep(0.1)
+        if ending == "kill":
+            sim.crash("a")
+        else:
+            await sim.stop("a")
+        if not is_handled:
+            await publish(shop, clicks=100)
+        if successors_start == "after":
+            await start_successors(sim)
+        await sim.sleep(150)
+        await publish(shop, clicks=100)
+        await sim.sleep(30)
+        assert [(each["lost"], each["at_most"]) for each in losses(sim)] == ([] if is_handled else [(3, 3)])
+
+    Simulation(seed=1).run(scenario)
+
+
 @pytest.mark.parametrize("nodes", ["a", "abc"])
 def test_retry_that_any_node_has_handled_is_not_reported(nodes):
     async def scenario(sim):
@@ -124,6 +161,92 @@ def test_quiet_reader_reports_only_the_gap_of_its_downtime(agent, orders):
         await sim.node("c", agents=[agent()], durable=SMALL)
         await sim.sleep(5)
         assert [each["at_most"] >= 2 for each in losses(sim)] == [True]
+
+    Simulation(seed=1).run(scenario)
+
+
+@pytest.mark.parametrize("agent", [billing, Totals, Customers])
+@pytest.mark.parametrize("limits", [SMALL, StreamLimits(max_age_s=60.0, duplicate_window_s=1.0)], ids=["count", "age"])
+def test_stopped_reader_does_not_report_other_types_from_before_its_stop(agent, limits):
+    async def scenario(sim):
+        shop = await sim.node("shop", durable=limits)
+        await sim.node("a", agents=[agent()], durable=limits)
+        await sim.sleep(3)
+        await publish(shop, clicks=90)
+        await publish(shop, orders=1, clicks=5)
+        await sim.sleep(12)
+        await sim.stop("a")
+        await sim.sleep(70)
+        await publish(shop, clicks=100)
+        await sim.node("b", agents=[agent()], durable=limits)
+        await sim.sleep(15)
+        assert not losses(sim)
+
+    Simulation(seed=1).run(scenario)
+
+
+@pytest.mark.parametrize("ending", ["kill", "stop"])
+@pytest.mark.parametrize("orders", [0, 1])
+def test_quiet_consumer_reports_only_the_gap_of_its_downtime(ending, orders):
+    async def scenario(sim):
+        shop = await sim.node("shop", durable=SMALL)
+        await shop.streams.ensure()
+        await sim.node("a", agents=[billing()])
+        await publish(shop, orders=orders, clicks=250)
+        if ending == "kill":
+            await sim.sleep(11)
+            sim.crash("a")
+        else:
+            await sim.stop("a")
+        await sim.node("b", agents=[billing()])
+        await sim.stop("b")
+        assert not losses(sim)
+        await publish(shop, orders=2, clicks=100)
+        await sim.node("c", agents=[billing()])
+        assert [each["at_most"] for each in losses(sim)] == [2]
+
+    Simulation(seed=1).run(scenario)
+
+
+def test_entity_ignores_other_types_that_its_start_or_a_burst_pushes_out():
+    async def scenario(sim):
+        shop = await sim.node("shop", durable=SMALL)
+        await publish(shop, clicks=150)
+        await sim.node("a", agents=[Customers()])
+        await sim.sleep(5.5)
+        assert not losses(sim)
+        await publish(shop, clicks=300)
+        await publish(shop, orders=1)
+        await sim.sleep(5)
+        assert not losses(sim)
+
+    Simulation(seed=1).run(scenario)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_estimate_finds_the_few_events_that_hold_the_bytes(seed):
+    async def scenario(sim):
+        node, rng = await sim.node("a", durable=StreamLimits(max_bytes=10_400_000)), Random(seed)
+        for _ in range(20):
+            large = rng.randrange(50)
+            for number in range(50):
+                await publish(node, clicks=1, size=500_000 if number == large else 10)
+        state = await node.transport.stream_state(node.streams.log)
+        estimator = RetentionEstimator(node.transport, "default", node.streams.log)
+        for percent in (15, 25, 40, 60, 75, 95):
+            danger = await estimator.judge(state, Reader("entity", "a"), 1001 - 10 * percent)
+            assert bool(danger) == (percent > 50)
+
+    Simulation(seed=1).run(scenario)
+
+
+def test_content_follows_a_lower_age_limit_but_keeps_its_size():
+    async def scenario(sim):
+        for name, size, age_s in (("a", 8 << 20, 9000.0), ("b", 1 << 20, 400.0)):
+            node = await sim.node(name, durable=StreamLimits(max_bytes=size, max_age_s=age_s, shrink=True))
+            await node.streams.ensure_content()
+        limits = (await node.transport.stream_state(node.streams.content)).limits
+        assert (limits.max_bytes, limits.max_age_s) == (32 << 20, 4000.0)
 
     Simulation(seed=1).run(scenario)
 

@@ -21,6 +21,7 @@ from ...errors import AgentBusError, Unauthorized
 from ...transports._domains import DomainTransport
 from ...transports._interface import ConsumerSpec, Inspecting, RestrictedTransport, StreamState, Transport
 from ...transports._stream_specs import StreamLimits
+from ._cleared_positions import ClearedPositions, cleared_position
 from ._durable_streams import DurableStreams, dead_spec, log_spec
 from ._loss_detection import Loss, LossDetector
 from ._reader_records import ReaderRecord, ReaderRecords
@@ -48,6 +49,10 @@ class StreamMonitor:
         dead: Whether this node may read the state of the dead-letter stream.
         grow: Enlarges the streams, which older nodes and other clients may be filling.
         records: The node's records of readers. Without them, only the node's own consumers are checked.
+        cleared: Stores the positions of the node's quiet consumers.
+
+    Attributes:
+        on_log_state: For each consumer, a function that receives the log's state at each check.
     """
 
     def __init__(
@@ -59,12 +64,16 @@ class StreamMonitor:
         dead: bool = True,
         grow: Callable[[], Awaitable[object]] | None = None,
         records: ReaderRecords | None = None,
+        cleared: ClearedPositions | None = None,
     ) -> None:
         self._wire = transport
         self._streams = streams
         self._log = log
         self._grow = grow
         self._records = records
+        self._cleared = cleared
+        if cleared is not None:
+            cleared.before_close = self._check_stopped
         looks = (self._look_at_log, self._look_at_content)
         self._looks = (*looks, self._look_at_dead) if dead else looks
         self._expiry = DeadLetterExpiry(transport, streams.subjects.realm, log)
@@ -74,6 +83,7 @@ class StreamMonitor:
         self._surveyed = 0, -inf  # the log's last sequence number and the loop time at the last survey
         self._full: set[str] = set()
         self._readers: dict[str, tuple[LossDetector, Callable[[int], None]]] = {}
+        self.on_log_state: dict[str, Callable[[StreamState], None]] = {}
         self._task: asyncio.Task[None] | None = None
 
     def begin(self) -> None:
@@ -97,7 +107,8 @@ class StreamMonitor:
             received: Returns the number of events that the subscriber has received.
             lost: Called with the number of the consumer's events that are known to have been dropped.
         """
-        detector = self._readers[spec.name][0] if spec.name in self._readers else LossDetector(self._wire, spec)
+        stored = partial(cleared_position, self._wire, self._streams.subjects.realm, spec.name)
+        detector = self._readers[spec.name][0] if spec.name in self._readers else LossDetector(self._wire, spec, stored)
         self._readers[spec.name] = detector, lost
         detector.subscribe(received)
         if isinstance(self._wire, Inspecting):
@@ -121,8 +132,11 @@ class StreamMonitor:
 
     async def _look_at_log(self, transport: Inspecting) -> None:
         state = await transport.stream_state(self._streams.log)
+        for receiver in self.on_log_state.values():
+            receiver(state)
         for consumer in list(self._readers):
             await self._look_at(state, consumer)
+        await self._save_positions(state)
         last, surveyed_s = self._surveyed
         now_s = asyncio.get_running_loop().time()
         pause_s = min(SURVEY_S, SURVEY_SHARE * state.limits.max_age_s or inf)
@@ -149,6 +163,21 @@ class StreamMonitor:
         if self._records is not None:
             self._records.note("consumer", consumer, ReaderRecord())
         self.report(consumer, state, await self._readers[consumer][0].check(state))
+
+    async def _check_stopped(self) -> None:
+        """Store the last positions of a stopping node, unless the log is far from dropping any event."""
+        stopped = {consumer: detector for consumer, (detector, _) in self._readers.items() if detector.has_just_stopped}
+        if stopped and isinstance(self._wire, Inspecting):
+            state = await self._wire.stream_state(self._streams.log)
+            if state.first > 1 or await self._retention.may_endanger(state):
+                for consumer, detector in stopped.items():
+                    self.report(consumer, state, await detector.check(state, closing=True))
+                await self._save_positions(state, closing=True)
+
+    async def _save_positions(self, state: StreamState, *, closing: bool = False) -> None:
+        if self._cleared is not None:
+            save = partial(self._cleared.save, self._streams, state=state, closing=closing)
+            await asyncio.gather(*(save(name, each.ahead) for name, (each, _) in self._readers.items() if each.ahead))
 
     def report(self, consumer: str, state: StreamState, loss: Loss) -> None:
         """Log and count a loss of a consumer that `read_by` has registered."""

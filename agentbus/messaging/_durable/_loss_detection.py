@@ -13,8 +13,9 @@ nothing. The node therefore compares each gap with what the broker reported at t
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from math import inf
 from typing import NamedTuple
 
 from ..._support._subjects import matches
@@ -23,6 +24,8 @@ from ...transports._stream_specs import DetailedPosition, NoConsumer, Position
 
 LATE_S = 20.0
 """If two checks are further apart, the node was paused or disconnected, and may not have asked for events."""
+CLOSING_S = 2.0
+"""Seconds after a subscriber's stop within which its node's last check still relies on the subscriber's room."""
 
 
 class Loss(NamedTuple):
@@ -47,9 +50,18 @@ class LossDetector:
     Args:
         transport: A connection that implements `Inspecting`.
         spec: The consumer.
+        stored: Returns the position that earlier subscribers have cleared.
+
+    Attributes:
+        ahead: The position that the last check has cleared, or 0 if the broker's position is as far.
     """
 
-    def __init__(self, transport: Transport, spec: ConsumerSpec) -> None:
+    def __init__(
+        self, transport: Transport, spec: ConsumerSpec, stored: Callable[[], Awaitable[int]] | None = None
+    ) -> None:
+        self._stored = stored
+        self.ahead = 0
+        self._stopped_s = -inf  # when the subscriber stopped, if it had room until then
         self._transport, self._spec = transport, spec
         self._lock = asyncio.Lock()
         self._cleared = 0  # the numbers up to this one are delivered, belong to others, or have been reported
@@ -64,9 +76,16 @@ class LossDetector:
 
     def stop(self) -> None:
         """Note that this node has stopped consuming."""
+        if self._had_room():
+            self._stopped_s = asyncio.get_running_loop().time()
         self._received = None
 
-    async def check(self, state: StreamState) -> Loss:
+    @property
+    def has_just_stopped(self) -> bool:
+        """Whether the subscriber was ready for events until a moment ago. This permits a check with `closing`."""
+        return self._received is None and asyncio.get_running_loop().time() - self._stopped_s < CLOSING_S
+
+    async def check(self, state: StreamState, *, closing: bool = False) -> Loss:
         """Return the loss since the previous check. `state` must have been read before this call."""
         assert isinstance(self._transport, Inspecting)
         async with self._lock:
@@ -78,16 +97,21 @@ class LossDetector:
                 return Loss(0, 0)
             cleared = self._cleared if self._cleared <= state.last else 0  # The log may have been restored.
             gap = range(max(position.reached, cleared) + 1, state.first)
+            if gap and self._stored and self._waiting is None and not (closing or self._had_room()):
+                stored = await self._stored()
+                if gap.start <= stored <= (await self._transport.stream_state(self._spec.stream)).last:
+                    gap = range(stored + 1, gap.stop)
             certain = await self._certain(gap) if gap else 0
             if gap and not certain and await self._has_overflowed(position, state):
                 alone = state.consumers is not None and state.consumers <= 2  # A subscription has two consumers.
                 certain = len(gap) if alone else 1
-            loss = Loss(certain, len(gap) if certain or not self._had_room() else 0)
+            loss = Loss(certain, len(gap) if certain or not (closing or self._had_room()) else 0)
             self._waiting = await self._find_waiting(position, state) if position.waiting else None
             if self._waiting is not None:
                 self._cleared = self._waiting.first - 1
             else:
                 self._cleared = state.first - 1 if position.waiting else state.last
+            self.ahead = self._cleared if self._cleared > position.reached else 0
             self._note_room(position)
             return loss
 

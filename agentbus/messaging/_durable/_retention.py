@@ -4,17 +4,21 @@ An event is dropped when it and all later events exceed a limit. The broker repo
 and events may differ in size by orders of magnitude. The size is therefore split between the earlier and the later
 events according to samples of both. The sampled sequence numbers do not depend on the reader, so that the samples can
 be reused.
+
+A few large events can hold most of the bytes. More samples are therefore taken until they explain the size of the
+stream, and no single sample decides. The bytes that remain in doubt are spread evenly over all events.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
 from dataclasses import dataclass
-from functools import partial
+from functools import lru_cache, partial
+from hashlib import blake2b
 from math import inf
-from statistics import fmean
+from statistics import fmean, median
 from typing import Literal, NamedTuple
-from zlib import crc32
 
 from structlog.typing import FilteringBoundLogger
 
@@ -26,9 +30,16 @@ ENDANGERED = 0.5
 """A reader is endangered when its oldest waiting event has used this fraction of a limit."""
 URGENT = 0.9
 REPEAT_S = 3600.0
-SAMPLES = 16
-"""The approximate maximum number of samples for a range of events. The minimum is about half as many."""
-MAX_CACHED = 4096
+SAMPLES = (16, 64, 256, 1024, 2048)
+"""For each round, the approximate maximum number of samples for a range of events. The minimum is half as many."""
+DOUBT = 1 / 8
+"""Sampling ends when at most this fraction of the stream's size is in doubt."""
+SAMPLE_BYTES = 64 << 20
+"""No further round starts if its samples are expected to exceed this size."""
+READS_AT_ONCE = 8
+MAX_CACHED = 16384
+ID_HEADER_BYTES = 27
+"""The size of the header block that holds a message's id, without the id."""
 RECORD_BYTES = 30
 """The bytes that nats-server stores in addition to a message's subject, headers and body."""
 
@@ -95,6 +106,17 @@ def _duration(seconds: float) -> str:
     return f"{seconds:.0f} s"
 
 
+@lru_cache(maxsize=MAX_CACHED)
+def _pick(start: int, stride: int) -> int:
+    """Choose an event of a block at random, because equal distances could always hit one type of a regular mix.
+
+    The event is also the choice of the half that contains it, so a further round reuses all samples.
+    """
+    while stride := stride // 2:
+        start += stride * (blake2b(b"%d" % (start + stride), digest_size=1).digest()[0] & 1)
+    return start
+
+
 class _Sample(NamedTuple):
     size: int
     time_s: float
@@ -149,15 +171,30 @@ class RetentionEstimator:
         share = state.size / state.limits.max_bytes
         if oldest == state.first:
             return share
-        later_bytes = await self._bytes_of(later)
-        return share * later_bytes / (later_bytes + await self._bytes_of(range(state.first, oldest)))
+        earlier = range(state.first, oldest)
+        fraction = by_count = len(later) / (len(earlier) + len(later))
+        for count in SAMPLES:
+            if count > SAMPLES[0] and min(1, 2 * count / state.messages) * state.size > SAMPLE_BYTES:
+                break
+            later_bytes, later_outlier = await self._bytes_of(later, count)
+            earlier_bytes, earlier_outlier = await self._bytes_of(earlier, count)
+            total = earlier_bytes + later_bytes
+            doubt = max(state.size - total, 2 * later_outlier, 2 * earlier_outlier)
+            fraction = (later_bytes + by_count * doubt) / (total + doubt)
+            if doubt <= DOUBT * state.size:
+                break
+        return share * fraction
 
-    async def _bytes_of(self, sequences: range) -> float:
-        stride = 1 << (len(sequences) // SAMPLES).bit_length()
+    async def _bytes_of(self, sequences: range, count: int) -> tuple[float, float]:
+        """Return the estimated size of a range, and the part of it that is extrapolated from the largest sample."""
+        stride = 1 << (len(sequences) // count).bit_length()
         starts = range(sequences.start - sequences.start % stride, sequences.stop, stride)
-        # Equal distances could always hit the same type in a regular mix of events.
-        picks = [start + crc32(str(start).encode()) % stride for start in starts]
-        return len(sequences) * fmean([(await self._sample(each)).size for each in picks if each in sequences])
+        picks = [pick for start in starts if (pick := _pick(start, stride)) in sequences]
+        unread = [each for each in picks if each not in self._samples]
+        for at in range(0, len(unread), READS_AT_ONCE):
+            await asyncio.gather(*map(self._sample, unread[at : at + READS_AT_ONCE]))
+        sizes = [(await self._sample(each)).size for each in picks]
+        return len(sequences) * fmean(sizes), (stride - 1) * (max(sizes) - median(sizes))
 
     async def _age_s(self, state: StreamState, sequence: int) -> float:
         return max(0.0, state.time_s - (await self._sample(sequence)).time_s)
@@ -168,6 +205,8 @@ class RetentionEstimator:
             if event is None:
                 return _Sample(RECORD_BYTES, inf)
             size = RECORD_BYTES + len(event.subject) + len(event.message_id) + len(event.body)
+            size += sum(len(name) + len(value) for name, value in (event.headers or {}).items())
+            size += ID_HEADER_BYTES if event.message_id else 0
             self._samples[sequence] = _Sample(size, event.time_s)
         return self._samples[sequence]
 

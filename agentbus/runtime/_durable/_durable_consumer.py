@@ -123,10 +123,11 @@ class DurableConsumer:
         retries = self._bus.shared(RetryWatches).of.setdefault(
             self._name, RetryWatch(self._bus, self._realm.streams, self._name, partial(watch.report, self._name))
         )
-        delivered = retries.pending.delivered
+        watch.on_log_state[self._name] = retries.log_changed
+        delivered = retries.delivered
 
         def receive(job: Job) -> None:
-            delivered(job.sequence)
+            delivered(job)
             self._hear(job)
 
         def note_retry(job: Job, delay_s: float) -> None:

@@ -1,32 +1,33 @@
 """Reports the events that the log drops while they wait for a retry. `PendingRetries` decides which those are.
 
-The subscriber may be down by then. The waiting events are therefore stored in ``{realm}.seen.{node}.retries.CONSUMER``,
-together with the consumer's number of deliveries. If the next subscriber finds that number unchanged, nobody can have
-handled them. The record also lists the latest losses, so that a second node does not report them again.
+The subscribers' record is the newest message of ``{realm}.seen.*.retries.CONSUMER``. A node replaces it by
+compare-and-set before it reports a loss, so that only one node reports it.
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
 from collections.abc import Callable
 from contextlib import suppress
 from contextvars import Context
 
 from ..._concurrency._tasks import cancel, spawn
-from ...errors import AgentBusError
+from ...errors import AgentBusError, Conflict
 from ...messaging._bus import Bus
 from ...messaging._durable._durable_stream_monitor import FIRST_CHECK_S
 from ...messaging._durable._durable_streams import DurableStreams
 from ...messaging._durable._loss_detection import Loss
-from ...messaging._durable._pending_retries import PendingRetries
+from ...messaging._durable._pending_retries import PendingRetries, RetryRecord
 from ...transports._interface import Inspecting, Job, StreamState
 from ...transports._stream_specs import DetailedPosition
 from ...transports._unguessable_ids import unguessable_id
 
 CHECK_S, QUIET_S = 3.0, 30.0
 """Seconds between two checks while events arrive or a retry is due, and while events only wait."""
-MAX_STORED = 1024
+SOON_S = 0.25
+"""Seconds until the first check of a series. A kill can hide the events that were returned since the last check."""
+TRIES = 8
+"""How often a check is tried while other nodes write first."""
 
 
 class RetryWatch:
@@ -44,16 +45,17 @@ class RetryWatch:
         self._consumer = consumer
         self._report = report
         self.pending = PendingRetries()
-        self._stored: tuple[int, list[int]] | None = None  # the stored record, unless it is empty
+        self._checking = asyncio.Lock()
+        self._first = 1  # the log's oldest event at the last call of `log_changed`
+        self._is_stale = False  # whether the log has dropped events since the last check
         self._task: asyncio.Task[None] | None = None
         self._subscribers = 0
-        self._reported: list[int] = []
 
     async def begin(self) -> None:
         """Report what was lost while no subscriber ran. Call this before consuming."""
         with suppress(AgentBusError, TimeoutError):
             async with asyncio.timeout(FIRST_CHECK_S):
-                await self._check(load=not self._subscribers)
+                await self._check()
         self._subscribers += 1
         self._keep_checking()
 
@@ -65,74 +67,103 @@ class RetryWatch:
             cancel(self._task)
             self._task = None
 
+    def delivered(self, job: Job) -> None:
+        """Note that an event has arrived."""
+        self.pending.received += 1
+        if job.attempt > 1:
+            self.pending.note(job.sequence, None)
+            self._keep_checking()
+
     def returned(self, job: Job, delay_s: float) -> None:
         """Note that an event will be delivered again after a delay."""
-        self.pending.add(job.sequence, self._bus.loop.time() + delay_s)
+        self.pending.note(job.sequence, self._now_s() + delay_s)
         self._keep_checking()
+
+    def log_changed(self, state: StreamState) -> None:
+        """Check soon if the log has dropped events, which a stopped node may have left waiting."""
+        if state.first > self._first:
+            self._is_stale = True
+            self._keep_checking()
+        self._first = state.first
 
     async def flush(self) -> None:
         """Check the waiting events, and store them."""
-        if self.pending.due_s or self._stored:
+        if self._has_work():
             with suppress(AgentBusError):  # The next check tries again.
                 await self._check()
 
+    def _now_s(self) -> float:
+        return self._bus.clock_us() / 1e6
+
+    def _has_work(self) -> bool:
+        return bool(self._is_stale or self.pending.changes or self.pending.record.due_s)
+
     def _keep_checking(self) -> None:
-        if self._subscribers and self.pending.due_s and (self._task is None or self._task.done()):
+        if self._subscribers and self._has_work() and (self._task is None or self._task.done()):
             self._task = spawn(self._run(), f"{self._consumer}: retries", context=Context())
 
     async def _run(self) -> None:
         pending, received, quiet_until_s = self.pending, -1, 0.0
-        while pending.due_s or self._stored:
-            await asyncio.sleep(CHECK_S)
-            now_s = self._bus.loop.time()
-            if received != pending.received or min([quiet_until_s, *pending.due_s.values()]) <= now_s + CHECK_S:
-                received, quiet_until_s = pending.received, now_s + QUIET_S
+        await asyncio.sleep(SOON_S)
+        while self._has_work():
+            is_due = min([quiet_until_s, *pending.record.due_s.values()]) <= self._now_s() + CHECK_S
+            if is_due or self._is_stale or pending.changes or received != pending.received:
+                received, quiet_until_s = pending.received, self._now_s() + QUIET_S
                 await self.flush()
+            await asyncio.sleep(CHECK_S)
 
-    async def _check(self, *, load: bool = False) -> None:
-        transport = self._bus.transport
-        if not isinstance(transport, Inspecting):
-            return
+    async def _check(self) -> None:
+        if isinstance(transport := self._bus.transport, Inspecting):
+            async with self._checking:
+                self._is_stale = False
+                for _ in range(TRIES):
+                    with suppress(Conflict):
+                        await self._merge(transport)
+                        return
+
+    async def _merge(self, transport: Inspecting) -> None:
         position = await transport.consumer_position(self._streams.log, self._consumer)
         received = self.pending.received
         if not isinstance(position, DetailedPosition):
             return
         state = await transport.stream_state(self._streams.log)
-        if (load and (state.first > 1 or position.unsettled)) or self._before(state.first):
-            await self._load(position.deliveries, adopt=load)
-        dropped = self._before(state.first)
+        if state.first <= 1 and not position.unsettled and not self._has_work():
+            return
+        stored, revision = await self._load()
         position.deliveries += self.pending.received - received
-        loss = Loss(*self.pending.check(position, state.first, self._bus.loop.time()))
-        if loss.at_most:
-            self._report(state, loss)
-        await self._store(position.deliveries, self.pending.surely_waiting()[:MAX_STORED], dropped)
-
-    def _before(self, first: int) -> list[int]:
-        return [sequence for sequence in self.pending.due_s if sequence < first]
+        check = self.pending.check(stored, position, state.first, self._now_s())
+        is_stored = True
+        if check.at_most or check.record.is_news(stored):
+            is_stored = await self._store(check.record, revision)
+        self.pending.finish(check, is_stored=is_stored)
+        if check.at_most:
+            self._report(state, Loss(check.certain, check.at_most))
 
     def _subject(self, node: str) -> str:
         return f"{self._bus.subjects.realm}.seen.{node}.retries.{self._consumer}"
 
-    async def _load(self, deliveries: int, *, adopt: bool) -> None:
-        with suppress(AgentBusError, ValueError, TypeError, OverflowError):  # Any member can write here.
+    async def _load(self) -> tuple[RetryRecord, int]:
+        """Return the record and its revision, or else the last known record and 0."""
+        with suppress(AgentBusError):  # The stream may not exist yet.
             if stored := await self._bus.transport.last(self._streams.seen, self._subject("*")):
-                count, sequences, reported = json.loads(stored.body)
-                self._reported = [int(each) for each in reported]
-                for sequence in self._reported:
-                    self.pending.due_s.pop(sequence, None)
-                if adopt and count == deliveries and sequences:
-                    self._stored = deliveries, [int(each) for each in sequences]
-                    self.pending.adopt(self._stored[1], deliveries, self._bus.loop.time())
+                return RetryRecord.decode(stored.body), stored.sequence
+        return self.pending.record, 0
 
-    async def _store(self, deliveries: int, sequences: list[int], dropped: list[int]) -> None:
-        self._reported = [*self._reported, *dropped][-MAX_STORED:]
-        bus, record = self._bus, (deliveries, sequences) if sequences else None
-        if record != self._stored:
+    async def _store(self, record: RetryRecord, revision: int) -> bool:
+        """Return whether the record was stored, because a full stream must not hide a loss. Raises `Conflict`."""
+        bus = self._bus
+        subject = self._subject(bus.node)
+        message_id = unguessable_id(f"{subject}:{bus.epoch:x}:{revision}:{bus.clock_us()}")
+        try:
             await self._streams.ensure_seen()
-            message_id = unguessable_id(f"retries:{bus.node}:{bus.epoch:x}:{self._consumer}:{bus.clock_us()}")
-            body = json.dumps([deliveries, sequences, self._reported]).encode()
-            await bus.transport.store(self._subject(bus.node), body, message_id=message_id)
-            self._stored = record
+            await bus.transport.store(
+                subject, record.encode(), message_id=message_id, expected=revision, among=self._subject("*")
+            )
+        except Conflict:
+            raise
+        except AgentBusError:
+            return False
+        return True
 
 
 class RetryWatches:

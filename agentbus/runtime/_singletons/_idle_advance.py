@@ -3,7 +3,8 @@
 A singleton receives only its own types of events. If its position stayed at the last of them, the log would eventually
 drop the events after that position, and nobody could tell that none of them was for this singleton.
 
-A new position makes the singleton write its whole checkpoint, so a position moves only after a part of the log.
+A new position makes the singleton write its whole checkpoint, so a position moves only after a part of the log,
+or when the singleton stops.
 """
 
 from __future__ import annotations
@@ -18,10 +19,10 @@ STEP = 1 / 8
 
 
 async def idle_end(
-    transport: Transport, stream: str, state: StreamState, filters: Sequence[str], read: int
+    transport: Transport, stream: str, state: StreamState, filters: Sequence[str], read: int, *, stopping: bool
 ) -> StoredMessage | None:
     """Return the log's last event, if a reader of `filters` should skip to it from the sequence number `read`."""
-    if state.last - read <= STEP * state.messages:
+    if state.last - read <= (0 if stopping else STEP * state.messages):
         return None
     _, newest = await read_current(transport, stream, filters)
     if any(each and each.sequence > read for each in newest) or await lost_by_leader(transport, stream, filters, read):

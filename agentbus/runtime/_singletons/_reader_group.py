@@ -159,7 +159,7 @@ class ReaderGroup:
         if polled is not None and self._loop.time() - polled[1] > LATE_S:
             first.report_gap(polled[0], state.first)
         previous = self._previous
-        end = await idle_end(self._transport, self._stream, state, self._filters(), read)
+        end = await idle_end(self._transport, self._stream, state, self._filters(), read, stopping=first.stopped)
         if end is not None and self._previous == previous:
             for reader in self.readers:
                 reader.receive(end, own=False, restored=False)

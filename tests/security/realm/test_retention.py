@@ -1,11 +1,14 @@
 """Growth and warnings work with the permissions of ordinary agents, and at sites."""
 
+import re
+
 import pytest
 from structlog.testing import capture_logs
 
 from agentbus import StreamLimits
 from agentbus.messaging._durable import _durable_stream_monitor, _stream_growth
 from agentbus.messaging._ports import _growth_gate
+from agentbus.storage import Bucket, Checkpoints
 from bench._harness.site_network import SiteNetwork
 from bench._harness.waiting import until
 from tests.cli.commands import agentbus
@@ -32,6 +35,33 @@ async def test_agent_warns_of_stopped_readers_that_it_may_not_list(worlds, monke
             await fill_behind_stopped_readers(shop, lambda agents: world.node("office", agents, names=names))
             await until(lambda: warnings(logs))
     assert set(warnings(logs)) == set(names)
+
+
+@pytest.mark.extended
+async def test_doctor_reports_stopped_readers_after_the_loss_until_they_are_removed(worlds):
+    world, names = worlds(entities=("customers",)), ("billing", "totals", "customers")
+    folder, limits = str(world.realm.folder), StreamLimits(max_bytes=1 << 20)
+
+    async def reported():
+        ended = await agentbus("doctor", folder, "--timeout", "10")
+        return set(re.findall(r"may have dropped unhandled events of the [a-z ]+ (\w+)", ended.out))
+
+    async with world.enroller(streams=limits), world.node("shop") as shop:
+        await fill_behind_stopped_readers(shop, lambda agents: world.node("office", agents, names=names))
+        await publish(shop, clicks=6, size=100_000)
+        assert await reported() == set(names)
+        world.credentials("admin", "operator").save(admin := world.realm.folder / "admin.id")
+        await agentbus("durable", "rm", "billing", "--yes", "--identity", str(admin))
+        await agentbus("realm", "change", folder, "--remove-entity", "customers")
+        async with world.node("office", names=names) as office:
+            await Checkpoints(await Bucket.open(office, "checkpoints")).forget("totals")
+        assert not await reported()
+
+
+async def test_large_events_work_without_room_for_four_times_the_log(world):
+    async with world.enroller(streams=StreamLimits(max_bytes=4 << 30)), world.node("shop") as shop:
+        await publish(shop, clicks=1, size=2_000_000)
+        assert (await shop.transport.stream_state(shop.streams.content)).size > 2_000_000
 
 
 async def test_cluster_command_fixes_the_size_and_raises_the_age(world, monkeypatch):
