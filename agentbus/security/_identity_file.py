@@ -17,6 +17,7 @@ from pathlib import Path
 from ..errors import ConfigurationError
 from ..observability._loggers import get_logger
 from ._credentials import Credentials, read_secret, write_secret
+from ._nkeys import Kind, public_nkey
 from ._realm_keys import RealmKeys
 from ._state_folder import existing_identity_folders, identity_folder
 
@@ -50,6 +51,13 @@ class IdentityFile:
                 if copy.pair == newest.pair and issue_times(copy) > issue_times(newest):
                     newest, self.outdated = copy, True
         return newest
+
+    def outdated_issuer(self, now_s: float) -> str:
+        """Return the issuer of a read-only file that a restart without the renewed copy would use, if there is one."""
+        with suppress(ConfigurationError):
+            if self.outdated and ((held := Credentials.load(self._path)).asking or held).enrolled.expires_s > now_s:
+                return public_nkey(held.enrolled.issuer, Kind.ACCOUNT)
+        return ""
 
     def changed(self) -> bool:
         """Return whether another program has replaced the file or its copy since the last call."""

@@ -202,13 +202,18 @@ class Identity:
     def _enroller_keys(self) -> list[bytes]:
         return [key for key, role in self.issuers().items() if role == "enroller"]
 
+    def _file_issuer(self) -> str:
+        return "" if self._file is None else self._file.outdated_issuer(self._clock())
+
     def _rotated(self) -> bool:
         return self._keys.can_update(self.credentials)
 
     async def _follow_keys(self, transport: Transport) -> None:
         """Fetch the realm's current keys before the first message is verified, and follow them until `end`."""
         if self.credentials.enrolled.role != "joiner":
-            follower = KeyFollower(transport, lambda: self.credentials, lambda: self._keys, self._learn)
+            follower = KeyFollower(
+                transport, lambda: self.credentials, lambda: self._keys, self._learn, self._file_issuer
+            )
             self._key_followers[transport] = follower
             await follower.start()
 

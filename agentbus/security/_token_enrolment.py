@@ -148,7 +148,8 @@ async def _join(token: JoinToken, pair: KeyPair, node: str, names: Sequence[str]
         except DeadlineExceeded:
             raise DeadlineExceeded(
                 "no enroller has replied. Check that this machine's clock agrees with the servers' clocks within 2 s, "
-                "because a message with a wrong timestamp is dropped. Then read the log of agentbus server."
+                "because a message with a wrong timestamp is dropped. If the role enroller has been cut or rotated "
+                "twice since the join token was created, use a new token. Otherwise, read the log of agentbus server."
             ) from None
 
 

@@ -20,7 +20,7 @@ from .._credentials import RealmFile
 from .._enrolment_model import GATEWAY_MARK
 from .._nkeys import Kind, key_of
 from ..electorate._model import Member
-from ..realm._identity_issuer import OPERATOR_NODE
+from ..realm._identity_issuer import OPERATOR_NODE, STORE_CHECK_NODE
 from ..realm._jwt import decode
 from ..realm._operator_folder import RealmFolder
 from ..realm._registry_file import RegistryFile
@@ -38,7 +38,7 @@ async def connected_keys(
 ) -> list[Member]:
     """Return the newest enrolment of each key that has connected. Raises `NotConnected` or `Unauthorized`.
 
-    Joiners, the operator's commands and the machines' enrollers are left out, because they are never registered.
+    Joiners, the operator's commands and the machines' own nodes are left out, because they are never registered.
     """
     if (realm.folder / "offline").is_dir():  # The role operator lacks the permission until an older realm is pushed.
         connection, account = system_connection(realm, now_s, timeout_s), realm.public.account
@@ -50,6 +50,7 @@ async def connected_keys(
     own = {("joiner", "joiner"), (OPERATOR_NODE, "joiner"), (OPERATOR_NODE, "operator")}
     own |= {(machine_node(number + 1), "enroller") for number in range(len(realm.public.urls)) if realm.state.machines}
     members = sorted(_members(jwts, realm.public), key=lambda each: each.issued_s)
+    own |= {(each.node, "enroller") for each in members if each.node.startswith(STORE_CHECK_NODE)}
     return [*{each.key: each for each in members if (each.node, each.role) not in own}.values()]
 
 

@@ -47,6 +47,7 @@ class KeyStatus(NamedTuple):
         outdated: Whether the node's enrolment should be renewed under a newer signing key.
         trusted: The signing keys that the node trusts.
         revocations: The number of revoked keys that the node knows.
+        file_issuer: The signing key of a read-only identity file that lacks the node's renewals, or an empty string.
     """
 
     node: str
@@ -54,11 +55,18 @@ class KeyStatus(NamedTuple):
     outdated: bool
     trusted: Sequence[str]
     revocations: int
+    file_issuer: str
 
     @classmethod
     def of_json(cls, data: Mapping[str, Any]) -> KeyStatus:
-        trusted = [*map(str, data["trusted"])]
-        return cls(str(data["node"]), int(data["issued_s"]), bool(data["outdated"]), trusted, int(data["revocations"]))
+        return cls(
+            node=str(data["node"]),
+            issued_s=int(data["issued_s"]),
+            outdated=bool(data["outdated"]),
+            trusted=[*map(str, data["trusted"])],
+            revocations=int(data["revocations"]),
+            file_issuer=str(data.get("file_issuer", "")),
+        )
 
 
 def survey_subject(realm: str) -> str:
@@ -132,7 +140,7 @@ class KeyFollower:
     """Polls the enrollers on one connection of an identity, and answers the survey of ``agentbus doctor``.
 
     Args:
-        credentials, keys: Return the identity's current values.
+        credentials, keys, file_issuer: Return the identity's current values.
         learn: Receives each verified version of the keys, which may be outdated.
     """
 
@@ -142,11 +150,13 @@ class KeyFollower:
         credentials: Callable[[], Credentials],
         keys: Callable[[], RealmKeys],
         learn: Callable[[RealmKeys], None],
+        file_issuer: Callable[[], str],
     ) -> None:
         self._transport = transport
         self._credentials = credentials
         self._keys = keys
         self._learn = learn
+        self._file_issuer = file_issuer
         self._digest = b"none"
         self._available = b""  # the first line of the last reply
         self._unanswered = 0
@@ -215,6 +225,7 @@ class KeyFollower:
             outdated=own.role not in SELF_ISSUED and issuer not in keys.roles.get(own.role, ())[:1],
             trusted=[key for of_role in keys.roles.values() for key in of_role],
             revocations=len(keys.revoked),
+            file_issuer="" if own.role in SELF_ISSUED else self._file_issuer(),
         )
         if _is_inbox(own.realm, reply):
             with suppress(AgentBusError):

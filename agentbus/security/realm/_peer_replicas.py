@@ -20,7 +20,7 @@ from ...transports.nats._snapshots import IN_FLIGHT, TRY_S, Json, request
 from ...transports.nats._transport import Endpoint, NatsTransport
 from .._credentials import trusting
 from .._nkeys import KeyPair, Kind
-from ._identity_issuer import Wanted, issue
+from ._identity_issuer import STORE_CHECK_NODE, Wanted, issue
 from ._machine_files import MachineFile
 
 COMPARISON_S = 30.0
@@ -40,7 +40,10 @@ async def connect(machine: MachineFile, urls: Sequence[str]) -> AsyncGenerator[N
     """Connect to one of the realm's servers. Raises `NotConnected`, `Unauthorized`."""
     realm, pair, url = machine.state.public, KeyPair.create(), ",".join(urls)
     issuer = KeyPair.from_seed(machine.files["enroller/roles/enroller.nk"].strip(), Kind.ACCOUNT)
-    wanted, tls = Wanted(key=pair.key, node=f"store-check-{pair.key.hex()[:16]}", role="enroller"), trusting(realm)
+    wanted, tls = (
+        Wanted(key=pair.key, node=f"{STORE_CHECK_NODE}{pair.key.hex()[:16]}", role="enroller"),
+        trusting(realm),
+    )
 
     async def endpoint() -> Endpoint:
         user = issue(wanted, issuer, realm, int(time.time())).jwt

@@ -11,8 +11,8 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, Node, rpc
 from agentbus.approvals import two_of
-from agentbus.errors import NotYetTrusted, Unauthorized
-from agentbus.security import Credentials, Identity, _enrolment_renewal, _worker_identity
+from agentbus.errors import ConfigurationError, NotYetTrusted, Unauthorized
+from agentbus.security import Credentials, Identity, KeyPair, _enrolment_renewal, _worker_identity
 from agentbus.security._realm_keys import RealmKeys
 from agentbus.security.approvals import (
     AnswerReply,
@@ -24,10 +24,13 @@ from agentbus.security.approvals import (
     signed_answer,
 )
 from agentbus.security.enroller import _key_updates
-from agentbus.security.realm import RealmFolder
+from agentbus.security.realm import Layout, RealmFolder, Wanted, create, serve_realm
+from agentbus.security.realm._machine_files import MachineFile
+from agentbus.security.realm._peer_replicas import connect
 from agentbus.security.realm._server_push_and_drift import push
 from bench._harness.folders import copy_folder
 from bench._harness.machine_fleet import eventually, now
+from bench._harness.nats_server import free_port
 from bench._harness.realm_servers import World
 from bench._harness.waiting import poll_until
 from tests.cli.commands import agentbus
@@ -218,12 +221,16 @@ async def test_rotate_names_the_identities_that_it_locks_out(offline):
 async def test_doctor_lists_the_nodes_that_are_behind(world):
     async with world.enroller():
         world.credentials("stopped", "approver")
+    pair = KeyPair.create()
+    world.realm.enroll(pair, Wanted(key=pair.key, node="expired", role="agent"), now() - 120, 60)
+    await push(world.realm, world.realm.rotate("agent", now()), now())
     async with world.node("uninformed"):
         await push(world.realm, world.realm.rotate("approver", now()), now())
         async with world.node("current"):
             ended = await agentbus("doctor", str(world.realm.folder))
     assert "signing keys or revocations: uninformed." in ended.out
     assert "the next rotation removes: stopped." in ended.out
+    assert "stopped nodes have a previous signing key: expired." in ended.err
 
 
 @pytest.mark.slow
@@ -237,3 +244,31 @@ async def test_rotate_and_doctor_name_a_connected_node_that_does_not_follow_the_
         checked = await agentbus("doctor", str(world.realm.folder))
     assert "an older release: older." in rotated.err
     assert "do not report their signing keys and revocations: older." in checked.out
+
+
+@pytest.mark.slow
+async def test_rotate_and_doctor_name_a_read_only_file_under_the_previous_key(world, tmp_path, monkeypatch):
+    def refuse(*_):  # File permissions do not apply to root.
+        raise ConfigurationError("read-only file system")
+
+    world.credentials("mounted").save(path := tmp_path / "mounted.id")
+    async with world.enroller(), Node(identity=(identity := Identity.load(path))):
+        statement = world.realm.rotate("agent", now())
+        monkeypatch.setattr(Credentials, "save", refuse)
+        await push(world.realm, statement, now())
+        await poll_until(lambda: identity.renewals)
+        checked = await agentbus("doctor", str(world.realm.folder))
+        rotated = await agentbus("realm", "rotate", str(world.realm.folder), "agent")
+    assert "read-only identity files have a previous signing key: mounted." in checked.out
+    assert "read-only identity files of mounted." in rotated.err
+
+
+@pytest.mark.slow
+async def test_second_rotation_of_the_enrollers_names_the_tokens_and_no_internal_node(tmp_path):
+    realm = create(tmp_path / "realm", Layout(realm="plant"), now_s=now(), ports=[free_port()], machines=True)
+    machine = MachineFile.load(realm.folder / realm.state.machines[0])
+    async with serve_realm(realm, now_s=now()), connect(machine, realm.public.urls):
+        await push(realm, realm.rotate("enroller", now()), now())
+        ended = await agentbus("realm", "rotate", str(realm.folder), "enroller")
+    assert "invalidates all join tokens" in ended.err
+    assert "store-check" not in ended.err

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from agentbus._inspection._problem_tracking import Problem, setup_problem
 from agentbus._inspection._queries import CommandConnection
 
+from ..._output import note
 from .._realm._key_survey import silent_nodes, survey
 from .._realm._members import known_members
 
@@ -25,6 +26,10 @@ _SILENT = (
         "Upgrade them before you copy the machine files. An older node refuses a new signing key until it renews, and "
         "receives no revocations."
     ),
+)
+_READ_ONLY = (
+    "These nodes are behind, because their read-only identity files have a previous signing key",
+    "Enroll them again, and replace the files. After the next rotation, they cannot start from those files alone.",
 )
 _UNRENEWED = (
     "These nodes are behind, because their identities have a previous signing key, which the next rotation removes",
@@ -46,14 +51,23 @@ async def key_findings(link: CommandConnection, realm: RealmFolder, timeout_s: f
     statuses, known = await survey(link, public.realm, timeout_s), await known_members(realm)
     members = known.register.members
     informed = {each.node for each in members if each.issued_s > public.issued_s and not revoked}
-    current = {each.key for each in members if each.until_s > time() and each.role not in SELF_ISSUED}
-    unrenewed = {
-        each.node for each in known.admitted if each.key in current and each.issuer in public.keys_of(each.role)[1:]
-    }
+    current = {each.key for each in members if each.until_s > time()}
+    behind = [
+        each for each in known.admitted if each.role not in SELF_ISSUED and each.issuer in public.keys_of(each.role)[1:]
+    ]
+    unrenewed = {each.node for each in behind if each.key in current}
+    absent = {each.key for each in known.complete.members} - current
+    if stopped := sorted({each.node for each in behind if each.key in absent}):  # Most of these never return.
+        note(
+            f"These stopped nodes have a previous signing key: {', '.join(stopped)}. Unless they start before the next "
+            "rotation, they will need a join token or a new enrolment."
+        )
+    newest = {keys[0] for keys in public.roles.values()}
     uninformed = {each.node for each in statuses if {*each.trusted} != trusted or each.revocations < len(revoked)}
     return [
         *_listed(_UNINFORMED, uninformed),
         *_listed(_SILENT, await silent_nodes(link, realm, timeout_s) - informed - {each.node for each in statuses}),
+        *_listed(_READ_ONLY, {each.node for each in statuses if each.file_issuer and each.file_issuer not in newest}),
         *_listed(_UNRENEWED, unrenewed | {each.node for each in statuses if each.outdated}),
     ]
 

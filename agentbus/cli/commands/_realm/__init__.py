@@ -29,7 +29,7 @@ from ..._error_output import UsageError
 from ..._output import line, note
 from . import _change, _join_token
 from ._init_options import add_founding, demands_of, entity_words, files_of, layout_of
-from ._lockout import warn_of_lockout, warn_of_older_nodes
+from ._lockout import warn_of_lockout, warn_of_running_nodes
 from ._members import check_names_by_hand, describe_keys, members_of, print_rows
 from ._server_sync import addresses_changed, copy_machine_files, pushed, shared, take_over
 
@@ -360,8 +360,9 @@ def _rotate(arguments: Namespace) -> int:
     there = not arguments.no_push and take_over(realm, now_s)
     warn_of_lockout(realm, arguments.role, cut=arguments.cut, connect=there)
     if there:
-        warn_of_older_nodes(realm, cut=arguments.cut)
+        warn_of_running_nodes(realm, arguments.role, cut=arguments.cut)
     now_s = int(time())  # The removed key's events count until this time, and the checks may have taken seconds.
+    removes_key = arguments.cut or len(realm.public.roles[arguments.role]) > 1
     jwt = realm.rotate(arguments.role, now_s, keep=not arguments.cut)
     updated = [] if arguments.no_push else pushed(realm, jwt, now_s, there=there)
     tell(arguments, {"role": arguments.role, "key": realm.public.roles[arguments.role][0], "told": updated})
@@ -371,7 +372,7 @@ def _rotate(arguments: Namespace) -> int:
         doctor = shell_command("agentbus", "doctor", realm.folder)
         note(f"Before you rotate this role again, check that no node is behind: {doctor}")
     elif realm.state.machines:
-        when = "now" if arguments.cut else "before you rotate this role again"
+        when = "now" if removes_key else "before you rotate this role again"
         note(f"Give the nodes a new join token {when}. Print one with: agentbus realm join-token DIR")
     return 0
 

@@ -11,7 +11,7 @@ from agentbus._inspection._queries import CommandConnection
 from agentbus.errors import ConnectionFailed, Unauthorized
 
 from ..._output import note
-from ._key_survey import silent_nodes
+from ._key_survey import silent_nodes, survey
 from ._members import members_of
 from ._server_sync import CONNECT_S
 
@@ -32,6 +32,8 @@ def warn_of_lockout(realm: RealmFolder, role: str, *, cut: bool, connect: bool) 
     members = [each for each in known.admitted if each.role == role and keys.get(each.node, each.key) == each.key]
     if role in ("enroller", "joiner"):  # The rotation issues enroller.id and joiner.id again.
         members = [each for each in members if each.node != role]
+        since = "" if cut else " from before the previous rotation of this role"
+        note(f"warning: this rotation invalidates all join tokens and copies of joiner.id{since}. Replace them.")
     if nodes := sorted({each.node for each in members if each.issuer in removed or (cut and not each.issuer)}):
         note(f"warning: this rotation locks out the identities of {', '.join(nodes)}. {_REMEDY}")
     if nodes := sorted({each.node for each in members if not each.issuer and not cut}):
@@ -41,23 +43,30 @@ def warn_of_lockout(realm: RealmFolder, role: str, *, cut: bool, connect: bool) 
         )
 
 
-def warn_of_older_nodes(realm: RealmFolder, *, cut: bool) -> None:
-    """Name the running nodes that cannot receive the new key, and so will refuse the nodes that renew."""
-    if nodes := sorted(asyncio.run(_older_nodes(realm))):
+def warn_of_running_nodes(realm: RealmFolder, role: str, *, cut: bool) -> None:
+    """Name the running nodes that cannot receive the new key, or cannot store their renewed identity."""
+    with suppress(ConnectionFailed, Unauthorized):  # A failed survey must not prevent the rotation.
+        asyncio.run(_survey_and_warn(realm, role, cut=cut))
+
+
+async def _survey_and_warn(realm: RealmFolder, role: str, *, cut: bool) -> None:
+    from agentbus.security.realm._identity_issuer import OPERATOR_NODE
+    from agentbus.security.realm._server_push_and_drift import connect_as
+
+    previous = realm.public.roles[role][1:]
+    async with connect_as(realm, "operator", int(time()), CONNECT_S) as transport:
+        link = CommandConnection(transport, f"{OPERATOR_NODE}.survey", realm.public.realm)
+        silent = await silent_nodes(link, realm, SURVEY_S)
+        statuses = await survey(link, realm.public.realm, SURVEY_S) if previous and not cut else []
+    if nodes := sorted({each.node for each in statuses if each.file_issuer in previous}):
+        note(
+            f"warning: this rotation locks out the read-only identity files of {', '.join(nodes)}. Enroll these nodes "
+            "again, and replace the files before the nodes restart."
+        )
+    if nodes := sorted(silent):
         when = "before you copy the machine files" if realm.state.machines and not cut else "now"
         note(
             "warning: these nodes do not report their keys, so they probably run an older release: "
             f"{', '.join(nodes)}. Until such a node renews its identity, it refuses every node that has the new key"
             f"{', and accepts the cut key' if cut else ''}. Upgrade these nodes {when}."
         )
-
-
-async def _older_nodes(realm: RealmFolder) -> set[str]:
-    from agentbus.security.realm._identity_issuer import OPERATOR_NODE
-    from agentbus.security.realm._server_push_and_drift import connect_as
-
-    with suppress(ConnectionFailed, Unauthorized):  # A failed survey must not prevent the rotation.
-        async with connect_as(realm, "operator", int(time()), CONNECT_S) as transport:
-            link = CommandConnection(transport, f"{OPERATOR_NODE}.survey", realm.public.realm)
-            return await silent_nodes(link, realm, SURVEY_S)
-    return set()
