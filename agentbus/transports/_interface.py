@@ -562,6 +562,11 @@ def makes_streams(transport: Transport) -> bool:
     return not isinstance(transport, RestrictedTransport) or transport.makes_streams
 
 
+def has_role(transport: Transport) -> bool:
+    """Return whether the connection is limited to a role, as in a realm with identities."""
+    return bool(getattr(transport, "_restricted", False))
+
+
 async def last_confirmed(
     transport: Transport, stream: str, subject: str, *, timeout_s: float = STORAGE_S
 ) -> StoredMessage | None:

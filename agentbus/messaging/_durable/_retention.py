@@ -24,11 +24,13 @@ from structlog.typing import FilteringBoundLogger
 
 from ..._support._storage_defaults import ENTITY_PREFIX
 from ..._support._subjects import Subjects
-from ...transports._interface import StreamState, Transport
+from ...transports._interface import StreamState, Transport, has_role
 
 ENDANGERED = 0.5
 """A reader is endangered when its oldest waiting event has used this fraction of a limit."""
 URGENT = 0.9
+SIGNED_S = 30 * 86400.0
+"""With identities, readers refuse older events, however long the log keeps them."""
 REPEAT_S = 3600.0
 SAMPLES = (16, 64, 256, 1024, 2048)
 """For each round, the approximate maximum number of samples for a range of events. The minimum is half as many."""
@@ -63,6 +65,7 @@ class EndangeredReader:
     limit: str
     used: float
     remaining_s: float
+    by_signature: bool = False  # whether the age limit is `SIGNED_S`, which cannot be raised
 
     @property
     def title(self) -> str:
@@ -94,9 +97,10 @@ class EndangeredReader:
             f"state with `nats kv del {self.realm}_{ENTITY_PREFIX}{name}`",
             "uplink": "the site with `agentbus site rm DIR SITE`",
         }
-        return (
-            f"{first}, or raise the limit with `{enlarge[self.limit]}`. If it is obsolete, remove {remove[self.kind]}."
-        )
+        second = f"or raise the limit with `{enlarge[self.limit]}`"
+        if self.by_signature:
+            second = "because the signatures of events expire after 30 days"
+        return f"{first}, {second}. If it is obsolete, remove {remove[self.kind]}."
 
 
 def _duration(seconds: float) -> str:
@@ -139,11 +143,14 @@ class RetentionEstimator:
         self._last = state.last
         if state.fullest[1] >= ENDANGERED:
             return True
-        if not (state.messages and state.limits.max_age_s):
+        if not state.messages or self._lifetime_s(state) == inf:
             return False
         # A node that only publishes may lack the permission to read an event.
         age_s = state.time_s - state.first_s if state.first_s else await self._age_s(state, state.first)
-        return age_s >= ENDANGERED * state.limits.max_age_s
+        return age_s >= ENDANGERED * self._lifetime_s(state)
+
+    def _lifetime_s(self, state: StreamState) -> float:
+        return min(state.limits.max_age_s or inf, SIGNED_S if has_role(self._transport) else inf)
 
     async def judge(self, state: StreamState, reader: Reader, oldest: int) -> EndangeredReader | None:
         """Return the most urgent danger to a reader whose oldest waiting event has the sequence number `oldest`."""
@@ -153,8 +160,10 @@ class RetentionEstimator:
         danger = partial(EndangeredReader, realm=self._realm, kind=reader.kind, name=reader.name)
         found: list[EndangeredReader] = []
         age_s = await self._age_s(state, oldest)
-        if limits.max_age_s and (used := min(1.0, age_s / limits.max_age_s)) >= ENDANGERED:
-            found.append(danger(limit="max_age_s", used=used, remaining_s=(1 - used) * limits.max_age_s))
+        lifetime_s = self._lifetime_s(state)
+        if (used := min(1.0, age_s / lifetime_s)) >= ENDANGERED:
+            left_s, by_signature = (1 - used) * lifetime_s, has_role(self._transport) and lifetime_s == SIGNED_S
+            found.append(danger(limit="max_age_s", used=used, remaining_s=left_s, by_signature=by_signature))
         counted = min(state.messages, state.last + 1 - oldest) / limits.max_messages  # negative without a limit
         for limit, used in (("max_bytes", await self._share_of_bytes(state, oldest)), ("max_messages", counted)):
             if used >= ENDANGERED:

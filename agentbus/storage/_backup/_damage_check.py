@@ -6,7 +6,8 @@ There are three signs of damage:
   checksum. A consumer skips it too, and reading the headers is much faster than decompressing the snapshot in Python.
 * The leader has dropped a bad block from its index, and so has fewer messages than another replica.
 * The server remembers that it has cut off a file, or the log has a gap. These signs need no other replica, but they
-  prove nothing, because a power failure or a manual deletion has the same effect.
+  prove nothing, because a power failure or a manual deletion has the same effect. Only if the server lists the lost
+  messages does the snapshot count as incomplete.
 """
 
 from __future__ import annotations
@@ -91,7 +92,10 @@ class DamageCheck:
             return [Finding(f"{stream} lacks {deleted:,} events. Unless you deleted them, its store is damaged.")]
         if not is_confirmed and deleted <= MAX_DELETED:
             details = await call(self._transport, f"STREAM.INFO.{stream}", {"deleted_details": True})
-            if details["state"].get("lost"):
+            lost: Json = details["state"].get("lost") or {}
+            if count := len(lost.get("msgs") or ()):
+                return [Finding(f"{stream} has a damaged or missing file, and lacks up to {count:,} messages.", True)]
+            if lost:
                 return [Finding(f"the server found a damaged or missing file of {stream}. Messages may be lost.")]
         return []
 

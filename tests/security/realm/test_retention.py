@@ -6,7 +6,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from agentbus import StreamLimits
-from agentbus.messaging._durable import _durable_stream_monitor, _stream_growth
+from agentbus.messaging._durable import _durable_stream_monitor, _retention, _stream_growth
 from agentbus.messaging._ports import _growth_gate
 from agentbus.storage import Bucket, Checkpoints
 from bench._harness.site_network import SiteNetwork
@@ -56,6 +56,16 @@ async def test_doctor_reports_stopped_readers_after_the_loss_until_they_are_remo
         async with world.node("office", names=names) as office:
             await Checkpoints(await Bucket.open(office, "checkpoints")).forget("totals")
         assert not await reported()
+
+
+async def test_warning_comes_before_the_signatures_expire(world, monkeypatch):
+    monkeypatch.setattr(_retention, "SIGNED_S", 1e-6)
+    async with world.enroller(), world.node("admin", role="operator") as admin:
+        await publish(admin, orders=1)
+        estimator = _retention.RetentionEstimator(admin.transport, "plant", LOG)
+        state = await admin.transport.stream_state(LOG)
+        assert await estimator.may_endanger(state)
+        assert "signatures" in (await estimator.judge(state, _retention.Reader("entity", "a"), 1)).remedy
 
 
 async def test_large_events_work_without_room_for_four_times_the_log(world):

@@ -31,13 +31,12 @@ async def test_backup_of_a_damaged_single_server_fails_or_warns_and_so_does_its_
         async with stopped(server, 0):
             for realm, fault in faults.items():
                 fault(sorted(tmp_path.rglob(f"agentbus_{realm}_log/msgs/*.blk")))
-        for realm, warning in (("oldest", "damaged or missing file"), ("newest", "lacks 9 events")):
-            await back_up(server.url, realm, file)
-            assert warning in capsys.readouterr().out
+        await back_up(server.url, "newest", file)
+        assert "lacks 9 events" in capsys.readouterr().out
         await back_up(server.url, "intact", file)
         assert capsys.readouterr().out == ""
         good = file.read_bytes()
-        for realm in ("keys", "events"):
+        for realm in ("oldest", "keys", "events"):
             with pytest.raises(DamagedData, match=r"realm\.backup\.incomplete"):
                 await back_up(server.url, realm, file)
     assert file.read_bytes() == good
