@@ -82,6 +82,10 @@ class PendingRetries:
         if len(self.changes) < MAX_CHANGES or sequence in self.changes or sequence in self.record.due_s:
             self.changes[sequence] = due_s
 
+    def alters_members(self) -> bool:
+        """Return whether `changes` adds an event to the record or removes one, instead of only moving due times."""
+        return any(due_s is None or sequence not in self.record.due_s for sequence, due_s in self.changes.items())
+
     def check(self, stored: RetryRecord, position: DetailedPosition, first: int, now_s: float) -> RetryCheck:
         """Merge the changes into a record. `first` is the log's oldest event, and must be read after `position`."""
         elsewhere = position.deliveries - self.received

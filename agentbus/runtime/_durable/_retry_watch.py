@@ -23,7 +23,7 @@ from ...transports._stream_specs import DetailedPosition
 from ...transports._unguessable_ids import unguessable_id
 
 CHECK_S, QUIET_S = 3.0, 30.0
-"""Seconds between two checks while events arrive or a retry is due, and while events only wait."""
+"""Seconds between two checks while events come and go, and while the same events only wait or fail again."""
 SOON_S = 0.25
 """Seconds until the first check of a series. A kill can hide the events that were returned since the last check."""
 TRIES = 8
@@ -106,8 +106,8 @@ class RetryWatch:
         pending, received, quiet_until_s = self.pending, -1, 0.0
         await asyncio.sleep(SOON_S)
         while self._has_work():
-            is_due = min([quiet_until_s, *pending.record.due_s.values()]) <= self._now_s() + CHECK_S
-            if is_due or self._is_stale or pending.changes or received != pending.received:
+            is_busy = pending.received - received > len(pending.changes)
+            if is_busy or self._is_stale or pending.alters_members() or self._now_s() >= quiet_until_s:
                 received, quiet_until_s = pending.received, self._now_s() + QUIET_S
                 await self.flush()
             await asyncio.sleep(CHECK_S)
