@@ -16,7 +16,7 @@ from ..errors import ConfigurationError
 from ..transports.memory._connection import BROKER
 from ..transports.memory._transport import MemoryBroker
 from ._fault_kinds import DEFAULT_KINDS, KINDS, FaultInjector, check_kind
-from ._fault_plans import ANY_NODE, PlannedFault, Planner, Profile
+from ._fault_plans import ANY_NODE, TAIL_S, PlannedFault, Planner, Profile
 from ._fault_points import PointDetector, describe_point
 from ._simulated_faults import SimulatedFaults
 from ._simulated_nodes import NodeRegistry
@@ -24,8 +24,6 @@ from ._simulated_process import outside_processes
 from ._simulation_errors import SimulationFailed
 from ._virtual_time import VirtualTimeLoop
 
-TAIL_S = 10.0
-"""Faults can begin this long after the body of a block or another fault, because the agents may still be working."""
 RESTART_S = 300.0
 """The time in which all nodes must be running again after the last fault."""
 INSTANT_S = 1e-6

@@ -28,6 +28,8 @@ ANY_NODE = "*"
 DURATIONS_S = (0.1, 1.0, 4.0, 8.0, 15.0, 40.0)
 """The longer durations exceed, in turn, the default timeouts of heartbeats, requests, leases and acknowledgements."""
 LONG_S = 15.0
+TAIL_S = 10.0
+"""Faults can begin this long after the body of a block or another fault, because the agents may still be working."""
 CANDIDATES = 3
 """The planner draws this many faults, and takes the one that it has tried least."""
 
@@ -105,6 +107,7 @@ class Planner:
         self._profile = profile
         self._tried = Counter[tuple[str, str, bool]]()
         self._runs_at = Counter(profile.visits.keys())  # how many runs have reached each point and node
+        self._late = {place for place, times in profile.visits.items() if times[0] > profile.duration_s + TAIL_S}
 
     def learn(self, profile: Profile) -> None:
         """Add the nodes and points that another run has reached, such as those in recovery code."""
@@ -149,7 +152,9 @@ class Planner:
         times = sorted(profile.visits[point, node])
         visit = rng.randrange(len(times))
         if rng.random() < 0.6:  # With another seed, or after another fault, the work may happen elsewhere or earlier.
-            return PlannedFault(round(rng.uniform(0, times[visit]), 3), kind, ANY_NODE, for_s, point)
+            # The block stays open for a late point only if the fault's time is close to that point.
+            earliest_s = times[visit] - TAIL_S / 2 if (point, node) in self._late else 0.0
+            return PlannedFault(round(rng.uniform(earliest_s, times[visit]), 3), kind, ANY_NODE, for_s, point)
         return PlannedFault(times[visit], kind, node, for_s, point, skip=visit - bisect_left(times, times[visit]))
 
     def _familiarity(self, fault: PlannedFault) -> float:
