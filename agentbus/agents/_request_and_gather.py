@@ -244,8 +244,8 @@ class Speaker(PublishMixin, RequestMixin, StreamMixin):
         Use it like `stream`. Leaving the block does not end the turn.
 
         Args:
-            turn: the `id` of the `Answer` that `stream` returned, or the id that the request has chosen. For a
-                gateway's user or client, a chosen id refers to that caller's own turn.
+            turn: the id that the request has chosen, or otherwise the `id` of the `Answer` that `stream` returned.
+                For a gateway's user or client, a chosen id refers to that caller's own turn.
             after: the number of chunks to skip.
 
         Raises:

@@ -7,6 +7,7 @@ if the site has lost its disk, and follows changes of the site's buckets.
 from __future__ import annotations
 
 import asyncio
+import secrets
 from contextlib import suppress
 from dataclasses import replace
 
@@ -17,9 +18,9 @@ from ...messaging._durable._stream_growth import StreamGrowth
 from ...messaging._sites._site_placement import Placement, in_domain, locate
 from ...messaging._sites._site_server_config import site_limits
 from ...transports._domains import DomainTransport
-from ...transports._interface import Transport
+from ...transports._interface import StreamState, Transport
 from ...transports._stream_specs import StreamLimits, StreamSource, StreamSpec
-from ..electorate._voter_set_follower import epochs_stream
+from ..electorate._voter_set_follower import epochs_stream, epochs_subject
 from ..realm._state_file import RealmState
 from ._stream_rollups import forbid_rollups
 from ._stream_specs import BUCKET_BYTES, entity_specs, stream_specs
@@ -27,6 +28,8 @@ from ._stream_specs import BUCKET_BYTES, entity_specs, stream_specs
 SITE_BUCKETS = ("checkpoints",)
 """The buckets that every site has."""
 _ASK_S = 2.0
+_MAX_REPEATS = 256
+"""The most copies of a voter set that one check stores. The next check continues."""
 
 
 async def set_up_hub(transport: Transport, state: RealmState, limits: StreamLimits) -> None:
@@ -58,6 +61,22 @@ def _site_specs(state: RealmState, site: str) -> list[StreamSpec]:
     return [*(at_hub[name] for name in buckets if name in at_hub), *entities, mirror]
 
 
+async def _overtake_mirror(transport: Transport, realm: str, mirror: StreamState) -> None:
+    """Store the newest voter set again until a site's mirror copies it.
+
+    A restored hub uses its sequence numbers again, and a mirror skips the numbers that it has seen. A mirror cannot be
+    reset without leaving its site without a set. Raises `Conflict` if another enroller writes meanwhile.
+    """
+    subject = epochs_subject(realm)
+    newest = await transport.last(epochs_stream(realm), subject)
+    if newest is None:
+        return
+    is_older = 0 < mirror.first_s < newest.time_s - 0.001  # A mirror keeps the time of its only message.
+    if mirror.last > newest.sequence or is_older:
+        for sequence in range(newest.sequence, mirror.last + 1)[:_MAX_REPEATS]:
+            await transport.store(subject, newest.body, message_id=secrets.token_hex(16), expected=sequence)
+
+
 class SiteProvisioner:
     """Checks that each reachable site has its streams."""
 
@@ -79,6 +98,8 @@ class SiteProvisioner:
                         self._made[site] = wanted
                     except AgentBusError as error:
                         errors[site] = error
+                if mirror is not None:
+                    await _overtake_mirror(transport, state.public.realm, mirror.state)
 
         await asyncio.gather(*map(check_site, state.sites))
         return errors
