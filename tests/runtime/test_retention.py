@@ -9,6 +9,7 @@ from agentbus import Agent, Backoff, Context, Message, Node, StreamLimits, on
 from agentbus.entities import Entity
 from agentbus.messaging._durable import _durable_stream_monitor
 from agentbus.messaging._durable._retention import Reader, RetentionEstimator
+from agentbus.runtime._durable._durable_worker import DurableWorker
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Simulation
 from bench._harness.nats_server import NatsServer
@@ -204,6 +205,24 @@ def test_quiet_consumer_reports_only_the_gap_of_its_downtime(ending, orders):
         await publish(shop, orders=2, clicks=100)
         await sim.node("c", agents=[billing()])
         assert [each["at_most"] for each in losses(sim)] == [2]
+
+    Simulation(seed=1).run(scenario)
+
+
+def test_event_that_arrives_after_its_agents_stop_is_returned_silently(monkeypatch):
+    async def scenario(sim):
+        late = []
+        with monkeypatch.context() as patch:
+            patch.setattr(DurableWorker, "offer", lambda *arguments: late.append(arguments))
+            node = await sim.node("a", agents=[billing()])
+            await publish(node, orders=1)
+            await sim.sleep(1)
+            await node.remove("billing")
+        DurableWorker.offer(*late[0])
+        successor = await sim.node("b", agents=[billing()])
+        await sim.sleep(2)
+        assert successor.agent_statistics("billing").behaviors["bill"].handled == 1
+        assert not [each for each in sim.logs if "dropped" in each["event"]]
 
     Simulation(seed=1).run(scenario)
 

@@ -125,9 +125,9 @@ def content_spec(realm: str, limits: StreamLimits, log_age_s: float | None = Non
 
 
 async def ensure_content_streams(
-    transport: Transport, realm: str, limits: StreamLimits, place: Placement | None, log_age_s: float | None = None
+    transport: Transport, realm: str, limits: StreamLimits, place: Placement | None
 ) -> None:
-    """Create or update the content streams of a place. `content_spec` describes the arguments."""
+    """Create or update the content streams of a place. `limits` are those of the log, which must exist."""
 
     async def ensure(spec: StreamSpec) -> None:
         if place is None:
@@ -135,6 +135,9 @@ async def ensure_content_streams(
         else:
             await ensure_pair(transport, *content_pair(realm, place, spec))
 
+    log_age_s = None
+    if isinstance(transport, Inspecting):
+        log_age_s = (await transport.stream_state(log_spec(realm, limits).name)).limits.max_age_s
     wanted = content_spec(realm, limits, log_age_s)
     size, usual = wanted.limits.max_bytes, CONTENT_SHARE * StreamLimits().max_bytes
     modest = replace(wanted, limits=replace(wanted.limits, max_bytes=default(min(size, usual))))
@@ -266,10 +269,7 @@ class DurableStreams:
                 await self._create_content(self.place)
 
     async def _create_content(self, place: Placement | None) -> None:
-        log_age_s = None
-        if isinstance(self._transport, Inspecting):
-            log_age_s = (await self._transport.stream_state(self.log)).limits.max_age_s
-        await ensure_content_streams(self._transport, self._realm, self._limits, place, log_age_s)
+        await ensure_content_streams(self._transport, self._realm, self._limits, place)
         self._content_ready = True
 
     async def drop_content(self, margin_s: float = CONTENT_MARGIN_S) -> int:

@@ -229,8 +229,11 @@ class DurableWorker(BehaviorWorker):
         if not self._watching:
             self._watch()
         self._held[known] = job
-        admitted = self.let_in(inbound)
-        if admitted is not None:
+        if self.host.ended:  # The event was still being verified. It is not lost, so nothing is logged.
+            self.counters.received += 1
+            self.counters.dropped += 1
+            self._retry(job, 0.0)
+        elif (admitted := self.let_in(inbound)) is not None:
             self.take_in(admitted)
 
     def refuse_unsigned(self, inbound: Inbound) -> None:

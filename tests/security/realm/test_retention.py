@@ -81,9 +81,11 @@ async def test_cluster_command_fixes_the_size_and_raises_the_age(world, monkeypa
         assert "20 days" in ended.err
     async with world.node("shop") as shop:
         await publish(shop, orders=1)
-        async with world.enroller():
-            log = (await shop.transport.stream_state(LOG)).limits
-            content = (await shop.transport.stream_state("agentbus_plant_content")).limits
+        with capture_logs() as logs:
+            async with world.enroller():
+                log = (await shop.transport.stream_state(LOG)).limits
+                content = (await shop.transport.stream_state("agentbus_plant_content")).limits
+    assert "max_age_s=" not in str(logs)
     assert (log.max_bytes, log.max_age_s) == (256 << 20, 20 * 86400)
     assert content.max_age_s > log.max_age_s
 
