@@ -1,0 +1,1 @@
+"""The conditions that protect the data of entities in rare situations."""

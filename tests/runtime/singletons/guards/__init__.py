@@ -1,0 +1,1 @@
+"""The conditions that protect the data of singletons in rare situations."""

@@ -1,0 +1,1 @@
+"""The conditions that protect durable turns in rare situations."""
