@@ -6,7 +6,8 @@ import pytest
 
 from agentbus import on, rpc
 from agentbus.entities import _machine
-from agentbus.entities._codec import EntityTypes
+from agentbus.entities._codec import EntityPartition, EntityTypes
+from agentbus.entities._model import record_key
 from agentbus.entities._placement import RunningCopy
 from agentbus.errors import ConfigurationError, DeadlineExceeded, StorageFull
 from agentbus.storage import Put
@@ -232,3 +233,16 @@ async def test_an_entity_does_not_start_at_a_second_site(sim):
     await service._store._check_home("north")
     with pytest.raises(ConfigurationError, match="is 'north', but this node is at 'south'"):
         await service._store._check_home("south")
+
+
+@simulated
+async def test_a_new_release_takes_no_partition_while_an_older_copy_holds_one(sim):
+    node, service = await start(sim)
+    older = EntityPartition(epoch=7, types=["journal.Note"])
+    await service._store.write([Put(record_key(NUMBER), older.SerializeToString())])
+    announce_other_holder(node, service)
+    service._drop_all()
+    service._upgraded = False
+    await sim.sleep(0.5)
+    assert not service.held
+    await sim.until(lambda: service.held, every_s=0.5)
