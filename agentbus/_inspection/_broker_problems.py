@@ -54,7 +54,7 @@ def broker_problems(broker: BrokerObserver, services: Collection[Service], now_s
     for durable in broker.durables:
         yield from _backlog(durable, durable.name in subscribed, now_s)
         yield from _stalled(durable, subscribed.get(durable.name, []), now_s)
-    yield from _at_risk(broker.endangered)
+    yield from _at_risk(broker.endangered, broker.overtaken)
     yield from _overtaken(broker, subscribed, {each.name for each in services})
     yield from _singletons(broker, services, now_s)
     outages = (MAJORITY, "unavailable/")
@@ -129,10 +129,13 @@ def _backlog(durable: DurableStatus, subscribed: bool, now_s: float) -> Iterator
         )
 
 
-def _at_risk(readers: Iterable[EndangeredReader]) -> Iterator[Problem]:
+def _at_risk(readers: Iterable[EndangeredReader], overtaken: Collection[tuple[str, str]]) -> Iterator[Problem]:
     """These problems have no parent cause, so that the remaining time is reported in a separate notification."""
     for each in readers:
-        yield Problem(key=_risk_key(each.kind, each.name), title=each.title, error=each.detail, own_remedy=each.remedy)
+        lost = " Earlier events may already have been dropped." if (each.kind, each.name) in overtaken else ""
+        yield Problem(
+            key=_risk_key(each.kind, each.name), title=each.title, error=each.detail + lost, own_remedy=each.remedy
+        )
 
 
 def _overtaken(broker: BrokerObserver, subscribed: Collection[str], running: Collection[str]) -> Iterator[Problem]:

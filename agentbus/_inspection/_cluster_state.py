@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 from ..errors import ConfigurationError, DeadlineExceeded, NoResponders, StorageFailed, Unauthorized
 from ..messaging._durable._realm_streams import realm_streams
 from ..transports.nats._jetstream import ApiError
-from ..transports.nats._quorum import responsive_servers
+from ..transports.nats._quorum import peer_id, responsive_servers
 from ..transports.nats._snapshots import until_replicated
 from ..transports.nats._transport import NatsTransport
 from ._queries import CommandConnection
@@ -124,11 +124,12 @@ async def read_cluster(link: CommandConnection, realm: str, timeout_s: float, ur
     ahead_s = min(
         (time() - datetime.fromisoformat(info["ts"]).timestamp() for info in infos if "ts" in info), default=0.0
     )
+    names = {url: f"{realm}-{number}" for number, url in enumerate(urls, 1)}
+    name_replicas(infos, names.values())
     streams = [_stream_status(info, transport.server_name, ()) for info in infos]
     holders = {name for stream in streams for name in stream.servers}
     offline = {name for stream in streams for name in stream.offline}
     if urls:
-        names = {url: f"{realm}-{number}" for number, url in enumerate(urls, 1)}
         found = await _try_addresses(transport, names, min(timeout_s, CONNECT_S))
     else:
         found = await _ask_servers(link, transport, holders - offline, timeout_s)
@@ -199,6 +200,16 @@ async def list_streams(link: CommandConnection, realm: str, timeout_s: float) ->
     """Return JetStream's information on the realm's streams. An unavailable stream has only a name, and no state."""
     entries, missing = await list_all(link, "STREAM.LIST", "streams", timeout_s)
     return realm_streams(realm, [*({"config": {"name": name}} for name in missing), *entries])
+
+
+def name_replicas(infos: Sequence[Mapping[str, Any]], servers: Collection[str]) -> None:
+    """Fill in the replicas' names. A restarted leader knows an absent server only by a hash of its name."""
+    names = {peer_id(name): name for name in servers}
+    for info in infos:
+        cluster: dict[str, Any] = info.get("cluster") or {}
+        replicas: list[dict[str, Any]] = cluster.get("replicas") or []
+        for replica in replicas:
+            replica["name"] = names.get(replica.get("peer", ""), replica["name"])
 
 
 def is_offline(replica: Mapping[str, Any], offline_servers: Collection[str]) -> bool:

@@ -7,10 +7,9 @@ import json
 import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
-from hashlib import sha256
-from string import ascii_lowercase, ascii_uppercase, digits
 
 from ...errors import Refused
+from ...transports.nats._quorum import peer_id
 from ...transports.nats._snapshots import TRY_S, Json
 from ...transports.nats._transport import NatsTransport
 from ._server_push_and_drift import ask
@@ -18,12 +17,6 @@ from ._server_push_and_drift import ask
 MIN_SERVERS = 3
 EVACUATES_SINCE = (2, 15)
 """The first nats-server that completes a new replica before it drops the old replica."""
-
-
-def peer_id(server: str) -> str:
-    """Return the Raft id that nats-server derives from a server's name."""
-    alphabet = digits + ascii_uppercase + ascii_lowercase
-    return "".join(alphabet[byte % len(alphabet)] for byte in sha256(server.encode()).digest()[:8])
 
 
 def peers(group: Json) -> set[str]:

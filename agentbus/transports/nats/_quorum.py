@@ -19,7 +19,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
+from hashlib import sha256
 from math import inf
+from string import ascii_lowercase, ascii_uppercase, digits
 from typing import Any, TypeVar
 
 from ...errors import StorageFailed, Unauthorized
@@ -133,6 +135,12 @@ def holds_lease(info: dict[str, Any]) -> bool:
     if not followers:
         return info["config"].get("num_replicas", 1) == 1
     return bool(cluster.get("leader")) and all(0 < each.get("active", 0) < LEASE_S * 1e9 for each in followers)
+
+
+def peer_id(server: str) -> str:
+    """Return the Raft id that nats-server derives from a server's name."""
+    alphabet = digits + ascii_uppercase + ascii_lowercase
+    return "".join(alphabet[byte % len(alphabet)] for byte in sha256(server.encode()).digest()[:8])
 
 
 def responsive_servers(info: Mapping[str, Any]) -> set[str]:
