@@ -17,7 +17,7 @@ from agentbus.security._signed_frame_format import parsed
 
 if TYPE_CHECKING:
     from agentbus.security._node_credential_rotation import Identity
-    from agentbus.security._realm_keys import RealmKeys
+    from agentbus.security._realm_keys import CurrentKeys
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -56,7 +56,7 @@ class CapturedFrameVerifier:
     def __init__(self, identity: Identity) -> None:
         self._identity = identity
         self._at_s = 0.0
-        self._keys: RealmKeys | None = None
+        self._keys: CurrentKeys | None = None
         self._guard = self._made()
 
     def look(self, subject: str, body: bytes, reply: str, at_s: float) -> tuple[bytes, SignatureStatus]:

@@ -18,7 +18,7 @@ from ..errors import ConfigurationError
 from ..observability._loggers import get_logger
 from ._credentials import Credentials, read_secret, write_secret
 from ._nkeys import Kind, public_nkey
-from ._realm_keys import RealmKeys
+from ._realm_keys import CurrentKeys
 from ._state_folder import existing_identity_folders, identity_folder
 
 
@@ -87,14 +87,14 @@ class IdentityFile:
             self.outdated = False
             self._versions = self._current_versions()
 
-    def with_stored_keys(self, keys: RealmKeys) -> RealmKeys:
+    def with_stored_keys(self, keys: CurrentKeys) -> CurrentKeys:
         """Add the keys that `save_keys` has stored. A missing or damaged file adds nothing."""
         for folder in existing_identity_folders(self._realm):
             with suppress(ConfigurationError, KeyError, TypeError, ValueError, AttributeError):
-                keys = keys.merged(RealmKeys.of_json(json.loads(read_secret(folder / self._keys_name, ""))))
+                keys = keys.merged(CurrentKeys.of_json(json.loads(read_secret(folder / self._keys_name, ""))))
         return keys
 
-    def save_keys(self, keys: RealmKeys) -> None:
+    def save_keys(self, keys: CurrentKeys) -> None:
         """Store the realm's keys, if a folder is writable."""
         with suppress(ConfigurationError):
             text = json.dumps(self.with_stored_keys(keys).as_json())

@@ -46,7 +46,7 @@ from ._expiry_warnings import (
 from ._frame_signing_guard import Guard
 from ._identity_file import IdentityFile, issue_times
 from ._name_reservations import NameReservations
-from ._realm_keys import RealmKeys
+from ._realm_keys import CurrentKeys
 from .electorate import Electorate
 from .electorate._voter_set_follower import VoterSetFollower
 from .enroller._key_updates import KeyFollower
@@ -122,7 +122,7 @@ class Identity:
         )
         self.guard.batch_signatures = realm.batch_signatures
         self._file = IdentityFile(path, credentials) if path is not None else None
-        keys = RealmKeys.of_credentials(credentials)
+        keys = CurrentKeys.of_credentials(credentials)
         self._trust(self._file.with_stored_keys(keys) if self._file is not None else keys)
         self.electorate = Electorate(self.realm, self._enroller_keys)
         self._following = VoterSetFollower(self.electorate, self.realm, self.node)
@@ -221,7 +221,7 @@ class Identity:
         if (follower := self._key_followers.pop(transport, None)) is not None:
             await follower.stop()
 
-    def _learn(self, received: RealmKeys) -> None:
+    def _learn(self, received: CurrentKeys) -> None:
         before, keys = self._keys, self._keys.merged(received)
         if keys == before:
             return
@@ -232,7 +232,7 @@ class Identity:
         if self._file is not None and (changed or self._rotated()):  # The parent of worker processes reads this too.
             self._file.save_keys(keys)
 
-    def _trust(self, keys: RealmKeys) -> None:
+    def _trust(self, keys: CurrentKeys) -> None:
         self._keys, distrust = keys, keys.distrust
         if self.credentials.enrolled.role == "enroller":  # It checks revocations itself, and replies with the reason.
             distrust = replace(distrust, revoked={})
@@ -302,7 +302,7 @@ class Identity:
 
     def _go_on(self, credentials: Credentials) -> None:
         """Sign and connect with these credentials from now on. If this raises `Unauthorized`, nothing has changed."""
-        keys = RealmKeys.of_credentials(credentials).merged(self._keys)
+        keys = CurrentKeys.of_credentials(credentials).merged(self._keys)
         self.guard.renew(credentials.enrolment, credentials.pair, keys.issuers)
         self.guard.batch_signatures = credentials.realm.batch_signatures
         self.credentials = credentials

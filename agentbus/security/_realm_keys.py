@@ -24,7 +24,7 @@ SELF_ISSUED = ("enroller", "joiner")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RealmKeys:
+class CurrentKeys:
     """Everything that a node knows about its realm's keys. All keys are public NKEYs.
 
     Attributes:
@@ -70,7 +70,7 @@ class RealmKeys:
             revoked=revocation_times(claims),
         )
 
-    def merged(self, other: RealmKeys) -> RealmKeys:
+    def merged(self, other: CurrentKeys) -> CurrentKeys:
         """Combine two versions. If they have the same date, the signing keys of this version take precedence."""
         if other.account != self.account:
             return self

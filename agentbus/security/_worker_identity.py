@@ -28,7 +28,7 @@ from ._enrolment_renewal import COME_BACK_S, LOOK_S, RenewalConfig
 from ._expiry_warnings import Expiry
 from ._identity_file import IdentityFile
 from ._node_credential_rotation import Identity
-from ._realm_keys import RealmKeys
+from ._realm_keys import CurrentKeys
 
 POLL_S = 0.25
 """Seconds between two checks for new credentials."""
@@ -118,7 +118,7 @@ async def _renew_for_ever(file: IdentityFile, url: str | None) -> None:
             issued_s, expires_s = held.enrolled.issued_s, held.enrolled.expires_s
             left_s = issued_s + (expires_s - issued_s) * (config.at - config.jitter) - time.time()
             # The workers store the keys that they receive, so the parent detects a rotation without a connection.
-            if left_s > 0 and not file.with_stored_keys(RealmKeys.of_credentials(held)).can_update(held):
+            if left_s > 0 and not file.with_stored_keys(CurrentKeys.of_credentials(held)).can_update(held):
                 await asyncio.sleep(min(left_s, LOOK_S))  # Another program may replace the file meanwhile.
                 continue
             identity = _ParentIdentity(file)

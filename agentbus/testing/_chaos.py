@@ -15,8 +15,8 @@ from .._concurrency._tasks import cancel
 from ..errors import ConfigurationError
 from ..transports.memory._connection import BROKER
 from ..transports.memory._transport import MemoryBroker
-from ._fault_kinds import DEFAULT_KINDS, KINDS, FaultInjector, check_kind
-from ._fault_plans import ANY_NODE, TAIL_S, PlannedFault, Planner, Profile
+from ._fault_kinds import DEFAULT_KINDS, KINDS, ChaosInjector, check_kind
+from ._fault_plans import ANY_NODE, TAIL_S, FaultPlanner, PlannedFault, Profile
 from ._fault_points import PointDetector, describe_point
 from ._simulated_faults import SimulatedFaults
 from ._simulated_nodes import NodeRegistry
@@ -49,7 +49,7 @@ class Chaos:
         self.story: list[str] = []
         self._sim = sim
         self._members = members
-        self._injector = FaultInjector(sim, broker, members)
+        self._injector = ChaosInjector(sim, broker, members)
         # The remaining fields belong to the open block.
         self._targets: dict[str, Sequence[str]] = {}  # the permitted kinds by node, which is empty outside a block
         self._kinds: Collection[str] = ()
@@ -76,7 +76,7 @@ class Chaos:
         self.profile.permit(targets)
         self.profile.max_faults = max(self.profile.max_faults, max_faults)
         if self.plan is None:
-            self.plan = Planner(Profile(targets, max_faults, TAIL_S)).plan(rng)
+            self.plan = FaultPlanner(Profile(targets, max_faults, TAIL_S)).plan(rng)
         plan = [fault for fault in self.plan if fault.kind in self._kinds]
         for member in self._members:
             if member.hosts_agents and member.node is not None:

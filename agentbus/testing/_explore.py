@@ -10,7 +10,7 @@ from typing import Any
 from unittest import SkipTest
 
 from ..errors import AgentBusError, Closed, ConfigurationError
-from ._fault_plans import DURATIONS_S, PlannedFault, Planner
+from ._fault_plans import DURATIONS_S, FaultPlanner, PlannedFault
 from ._simulation import LIMIT_S, Simulation
 from ._simulation_errors import NotDeterministic
 
@@ -47,7 +47,7 @@ def explore(scenario: Scenario, *, runs: int = 200, seed: int = 0, limit_s: floa
             "the scenario has no chaos block, so explore cannot inject faults. "
             "Put its work inside `async with sim.chaos():`, and its assertions after that block."
         )
-    planner = Planner(trial.profile)
+    planner = FaultPlanner(trial.profile)
     for run in range(runs):
         trial = Trial(scenario, seed + run, planner.plan(Random(f"{seed + run}/plan")), limit_s)
         if trial.failure is not None:

@@ -60,7 +60,7 @@ def check_kind(kind: str) -> None:
         raise ConfigurationError(f"there is no fault of the kind {kind!r}. Choose from {', '.join(KINDS)}.")
 
 
-class FaultInjector:
+class ChaosInjector:
     """Starts faults, and ends them on time. Overlapping faults that change the same setting end together.
 
     Attributes:

@@ -100,7 +100,7 @@ class Profile:
             self.kinds[node] = list(dict.fromkeys([*self.kinds.get(node, ()), *permitted]))
 
 
-class Planner:
+class FaultPlanner:
     """Generates plans for one scenario, beginning with the profile of a run without faults."""
 
     def __init__(self, profile: Profile) -> None:

@@ -27,7 +27,7 @@ from ...errors import AgentBusError, Unauthorized
 from ...transports._interface import Denial, Headers, Subscription, Transport
 from .._credentials import Credentials, RealmFile
 from .._nkeys import Kind, public_nkey
-from .._realm_keys import SELF_ISSUED, RealmKeys
+from .._realm_keys import SELF_ISSUED, CurrentKeys
 from ._enrolment_decisions import machine_node
 
 POLL_S = 3.0
@@ -148,8 +148,8 @@ class KeyFollower:
         self,
         transport: Transport,
         credentials: Callable[[], Credentials],
-        keys: Callable[[], RealmKeys],
-        learn: Callable[[RealmKeys], None],
+        keys: Callable[[], CurrentKeys],
+        learn: Callable[[CurrentKeys], None],
         file_issuer: Callable[[], str],
     ) -> None:
         self._transport = transport
@@ -209,7 +209,7 @@ class KeyFollower:
         keys = self._keys()
         if compressed:
             statement = zlib.decompressobj().decompress(compressed, MAX_STATEMENT)
-            keys = RealmKeys.of_statement(statement.decode(), self._credentials().realm)
+            keys = CurrentKeys.of_statement(statement.decode(), self._credentials().realm)
             if keys.issued_s >= self._keys().issued_s:
                 self._digest = _digest(statement)
         if compressed or available != self._available:

@@ -106,7 +106,7 @@ class DamageCheck:
         stream = info["config"]["name"]
         leader = server_of(info) if self._transport.clustered else ""
         batch = max(1, min(BATCH, BATCH_BYTES * info["state"]["messages"] // max(1, info["state"]["bytes"])))
-        tally = _Tally(by_subject=info["config"]["max_msgs_per_subject"] == 1)
+        tally = _MessageCount(by_subject=info["config"]["max_msgs_per_subject"] == 1)
         with closing(self._transport._replica_probes(stream, READY_S)) as probes:  # pyright: ignore[reportPrivateUsage]
             probe = (await probes.place([leader], 1, bodies=False))[leader]
             await tally.read(probes, probe, batch)
@@ -120,7 +120,7 @@ class DamageCheck:
             return shortfall
 
 
-class _Tally:
+class _MessageCount:
     """Counts delivered messages, so that neither retention nor overwritten keys hide a missing message."""
 
     def __init__(self, *, by_subject: bool) -> None:

@@ -13,7 +13,7 @@ from agentbus import Agent, Context, Node, rpc
 from agentbus.approvals import two_of
 from agentbus.errors import ConfigurationError, NotYetTrusted, Unauthorized
 from agentbus.security import Credentials, Identity, KeyPair, _enrolment_renewal, _worker_identity
-from agentbus.security._realm_keys import RealmKeys
+from agentbus.security._realm_keys import CurrentKeys
 from agentbus.security.approvals import (
     AnswerReply,
     AnswerRequest,
@@ -62,7 +62,7 @@ def refusal(receiver, signer, *, durable=False):
 
 
 def learn(identity, jwt):
-    identity._learn(RealmKeys.of_statement(jwt, identity.credentials.realm))
+    identity._learn(CurrentKeys.of_statement(jwt, identity.credentials.realm))
 
 
 @pytest.mark.slow
@@ -109,7 +109,7 @@ async def test_nodes_and_workers_renew_under_each_new_key(world, tmp_path):
 
 def test_a_renewal_waits_until_an_enroller_has_the_key(offline):
     held = offline.credentials("node")
-    keys = RealmKeys.of_statement(offline.realm.rotate("agent", now()), held.realm)
+    keys = CurrentKeys.of_statement(offline.realm.rotate("agent", now()), held.realm)
     new, old = keys.roles["agent"]
     assert not replace(keys, available=frozenset({old})).can_update(held)
     assert replace(keys, available=frozenset({new})).can_update(held)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from agentbus.storage._backup._damage_check import _Tally
+from agentbus.storage._backup._damage_check import _MessageCount
 from agentbus.storage._backup._file import DamagedData
 from agentbus.testing import Cluster
 from agentbus.transports.nats._snapshots import call, request
@@ -68,7 +68,7 @@ async def test_backup_refuses_a_damaged_leader_and_works_when_that_server_is_dow
 
 
 def test_tally_does_not_let_dropped_or_later_messages_hide_an_unreadable_one():
-    tally = _Tally(by_subject=False)
+    tally = _MessageCount(by_subject=False)
     tally._runs = [[1, 2], [4, 14], [16, 30]]
     assert tally.shortfall({"first_seq": 11, "last_seq": 20, "messages": 10}) == 1
     assert tally.shortfall({"first_seq": 11, "last_seq": 20, "messages": 9}) == 0
