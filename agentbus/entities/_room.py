@@ -1,8 +1,8 @@
-"""Keeps the results that a full bucket has no room for out of the commits.
+"""Excludes a handler's result from the commits until the bucket has space for it.
 
 A commit contains many keys, so one result that does not fit would also fail the reads and deletions of the other keys.
-Each result therefore gets its room before it joins a commit, and the commits may use the bucket's reserve. The result
-of an event waits in memory until it fits, so that its handler need not run again.
+Space is therefore allocated to each result before it joins a commit, and the commits may use the bucket's reserve. The
+result of an event waits in memory until it fits, so that its handler need not run again.
 
 A request must see the key's earlier events, and may see only committed state. The results that hold up a request may
 therefore use a part of the reserve. When that part is used up, only an operator's deletion overtakes them.
@@ -22,7 +22,7 @@ POLL_S = 1.0
 
 
 class BucketRoom:
-    """Grants room to the results of one copy's handlers.
+    """Allocates bucket space to the results of one copy's handlers.
 
     Attributes:
         checking: The number of results that wait for a read of the bucket's size.

@@ -24,7 +24,7 @@ class ClaimWindow:
 
     @asynccontextmanager
     async def slot(self) -> AsyncGenerator[None]:
-        """Wait for room, and occupy it during the block."""
+        """Wait for a free slot, and occupy it during the block."""
         await self._slots.acquire()
         now = asyncio.get_running_loop().time
         began_s = now()

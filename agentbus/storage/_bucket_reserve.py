@@ -1,4 +1,4 @@
-"""Keeps the end of each bucket free for deletions and leases.
+"""Reserves space in each bucket for deletions and leases.
 
 A cluster counts a write in addition to the value that it replaces. A bucket that has reached its limit therefore
 refuses even a deletion marker or the renewal of a lease, and with identities, agents may not purge. The broker has no
@@ -23,7 +23,7 @@ from ._store_interface import Delete, Entry, Put
 OVERHEAD_BYTES = 200
 """The approximate size of a stored message without its key and its value."""
 MARKER_BYTES = 64
-"""The most by which the headers of a deletion exceed the headers of a value."""
+"""The maximum number of bytes by which the headers of a deletion exceed the headers of a value."""
 WRITERS = 16
 """The number of writers among which the free room is divided."""
 FRESH_S = 1.0

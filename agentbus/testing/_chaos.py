@@ -253,7 +253,7 @@ class Chaos:
             await asyncio.sleep(0.5)
 
     def _visit_s(self) -> float:
-        """Return the elapsed time in whole milliseconds, as plans have it."""
+        """Return the elapsed time in whole milliseconds, which is the precision of a plan."""
         return floor(self._elapsed_s() * 1000 + INSTANT_S) / 1000
 
     def _elapsed_s(self) -> float:

@@ -193,9 +193,9 @@ class Simulation(SimulatedFaults):
         as with `supervise`. The block ends when all faults are over, the nodes run again, and `settle_s` has passed.
 
         Args:
-            nodes: The names of the nodes that may fail. The default is all nodes, even new ones. A node that was
-                started without agents gets only connection faults, so the scenario can make calls through it. The
-                broker can fail too, unless `kinds` excludes its faults.
+            nodes: The names of the nodes that may fail. The default is all nodes, including nodes that start inside the
+                block. A node that was started without agents gets only connection faults, so the scenario can make
+                calls through it. The broker can fail too, unless `kinds` excludes its faults.
             kinds: The kinds of faults to inject. The default is every kind that agentbus promises to survive:
                 ``crash``, ``stop`` and ``pause`` of a process; ``disconnect``, ``partition``, ``freeze`` and ``delay``
                 of a connection; and ``outage`` and ``election`` of the broker. The other kinds are ``stale_read``,

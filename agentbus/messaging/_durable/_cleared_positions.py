@@ -1,8 +1,8 @@
-"""Stores how far the log is known to hold no unreported, undelivered event of a consumer.
+"""Stores the log position up to which all of a consumer's events were either delivered or reported as lost.
 
-The broker moves a consumer only when it delivers an event. After a restart, a quiet consumer would therefore take all
-the events of other types that the log has dropped since then for a possible loss. The position is the newest message of
-``{realm}.seen.*.cleared.CONSUMER``.
+The broker moves a consumer only when it delivers an event. After a restart, a quiet consumer would therefore mistake
+all the events of other types that the log has dropped since then for a possible loss. The position is the newest
+message of ``{realm}.seen.*.cleared.CONSUMER``.
 """
 
 from __future__ import annotations

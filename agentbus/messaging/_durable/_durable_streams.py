@@ -127,7 +127,7 @@ def content_spec(realm: str, limits: StreamLimits, log_age_s: float | None = Non
 async def ensure_content_streams(
     transport: Transport, realm: str, limits: StreamLimits, place: Placement | None
 ) -> None:
-    """Create or update the content streams of a place. `limits` are those of the log, which must exist."""
+    """Create or update the content streams of a site or hub from the log's `limits`. The log must exist."""
 
     async def ensure(spec: StreamSpec) -> None:
         if place is None:

@@ -53,7 +53,7 @@ class LossDetector:
         stored: Returns the position that earlier subscribers have cleared.
 
     Attributes:
-        ahead: The position that the last check has cleared, or 0 if the broker's position is as far.
+        ahead: The position that the last check has cleared, or 0 if the broker's position has caught up.
     """
 
     def __init__(

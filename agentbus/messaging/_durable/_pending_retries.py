@@ -20,13 +20,13 @@ MAX_STORED = 1024
 
 
 class RetryRecord(NamedTuple):
-    """What the subscribers of one consumer know together.
+    """The retry state that all subscribers of one consumer share.
 
     Attributes:
         due_s: The time of the retry of each of the oldest waiting events, by its sequence number.
         deliveries: The consumer's number of deliveries. While it is unchanged, nobody has handled any event.
-        shared_s: Another node than the writer may have received the retries that were due by this time.
-        reported: The latest losses, which no other node must report again.
+        shared_s: A node other than the writer may have received the retries that were due by this time.
+        reported: The latest losses, which other nodes must not report again.
     """
 
     due_s: Mapping[int, float] = {}
@@ -35,7 +35,7 @@ class RetryRecord(NamedTuple):
     reported: Sequence[int] = ()
 
     def is_news(self, stored: RetryRecord) -> bool:
-        """Return whether this record is worth replacing the stored one."""
+        """Return whether this record differs enough from the stored record to be written."""
         return self.due_s != stored.due_s or (bool(self.due_s) and self.deliveries != stored.deliveries)
 
     def encode(self) -> bytes:
@@ -65,7 +65,8 @@ class PendingRetries:
     """One node's view of the events that wait for a retry by one consumer.
 
     Attributes:
-        changes: What the record lacks: the due time of each returned event, or None if its retry has arrived.
+        changes: The updates that are not in the record yet. Each is the due time of a returned event, or None if its
+            retry has arrived.
         record: The record after this node's last check.
         received: The number of all deliveries to this node, which the subscriber counts.
     """

@@ -6,7 +6,7 @@ events according to samples of both. The sampled sequence numbers do not depend 
 be reused.
 
 A few large events can hold most of the bytes. More samples are therefore taken until they explain the size of the
-stream, and no single sample decides. The bytes that remain in doubt are spread evenly over all events.
+stream, and no single sample dominates. The unexplained bytes are spread evenly over all events.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ REPEAT_S = 3600.0
 SAMPLES = (16, 64, 256, 1024, 2048)
 """For each round, the approximate maximum number of samples for a range of events. The minimum is half as many."""
 DOUBT = 1 / 8
-"""Sampling ends when at most this fraction of the stream's size is in doubt."""
+"""Sampling ends when at most this fraction of the stream's size is unexplained."""
 SAMPLE_BYTES = 64 << 20
 """No further round starts if its samples are expected to exceed this size."""
 READS_AT_ONCE = 8

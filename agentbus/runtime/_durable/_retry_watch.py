@@ -27,7 +27,7 @@ CHECK_S, QUIET_S = 3.0, 30.0
 SOON_S = 0.25
 """Seconds until the first check of a series. A kill can hide the events that were returned since the last check."""
 TRIES = 8
-"""How often a check is tried while other nodes write first."""
+"""The maximum number of attempts of a check that conflicts with other nodes' writes."""
 
 
 class RetryWatch:

@@ -1,7 +1,7 @@
-"""Moves the positions of a quiet singleton along with the log.
+"""Advances the positions of an idle singleton as the log grows.
 
 A singleton receives only its own types of events. If its position stayed at the last of them, the log would eventually
-drop the events after that position, and nobody could tell that none of them was for this singleton.
+drop the events after that position, and it would be impossible to prove that none of them was for this singleton.
 
 A new position makes the singleton write its whole checkpoint, so a position moves only after a part of the log,
 or when the singleton stops.

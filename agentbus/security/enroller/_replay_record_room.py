@@ -1,4 +1,4 @@
-"""Make room for the records against replays, because ordinary nodes may not enlarge streams."""
+"""Make room for the replay protection records, because ordinary nodes may not enlarge streams."""
 
 from __future__ import annotations
 

@@ -29,7 +29,7 @@ SITE_BUCKETS = ("checkpoints",)
 """The buckets that every site has."""
 _ASK_S = 2.0
 _MAX_REPEATS = 256
-"""The most copies of a voter set that one check stores. The next check continues."""
+"""The maximum number of copies of a voter set that one check stores. The next check continues."""
 
 
 async def set_up_hub(transport: Transport, state: RealmState, limits: StreamLimits) -> None:
@@ -64,7 +64,7 @@ def _site_specs(state: RealmState, site: str) -> list[StreamSpec]:
 async def _overtake_mirror(transport: Transport, realm: str, mirror: StreamState) -> None:
     """Store the newest voter set again until a site's mirror copies it.
 
-    A restored hub uses its sequence numbers again, and a mirror skips the numbers that it has seen. A mirror cannot be
+    A restored hub reuses its sequence numbers, and a mirror skips the numbers that it has seen. A mirror cannot be
     reset without leaving its site without a set. Raises `Conflict` if another enroller writes meanwhile.
     """
     subject = epochs_subject(realm)

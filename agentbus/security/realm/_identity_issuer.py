@@ -29,7 +29,7 @@ REENTRY_S = 7 * 86400
 REENTERING = ("agent", "observer")
 """The roles that can renew an expired enrolment. Other roles must be enrolled again by hand."""
 STORE_CHECK_NODE = "store-check-"
-"""The start of the node names under which machines check their stores."""
+"""The prefix of the node names under which machines check their stores."""
 OPERATOR_NODE = "operator"
 """The node name with which the operator's commands connect."""
 MAX_NODE = 64

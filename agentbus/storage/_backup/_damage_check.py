@@ -6,8 +6,8 @@ There are three signs of damage:
   checksum. A consumer skips it too, and reading the headers is much faster than decompressing the snapshot in Python.
 * The leader has dropped a bad block from its index, and so has fewer messages than another replica.
 * The server remembers that it has cut off a file, or the log has a gap. These signs need no other replica, but they
-  prove nothing, because a power failure or a manual deletion has the same effect. Only if the server lists the lost
-  messages does the snapshot count as incomplete.
+  prove nothing, because a power failure or a manual deletion has the same effect. The snapshot counts as incomplete
+  only if the server lists the lost messages.
 """
 
 from __future__ import annotations

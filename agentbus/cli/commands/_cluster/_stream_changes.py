@@ -59,7 +59,7 @@ def retention_days(text: str) -> int:
 
 
 async def keep_longer(link: CommandConnection, state: ClusterState, realm: str, days: int, timeout_s: float) -> None:
-    """Raise the age limits of the log and the outbox, and first those of their large payloads. No limit is lowered."""
+    """Raise the age limits of the content streams, and then of the log and the outbox. No limit is lowered."""
     _named(state.streams, realm, "log")
     if days * DAY_S > SEEN_S:
         note("In a realm with identities, nodes refuse events that were signed more than 30 days ago.")

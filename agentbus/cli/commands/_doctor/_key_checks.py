@@ -73,7 +73,7 @@ async def key_findings(link: CommandConnection, realm: RealmFolder, timeout_s: f
 
 
 async def running_key_findings(link: CommandConnection, realm: str, timeout_s: float) -> list[Problem]:
-    """Without the realm's folder, compare the running nodes with the best informed node."""
+    """Without the realm's folder, compare the running nodes with the most up-to-date node."""
     if not (statuses := await survey(link, realm, timeout_s)):
         return []
     best = max(statuses, key=lambda each: (each.issued_s, each.revocations))
