@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from agentbus import AgentBusError, Message, on, rpc
-from agentbus.entities import Entity, _intake, _machine, reminder
+from agentbus.entities import Entity, _intake, _machine, _scheduler, reminder
 from agentbus.errors import Busy, DeadlineExceeded, NoResponders
 
 from .application import KEYS, Application, Ask, Call, Hooked, Lines, Post, label
@@ -95,6 +95,8 @@ class Entities(Application):
                 patch.setattr(_machine, "READ_AHEAD_BYTES", 1000)
                 patch.setattr(_machine, "CACHED_KEYS", 1)
                 patch.setattr(_intake, "CHUNK", 2)
+                patch.setattr(_scheduler, "MAX_LOADING", 1)
+                patch.setattr(_scheduler, "MAX_UNCOMMITTED", 1)
             await super().run()
             if rewinds:
                 await self.rewind()
