@@ -16,6 +16,7 @@ from structlog.testing import capture_logs
 from agentbus import Agent, Context, Node, rpc, run
 from agentbus.errors import AgentNotFound, Closed, ConfigurationError, DefinitionError, NoResponders
 from agentbus.membership import Membership
+from agentbus.messaging._durable._realm_event_history import HistoryWriter
 from agentbus.runtime._lifecycle._duplicate_agent_detection import warn_of_duplicates
 from agentbus.testing import Simulation
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport
@@ -121,6 +122,7 @@ async def test_a_node_that_was_stopped_is_not_used_again() -> None:
 async def begun(url: str) -> Node:
     node = Node(url, agents=[Shop()])
     await node.start()
+    await node.bus.shared(HistoryWriter).close()  # Its timer could start a task while the loop is closing.
     return node
 
 
