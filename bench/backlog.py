@@ -155,7 +155,7 @@ async def stopped_readers(folder: Path, count: int, size: int) -> bool:
         async with new_node(world, "after", [kind(seen) for kind, seen in handled.items()]) as readers:
             catch_up_s = await seconds_until(lambda: min(map(len, handled.values())) == count)
             reconnects = nats_transport(readers).statistics().reconnects
-    print(f"stopped readers: caught up in {catch_up_s:.0f} s, with {reconnects} reconnects")
+    print(f"stopped readers, after {catch_up_s:.0f} s, with {reconnects} reconnects")
     complete = [report(kind.__name__, seen, count) for kind, seen in handled.items()]
     return all(complete) and not reconnects
 
@@ -188,7 +188,7 @@ async def offline_site(folder: Path, count: int, size: int) -> bool:
             raise RuntimeError("events reached the hub although the uplink was cut")
         uplink.restore()
         catch_up_s = await seconds_until(lambda: len(handled) == count)
-    print(f"offline site: the hub caught up in {catch_up_s:.0f} s")
+    print(f"offline site, {catch_up_s:.0f} s after the uplink was restored")
     return report(Archive.__name__, handled, count)
 
 
