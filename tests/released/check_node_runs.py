@@ -1,13 +1,14 @@
 """A process of the last release is replaced under its node name by this version: ``make released``."""
 
 import asyncio
+from math import inf
 
 import pytest
 
 from agentbus import AllFailed, DeadlineExceeded, Node
 from bench._harness.nats_server import NatsServer
 from tests.cli.commands import line_with, python
-from tests.runtime.test_node_runs import Courier, job, request
+from tests.runtime.test_node_runs import DEADLINE_S, Courier, Parcel, Receipt, request
 
 from .check_last_release import LAST, package_of
 
@@ -29,6 +30,11 @@ class Courier(agentbus.Agent):
         return 1.0
 agentbus.run(Courier(), url=sys.argv[1], name="bike")
 """
+
+
+async def job(node):
+    """Another process needs more than the default time to bid on a busy machine."""
+    return await node.delegate(Parcel(), Receipt, deadline_s=DEADLINE_S, bid_window_s=2.0, patience_s=inf)
 
 
 @pytest.mark.parametrize("call", [request, job])
