@@ -340,7 +340,7 @@ def _rotate_words(parser: ArgumentParser) -> None:
         "--cut",
         action="store_true",
         help="invalidate everything that the previous key has signed, because that key has leaked. Servers apply this "
-        "at once, and running nodes within seconds",
+        "at once, and running nodes shortly afterwards",
     )
     parser.add_argument(
         "--no-push",
