@@ -25,7 +25,7 @@ from pathlib import Path
 
 from agentbus import Agent, Context, Message, Node, on
 from agentbus.cli._main import parse
-from agentbus.entities import Entity
+from agentbus.entities import Entity, EntityContext
 from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.security.realm import RealmFolder
 from agentbus.storage import CheckpointedAgent
@@ -86,7 +86,7 @@ class Camera(Entity):
         self._handled = handled
 
     @on(Photo, key="camera")
-    async def count(self, photo: Photo, ctx: Context) -> None:
+    async def count(self, photo: Photo, ctx: EntityContext[Total]) -> None:
         ctx.state.photos += 1
         self._handled[photo.number] += 1
 

@@ -177,7 +177,7 @@ class Accountant(Agent):
 
     @rpc(Item, Item)
     async def transfer(self, amount: Item, ctx: Context) -> Item:
-        writes = []
+        writes: list[tuple[str, bytes, int]] = []
         for account, change in (("ann", -amount.value), ("bob", amount.value)):
             entry = await self.accounts.get(account, confirmed=True)
             assert entry is not None
@@ -246,7 +246,7 @@ class PriceCache(Agent):
 
 async def stale_cache(sim: Simulation, corrected: bool = False) -> None:
     """Only live events invalidate a cache."""
-    prices = dict.fromkeys(ORDERS, 100)
+    prices: dict[str, int] = dict.fromkeys(ORDERS, 100)
     await sim.node("shop", agents=[PriceCache(prices, corrected)])
     web = await sim.node("web")
 

@@ -562,6 +562,9 @@ class NatsTransport(DomainAccess):
         """Delete one message, or return False if no message has this sequence number."""
         return await self._reading.delete(stream, sequence, timeout_s)
 
+    def _consumption_ended(self, consumption: PullConsumer | OrderedConsumer) -> None:
+        self._consumptions.pop(consumption, None)
+
     async def follow(
         self,
         stream: str,
@@ -585,7 +588,7 @@ class NatsTransport(DomainAccess):
             finder=self._lost,
             number=self._consumers,
             rng=self._rng,
-            ended=lambda ended: self._consumptions.pop(ended, None),
+            ended=self._consumption_ended,
         )
         self._consumptions[following] = None
         try:
@@ -609,7 +612,7 @@ class NatsTransport(DomainAccess):
             receiver,
             number=self._consumers,
             rng=self._rng,
-            ended=lambda ended: self._consumptions.pop(ended, None),
+            ended=self._consumption_ended,
         )
         self._consumptions[consumption] = None
         try:
