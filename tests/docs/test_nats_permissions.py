@@ -271,7 +271,7 @@ async def test_an_entity_works_with_its_permissions(tmp_path: Path) -> None:
     rows = [row for name, row in FEATURES.items() if name in ALWAYS or re.search("events|requests|bucket", name)]
     publish, subscribe = ([pattern for row in rows for pattern in row[half]] for half in (0, 1))
     further = re.findall(r"`(\S+\.\S+)`", PAGE.partition("* The entity `tabs`")[2].partition("\n* ")[0])
-    permissions = {"publish": publish + further, "subscribe": subscribe + further[-1:]}
+    permissions = {"publish": publish + further, "subscribe": [*subscribe, "city.entity.>"]}
     users = json.dumps({"users": [{"user": "bar", "password": "x", "permissions": permissions}]})
     users = users.replace("things", "entity-tabs").replace("thermostat", "tabs")
     server = NatsServer(tmp_path, extra=f"authorization: {users}").start()
