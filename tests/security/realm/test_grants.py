@@ -116,7 +116,7 @@ async def test_an_enroller_that_is_behind_the_operator_is_not_followed(realm: Re
 async def test_the_operators_clock_does_not_go_back(realm: RealmFolder) -> None:
     now = int(time.time())
     realm.write(realm.state, now + 100)
-    assert decode(realm.rotate("agent", now))["iat"] == realm.public.issued_s == now + 100
+    assert decode(realm.rotate("agent", now))["iat"] == realm.public.issued_s == now + 101  # Keys are ordered by it.
 
 
 @pytest.mark.parametrize("account", ["none", "the operator's", "its own", "another account's"])
