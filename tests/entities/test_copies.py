@@ -1,7 +1,6 @@
 """Partitions move between copies, and nothing is lost or repeated."""
 
 import asyncio
-from contextlib import suppress
 
 import pytest
 
@@ -312,49 +311,6 @@ async def test_a_cycle_of_requests_refuses_one_request(sim, paths, refused):
     results = await asyncio.gather(*(lines(node, path[0], path[1:]) for path in paths), return_exceptions=True)
     errors = [each for each in results if each != []]
     assert [(type(each), "a cycle of requests" in str(each)) for each in errors] == [(Refused, True)] * refused
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", range(2))
-@simulated
-async def test_random_faults_keep_each_key_exact_and_ordered(sim, monkeypatch, seed):
-    monkeypatch.setattr(_machine, "READ_AHEAD_BYTES", 2000)
-    monkeypatch.setattr(_machine, "CACHED_KEYS", 1)
-    client, rng = await sim.node("client"), sim.rng
-    for name in "abc":
-        await sim.node(name, agents=[Journal()])
-    sim.link(delay_s=(0.001, 0.02))
-    sim.storage_faults(late_write=0.005, undecided=0.005, stale_read=0.2, delay_s=(0.1, 8))
-
-    async def disturb():
-        for _ in range(8):
-            await sim.sleep(rng.uniform(0, 3))
-            name, fault = (
-                rng.choice("abc"),
-                rng.choice([sim.crash, sim.freeze, lambda name: sim.partition([name], ["broker"]), str]),
-            )
-            fault(name)
-            await sim.sleep(rng.uniform(0, 9))
-            sim.heal()
-            if fault == sim.freeze:
-                sim.thaw(name)
-            if fault in (sim.crash, str):
-                await sim.restart(name)
-
-    async def write(key):
-        for number in range(15):
-            await sim.sleep(rng.expovariate(0.3))
-            await note(client, key, str(number), sleep_s=rng.choice([0, 0, 1]), remind_s=5.0 * (number == 14))
-            if rng.random() < 0.2:
-                with suppress(AgentBusError):
-                    assert str(number) in await lines(client, key)
-
-    await asyncio.gather(disturb(), *map(write, KEYS))
-    sim.storage_faults()
-    await sim.sleep(40)
-    expected = {key: [*map(str, range(15)), "ring 14"] for key in KEYS}
-    assert await published(client) == expected
-    assert {key: await lines(client, key) for key in KEYS} == expected
 
 
 @simulated

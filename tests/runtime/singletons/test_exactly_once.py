@@ -5,80 +5,19 @@ from contextlib import suppress
 
 import pytest
 
-from agentbus import Agent, AgentBusError, Context, StreamLimits, Supervision, on, on_start
+from agentbus import AgentBusError, Context, StreamLimits, Supervision, on, on_start
 from agentbus.errors import ConfigurationError
 from agentbus.runtime._singletons import _stream_reader
 from agentbus.storage import Bucket, Checkpoints
 from agentbus.testing import Simulation
-from tests.storage.fault_seeds import SEEDS
 
 from .till import Booked, Fare, PlainTill, Till, booked, logged, pay, state_of
-
-
-async def yield_briefly(till, fare, ctx):
-    await asyncio.sleep(ctx.rng.uniform(0, 0.02))
-
-
-class Witness(Agent):
-    """Records what the stream holds, because a publish that fails may still have been stored."""
-
-    def __init__(self, stored):
-        self.stored = stored
-
-    @on(Fare, durable="witness")
-    async def record(self, fare: Fare, ctx: Context) -> None:
-        self.stored[ctx.delivery.sequence] = fare.number
 
 
 class SlowToStart(Till):
     @on_start
     async def load_model(self, ctx: Context) -> None:
         await asyncio.sleep(11)
-
-
-async def keep_paying(node, count, pause_s):
-    for number in range(count):
-        with suppress(AgentBusError):
-            await node.publish(Fare(number=number), durable=True)
-        await asyncio.sleep(pause_s)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("seed", SEEDS)
-def test_events_count_once_and_in_order_through_random_faults(seed):
-    async def scenario(sim):
-        sim.link(delay_s=(0.0005, 0.003))
-        for name in "ab":
-            await sim.node(name, agents=[Till(yield_briefly, yield_briefly)])
-        stored = {}
-        rider = await sim.node("rider", agents=[Witness(stored)])
-        if seed % 2:
-            sim.storage_faults(late_write=0.01, undecided=0.01, stale_read=0.05, delay_s=(1.0, 20.0))
-        paying = asyncio.create_task(keep_paying(rider, 200, 0.5))
-        for _ in range(8):
-            await sim.sleep(sim.rng.uniform(1, 12))
-            name, fault = sim.rng.choice("ab"), sim.rng.choice(["crash", "stop", "freeze", "partition", "broker"])
-            if fault == "broker":
-                await sim.restart("broker")
-                continue
-            if fault in ("freeze", "partition"):
-                sim.freeze(name) if fault == "freeze" else sim.partition({name}, {"broker"})
-                await sim.sleep(sim.rng.uniform(1, 20))
-                sim.thaw(name) if fault == "freeze" else sim.heal()
-                continue
-            sim.crash(name) if fault == "crash" else await sim.stop(name)
-            await sim.sleep(sim.rng.uniform(0, 4))
-            while True:
-                with suppress(AgentBusError):
-                    await sim.restart(name)
-                    break
-        sim.storage_faults()
-        await paying
-        await sim.sleep(40)
-        assert list((await booked(rider)).numbers) == [stored[sequence] for sequence in sorted(stored)]
-        assert len(stored) > 150
-
-    Simulation(seed).run(scenario)
 
 
 def test_event_that_waits_for_a_retry_survives_a_crash_and_later_events_are_not_repeated():

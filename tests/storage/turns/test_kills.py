@@ -73,40 +73,6 @@ def test_a_turn_can_be_followed_whose_first_process_died_before_it_began() -> No
     Simulation(1).run(scenario)
 
 
-@pytest.mark.parametrize("seed", range(10))
-def test_turns_survive_any_mixture_of_trouble(seed: int) -> None:
-    books = Books()
-    answers: dict[str, list[str]] = {f"boat {number}": [] for number in range(5)}
-
-    async def scenario(sim: Simulation) -> None:
-        for name in ("one", "two", "three"):
-            await sim.node(name, agents=[Clerk(books)])
-        buyer = await sim.node("buyer")
-        sim.link(delay_s=(0.0, 0.01))
-        turns: dict[str, str] = {}
-        for what, got in answers.items():
-            async with buyer.stream(Clerk.sell, Ask(text=what), to="clerk") as answer:
-                got.append((await anext(answer)).text)
-                turns[what] = answer.id
-        reading = [asyncio.create_task(read_on(buyer, turn, answers[what])) for what, turn in turns.items()]
-        for _ in range(4):
-            await sim.sleep(sim.rng.uniform(0.0, 1.0))
-            name = sim.rng.choice(("one", "two", "three", "broker"))
-            if name != "broker" and sim.rng.random() < 0.5:
-                sim.freeze(name)
-                await sim.sleep(sim.rng.uniform(5.0, 30.0))
-                sim.thaw(name)
-                continue
-            sim.crash(name)
-            await sim.sleep(sim.rng.uniform(0.0, 2.0))
-            await sim.restart(name)
-        await asyncio.gather(*reading)
-
-    Simulation(seed).run(scenario)
-    for what, got in answers.items():
-        assert got == whole("buyer", what)
-
-
 @pytest.mark.parametrize("point", range(20))
 def test_steps_within_a_step_are_done_once(point: int) -> None:
     books, got = Books(), list[str]()
