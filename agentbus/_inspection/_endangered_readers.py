@@ -40,7 +40,9 @@ class EndangeredReaders:
     """Checks the readers of one realm repeatedly. Raises `StorageFailed`, `Unauthorized` or `NotConnected`."""
 
     def __init__(self, link: CommandConnection, realm: str, timeout_s: float) -> None:
-        self._link, self._realm, self._timeout_s = link, realm, timeout_s
+        self._link = link
+        self._realm = realm
+        self._timeout_s = timeout_s
         self._log = f"agentbus_{realm}_log"
         self._in_log = RetentionEstimator(link.transport, realm, self._log)
         self._in_outbox = RetentionEstimator(link.transport, realm, outbox_name(realm))

@@ -59,7 +59,9 @@ class Entities:
     """Reads the entities of one realm repeatedly."""
 
     def __init__(self, link: CommandConnection, realm: str, timeout_s: float) -> None:
-        self._link, self._realm, self._timeout_s = link, realm, timeout_s
+        self._link = link
+        self._realm = realm
+        self._timeout_s = timeout_s
         self._skipped_until_s: dict[str, float] = {}
 
     async def read(self, streams: Iterable[str]) -> list[EntityStatus]:

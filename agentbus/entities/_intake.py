@@ -80,7 +80,8 @@ class LogIntake:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_s, self._offset_s = inf, 0.0
         self._slow_reads, self._warn_after_s = False, -inf
-        self._name, self._recorded_s = host.name, -inf
+        self._name = host.name
+        self._recorded_s = -inf
         self._idle: set[Partition] = set()  # those that were idle at the last poll, and have received nothing since
         self._reading = False  # whether `read_log` has room for new events
         self.end, self.dropped = LogEnd(), 0

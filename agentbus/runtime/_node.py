@@ -324,7 +324,9 @@ class Node(Speaker):
         if self._state.ending or self._state.state != "starting":
             raise Closed(f"node {self.name!r} was stopped before it had joined the realm")
         self.name = self._state.node = source.node
-        self._identity, self._transport, self._log = identity, identity.connection(source.url), None
+        self._transport = identity.connection(source.url)
+        self._identity = identity
+        self._log = None
         self._connection = self._new_connection(self._transport, node=self.name, identity=identity)
         self._presence = DiscoveryService(self.name, identity.realm, self.epoch, self.cells)
         if not self._peers_given:

@@ -296,7 +296,8 @@ class DeadLetters:
             identity = unguessable_id(f"returned:{bus.node}:{bus.epoch:x}:{number}")
             rest = bus.subjects.durable(REST_TYPE)
             stored = await bus.transport.store(rest, event.body[half:], message_id=identity, headers={})
-            event.body, event.rest = event.body[:half], stored.sequence
+            event.body = event.body[:half]
+            event.rest = stored.sequence
             await self._port.store(where, event, 0, "", storage_timeout_s(bus.transport))
         await self.drop(number)  # last, so that an earlier failure does not lose the event
 
