@@ -160,6 +160,7 @@ class RpcSpec(Spec):
         unread_s: seconds after which a streaming reply ends if its reader consumes nothing, or None for no limit.
         durable: whether it starts durable turns, whose readers may pause for any time.
         meter: charges for the requests, if the behavior has a price.
+        honors_ids: whether a request with an id takes effect only once. Otherwise, required ids are refused.
     """
 
     reply: MessageType
@@ -172,6 +173,7 @@ class RpcSpec(Spec):
     unread_s: float | None = UNREAD_S
     durable: bool = False
     meter: Meter | None = None
+    honors_ids: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

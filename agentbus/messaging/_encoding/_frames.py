@@ -47,6 +47,11 @@ MAX_FRAME_MESSAGES = 16384
 """The maximum number of messages in a frame."""
 STABLE_ID = Struct(">QQ")
 """The layout of `Frame.stable_id`."""
+ID_REQUIRED = " with id="
+"""On the wire, the suffix of the type of requests whose ids are required. A release that knows no ids would ignore a
+new field and run the handler, but it refuses an unknown type."""
+REQUEST_ID_BYTES = STABLE_ID.size + 3 + len(ID_REQUIRED)
+"""The maximum bytes that the id of a request adds to a frame."""
 EPOCH_CHANCE_BITS = 20
 """The number of random low bits in an epoch. Without them, agents of the same name on two nodes that start in the same
 millisecond would give two messages the same id, and a stream would drop the second as a duplicate."""
@@ -99,6 +104,8 @@ class Cause(NamedTuple):
         user: The gateway's statement about the chain's user, which is not verified yet. See `_user_statements`.
         signed_in: The user for whom a gateway on this node starts a chain. It becomes `user` when the message is sent.
         scoped_ids: Whether all senders of a gateway's chain scope chosen ids. Earlier releases drop this flag.
+        request_id: The id of a request, or empty. Further messages do not inherit it. See `_request_ids`.
+        id_required: Whether the receiver must honor `request_id`. It is equal for all requests of a frame.
     """
 
     message: str = ""
@@ -109,6 +116,8 @@ class Cause(NamedTuple):
     user: bytes = b""
     signed_in: User | None = None
     scoped_ids: bool = False
+    request_id: bytes = b""
+    id_required: bool = False
 
     @property
     def payment(self) -> Payment | None:
@@ -141,9 +150,9 @@ def cause_bytes(cause: Cause | str) -> int:
     """Return the maximum bytes that a cause adds to a frame. A string is only a traceparent."""
     if isinstance(cause, str):
         return len(cause)
-    message, first, budget, trace, tab, user, signed_in, _ = cause
+    message, first, budget, trace, tab, user, signed_in, _, request_id, _ = cause
     texts = f"{message}{first}{trace}{tab}"
-    size = CAUSE_BYTES + (3 if tab else 0) + (len(user) + 9 if user else 0)
+    size = CAUSE_BYTES + (3 if tab else 0) + (len(user) + 9 if user else 0) + (REQUEST_ID_BYTES if request_id else 0)
     if signed_in is not None:
         texts += signed_in.issuer + signed_in.subject
         size += STATEMENT_BYTES
@@ -311,8 +320,10 @@ def encode_frame(frame: Frame) -> bytes:
             wire.queue_ms = queue_ms
         if window:
             wire.window = window
+        if frame.causes and frame.cause(0).id_required:
+            wire.type += ID_REQUIRED
     for cause, count in frame.causes:
-        message, first, budget, _, tab, user, _, scoped_ids = cause
+        message, first, budget, _, tab, user, _, scoped_ids, request_id, _ = cause
         added = wire.causes.add()
         added.message, added.count = message, count
         if first != message:
@@ -324,6 +335,8 @@ def encode_frame(frame: Frame) -> bytes:
         if user:
             added.user = user
             added.scoped_ids = scoped_ids
+        if request_id:
+            added.request_id = request_id
     return wire.SerializeToString()
 
 
@@ -435,6 +448,9 @@ def decode_frame(body: bytes) -> Frame:
     if deadlines and wire.signs:
         frame.asking = _asking(wire.queue_ms, wire.window, wire.reply_type)
     if causes := wire.causes:
+        id_required = frame.asking is not None and frame.type.endswith(ID_REQUIRED)
+        if id_required:
+            frame.type = frame.type.removesuffix(ID_REQUIRED)
         frame.causes = [
             (
                 Cause(
@@ -446,6 +462,8 @@ def decode_frame(body: bytes) -> Frame:
                     user := cause.user,
                     None,
                     cause.scoped_ids if user else False,
+                    cause.request_id if deadlines else b"",
+                    id_required,
                 ),
                 cause.count or size,
             )
