@@ -18,6 +18,7 @@ from ..storage.leases._holder_liveness import HolderLiveness
 from ..storage.leases._leader_election import LeaderElection, is_renewed, open_election_bucket
 from ..storage.leases._name_lease import NameLease
 from ..storage.turns._journal_store import JournalStore
+from ..storage.turns._machine import HeldSession
 from ..storage.turns._replaying_context import TurnContext, step_scope
 from ..transports._domains import DomainTransport
 from ..transports._interface import last_confirmed, makes_streams
@@ -27,6 +28,7 @@ __all__ = [
     "REFUSALS",
     "DomainTransport",
     "DurableStreams",
+    "HeldSession",
     "HolderLiveness",
     "JournalStore",
     "LeaderElection",

@@ -21,7 +21,7 @@ from ...wire.v1.turns_pb2 import (
     TurnRecord,
     WithdrawTurn,
 )
-from ._machine import Entry, PartEntry, StepFinished, StepId, StepStarted, SubTurn, TurnClaimed, TurnEnded
+from ._machine import Entry, HeldSession, PartEntry, StepFinished, StepId, StepStarted, SubTurn, TurnClaimed, TurnEnded
 
 __all__ = [
     "HEAD",
@@ -60,6 +60,9 @@ def encode(entry: Entry) -> bytes:
         case SubTurn():  # older releases refuse a new kind of entry, and ignore a new field
             wire.done.step.CopyFrom(_step(entry.step))
             wire.done.sub_turn = entry.id
+        case HeldSession():
+            wire.done.session = entry.name
+            wire.done.session_kind = entry.kind
         case TurnEnded():
             wire.ended.SetInParent()
             if entry.failure is not None:
@@ -151,6 +154,8 @@ def _entry(wire: TurnRecord.Entry, what: str) -> Entry:
             return StepStarted(StepId(wire.begun.name, wire.begun.number))
         case "done" if wire.done.sub_turn:
             return SubTurn(StepId(wire.done.step.name, wire.done.step.number), wire.done.sub_turn)
+        case "done" if wire.done.session:
+            return HeldSession(wire.done.session, wire.done.session_kind)
         case "done":
             return StepFinished(StepId(wire.done.step.name, wire.done.step.number), wire.done.outcome)
         case "ended":

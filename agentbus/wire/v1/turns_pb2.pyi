@@ -56,14 +56,18 @@ class TurnRecord(_message.Message):
         number: int
         def __init__(self, name: _Optional[str] = ..., number: _Optional[int] = ...) -> None: ...
     class Done(_message.Message):
-        __slots__ = ("step", "outcome", "sub_turn")
+        __slots__ = ("step", "outcome", "sub_turn", "session", "session_kind")
         STEP_FIELD_NUMBER: _ClassVar[int]
         OUTCOME_FIELD_NUMBER: _ClassVar[int]
         SUB_TURN_FIELD_NUMBER: _ClassVar[int]
+        SESSION_FIELD_NUMBER: _ClassVar[int]
+        SESSION_KIND_FIELD_NUMBER: _ClassVar[int]
         step: TurnRecord.Step
         outcome: bytes
         sub_turn: str
-        def __init__(self, step: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., outcome: _Optional[bytes] = ..., sub_turn: _Optional[str] = ...) -> None: ...
+        session: str
+        session_kind: str
+        def __init__(self, step: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., outcome: _Optional[bytes] = ..., sub_turn: _Optional[str] = ..., session: _Optional[str] = ..., session_kind: _Optional[str] = ...) -> None: ...
     class Ended(_message.Message):
         __slots__ = ("failure",)
         FAILURE_FIELD_NUMBER: _ClassVar[int]
