@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
+from itertools import zip_longest
 
 from ..errors import SubjectError
 
@@ -137,6 +138,18 @@ def matches(pattern: str, subject: str) -> bool:
         if index >= len(tokens) or (want != "*" and want != tokens[index]):
             return False
     return len(tokens) == len(wanted)
+
+
+def overlap(one: str, other: str) -> bool:
+    """Whether there are subjects that both patterns match."""
+    for mine, its in zip_longest(one.split("."), other.split(".")):
+        if mine is None or its is None:
+            return False
+        if ALL in (mine, its):
+            return True
+        if mine != its and "*" not in (mine, its):
+            return False
+    return True
 
 
 def type_token(type_name: str) -> str:

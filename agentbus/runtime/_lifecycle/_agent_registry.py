@@ -130,6 +130,7 @@ class AgentRegistry:
         self.drain_s = drain_s
         self._ends = OwnedTasks()  # the tasks that stop agents and run their hooks
         self.cells: dict[str, AgentRunner] = {}
+        self._starting_with_node: list[AgentRunner] | None = []  # None after `complete_start`
 
     async def add(self, agent: Agent, name: str | None, supervision: Supervision | None, outages: StartOutages) -> None:
         """Starts an agent: see `Node.add`."""
@@ -167,6 +168,22 @@ class AgentRegistry:
             self._forget(name)
             raise
         node.bus.shared(StartOrder).subscribed(name)  # A standby has started without subscribing.
+        if self._starting_with_node is not None:
+            self._starting_with_node.append(cell)
+            return
+        try:
+            await outages.run(cell.node_started)
+        except BaseException:
+            await self.remove(cell)
+            raise
+
+    async def complete_start(self, outages: StartOutages) -> None:
+        """Calls `AgentRunner.node_started` for the agents so far. For each later agent, `add` calls it."""
+        cells = self._starting_with_node or []
+        self._starting_with_node = None
+        for cell in cells:
+            if not cell.ended and cell.state != "stopping":
+                await outages.run(cell.node_started)
 
     def _new_runner(self, agent: Agent, name: str, supervision: Supervision | None) -> AgentRunner:
         runner = agent.__agentbus_runner__ or (SingletonRunner if is_singleton(agent) else AgentRunner)

@@ -158,6 +158,12 @@ class AgentRunner(AgentHost):
             raise
         self._run()
 
+    async def node_started(self) -> None:
+        """Records what an earlier release could not undo, once all agents of the node have started.
+
+        An error fails the node's start. After a broker outage, the call is repeated.
+        """
+
     async def _subscribe(self) -> None:
         self.port.bus.shared(StartOrder).subscribed(self.name)
         await self._intake.begin()

@@ -13,10 +13,10 @@ from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from heapq import heappop, heappush
-from itertools import islice, zip_longest
+from itertools import islice
 
 from ..._support._storage_defaults import ONE, is_default
-from ..._support._subjects import ALL, check_subject, matches
+from ..._support._subjects import ALL, check_subject, matches, overlap
 from ...errors import Conflict, StorageFailed, StorageFull
 from .._interface import Headers, Stored, StreamSpec, StreamState
 from .._stream_specs import TTL, WriteRefused
@@ -343,15 +343,3 @@ def _checked(spec: StreamSpec) -> StreamSpec:
 def is_pattern(subject: str) -> bool:
     """Whether the subject contains a wildcard."""
     return "*" in subject or ALL in subject
-
-
-def overlap(one: str, other: str) -> bool:
-    """Whether there are subjects that both patterns match."""
-    for mine, its in zip_longest(one.split("."), other.split(".")):
-        if mine is None or its is None:
-            return False
-        if ALL in (mine, its):
-            return True
-        if mine != its and "*" not in (mine, its):
-            return False
-    return True
