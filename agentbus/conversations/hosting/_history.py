@@ -123,7 +123,26 @@ class NativeHistory:
             answer = [first if (first := unseen.pop(0)).text.strip() else NO_ANSWER]
         elif last and last.role != "assistant" and self.session._chat and self.session._chat.is_partial:
             answer = [NO_ANSWER]
-        self.unseen = [*answer, *repaired([*unseen, Said("user", "")])[:-1]]
+        self.unseen = [*answer, *self._repaired(unseen)]
+
+    def _repaired(self, supplied: Sequence[Said]) -> list[Said]:
+        """Repair the client's text, and keep this framework's recorded tool calls before their answers.
+
+        The recorded messages are left out of the repair, because their views need not pair each call with its result.
+        """
+        texts: list[Said] = []
+        steps: list[Said] = []
+        steps_before: dict[int, list[Said]] = {}
+        for each in supplied:
+            if each.native:
+                if self._format and json.loads(each.native)["framework"] == self._framework:
+                    steps.append(each)
+            elif each.role != "tool" and not each.calls:
+                texts.append(each)
+                steps_before[id(each)] = steps
+                steps = []
+        found = repaired([*texts, Said("user", "")])[:-1]
+        return [message for each in found for message in (*steps_before.get(id(each), ()), each)]
 
     def question(self, text: str) -> str:
         """Return the question. It includes the client's messages if the adapter cannot convert them."""
@@ -140,7 +159,9 @@ class NativeHistory:
 
     def _converted(self, messages: Sequence[Said]) -> list[Any]:
         form = self._format
-        return [form.dump(form.plain(each)) for each in messages] if form else []
+        if form is None:
+            return []
+        return [self._record(each)["message"] if each.native else form.dump(form.plain(each)) for each in messages]
 
     def with_pins(self, views: Sequence[Said]) -> list[Said]:
         """Mark the views of the pinned messages."""

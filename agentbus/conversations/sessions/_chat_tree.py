@@ -4,8 +4,12 @@ A user may regenerate an answer or edit a question, and chat programs request ti
 these starts a branch. A state is found by the digests of the client's history and question, and by its answer. States
 share equal messages, and the whole tree is compressed.
 
+A client with a history limit leaves out the oldest messages, which changes the digest of every prefix. Each state
+therefore also has the digests of its last messages, and matches a history that is a suffix of its chat.
+
 Nothing distinguishes a request for a title from a question, except that nobody continues it. States therefore compete
-for room only with states of the same kind: continued, paused or neither, and first or later turns.
+for room only with states of the same kind: continued, paused or neither, and first or later turns. A
+state that only such requests have continued is a kind of its own, so it never evicts an earlier turn of the chat.
 """
 
 from __future__ import annotations
@@ -18,7 +22,7 @@ from itertools import accumulate, pairwise
 
 from .._wire_messages import Ask
 from ._codec import ChatTurn, SessionTree
-from ._supplied_history import without_spaces
+from ._supplied_history import ChatDigests, without_spaces
 
 CONTINUED = 32
 """The number of kept states from which the chat was continued."""
@@ -58,11 +62,15 @@ class ChatState:
 
 @dataclass(frozen=True, slots=True)
 class PrefixMatch:
-    """A state that covers the first `length` messages of a history. If `is_partial`, its answer is not among them."""
+    """A state that covers the first `length` messages of a history. If `is_partial`, its answer is not among them.
+
+    `shift` is the number of messages at the start of the state's own history that this history lacks.
+    """
 
     state: ChatState
     length: int
     is_partial: bool = False
+    shift: int = 0
 
 
 class ChatTree:
@@ -120,6 +128,24 @@ class ChatTree:
                 return self._extended(found[0], messages, short)
         return None
 
+    def match_shortened(self, messages: Sequence[Ask.Message], digests: ChatDigests, start: int) -> PrefixMatch | None:
+        """Find the last turn from position `start` that has a state, if the history lacks the chat's first messages."""
+        owner = digests.prefixes[0][:DIGEST_BYTES]
+        states = [each for each in self._newest_first() if each.turn.owner == owner and each.messages]
+        for at in reversed(range(start, len(messages))):
+            if messages[at].role != "user":
+                continue
+            recent = digests.recent(at)
+            candidates = [each for each in states if _is_shortened(each.turn, recent, at)]
+            if found := _match_turn(candidates, messages, at):
+                return found
+        if not start and messages and messages[0].role == "assistant":  # The limit has cut off this answer's question.
+            shown = _comparable(messages[0].text)
+            for each in states:
+                if shown and each.turn.answered and shown in each.texts():
+                    return PrefixMatch(each, 1, shift=each.turn.depth + 1)
+        return None
+
     def _extended(self, match: PrefixMatch, messages: Sequence[Ask.Message], digests: Sequence[bytes]) -> PrefixMatch:
         """Follow the later turns of a reworded question, whose digests cover the earlier wording."""
         at = match.length
@@ -155,16 +181,46 @@ class ChatTree:
     def _kinds(self) -> Iterator[tuple[list[ChatState], int, int]]:
         """Yield each kind's states, best first, the number that may stay, and the number that stay at any size."""
         states, ends = list(reversed(self.states.values())), dict[tuple[bool, ...], list[ChatState]]()
-        yield [each for each in states if each.turn.continued], CONTINUED, 1
+        continued = [each for each in states if each.turn.continued]
+        inner = {each.turn.parent for each in continued}
+        yield [each for each in continued if each.turn.id not in inner], CONTINUED, 1
+        yield [each for each in continued if each.turn.id in inner], CONTINUED - 1, 0
         for each in (each for each in states if not each.turn.continued):
             ends.setdefault((not each.turn.paused, not each.turn.depth, not each.messages), []).append(each)
         for _, kind in sorted(ends.items()):
             # This is probably the end of the visible chat. A request for a title rarely has tool results.
-            longest = max(reversed(kind), key=lambda each: (each.turn.depth, len(each.messages)))
+            longest = max(reversed(kind), key=lambda each: (bool(each.turn.parent), _depth(each), len(each.messages)))
             yield list(dict.fromkeys([longest, *kind])), ENDS, 2
 
     def _newest_first(self) -> list[ChatState]:
         return sorted(self.states.values(), key=lambda each: -each.turn.number)
+
+
+def _depth(state: ChatState) -> int:
+    return state.turn.omitted + state.turn.depth
+
+
+def _is_shortened(turn: ChatTurn, recent: bytes, length: int) -> bool:
+    """Return whether a history of `length` messages and the turn's history are two suffixes of the same chat."""
+    if length == turn.depth or length > turn.omitted + turn.depth:
+        return False
+    return turn.recent.endswith(recent) or recent.endswith(turn.recent)
+
+
+def _match_turn(states: Sequence[ChatState], messages: Sequence[Ask.Message], at: int) -> PrefixMatch | None:
+    """Return the state that has the client's question at this position, and its answer or the start of its answer."""
+    question = messages[at].text
+    answers = [each.text for each in messages[at + 1 : at + 2] if each.role == "assistant"]
+    shown = _comparable("".join(answers))
+    quoting = [each for each in states if each.quotes(question)]
+    quoting.sort(key=lambda each: without_spaces(each.question.decode(errors="replace")) != without_spaces(question))
+    for each in quoting:
+        if each.turn.answered and shown in each.texts():
+            return PrefixMatch(each, at + 1 + len(answers), shift=each.turn.depth - at)
+    for each in quoting:
+        if not each.turn.answered or _may_start_with(each, shown):
+            return PrefixMatch(each, at + 1, is_partial=True, shift=each.turn.depth - at)
+    return None
 
 
 def _words(text: str) -> str:

@@ -46,6 +46,8 @@ class NamedChat:
             before=self._digests.prefixes[-1][:DIGEST_BYTES],
             asked=self._digests.after("")[:DIGEST_BYTES],
             depth=len(ask.history.messages),
+            owner=self._digests.prefixes[0][:DIGEST_BYTES],
+            recent=self._digests.recent(len(ask.history.messages)),
         )
         self.is_fork = self.is_partial = self.is_resumed = self.is_undone = False
         self.unfinished: Sequence[Said] = ()
@@ -57,6 +59,7 @@ class NamedChat:
         self._archive.writer = self.turn
         if found.request and found.request == self._archive.request:
             self.turn.parent, self.is_resumed = last.parent if last else b"", True
+            self.turn.omitted = last.omitted if last else 0
             return stored, everything
         if last is None and found.chats:  # an earlier release
             last = ChatTurn(id=_id_of(found.turn), chats=found.chats, answered=True, depth=len(stored))
@@ -68,6 +71,7 @@ class NamedChat:
             await self._archive.mark(replace(self._archive.head, writer=last.SerializeToString()))
         if last and self._digests.prefixes[-1] in found.chats:
             self.turn.parent = last.id
+            self.turn.omitted = last.omitted
             return stored, everything
         return await self._search()
 
@@ -75,6 +79,7 @@ class NamedChat:
         tree, messages = await self._loaded(), self._ask.history.messages
         if (own := tree.states.get(self.turn.id)) and own.messages:  # another turn ran while this one had no process
             self.turn.parent, self.is_resumed = own.turn.parent, True
+            self.turn.omitted = own.turn.omitted
             return _messages(own), len(messages)
         if (same := tree.newest(self.turn.asked)) and not (same.turn.answered or same.turn.continued):
             self.unfinished = _messages(same)
@@ -82,8 +87,11 @@ class NamedChat:
             is_sibling = each.turn.before == self.turn.before and each.turn.asked != self.turn.asked
             if is_sibling and each.turn.paused and not each.turn.answered:
                 self.replaced.append(_messages(each))
-        if (match := tree.match(messages, self._digests.prefixes)) is None:
+        match = tree.match(messages, self._digests.prefixes)
+        match = tree.match_shortened(messages, self._digests, match.length if match else 0) or match
+        if match is None:
             return (), 0
+        self.turn.omitted = match.state.turn.omitted + match.shift
         self.turn.parent, self.is_fork = match.state.turn.id, match.state.turn.continued
         found, self.is_partial = _messages(match.state), match.is_partial
         return _without_answer(found) if match.is_partial else found, match.length

@@ -11,7 +11,7 @@ message is pinned, which means that it stays when the history is shortened.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256
 from itertools import accumulate
 from math import inf
@@ -29,6 +29,9 @@ PREFERENCES = "My chat program has these settings for our chat. Follow them unle
 UNDERSTOOD = "Understood."
 EMPTY_ANSWER = "(no answer)"
 """The text that the tool loop stores in place of an empty answer."""
+RECENT_MESSAGES = 128
+"""The number of messages by which a shortened history is recognized."""
+MESSAGE_DIGEST_BYTES = 4
 
 
 def check_history(ask: Ask) -> None:
@@ -94,12 +97,29 @@ def pinned_messages(ask: Ask) -> tuple[Said, ...]:
     return Said("user", "\n\n".join([PREFERENCES, *texts]), pinned=True), Said("assistant", UNDERSTOOD, pinned=True)
 
 
-def supplied_messages(ask: Ask, start: int) -> list[Said]:
-    """Return a checked history from the position `start`. The images have data, but no address yet."""
-    return [
-        Said("user" if each.role == "user" else "assistant", each.text, images=tuple(map(_image, each.images)))
-        for each in ask.history.messages[start:]
-    ]
+def supplied_messages(ask: Ask, start: int, tool_records: Mapping[bytes, Sequence[Said]] | None = None) -> list[Said]:
+    """Return a checked history from the position `start`. The images have data, but no address yet.
+
+    Args:
+        tool_records: The messages of the tool records that the agent has verified.
+    """
+    messages: list[Said] = []
+    for each in ask.history.messages[start:]:
+        if each.role == "user":
+            messages.append(Said("user", each.text, images=tuple(map(_image, each.images))))
+        else:
+            steps = (tool_records or {}).get(each.tool_record, ())
+            messages += steps
+            messages.append(Said("assistant", _after_steps(each.text, steps)))
+    return messages
+
+
+def _after_steps(answer: str, steps: Sequence[Said]) -> str:
+    """Remove the text that the model wrote beside its tool calls, because the steps contain that text."""
+    for step in steps:
+        if step.role == "assistant":
+            answer = answer.removeprefix(step.text.strip()).lstrip() or answer
+    return answer
 
 
 def _image(image: Ask.Image) -> Image:
@@ -119,10 +139,17 @@ class ChatDigests:
     def __init__(self, ask: Ask) -> None:
         self._hash = sha256(sha256(repr((ask.user.issuer, ask.user.subject)).encode()).digest())
         self.prefixes = [self._hash.digest()]
+        self._messages: list[bytes] = []
         for each in ask.history.messages:
-            self._hash.update(_digest(each.role, each.text, (image.data for image in each.images)))
+            digest = _digest(each.role, each.text, (image.data for image in each.images))
+            self._messages.append(digest[:MESSAGE_DIGEST_BYTES])
+            self._hash.update(digest)
             self.prefixes.append(self._hash.digest())
         self._hash.update(_digest("user", ask.text, (each.data for each in ask.attachments)))
+
+    def recent(self, end: int) -> bytes:
+        """Return the short digests of the last messages before the position `end`."""
+        return b"".join(self._messages[max(0, end - RECENT_MESSAGES) : end])
 
     def after(self, answer: str) -> bytes:
         """Return the digest of the history, the question and this answer."""

@@ -26,7 +26,7 @@ from agentbus.wire.v1 import sessions_pb2 as agentbus_dot_wire_dot_v1_dot_sessio
 from agentbus.wire.v1 import tools_pb2 as agentbus_dot_wire_dot_v1_dot_tools__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n$agentbus/wire/v1/conversations.proto\x12\x10\x61gentbus.wire.v1\x1a\x1f\x61gentbus/wire/v1/sessions.proto\x1a\x1c\x61gentbus/wire/v1/tools.proto\"\xc1\x03\n\x03\x41sk\x12\x0c\n\x04text\x18\x01 \x01(\t\x12\x0f\n\x07session\x18\x02 \x01(\t\x12\x31\n\x0b\x61ttachments\x18\x03 \x03(\x0b\x32\x1c.agentbus.wire.v1.Attachment\x12.\n\x07history\x18\x04 \x01(\x0b\x32\x1d.agentbus.wire.v1.Ask.History\x12\x17\n\x0fsystem_messages\x18\x05 \x03(\t\x12(\n\x04user\x18\x06 \x01(\x0b\x32\x1a.agentbus.wire.v1.Ask.User\x1aM\n\x07History\x12/\n\x08messages\x18\x01 \x03(\x0b\x32\x1d.agentbus.wire.v1.Ask.Message\x12\x11\n\ttemporary\x18\x02 \x01(\x08\x1aR\n\x07Message\x12\x0c\n\x04role\x18\x01 \x01(\t\x12\x0c\n\x04text\x18\x02 \x01(\t\x12+\n\x06images\x18\x03 \x03(\x0b\x32\x1b.agentbus.wire.v1.Ask.Image\x1a)\n\x05Image\x12\x12\n\nmedia_type\x18\x01 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x1a\'\n\x04User\x12\x0e\n\x06issuer\x18\x01 \x01(\t\x12\x0f\n\x07subject\x18\x02 \x01(\t\";\n\nAttachment\x12\x12\n\nmedia_type\x18\x01 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\x0b\n\x03\x63id\x18\x03 \x01(\t\"\xa0\x01\n\x04Part\x12\x0c\n\x04text\x18\x01 \x01(\t\x12\x0c\n\x04tool\x18\x02 \x01(\t\x12\x0e\n\x06tokens\x18\x03 \x01(\x04\x12\x11\n\twaits_for\x18\x04 \x01(\t\x12\x13\n\x0bquestion_id\x18\x05 \x01(\t\x12\x13\n\x06output\x18\x06 \x01(\tH\x00\x88\x01\x01\x12\x0e\n\x06status\x18\x07 \x01(\t\x12\x14\n\x0cinput_tokens\x18\x08 \x01(\x04\x42\t\n\x07_output\"\xcc\x01\n\x08\x41skModel\x12\x31\n\x07history\x18\x01 \x01(\x0b\x32 .agentbus.wire.v1.SessionHistory\x12,\n\x05tools\x18\x02 \x03(\x0b\x32\x1d.agentbus.wire.v1.OfferedTool\x12\x0f\n\x07longest\x18\x03 \x01(\r\x12\x0f\n\x07session\x18\x04 \x01(\t\x12\x0c\n\x04turn\x18\x05 \x01(\t\x12/\n\x07options\x18\x06 \x01(\x0b\x32\x1e.agentbus.wire.v1.ModelOptions\"T\n\x0cModelOptions\x12\x10\n\x08settings\x18\x01 \x01(\t\x12\x0e\n\x06schema\x18\x02 \x01(\t\x12\x11\n\ttimeout_s\x18\x03 \x01(\x01\x12\x0f\n\x07\x63ontext\x18\x04 \x01(\x04\"H\n\x0c\x41skModelOnce\x12\n\n\x02id\x18\x01 \x01(\t\x12,\n\x08question\x18\x02 \x01(\x0b\x32\x1a.agentbus.wire.v1.AskModel\"\xc0\x01\n\nModelPiece\x12\x0e\n\x04text\x18\x01 \x01(\tH\x00\x12\x35\n\x04\x63\x61ll\x18\x02 \x01(\x0b\x32%.agentbus.wire.v1.SessionHistory.CallH\x00\x12-\n\x05usage\x18\x03 \x01(\x0b\x32\x1c.agentbus.wire.v1.TokenUsageH\x00\x12\x0f\n\x05\x61gain\x18\x04 \x01(\x08H\x00\x12\x0f\n\x05\x65xtra\x18\x05 \x01(\tH\x00\x12\x12\n\x08progress\x18\x06 \x01(\x04H\x00\x42\x06\n\x04kind\"-\n\nTokenUsage\x12\r\n\x05\x61sked\x18\x01 \x01(\x04\x12\x10\n\x08\x61nswered\x18\x02 \x01(\x04\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n$agentbus/wire/v1/conversations.proto\x12\x10\x61gentbus.wire.v1\x1a\x1f\x61gentbus/wire/v1/sessions.proto\x1a\x1c\x61gentbus/wire/v1/tools.proto\"\xf1\x03\n\x03\x41sk\x12\x0c\n\x04text\x18\x01 \x01(\t\x12\x0f\n\x07session\x18\x02 \x01(\t\x12\x31\n\x0b\x61ttachments\x18\x03 \x03(\x0b\x32\x1c.agentbus.wire.v1.Attachment\x12.\n\x07history\x18\x04 \x01(\x0b\x32\x1d.agentbus.wire.v1.Ask.History\x12\x17\n\x0fsystem_messages\x18\x05 \x03(\t\x12(\n\x04user\x18\x06 \x01(\x0b\x32\x1a.agentbus.wire.v1.Ask.User\x1ah\n\x07History\x12/\n\x08messages\x18\x01 \x03(\x0b\x32\x1d.agentbus.wire.v1.Ask.Message\x12\x11\n\ttemporary\x18\x02 \x01(\x08\x12\x19\n\x11wants_tool_record\x18\x03 \x01(\x08\x1ag\n\x07Message\x12\x0c\n\x04role\x18\x01 \x01(\t\x12\x0c\n\x04text\x18\x02 \x01(\t\x12+\n\x06images\x18\x03 \x03(\x0b\x32\x1b.agentbus.wire.v1.Ask.Image\x12\x13\n\x0btool_record\x18\x04 \x01(\x0c\x1a)\n\x05Image\x12\x12\n\nmedia_type\x18\x01 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x1a\'\n\x04User\x12\x0e\n\x06issuer\x18\x01 \x01(\t\x12\x0f\n\x07subject\x18\x02 \x01(\t\";\n\nAttachment\x12\x12\n\nmedia_type\x18\x01 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\x0b\n\x03\x63id\x18\x03 \x01(\t\"\xa0\x01\n\x04Part\x12\x0c\n\x04text\x18\x01 \x01(\t\x12\x0c\n\x04tool\x18\x02 \x01(\t\x12\x0e\n\x06tokens\x18\x03 \x01(\x04\x12\x11\n\twaits_for\x18\x04 \x01(\t\x12\x13\n\x0bquestion_id\x18\x05 \x01(\t\x12\x13\n\x06output\x18\x06 \x01(\tH\x00\x88\x01\x01\x12\x0e\n\x06status\x18\x07 \x01(\t\x12\x14\n\x0cinput_tokens\x18\x08 \x01(\x04\x42\t\n\x07_output\"\xcc\x01\n\x08\x41skModel\x12\x31\n\x07history\x18\x01 \x01(\x0b\x32 .agentbus.wire.v1.SessionHistory\x12,\n\x05tools\x18\x02 \x03(\x0b\x32\x1d.agentbus.wire.v1.OfferedTool\x12\x0f\n\x07longest\x18\x03 \x01(\r\x12\x0f\n\x07session\x18\x04 \x01(\t\x12\x0c\n\x04turn\x18\x05 \x01(\t\x12/\n\x07options\x18\x06 \x01(\x0b\x32\x1e.agentbus.wire.v1.ModelOptions\"T\n\x0cModelOptions\x12\x10\n\x08settings\x18\x01 \x01(\t\x12\x0e\n\x06schema\x18\x02 \x01(\t\x12\x11\n\ttimeout_s\x18\x03 \x01(\x01\x12\x0f\n\x07\x63ontext\x18\x04 \x01(\x04\"H\n\x0c\x41skModelOnce\x12\n\n\x02id\x18\x01 \x01(\t\x12,\n\x08question\x18\x02 \x01(\x0b\x32\x1a.agentbus.wire.v1.AskModel\"\xc0\x01\n\nModelPiece\x12\x0e\n\x04text\x18\x01 \x01(\tH\x00\x12\x35\n\x04\x63\x61ll\x18\x02 \x01(\x0b\x32%.agentbus.wire.v1.SessionHistory.CallH\x00\x12-\n\x05usage\x18\x03 \x01(\x0b\x32\x1c.agentbus.wire.v1.TokenUsageH\x00\x12\x0f\n\x05\x61gain\x18\x04 \x01(\x08H\x00\x12\x0f\n\x05\x65xtra\x18\x05 \x01(\tH\x00\x12\x12\n\x08progress\x18\x06 \x01(\x04H\x00\x42\x06\n\x04kind\"-\n\nTokenUsage\x12\r\n\x05\x61sked\x18\x01 \x01(\x04\x12\x10\n\x08\x61nswered\x18\x02 \x01(\x04\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,27 +34,27 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'agentbus.wire.v1.conversati
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_ASK']._serialized_start=122
-  _globals['_ASK']._serialized_end=571
+  _globals['_ASK']._serialized_end=619
   _globals['_ASK_HISTORY']._serialized_start=326
-  _globals['_ASK_HISTORY']._serialized_end=403
-  _globals['_ASK_MESSAGE']._serialized_start=405
-  _globals['_ASK_MESSAGE']._serialized_end=487
-  _globals['_ASK_IMAGE']._serialized_start=489
-  _globals['_ASK_IMAGE']._serialized_end=530
-  _globals['_ASK_USER']._serialized_start=532
-  _globals['_ASK_USER']._serialized_end=571
-  _globals['_ATTACHMENT']._serialized_start=573
-  _globals['_ATTACHMENT']._serialized_end=632
-  _globals['_PART']._serialized_start=635
-  _globals['_PART']._serialized_end=795
-  _globals['_ASKMODEL']._serialized_start=798
-  _globals['_ASKMODEL']._serialized_end=1002
-  _globals['_MODELOPTIONS']._serialized_start=1004
-  _globals['_MODELOPTIONS']._serialized_end=1088
-  _globals['_ASKMODELONCE']._serialized_start=1090
-  _globals['_ASKMODELONCE']._serialized_end=1162
-  _globals['_MODELPIECE']._serialized_start=1165
-  _globals['_MODELPIECE']._serialized_end=1357
-  _globals['_TOKENUSAGE']._serialized_start=1359
-  _globals['_TOKENUSAGE']._serialized_end=1404
+  _globals['_ASK_HISTORY']._serialized_end=430
+  _globals['_ASK_MESSAGE']._serialized_start=432
+  _globals['_ASK_MESSAGE']._serialized_end=535
+  _globals['_ASK_IMAGE']._serialized_start=537
+  _globals['_ASK_IMAGE']._serialized_end=578
+  _globals['_ASK_USER']._serialized_start=580
+  _globals['_ASK_USER']._serialized_end=619
+  _globals['_ATTACHMENT']._serialized_start=621
+  _globals['_ATTACHMENT']._serialized_end=680
+  _globals['_PART']._serialized_start=683
+  _globals['_PART']._serialized_end=843
+  _globals['_ASKMODEL']._serialized_start=846
+  _globals['_ASKMODEL']._serialized_end=1050
+  _globals['_MODELOPTIONS']._serialized_start=1052
+  _globals['_MODELOPTIONS']._serialized_end=1136
+  _globals['_ASKMODELONCE']._serialized_start=1138
+  _globals['_ASKMODELONCE']._serialized_end=1210
+  _globals['_MODELPIECE']._serialized_start=1213
+  _globals['_MODELPIECE']._serialized_end=1405
+  _globals['_TOKENUSAGE']._serialized_start=1407
+  _globals['_TOKENUSAGE']._serialized_end=1452
 # @@protoc_insertion_point(module_scope)

@@ -10,21 +10,25 @@ DESCRIPTOR: _descriptor.FileDescriptor
 class Ask(_message.Message):
     __slots__ = ("text", "session", "attachments", "history", "system_messages", "user")
     class History(_message.Message):
-        __slots__ = ("messages", "temporary")
+        __slots__ = ("messages", "temporary", "wants_tool_record")
         MESSAGES_FIELD_NUMBER: _ClassVar[int]
         TEMPORARY_FIELD_NUMBER: _ClassVar[int]
+        WANTS_TOOL_RECORD_FIELD_NUMBER: _ClassVar[int]
         messages: _containers.RepeatedCompositeFieldContainer[Ask.Message]
         temporary: bool
-        def __init__(self, messages: _Optional[_Iterable[_Union[Ask.Message, _Mapping]]] = ..., temporary: bool = ...) -> None: ...
+        wants_tool_record: bool
+        def __init__(self, messages: _Optional[_Iterable[_Union[Ask.Message, _Mapping]]] = ..., temporary: bool = ..., wants_tool_record: bool = ...) -> None: ...
     class Message(_message.Message):
-        __slots__ = ("role", "text", "images")
+        __slots__ = ("role", "text", "images", "tool_record")
         ROLE_FIELD_NUMBER: _ClassVar[int]
         TEXT_FIELD_NUMBER: _ClassVar[int]
         IMAGES_FIELD_NUMBER: _ClassVar[int]
+        TOOL_RECORD_FIELD_NUMBER: _ClassVar[int]
         role: str
         text: str
         images: _containers.RepeatedCompositeFieldContainer[Ask.Image]
-        def __init__(self, role: _Optional[str] = ..., text: _Optional[str] = ..., images: _Optional[_Iterable[_Union[Ask.Image, _Mapping]]] = ...) -> None: ...
+        tool_record: bytes
+        def __init__(self, role: _Optional[str] = ..., text: _Optional[str] = ..., images: _Optional[_Iterable[_Union[Ask.Image, _Mapping]]] = ..., tool_record: _Optional[bytes] = ...) -> None: ...
     class Image(_message.Message):
         __slots__ = ("media_type", "data")
         MEDIA_TYPE_FIELD_NUMBER: _ClassVar[int]

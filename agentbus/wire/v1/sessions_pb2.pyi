@@ -55,7 +55,7 @@ class SessionHead(_message.Message):
     def __init__(self, format: _Optional[int] = ..., name: _Optional[str] = ..., turn: _Optional[str] = ..., changed_s: _Optional[float] = ..., first: _Optional[int] = ..., end: _Optional[int] = ..., expires_s: _Optional[float] = ..., kept: _Optional[int] = ..., tail: _Optional[bytes] = ..., chats: _Optional[_Iterable[bytes]] = ..., request: _Optional[str] = ..., files: _Optional[_Iterable[_Union[SessionHead.File, _Mapping]]] = ..., lists_files: bool = ..., tree: _Optional[str] = ..., writer: _Optional[_Union[ChatTurn, _Mapping]] = ...) -> None: ...
 
 class ChatTurn(_message.Message):
-    __slots__ = ("id", "parent", "before", "asked", "depth", "number", "answered", "answer_unknown", "paused", "continued", "chats")
+    __slots__ = ("id", "parent", "before", "asked", "depth", "number", "answered", "answer_unknown", "paused", "continued", "chats", "owner", "recent", "omitted")
     ID_FIELD_NUMBER: _ClassVar[int]
     PARENT_FIELD_NUMBER: _ClassVar[int]
     BEFORE_FIELD_NUMBER: _ClassVar[int]
@@ -67,6 +67,9 @@ class ChatTurn(_message.Message):
     PAUSED_FIELD_NUMBER: _ClassVar[int]
     CONTINUED_FIELD_NUMBER: _ClassVar[int]
     CHATS_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
+    RECENT_FIELD_NUMBER: _ClassVar[int]
+    OMITTED_FIELD_NUMBER: _ClassVar[int]
     id: bytes
     parent: bytes
     before: bytes
@@ -78,7 +81,10 @@ class ChatTurn(_message.Message):
     paused: bool
     continued: bool
     chats: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, id: _Optional[bytes] = ..., parent: _Optional[bytes] = ..., before: _Optional[bytes] = ..., asked: _Optional[bytes] = ..., depth: _Optional[int] = ..., number: _Optional[int] = ..., answered: bool = ..., answer_unknown: bool = ..., paused: bool = ..., continued: bool = ..., chats: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    owner: bytes
+    recent: bytes
+    omitted: int
+    def __init__(self, id: _Optional[bytes] = ..., parent: _Optional[bytes] = ..., before: _Optional[bytes] = ..., asked: _Optional[bytes] = ..., depth: _Optional[int] = ..., number: _Optional[int] = ..., answered: bool = ..., answer_unknown: bool = ..., paused: bool = ..., continued: bool = ..., chats: _Optional[_Iterable[bytes]] = ..., owner: _Optional[bytes] = ..., recent: _Optional[bytes] = ..., omitted: _Optional[int] = ...) -> None: ...
 
 class SessionTree(_message.Message):
     __slots__ = ("states", "pieces")

@@ -210,3 +210,48 @@ def test_turn_whose_process_dies_survives_a_request_for_a_title(agent):
         assert second.tickets == 0
 
     Simulation(seed=1).run(scenario)
+
+
+@pytest.mark.parametrize("limit", [1, 2, 3, 4])
+async def test_history_limit_keeps_the_tool_results_of_all_turns(limit):
+    async with Node("memory://", agents={"desk": Helpdesk()}) as node:
+        history = []
+        for text in ("Hello", "It is broken", OPENED[0], "Thanks", OPENED[0], "More", "Which?"):
+            ask = question(*history, text)
+            del ask.history.messages[:-limit]
+            history += text, await answer(node, ask)
+        for sent in (await sent_for(node, ask), await sent_for(node, question(*history, "Without a limit"))):
+            assert [text for text in sent if text in ("Hello", "ticket-1", "ticket-2", "Which?")] == [
+                *("Hello", "ticket-1", "ticket-2", "Which?")
+            ]
+
+
+async def test_shortened_history_matches_only_its_own_user_and_messages():
+    async with Node("memory://", agents={"desk": Helpdesk()}) as node:
+        history = []
+        for text in ("Hello", "It is broken", OPENED[0]):
+            history += text, await answer(node, question(*history, text))
+        assert await tickets(node, "It is broken", "An edited answer", *OPENED) == []
+        assert await tickets(node, "Hello", "Fine.", *OPENED) == []
+        assert "ticket-1" not in await sent_for(node, question(*OPENED, "Which?", user=Ask.User(subject="bert")))
+        assert await tickets(node, OPENED[0], "One mom") == ["ticket-1"]
+
+
+async def test_titles_of_abandoned_branches_evict_no_earlier_turn():
+    async with Node("memory://", agents={"desk": Helpdesk()}) as node:
+        history = []
+        for text in (OPENED[0], "More"):
+            history += text, await answer(node, question(*history, text))
+        for number in range(CONTINUED):
+            await answer(node, question(*history, f"Edit {number}"))
+            await answer(node, question(*history, f"Edit {number}", "Fine.", "Title"))
+        assert await tickets(node, *OPENED) == ["ticket-1"]
+
+
+async def test_side_requests_with_long_histories_of_their_own_do_not_evict_the_end_of_the_chat():
+    async with Node("memory://", agents={"desk": Helpdesk()}) as node:
+        await answer(node, question("Hello"))
+        await answer(node, question("Hello", "Fine.", OPENED[0]))
+        for number in range(ENDS):
+            await answer(node, question(*("Example", "Its title") * 3, f"Title {number}"))
+        assert await tickets(node, "Hello", "Fine.", *OPENED) == ["ticket-1"]
