@@ -82,12 +82,14 @@ class Setup:
     Attributes:
         sync: Whether the servers have ``sync_interval: always``. With identities, they always have it.
         entities: The names of the entity classes that the members may host.
+        agents: The names of further agents that the members may host.
         log: The limits of the realm's log.
     """
 
     servers: int = 1
     sync: bool = False
     entities: tuple[str, ...] = ()
+    agents: tuple[str, ...] = ()
     log: StreamLimits | None = None
 
 
@@ -177,7 +179,7 @@ async def fleet(
 async def _start_realm(folder: Path, stack: AsyncExitStack, setup: Setup) -> Cluster:
     """Enroll all nodes in a new realm, and start the realm's server and enroller."""
     now_s, layout = int(time.time()), Layout(realm=_SIGNED_REALM, entities=setup.entities)
-    agents = tuple(dict.fromkeys((*_AGENTS, *setup.entities)))
+    agents = tuple(dict.fromkeys((*_AGENTS, *setup.entities, *setup.agents)))
     realm = create(folder / "realm", layout, now_s=now_s, servers=setup.servers, ports=free_ports(setup.servers))
     for name in (*NODES, _CALLER):
         pair = KeyPair.create()
