@@ -24,41 +24,53 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1f\x61gentbus/wire/v1/entities.proto\x12\x10\x61gentbus.wire.v1\"Q\n\x0b\x45ntityEntry\x12\r\n\x05state\x18\x01 \x01(\x0c\x12\x33\n\treminders\x18\x02 \x03(\x0b\x32 .agentbus.wire.v1.EntityReminder\"<\n\x0e\x45ntityReminder\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05\x64ue_s\x18\x02 \x01(\x01\x12\r\n\x05\x66rame\x18\x03 \x01(\x0c\"\xe1\x01\n\x0f\x45ntityPartition\x12\x0e\n\x06holder\x18\x01 \x01(\t\x12\x10\n\x08position\x18\x02 \x01(\x04\x12\x0e\n\x06time_s\x18\x03 \x01(\x01\x12-\n\x04open\x18\x04 \x03(\x0b\x32\x1f.agentbus.wire.v1.EntityOpenKey\x12\x0e\n\x06\x63ommit\x18\x05 \x01(\x04\x12-\n\x06outbox\x18\x06 \x03(\x0b\x32\x1d.agentbus.wire.v1.EntityEvent\x12\r\n\x05types\x18\x07 \x03(\t\x12\x10\n\x08restores\x18\x08 \x03(\x01\x12\r\n\x05\x65poch\x18\t \x01(\x04\"\xd1\x01\n\rEntityOpenKey\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05\x66irst\x18\x02 \x01(\x04\x12\x0c\n\x04last\x18\x03 \x01(\x04\x12\x12\n\nunverified\x18\x04 \x03(\x04\x12\x11\n\tattempted\x18\x05 \x01(\x04\x12\x10\n\x08\x61ttempts\x18\x06 \x01(\r\x12\x0f\n\x07\x63harged\x18\x07 \x01(\r\x12\x17\n\x0f\x66irst_attempt_s\x18\x08 \x01(\x01\x12\x0f\n\x07\x63rashes\x18\t \x01(\r\x12\x0f\n\x07running\x18\n \x01(\x08\x12\x11\n\tcancelled\x18\x0b \x01(\x08\"-\n\x0b\x45ntityEvent\x12\x0f\n\x07subject\x18\x01 \x01(\t\x12\r\n\x05\x66rame\x18\x02 \x01(\x0c\".\n\x0c\x45ntityMarker\x12\x13\n\x06\x63ommit\x18\x01 \x01(\x04H\x00\x88\x01\x01\x42\t\n\x07_commit\":\n\x0b\x45ntityTypes\x12\r\n\x05types\x18\x01 \x03(\t\x12\r\n\x05state\x18\x02 \x01(\t\x12\r\n\x05\x66iles\x18\x03 \x01(\x0c\"O\n\nEntityCopy\x12\x0c\n\x04node\x18\x01 \x01(\t\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x10\n\x08\x65ligible\x18\x03 \x01(\x08\x12\x12\n\npartitions\x18\x04 \x03(\r\"\xf5\x01\n\x10\x46orwardedRequest\x12\r\n\x05\x66rame\x18\x01 \x01(\x0c\x12\x0f\n\x07subject\x18\x02 \x01(\t\x12\r\n\x05reply\x18\x03 \x01(\t\x12\x0f\n\x07\x66oreign\x18\x04 \x01(\t\x12\x10\n\x08waited_s\x18\x05 \x01(\x01\x12\x39\n\x06signer\x18\x06 \x01(\x0b\x32).agentbus.wire.v1.ForwardedRequest.Signer\x1aT\n\x06Signer\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x0c\n\x04role\x18\x02 \x01(\t\x12\x0c\n\x04node\x18\x03 \x01(\t\x12\x0e\n\x06number\x18\x04 \x01(\x04\x12\x11\n\tissued_us\x18\x05 \x01(\x04\"\x8d\x01\n\x0b\x45ntityWaits\x12\x31\n\x05\x65\x64ges\x18\x01 \x03(\x0b\x32\".agentbus.wire.v1.EntityWaits.Edge\x1aK\n\x04\x45\x64ge\x12\x0e\n\x06\x63\x61ller\x18\x01 \x01(\t\x12\x0f\n\x07handler\x18\x02 \x01(\t\x12\x0e\n\x06queued\x18\x03 \x01(\x08\x12\x12\n\nneeds_slot\x18\x04 \x01(\x08\"\x1e\n\x0f\x44\x65leteEntityKey\x12\x0b\n\x03key\x18\x01 \x01(\t\"#\n\x10\x45ntityKeyDeleted\x12\x0f\n\x07\x65xisted\x18\x01 \x01(\x08\" \n\x10RemoveEntityType\x12\x0c\n\x04type\x18\x01 \x01(\tb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1f\x61gentbus/wire/v1/entities.proto\x12\x10\x61gentbus.wire.v1\"b\n\x0b\x45ntityEntry\x12\r\n\x05state\x18\x01 \x01(\x0c\x12\x33\n\treminders\x18\x02 \x03(\x0b\x32 .agentbus.wire.v1.EntityReminder\x12\x0f\n\x07version\x18\x0f \x01(\r\"<\n\x0e\x45ntityReminder\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05\x64ue_s\x18\x02 \x01(\x01\x12\r\n\x05\x66rame\x18\x03 \x01(\x0c\"\xe1\x01\n\x0f\x45ntityPartition\x12\x0e\n\x06holder\x18\x01 \x01(\t\x12\x10\n\x08position\x18\x02 \x01(\x04\x12\x0e\n\x06time_s\x18\x03 \x01(\x01\x12-\n\x04open\x18\x04 \x03(\x0b\x32\x1f.agentbus.wire.v1.EntityOpenKey\x12\x0e\n\x06\x63ommit\x18\x05 \x01(\x04\x12-\n\x06outbox\x18\x06 \x03(\x0b\x32\x1d.agentbus.wire.v1.EntityEvent\x12\r\n\x05types\x18\x07 \x03(\t\x12\x10\n\x08restores\x18\x08 \x03(\x01\x12\r\n\x05\x65poch\x18\t \x01(\x04\"\xd1\x01\n\rEntityOpenKey\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05\x66irst\x18\x02 \x01(\x04\x12\x0c\n\x04last\x18\x03 \x01(\x04\x12\x12\n\nunverified\x18\x04 \x03(\x04\x12\x11\n\tattempted\x18\x05 \x01(\x04\x12\x10\n\x08\x61ttempts\x18\x06 \x01(\r\x12\x0f\n\x07\x63harged\x18\x07 \x01(\r\x12\x17\n\x0f\x66irst_attempt_s\x18\x08 \x01(\x01\x12\x0f\n\x07\x63rashes\x18\t \x01(\r\x12\x0f\n\x07running\x18\n \x01(\x08\x12\x11\n\tcancelled\x18\x0b \x01(\x08\"-\n\x0b\x45ntityEvent\x12\x0f\n\x07subject\x18\x01 \x01(\t\x12\r\n\x05\x66rame\x18\x02 \x01(\x0c\".\n\x0c\x45ntityMarker\x12\x13\n\x06\x63ommit\x18\x01 \x01(\x04H\x00\x88\x01\x01\x42\t\n\x07_commit\"\xad\x02\n\x0b\x45ntityTypes\x12\r\n\x05types\x18\x01 \x03(\t\x12\r\n\x05state\x18\x02 \x01(\t\x12\r\n\x05\x66iles\x18\x03 \x01(\x0c\x12\x0f\n\x07history\x18\x0f \x01(\x0c\x12\x15\n\rfirst_version\x18\x10 \x01(\r\x12-\n\x06\x66ields\x18\x11 \x03(\x0b\x32\x1d.agentbus.wire.v1.EntityField\x12/\n\x07methods\x18\x12 \x03(\x0b\x32\x1e.agentbus.wire.v1.EntityMethod\x12\x36\n\x0e\x61\x63tive_methods\x18\x13 \x03(\x0b\x32\x1e.agentbus.wire.v1.EntityMethod\x12\x31\n\x08\x63utovers\x18\x14 \x03(\x0b\x32\x1f.agentbus.wire.v1.EntityCutover\"\xda\x01\n\x0b\x45ntityField\x12\x0f\n\x07numbers\x18\x01 \x03(\r\x12\x0c\n\x04path\x18\x02 \x01(\t\x12\x0c\n\x04type\x18\x03 \x01(\t\x12\r\n\x05oneof\x18\x04 \x01(\t\x12;\n\x07members\x18\x05 \x03(\x0b\x32*.agentbus.wire.v1.EntityField.MembersEntry\x12\x0f\n\x07retired\x18\x06 \x01(\x08\x12\x11\n\tinherited\x18\x07 \x01(\x08\x1a.\n\x0cMembersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x05:\x02\x38\x01\"\xb8\x01\n\x0c\x45ntityMethod\x12\r\n\x05\x65ntry\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x12\n\nkey_digest\x18\x03 \x01(\x0c\x12\x35\n\x08key_path\x18\x04 \x03(\x0b\x32#.agentbus.wire.v1.EntityMethod.Step\x12\x0c\n\x04kept\x18\x05 \x01(\x08\x1a\x32\n\x04Step\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06number\x18\x02 \x01(\r\x12\x0c\n\x04type\x18\x03 \x01(\r\"{\n\rEntityCutover\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\x0e\n\x06time_s\x18\x02 \x01(\x01\x12/\n\x07methods\x18\x03 \x03(\x0b\x32\x1e.agentbus.wire.v1.EntityMethod\x12\x17\n\x0fletters_handled\x18\x04 \x01(\x08\"^\n\nEntityCopy\x12\x0c\n\x04node\x18\x01 \x01(\t\x12\r\n\x05\x65poch\x18\x02 \x01(\x04\x12\x10\n\x08\x65ligible\x18\x03 \x01(\x08\x12\x12\n\npartitions\x18\x04 \x03(\r\x12\r\n\x05types\x18\x0f \x03(\t\"\xf5\x01\n\x10\x46orwardedRequest\x12\r\n\x05\x66rame\x18\x01 \x01(\x0c\x12\x0f\n\x07subject\x18\x02 \x01(\t\x12\r\n\x05reply\x18\x03 \x01(\t\x12\x0f\n\x07\x66oreign\x18\x04 \x01(\t\x12\x10\n\x08waited_s\x18\x05 \x01(\x01\x12\x39\n\x06signer\x18\x06 \x01(\x0b\x32).agentbus.wire.v1.ForwardedRequest.Signer\x1aT\n\x06Signer\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x0c\n\x04role\x18\x02 \x01(\t\x12\x0c\n\x04node\x18\x03 \x01(\t\x12\x0e\n\x06number\x18\x04 \x01(\x04\x12\x11\n\tissued_us\x18\x05 \x01(\x04\"\x8d\x01\n\x0b\x45ntityWaits\x12\x31\n\x05\x65\x64ges\x18\x01 \x03(\x0b\x32\".agentbus.wire.v1.EntityWaits.Edge\x1aK\n\x04\x45\x64ge\x12\x0e\n\x06\x63\x61ller\x18\x01 \x01(\t\x12\x0f\n\x07handler\x18\x02 \x01(\t\x12\x0e\n\x06queued\x18\x03 \x01(\x08\x12\x12\n\nneeds_slot\x18\x04 \x01(\x08\"\x1e\n\x0f\x44\x65leteEntityKey\x12\x0b\n\x03key\x18\x01 \x01(\t\"#\n\x10\x45ntityKeyDeleted\x12\x0f\n\x07\x65xisted\x18\x01 \x01(\x08\"D\n\x10RemoveEntityType\x12\x0c\n\x04type\x18\x01 \x01(\t\x12\x11\n\tkeep_type\x18\x02 \x01(\t\x12\x0f\n\x07\x64iscard\x18\x03 \x01(\x08\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'agentbus.wire.v1.entities_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
+  _globals['_ENTITYFIELD_MEMBERSENTRY']._loaded_options = None
+  _globals['_ENTITYFIELD_MEMBERSENTRY']._serialized_options = b'8\001'
   _globals['_ENTITYENTRY']._serialized_start=53
-  _globals['_ENTITYENTRY']._serialized_end=134
-  _globals['_ENTITYREMINDER']._serialized_start=136
-  _globals['_ENTITYREMINDER']._serialized_end=196
-  _globals['_ENTITYPARTITION']._serialized_start=199
-  _globals['_ENTITYPARTITION']._serialized_end=424
-  _globals['_ENTITYOPENKEY']._serialized_start=427
-  _globals['_ENTITYOPENKEY']._serialized_end=636
-  _globals['_ENTITYEVENT']._serialized_start=638
-  _globals['_ENTITYEVENT']._serialized_end=683
-  _globals['_ENTITYMARKER']._serialized_start=685
-  _globals['_ENTITYMARKER']._serialized_end=731
-  _globals['_ENTITYTYPES']._serialized_start=733
-  _globals['_ENTITYTYPES']._serialized_end=791
-  _globals['_ENTITYCOPY']._serialized_start=793
-  _globals['_ENTITYCOPY']._serialized_end=872
-  _globals['_FORWARDEDREQUEST']._serialized_start=875
-  _globals['_FORWARDEDREQUEST']._serialized_end=1120
-  _globals['_FORWARDEDREQUEST_SIGNER']._serialized_start=1036
-  _globals['_FORWARDEDREQUEST_SIGNER']._serialized_end=1120
-  _globals['_ENTITYWAITS']._serialized_start=1123
-  _globals['_ENTITYWAITS']._serialized_end=1264
-  _globals['_ENTITYWAITS_EDGE']._serialized_start=1189
-  _globals['_ENTITYWAITS_EDGE']._serialized_end=1264
-  _globals['_DELETEENTITYKEY']._serialized_start=1266
-  _globals['_DELETEENTITYKEY']._serialized_end=1296
-  _globals['_ENTITYKEYDELETED']._serialized_start=1298
-  _globals['_ENTITYKEYDELETED']._serialized_end=1333
-  _globals['_REMOVEENTITYTYPE']._serialized_start=1335
-  _globals['_REMOVEENTITYTYPE']._serialized_end=1367
+  _globals['_ENTITYENTRY']._serialized_end=151
+  _globals['_ENTITYREMINDER']._serialized_start=153
+  _globals['_ENTITYREMINDER']._serialized_end=213
+  _globals['_ENTITYPARTITION']._serialized_start=216
+  _globals['_ENTITYPARTITION']._serialized_end=441
+  _globals['_ENTITYOPENKEY']._serialized_start=444
+  _globals['_ENTITYOPENKEY']._serialized_end=653
+  _globals['_ENTITYEVENT']._serialized_start=655
+  _globals['_ENTITYEVENT']._serialized_end=700
+  _globals['_ENTITYMARKER']._serialized_start=702
+  _globals['_ENTITYMARKER']._serialized_end=748
+  _globals['_ENTITYTYPES']._serialized_start=751
+  _globals['_ENTITYTYPES']._serialized_end=1052
+  _globals['_ENTITYFIELD']._serialized_start=1055
+  _globals['_ENTITYFIELD']._serialized_end=1273
+  _globals['_ENTITYFIELD_MEMBERSENTRY']._serialized_start=1227
+  _globals['_ENTITYFIELD_MEMBERSENTRY']._serialized_end=1273
+  _globals['_ENTITYMETHOD']._serialized_start=1276
+  _globals['_ENTITYMETHOD']._serialized_end=1460
+  _globals['_ENTITYMETHOD_STEP']._serialized_start=1410
+  _globals['_ENTITYMETHOD_STEP']._serialized_end=1460
+  _globals['_ENTITYCUTOVER']._serialized_start=1462
+  _globals['_ENTITYCUTOVER']._serialized_end=1585
+  _globals['_ENTITYCOPY']._serialized_start=1587
+  _globals['_ENTITYCOPY']._serialized_end=1681
+  _globals['_FORWARDEDREQUEST']._serialized_start=1684
+  _globals['_FORWARDEDREQUEST']._serialized_end=1929
+  _globals['_FORWARDEDREQUEST_SIGNER']._serialized_start=1845
+  _globals['_FORWARDEDREQUEST_SIGNER']._serialized_end=1929
+  _globals['_ENTITYWAITS']._serialized_start=1932
+  _globals['_ENTITYWAITS']._serialized_end=2073
+  _globals['_ENTITYWAITS_EDGE']._serialized_start=1998
+  _globals['_ENTITYWAITS_EDGE']._serialized_end=2073
+  _globals['_DELETEENTITYKEY']._serialized_start=2075
+  _globals['_DELETEENTITYKEY']._serialized_end=2105
+  _globals['_ENTITYKEYDELETED']._serialized_start=2107
+  _globals['_ENTITYKEYDELETED']._serialized_end=2142
+  _globals['_REMOVEENTITYTYPE']._serialized_start=2144
+  _globals['_REMOVEENTITYTYPE']._serialized_end=2212
 # @@protoc_insertion_point(module_scope)

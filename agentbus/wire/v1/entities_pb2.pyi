@@ -6,12 +6,14 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class EntityEntry(_message.Message):
-    __slots__ = ("state", "reminders")
+    __slots__ = ("state", "reminders", "version")
     STATE_FIELD_NUMBER: _ClassVar[int]
     REMINDERS_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
     state: bytes
     reminders: _containers.RepeatedCompositeFieldContainer[EntityReminder]
-    def __init__(self, state: _Optional[bytes] = ..., reminders: _Optional[_Iterable[_Union[EntityReminder, _Mapping]]] = ...) -> None: ...
+    version: int
+    def __init__(self, state: _Optional[bytes] = ..., reminders: _Optional[_Iterable[_Union[EntityReminder, _Mapping]]] = ..., version: _Optional[int] = ...) -> None: ...
 
 class EntityReminder(_message.Message):
     __slots__ = ("name", "due_s", "frame")
@@ -86,26 +88,100 @@ class EntityMarker(_message.Message):
     def __init__(self, commit: _Optional[int] = ...) -> None: ...
 
 class EntityTypes(_message.Message):
-    __slots__ = ("types", "state", "files")
+    __slots__ = ("types", "state", "files", "history", "first_version", "fields", "methods", "active_methods", "cutovers")
     TYPES_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     FILES_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
+    FIRST_VERSION_FIELD_NUMBER: _ClassVar[int]
+    FIELDS_FIELD_NUMBER: _ClassVar[int]
+    METHODS_FIELD_NUMBER: _ClassVar[int]
+    ACTIVE_METHODS_FIELD_NUMBER: _ClassVar[int]
+    CUTOVERS_FIELD_NUMBER: _ClassVar[int]
     types: _containers.RepeatedScalarFieldContainer[str]
     state: str
     files: bytes
-    def __init__(self, types: _Optional[_Iterable[str]] = ..., state: _Optional[str] = ..., files: _Optional[bytes] = ...) -> None: ...
+    history: bytes
+    first_version: int
+    fields: _containers.RepeatedCompositeFieldContainer[EntityField]
+    methods: _containers.RepeatedCompositeFieldContainer[EntityMethod]
+    active_methods: _containers.RepeatedCompositeFieldContainer[EntityMethod]
+    cutovers: _containers.RepeatedCompositeFieldContainer[EntityCutover]
+    def __init__(self, types: _Optional[_Iterable[str]] = ..., state: _Optional[str] = ..., files: _Optional[bytes] = ..., history: _Optional[bytes] = ..., first_version: _Optional[int] = ..., fields: _Optional[_Iterable[_Union[EntityField, _Mapping]]] = ..., methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., active_methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., cutovers: _Optional[_Iterable[_Union[EntityCutover, _Mapping]]] = ...) -> None: ...
+
+class EntityField(_message.Message):
+    __slots__ = ("numbers", "path", "type", "oneof", "members", "retired", "inherited")
+    class MembersEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    NUMBERS_FIELD_NUMBER: _ClassVar[int]
+    PATH_FIELD_NUMBER: _ClassVar[int]
+    TYPE_FIELD_NUMBER: _ClassVar[int]
+    ONEOF_FIELD_NUMBER: _ClassVar[int]
+    MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    RETIRED_FIELD_NUMBER: _ClassVar[int]
+    INHERITED_FIELD_NUMBER: _ClassVar[int]
+    numbers: _containers.RepeatedScalarFieldContainer[int]
+    path: str
+    type: str
+    oneof: str
+    members: _containers.ScalarMap[str, int]
+    retired: bool
+    inherited: bool
+    def __init__(self, numbers: _Optional[_Iterable[int]] = ..., path: _Optional[str] = ..., type: _Optional[str] = ..., oneof: _Optional[str] = ..., members: _Optional[_Mapping[str, int]] = ..., retired: bool = ..., inherited: bool = ...) -> None: ...
+
+class EntityMethod(_message.Message):
+    __slots__ = ("entry", "name", "key_digest", "key_path", "kept")
+    class Step(_message.Message):
+        __slots__ = ("name", "number", "type")
+        NAME_FIELD_NUMBER: _ClassVar[int]
+        NUMBER_FIELD_NUMBER: _ClassVar[int]
+        TYPE_FIELD_NUMBER: _ClassVar[int]
+        name: str
+        number: int
+        type: int
+        def __init__(self, name: _Optional[str] = ..., number: _Optional[int] = ..., type: _Optional[int] = ...) -> None: ...
+    ENTRY_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    KEY_DIGEST_FIELD_NUMBER: _ClassVar[int]
+    KEY_PATH_FIELD_NUMBER: _ClassVar[int]
+    KEPT_FIELD_NUMBER: _ClassVar[int]
+    entry: str
+    name: str
+    key_digest: bytes
+    key_path: _containers.RepeatedCompositeFieldContainer[EntityMethod.Step]
+    kept: bool
+    def __init__(self, entry: _Optional[str] = ..., name: _Optional[str] = ..., key_digest: _Optional[bytes] = ..., key_path: _Optional[_Iterable[_Union[EntityMethod.Step, _Mapping]]] = ..., kept: bool = ...) -> None: ...
+
+class EntityCutover(_message.Message):
+    __slots__ = ("sequence", "time_s", "methods", "letters_handled")
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    TIME_S_FIELD_NUMBER: _ClassVar[int]
+    METHODS_FIELD_NUMBER: _ClassVar[int]
+    LETTERS_HANDLED_FIELD_NUMBER: _ClassVar[int]
+    sequence: int
+    time_s: float
+    methods: _containers.RepeatedCompositeFieldContainer[EntityMethod]
+    letters_handled: bool
+    def __init__(self, sequence: _Optional[int] = ..., time_s: _Optional[float] = ..., methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., letters_handled: bool = ...) -> None: ...
 
 class EntityCopy(_message.Message):
-    __slots__ = ("node", "epoch", "eligible", "partitions")
+    __slots__ = ("node", "epoch", "eligible", "partitions", "types")
     NODE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     ELIGIBLE_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    TYPES_FIELD_NUMBER: _ClassVar[int]
     node: str
     epoch: int
     eligible: bool
     partitions: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, node: _Optional[str] = ..., epoch: _Optional[int] = ..., eligible: bool = ..., partitions: _Optional[_Iterable[int]] = ...) -> None: ...
+    types: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, node: _Optional[str] = ..., epoch: _Optional[int] = ..., eligible: bool = ..., partitions: _Optional[_Iterable[int]] = ..., types: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ForwardedRequest(_message.Message):
     __slots__ = ("frame", "subject", "reply", "foreign", "waited_s", "signer")
@@ -166,7 +242,11 @@ class EntityKeyDeleted(_message.Message):
     def __init__(self, existed: bool = ...) -> None: ...
 
 class RemoveEntityType(_message.Message):
-    __slots__ = ("type",)
+    __slots__ = ("type", "keep_type", "discard")
     TYPE_FIELD_NUMBER: _ClassVar[int]
+    KEEP_TYPE_FIELD_NUMBER: _ClassVar[int]
+    DISCARD_FIELD_NUMBER: _ClassVar[int]
     type: str
-    def __init__(self, type: _Optional[str] = ...) -> None: ...
+    keep_type: str
+    discard: bool
+    def __init__(self, type: _Optional[str] = ..., keep_type: _Optional[str] = ..., discard: bool = ...) -> None: ...
