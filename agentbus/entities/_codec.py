@@ -65,7 +65,7 @@ def encode_record(partition: Partition, holder: EntityPartition) -> bytes:
         position=partition.position, time_s=partition.time_s, commit=partition.commit, restores=partition.restores
     )
     wire.MergeFrom(holder)
-    if partition.released and not partition.outcomes:
+    if partition.gives_up:
         wire.holder = ""
     for lane, first, attempts in partition.open_keys():
         added = wire.open.add(key=lane.key, first=first, last=lane.last, crashes=lane.crashes)

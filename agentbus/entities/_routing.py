@@ -7,7 +7,7 @@ it. While a partition has no holder, its requests wait, and their callers receiv
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Any, cast
@@ -48,7 +48,7 @@ class RequestRouter:
         host: AgentView,
         view: CopyView,
         intake: LogIntake,
-        held: dict[int, Partition],
+        held: Mapping[int, Partition],
         tasks: OwnedTasks,
         refusal: Callable[[], Exception | None],
     ) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from math import inf
 from typing import Any, cast
 
 from .._support._subjects import expand_topic
@@ -167,8 +166,7 @@ class EntityRunner(AgentRunner):
     def begin_stop(self) -> None:
         super().begin_stop()
         if self._service is not None:
-            self._service.handover_s = inf  # The node's `drain_s` applies instead.
-            self._service.rebalance()
+            self._service.begin_stop()
 
     async def end(self) -> None:
         try:

@@ -7,6 +7,7 @@ import pytest
 
 from agentbus import rpc
 from agentbus.entities._context import Transaction
+from agentbus.entities._handover import PartitionState
 from agentbus.entities._model import KeyEntry
 from agentbus.errors import AgentBusError, Busy, ConfigurationError
 from tests.entities.journal import Journal, Lines, Note, Noted, Read, Ring, lines, note, simulated
@@ -125,8 +126,8 @@ async def test_a_request_for_a_draining_partition_is_answered_by_the_next_holder
     node, service = await start(sim)
     await note(node, "k", "x", sleep_s=0.5)
     await sim.sleep(0.1)
-    service._surplus_s[service.held[NUMBER]] = -inf
-    service._hand_over([service.held[NUMBER]])
+    service.held[NUMBER].enter(PartitionState.SURPLUS, -inf)
+    service._hand_over(service.held[NUMBER])
     request = asyncio.create_task(lines(node, "k"))
     await sim.sleep(0.1)
     assert len(service.router._waiting) == 1

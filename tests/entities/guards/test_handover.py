@@ -181,7 +181,7 @@ async def test_a_partition_that_is_released_during_a_commit_is_stored_as_release
     await note(node, "k", "x")
     await commit.reached()
     HeldCall(service._committer, "take")
-    service._hand_over([service.held[NUMBER]])
+    service._hand_over(service.held[NUMBER])
     commit.release()
     await sim.sleep(0.5)
     assert (await read_record(service)).holder == ""

@@ -8,6 +8,7 @@ from agentbus.entities import _due_index
 from agentbus.entities._codec import EntityPartition, decode_record, encode_record
 from agentbus.entities._cycles import WaitEdge, cycle_broken_by
 from agentbus.entities._events import CommittedJob, LogEvent, _select_returned_key, letter_headers
+from agentbus.entities._handover import PartitionState
 from agentbus.entities._machine import MAX_LANES, MAX_UNVERIFIED, READ_AHEAD_BYTES, BatchRoom, Partition
 from agentbus.entities._model import ABSENT, NO_KEY, KeyEntry, OutgoingEvent, Reminder, checked_key
 from agentbus.entities._workers import KeyedRequest
@@ -115,7 +116,8 @@ def test_a_record_lists_a_key_whose_only_work_is_a_reminder(name, value):
 def test_a_record_releases_a_partition_only_with_its_last_outcome():
     lane, holder = lane_with(), EntityPartition(holder="a")
     lane.add_outcome()
-    lane.partition.released = True
+    for state in (PartitionState.SURPLUS, PartitionState.DRAINING, PartitionState.RELEASING):
+        lane.partition.enter(state, 0.0)
     assert EntityPartition.FromString(encode_record(lane.partition, holder)).holder == "a"
     lane.partition.take_outcomes(BatchRoom(9, 9))
     assert EntityPartition.FromString(encode_record(lane.partition, holder)).holder == ""

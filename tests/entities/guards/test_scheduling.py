@@ -59,7 +59,7 @@ async def test_a_released_partition_commits_all_outcomes_although_they_need_seve
     lane = partition.lanes["k"]
     for text in [*map(str, range(MAX_BATCH)), "last"]:
         lane.add_outcome(entry=lane.entry._replace(state=Lines(lines=[text]).SerializeToString()))
-    service._hand_over([partition])
+    service._hand_over(partition)
     commit.release()
     assert await lines(node, "k", timeout_s=3) == ["last"]
 
@@ -195,7 +195,7 @@ async def test_a_released_partition_does_not_claim_an_event_that_was_trusted_lat
     loading = HeldCall(service._pages, "load", lambda wanted: isinstance(wanted, list))
     await note(await member(sim, "early", ahead_s=20), "k", "x")
     await loading.reached()
-    service._hand_over([partition])
+    service._hand_over(partition)
     loading.release()
     assert await lines(node, "k") == ["x"]
     assert not [entry for entry in sim.logs if entry["level"] == "error"]

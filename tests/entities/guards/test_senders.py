@@ -214,7 +214,7 @@ async def test_a_partition_that_is_released_while_its_replay_window_loads_skips_
     loading = HeldCall(service._store, "read", lambda keys: keys[0].startswith("seen"))
     await note(node, "k", "x")
     await loading.reached()
-    service._hand_over([partition := service.held[NUMBER]])
+    service._hand_over(partition := service.held[NUMBER])
     loading.release()
     await sim.sleep(0.01)
     assert partition not in service._pages._pages
