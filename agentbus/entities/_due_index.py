@@ -35,6 +35,10 @@ class DueIndex:
             if len(self._heap) > MAX_KEYS * 3 // 2:
                 self._compact()
 
+    def begin_loading(self) -> None:
+        """Expect a `merge` of each key in the bucket. The horizon returns if they do not all fit."""
+        self.horizon_s = inf
+
     def merge(self, key: str, due_s: float) -> None:
         """Add a time from the bucket, which may be outdated."""
         if due_s < self._due.get(key, inf):

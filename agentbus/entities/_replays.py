@@ -56,8 +56,9 @@ class ReplayPages:
         if event.opened is None:
             return None
         self._pages[partition].move_to_end(event.page)
-        page = self._changed.setdefault(partition, {})[event.page] = self._pages[partition][event.page]
-        partition.dirty = True
+        page = self._pages[partition][event.page]
+        self._changed.setdefault(partition, {})[event.page] = page
+        partition.mark_dirty()
         return replays().claim(page, event.opened, event.stored.subject, event.sequence, complete=complete)
 
     def changed(self, partition: Partition) -> int:
@@ -66,7 +67,8 @@ class ReplayPages:
 
     def take_changes(self, partition: Partition) -> list[Put]:
         """Return those writes, and evict pages that earlier commits have stored."""
-        changed, pages = self._changed.pop(partition, {}), self._pages.get(partition, OrderedDict[str, "Page"]())
+        changed = self._changed.pop(partition, {})
+        pages = self._pages.get(partition, OrderedDict[str, "Page"]())
         while len(pages) > CACHED_PAGES and not self._loading and next(iter(pages)) not in changed:
             pages.popitem(last=False)
         return [Put(f"seen.{partition.number}.{name}", page.to_bytes(), ttl_s=SEEN_S) for name, page in changed.items()]

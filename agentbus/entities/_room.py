@@ -27,12 +27,14 @@ class BucketRoom:
     Attributes:
         checking: The number of results that wait for a read of the bucket's size.
         waiting: The new entry of each lane whose result has no room, and the function that applies the result.
+        waiting_bytes: The size of those entries.
     """
 
     def __init__(self, store: EntityStore) -> None:
         self._store = store
         self._wanted = asyncio.Event()
         self.checking = 0
+        self.waiting_bytes = 0
         self.waiting: dict[Lane, tuple[KeyEntry, Callable[[], None]]] = {}
 
     async def take(self, lane: Lane, entry: KeyEntry, now_s: float, *, borrow: bool = False) -> bool:
@@ -47,7 +49,7 @@ class BucketRoom:
         finally:
             self.checking -= 1
         if fits:
-            self._store.granted_bytes += growth
+            self._store.note_granted(growth)
             return True
         self._store.note_no_room()
         return False
@@ -55,18 +57,19 @@ class BucketRoom:
     def wait(self, lane: Lane, entry: KeyEntry, apply: Callable[[], None]) -> None:
         """Call `apply` when the lane's new entry fits."""
         self.waiting[lane] = entry, apply
-        lane.partition.entry_bytes += entry.size
+        self.waiting_bytes += entry.size
         self._wanted.set()
 
     def forget(self, partition: Partition) -> None:
         """Drop the results of a partition that is no longer active. Its next holder runs their handlers again."""
         for lane in partition.lanes.values():
-            self.waiting.pop(lane, None)
+            if lane in self.waiting:
+                self.discard(lane)
 
     def discard(self, lane: Lane) -> None:
         """Drop a lane's waiting result."""
         entry, _ = self.waiting.pop(lane)
-        lane.partition.entry_bytes -= entry.size
+        self.waiting_bytes -= entry.size
 
     async def try_apply(self, lane: Lane, now_s: float, *, borrow: bool = False) -> None:
         """Apply a lane's waiting result if it has one, and the result fits."""

@@ -52,8 +52,13 @@ class RequestRouter:
         tasks: OwnedTasks,
         refusal: Callable[[], Exception | None],
     ) -> None:
-        self._host, self._bus, self._view, self._intake = host, host.port.bus, view, intake
-        self._held, self._tasks, self._refusal = held, tasks, refusal
+        self._host = host
+        self._bus = host.port.bus
+        self._view = view
+        self._intake = intake
+        self._held = held
+        self._tasks = tasks
+        self._refusal = refusal
         self.workers = {
             full_name(each.spec.type): each for each in host.workers.values() if isinstance(each, KeyedRequestWorker)
         }
@@ -100,19 +105,21 @@ class RequestRouter:
         else:
             self._waiting[request] = None
 
-    def retry_waiting(self) -> None:
+    def retry_waiting(self, *, leaving: bool) -> None:
         """Route the requests that have no holder again."""
-        waiting, self._waiting = self._waiting, {}
+        self.leaving = leaving
+        waiting = self._waiting
+        self._waiting = {}
         for request in waiting:
             self._route(request)
 
     def take_back(self, partition: Partition) -> None:
         """Withdraw the requests that have not started from a partition that is no longer active."""
-        for lane in partition.lanes.values():
-            self._waiting |= dict.fromkeys(lane.requests)
-            lane.requests.clear()
-        for request in [request for request, its in self._intake.waiting.items() if its is partition]:
-            del self._intake.waiting[request]
+        queued = [request for lane in partition.lanes.values() for request in lane.requests]
+        for request in queued:
+            partition.lanes[request.key].remove_request(request)
+        for request in (*queued, *self._intake.requests_for(partition)):
+            self._intake.withdraw(request)
             self._waiting[request] = None
 
     def expire(self) -> None:
@@ -133,33 +140,38 @@ class RequestRouter:
     def _blocked(self, key: str) -> DeadlineExceeded | None:
         """Return the error for a request whose key is waiting for a retry."""
         partition = self._held.get(partition_of(key))
-        if not partition or not (lane := partition.lanes.get(key)) or not lane.attempts or lane.running:
+        if not partition or not (lane := partition.lanes.get(key)) or not lane.history.begun or lane.history.running:
             return None
         return DeadlineExceeded(
             f"the request did not run, because key {key!r} of {self._host.name!r} is blocked by an event or a reminder "
-            f"that has failed {lane.attempts.begun} times. The log of node {self._host.node!r} shows the error."
+            f"that has failed {lane.history.begun} times. The log of node {self._host.node!r} shows the error."
         )
 
     def withdraw(self, request: KeyedRequest) -> None:
         """Remove a request from the queue in which it waits."""
         self._waiting.pop(request, None)
-        self._intake.waiting.pop(request, None)
+        self._intake.withdraw(request)
         partition = self._held.get(partition_of(request.key))
         if partition and (lane := partition.lanes.get(request.key)) and request in lane.requests:
-            lane.requests.remove(request)
+            lane.remove_request(request)
 
     def _pass_on(self, request: KeyedRequest) -> None:
         request.worker.counters.received -= 1  # The holder counts it.
         request.worker.close(request)
 
     def _forward(self, request: KeyedRequest, epoch: int) -> None:
-        inbound, port = request.inbound, self._host.port
+        inbound = request.inbound
+        port = self._host.port
         wire = ForwardedRequest(frame=encode_frame(inbound.frame), subject=inbound.subject, reply=inbound.reply)
-        wire.foreign, wire.waited_s = inbound.foreign, self._bus.loop.time() - inbound.received_s
+        wire.foreign = inbound.foreign
+        wire.waited_s = self._bus.loop.time() - inbound.received_s
         if (opened := inbound.opened) is not None:
             signer = wire.signer
-            signer.key, signer.role, signer.node = opened.key, opened.role, opened.node
-            signer.number, signer.issued_us = opened.number, opened.issued_us
+            signer.key = opened.key
+            signer.role = opened.role
+            signer.node = opened.node
+            signer.number = opened.number
+            signer.issued_us = opened.issued_us
 
         def undelivered() -> None:
             self._view.probe_failed(epoch)

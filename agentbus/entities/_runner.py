@@ -23,7 +23,8 @@ from ._machine import Lane
 from ._service import EntityService
 from ._workers import KeyedEventWorker, KeyedRequest, KeyedRequestWorker
 
-HUNG_KEYS, HUNG_S = 3, 5.0
+HUNG_KEYS = 3
+HUNG_S = 5.0
 """If this many keys wait this long, and their behaviors no longer succeed, the instance is broken and not a key."""
 
 
@@ -32,7 +33,10 @@ class EntityRunner(AgentRunner):
 
     _service: EntityService | None = None
     _live_events: tuple[Subscription, ...] = ()
-    _quarantined = _has_run = _listening = _unfit = False
+    _quarantined = False
+    _has_run = False
+    _listening = False
+    _unfit = False
     _work = WorkKind.ALL
 
     @property
@@ -100,7 +104,8 @@ class EntityRunner(AgentRunner):
                 subscription.unsubscribe()
             self.log.warning("an entity ignores live events", type=kind, remedy="publish them with durable=True")
 
-        kind, topic = full_name(spec.type), expand_topic(spec.topic, node=self.node, agent=self.name)
+        kind = full_name(spec.type)
+        topic = expand_topic(spec.topic, node=self.node, agent=self.name)
         subscriptions = [
             self.port.bus.transport.subscribe(each, warn) for each in self._node.subjects.events(kind, topic)
         ]
@@ -142,10 +147,11 @@ class EntityRunner(AgentRunner):
         return sum(run.handled_before == run.source.counters.handled for run in long) >= HUNG_KEYS
 
     def _lane_of(self, run: RunningHandler) -> Lane | None:
-        return self.service.scheduler.lanes.get(run.task)
+        return self.service.scheduler.tasks.lane_of(run.task)
 
     def is_blocked_by(self, run: RunningHandler) -> bool:
-        lane, worker = self._lane_of(run), run.source
+        lane = self._lane_of(run)
+        worker = run.source
         if lane is None or lane.entry is None or not isinstance(worker, BehaviorWorker):
             return super().is_blocked_by(run)
         due = sum(each.due_s <= self.port.bus.clock_us() / 1e6 for each in lane.entry.reminders)
@@ -155,13 +161,13 @@ class EntityRunner(AgentRunner):
     async def was_cancelled(self, run: RunningHandler) -> bool:
         if (lane := self._lane_of(run)) is None:
             return await super().was_cancelled(run)
-        return lane.attempts is not None and lane.attempts.cancelled
+        return lane.history.attempts is not None and lane.history.attempts.cancelled
 
     async def prepare_cancel(self, run: RunningHandler, *, charged: bool) -> None:
         if not isinstance(run.source, KeyedEventWorker):
             await super().prepare_cancel(run, charged=charged)
         else:
-            self.service.scheduler.healed[run.task] = charged
+            self.service.scheduler.tasks.expect_healing(run.task, charged=charged)
 
     def begin_stop(self) -> None:
         super().begin_stop()

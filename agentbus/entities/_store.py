@@ -50,19 +50,23 @@ class EntityStore:
         errors: The last error of each activity that is failing.
         full_s: The loop time at which the bucket last refused a write because it was full.
         no_room_s: The loop time at which the result of a handler last found no room outside the reserve.
-        granted_bytes: The room that `BucketRoom` has granted since the last commit began.
     """
 
     def __init__(self, host: AgentView, streams: DurableStreams) -> None:
-        self._host, self._bus, self.streams = host, host.port.bus, streams
+        self._host = host
+        self._bus = host.port.bus
+        self.streams = streams
         self.transport = self._bus.transport
         name = f"{self._bus.subjects.realm}_{bucket_name(host.name)}"
         self.bucket = BucketStream(self.transport, name, STORAGE_S, partial(secrets.token_hex, 8))
-        self._marker_stream = self._marker_prefix = ""
+        self._marker_stream = ""
+        self._marker_prefix = ""
         self._outage = OutageLog(host.log, "an entity cannot use its storage")
         self.errors: dict[object, str] = {}
-        self.full_s = self.no_room_s = self._warned_s = -inf
-        self.granted_bytes = 0
+        self.full_s = -inf
+        self.no_room_s = -inf
+        self._warned_s = -inf
+        self._granted_bytes = 0  # the room of the outcomes that no commit has taken yet
 
     async def open(self, max_bytes: int) -> None:
         """Create the bucket, and prepare the log. Raises the errors of `Bucket.open`."""
@@ -77,7 +81,8 @@ class EntityStore:
                 raise Unauthorized(f"its bucket does not exist{site and f' at {site!r}'}") from None
         if self.streams.place is not None:
             await self._check_home(site)
-        name, realm = bucket_name(self._host.name), self._bus.subjects.realm
+        name = bucket_name(self._host.name)
+        realm = self._bus.subjects.realm
         await Bucket.open(
             self.transport, name, realm=realm, max_bytes=max_bytes, replicas=self.streams.replicas, site=site
         )
@@ -91,7 +96,8 @@ class EntityStore:
         with suppress(StorageFailed):
             if await self.transport.last(self.bucket.name, self.bucket.subject(TYPES_KEY)):
                 return
-        bucket, key = await open_election_bucket(Context(self._host)), f"{self._host.name}.site"
+        bucket = await open_election_bucket(Context(self._host))
+        key = f"{self._host.name}.site"
         with suppress(Conflict):
             await bucket.create(key, site.encode())
         if (home := await get_confirmed(bucket, key)) and home.value != site.encode():
@@ -138,6 +144,16 @@ class EntityStore:
         except StorageFull:
             raise self.note_full() from None
 
+    def note_granted(self, size: int) -> None:
+        """Record that an outcome has taken room in the bucket."""
+        self._granted_bytes += size
+
+    def take_granted(self, *, keep: int) -> int:
+        """Return the granted bytes beyond `keep`. The caller releases them after its commit."""
+        taken = max(0, self._granted_bytes - keep)
+        self._granted_bytes -= taken
+        return taken
+
     def note_full(self) -> StorageFull:
         """Record that the bucket has refused a write, and return `full_error`."""
         self.full_s = asyncio.get_running_loop().time()
@@ -145,7 +161,8 @@ class EntityStore:
 
     def note_no_room(self) -> None:
         """Record that the result of a handler does not fit, and log the start of each shortage."""
-        before_s, self.no_room_s = self.no_room_s, self.bucket.now()
+        before_s = self.no_room_s
+        self.no_room_s = self.bucket.now()
         if self.no_room_s - before_s >= WARN_EVERY_S:
             self._host.log.error("the bucket of an entity is full", error=str(self.full_error()))
 
@@ -185,7 +202,8 @@ class EntityStore:
 
 def seal_events(port: Port, events: Iterable[tuple[str, bytes]]) -> list[bytes]:
     """Number and sign durable events, each given as its subject and a frame that any node may have serialized."""
-    bus, guard = port.bus, port.bus.guard
+    bus = port.bus
+    guard = port.bus.guard
     frames: list[tuple[bytes, str, str]] = []
     for subject, serialized in events:
         frame = decode_frame(serialized)

@@ -9,7 +9,7 @@ import pytest
 PACKAGE = Path(__file__).parents[2] / "agentbus"
 EXCEPTIONS = [  # one entry for each call
     "_concurrency/_tasks.py",  # `spawn` itself
-    "entities/_scheduler.py",  # One task for each message. Its own callback reports to supervision.
+    "entities/_lane_tasks.py",  # One task for each message. Its own callback reports to supervision.
     "runtime/_behaviors/_behavior_worker.py",  # The hot path of messages. Its own callback reports to supervision.
     "testing/_simulation.py",  # The loop is not running yet, and `run` raises the scenario's error.
 ]

@@ -7,7 +7,7 @@ import pytest
 from agentbus import Agent, Busy, HandlerFailed, Refused, middleware, on, rpc
 from agentbus._inspection._entity_problems import _of_entity
 from agentbus._lowlevel.frames import UserSpeaker
-from agentbus.entities import _due_index, _follower, _machine, reminder
+from agentbus.entities import _due_index, _entry_cache, _follower, _machine, reminder
 from agentbus.entities._codec import DUE, DeleteEntityKey, EntityKeyDeleted
 from agentbus.entities._model import due_key, entry_key
 from agentbus.errors import ConfigurationError, PayloadTooLarge, SchemaMismatch
@@ -93,7 +93,7 @@ async def test_reminders_keep_their_place_after_an_outage(sim):
 @simulated
 async def test_more_reminders_than_fit_into_memory_all_run_on_time(sim, monkeypatch):
     monkeypatch.setattr(_due_index, "MAX_KEYS", 2)
-    monkeypatch.setattr(_machine, "CACHED_KEYS", 1)
+    monkeypatch.setattr(_entry_cache, "CACHED_KEYS", 1)
     node = await sim.node("a", agents=[Journal()])
     for number in range(200):
         await note(node, f"k{number}", "x", remind_s=10 + number % 2 * 20)

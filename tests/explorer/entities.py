@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from agentbus import AgentBusError, Message, on, rpc
-from agentbus.entities import Entity, _intake, _machine, _scheduler, reminder
+from agentbus.entities import Entity, _entry_cache, _intake, _machine, _scheduler, reminder
 from agentbus.errors import Busy, DeadlineExceeded, NoResponders
 
 from .application import KEYS, Application, Ask, Call, Hooked, Lines, Post, label
@@ -93,7 +93,7 @@ class Entities(Application):
         with pytest.MonkeyPatch.context() as patch:
             if self.sim.rng.random() < 0.5:  # Tiny buffers let a few events reach the code for overload.
                 patch.setattr(_machine, "READ_AHEAD_BYTES", 1000)
-                patch.setattr(_machine, "CACHED_KEYS", 1)
+                patch.setattr(_entry_cache, "CACHED_KEYS", 1)
                 patch.setattr(_intake, "CHUNK", 2)
                 patch.setattr(_scheduler, "MAX_LOADING", 1)
                 patch.setattr(_scheduler, "MAX_UNCOMMITTED", 1)

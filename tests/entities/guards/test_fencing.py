@@ -167,7 +167,7 @@ async def test_a_handler_that_swallows_its_cancellation_leaves_nothing_behind(si
     with pytest.raises(DeadlineExceeded):
         await lines(node, NEIGHBOR)
     await sim.sleep(0.5)
-    assert not service.scheduler.tasks
+    assert not service.scheduler.tasks.running
     assert not service.router.workers["journal.Read"].open
     sending.cancel()
 
@@ -177,7 +177,7 @@ async def test_a_handler_that_swallows_its_cancellation_leaves_nothing_behind(si
 async def test_a_key_is_recorded_before_its_handler_starts_after_a_crash(sim, crashes, stored_attempts):
     node, service = await start(sim, agent := Watched())
     service.held[NUMBER].recovering = True
-    service.held[NUMBER].lane("k").crashes = crashes
+    service.held[NUMBER].lane("k").history.crashes = crashes
     commit = HeldCall(service._store, "write", after=True)
     await note(node, "k", "x")
     await sim.sleep(0.1)

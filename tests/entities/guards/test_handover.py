@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from agentbus import on, rpc
-from agentbus.entities import _machine
+from agentbus.entities import _entry_cache, _machine
 from agentbus.entities._codec import EntityPartition, EntityTypes
 from agentbus.entities._model import record_key
 from agentbus.entities._placement import RunningCopy
@@ -202,7 +202,7 @@ async def test_a_key_does_not_run_far_ahead_of_its_commits(sim, monkeypatch):
 
 @simulated
 async def test_a_key_with_uncommitted_changes_is_not_loaded_from_the_bucket_again(sim, monkeypatch):
-    monkeypatch.setattr(_machine, "CACHED_KEYS", 0)
+    monkeypatch.setattr(_entry_cache, "CACHED_KEYS", 0)
     node, service = await start(sim)
     commit = HeldCall(service._store, "write", changes_a_key)
     for text in "xy":
@@ -223,7 +223,7 @@ async def test_a_result_without_room_waits_until_its_partition_is_lost(sim):
             await lines(node, key, text)
     assert await lines(node, NEIGHBOR) == []
     service._drop_all()
-    assert not service.scheduler.bucket_room.waiting
+    assert not service.transactions.bucket_room.waiting
 
 
 @simulated

@@ -5,12 +5,13 @@ from math import inf
 import pytest
 
 from agentbus.entities import _due_index
-from agentbus.entities._codec import EntityPartition, decode_record, encode_record
+from agentbus.entities._codec import EntityPartition
 from agentbus.entities._cycles import WaitEdge, cycle_broken_by
 from agentbus.entities._events import CommittedJob, LogEvent, _select_returned_key, letter_headers
 from agentbus.entities._handover import PartitionState
 from agentbus.entities._machine import MAX_LANES, MAX_UNVERIFIED, READ_AHEAD_BYTES, BatchRoom, Partition
 from agentbus.entities._model import ABSENT, NO_KEY, KeyEntry, OutgoingEvent, Reminder, checked_key
+from agentbus.entities._records import decode_record, encode_record
 from agentbus.entities._workers import KeyedRequest
 from agentbus.errors import SchemaMismatch
 from agentbus.messaging._durable._retry_policy import Attempts
@@ -57,7 +58,7 @@ def test_a_reminder_waits_for_spilled_events():
 def test_a_reminder_that_has_started_is_retried_before_an_earlier_event():
     lane = lane_with(2, entry=WITH_BELL)
     assert lane.next_work() == event(2)
-    lane.attempts = Attempts(1, 1)
+    lane.history.attempts = Attempts(1, 1)
     assert lane.next_work() == BELL
 
 
@@ -75,9 +76,9 @@ def test_a_key_stays_suspect_until_the_events_from_before_the_crash_are_handled(
     lane = taken_over(lane_with(1, 2), crashed=True)
     lane.refill([event(1), event(2)], 2)
     lane.finish(1)
-    assert lane.crashes == 1
+    assert lane.history.crashes == 1
     lane.finish(2)
-    assert lane.crashes == 0
+    assert lane.history.crashes == 0
 
 
 @pytest.mark.parametrize(
@@ -85,18 +86,18 @@ def test_a_key_stays_suspect_until_the_events_from_before_the_crash_are_handled(
 )
 def test_a_crash_counts_only_against_a_running_attempt(running, crashed, expected):
     lane = lane_with(1)
-    lane.attempts, lane.attempted, lane.running = Attempts(2, 2), 1, running
+    lane.history.attempts, lane.history.sequence, lane.history.running = Attempts(2, 2), 1, running
     lane = taken_over(lane, crashed=crashed)
-    assert (lane.crashes, lane.running) == expected
-    assert lane.attempts == Attempts(2, 2)
+    assert (lane.history.crashes, lane.history.running) == expected
+    assert lane.history.attempts == Attempts(2, 2)
 
 
 def test_a_record_lists_an_uncommitted_event_without_the_attempts_of_the_next_event():
     lane = lane_with(1, 2)
     lane.finish(1)
     lane.add_outcome(1)
-    lane.attempts, lane.attempted = Attempts(1, 1), 2
-    assert (taken_over(lane).first, taken_over(lane).attempts) == (1, None)
+    lane.history.attempts, lane.history.sequence = Attempts(1, 1), 2
+    assert (taken_over(lane).first, taken_over(lane).history.attempts) == (1, None)
 
 
 def test_a_record_lists_only_the_unverified_events_that_are_unfinished():
@@ -109,7 +110,7 @@ def test_a_record_lists_only_the_unverified_events_that_are_unfinished():
 def test_a_record_lists_a_key_whose_only_work_is_a_reminder(name, value):
     lane = lane_with()
     assert not list(lane.partition.open_keys())
-    setattr(lane, name, value)
+    setattr(lane if name == "entry" else lane.history, name, value)
     assert taken_over(lane).key == "k"
 
 
@@ -143,9 +144,9 @@ def test_a_commit_leaves_the_outcomes_that_do_not_fit(limit):
 
 def test_a_rewind_forgets_everything_about_the_lost_events():
     lane = taken_over(lane_with(7))
-    lane.attempts, lane.attempted, lane.unverified = Attempts(1, 1), 7, {7}
+    lane.history.attempts, lane.history.sequence, lane.unverified = Attempts(1, 1), 7, {7}
     lane.partition.rewind(6)
-    assert (lane.partition.position, lane.first, lane.attempts, lane.unverified) == (6, 0, None, set())
+    assert (lane.partition.position, lane.first, lane.history.attempts, lane.unverified) == (6, 0, None, set())
 
 
 def test_the_due_index_does_not_mark_a_lane_that_is_already_open():

@@ -8,8 +8,8 @@ import pytest
 from agentbus.entities._codec import DUE
 from agentbus.entities._commits import MAX_BATCH
 from agentbus.entities._intake import LogEnd
+from agentbus.entities._loading import load_index
 from agentbus.entities._model import due_key
-from agentbus.entities._scheduler import _attempts_at
 from agentbus.messaging._durable._retry_policy import Attempts, RetryPolicy
 from agentbus.messaging._encoding._inbound_message import Inbound
 from agentbus.storage import Delete, Put
@@ -24,11 +24,11 @@ from .test_machine import lane_with
 
 def test_the_attempts_of_a_key_count_only_for_their_event():
     lane, policy = lane_with(1), RetryPolicy(3, exact=False)
-    lane.attempts, lane.attempted = Attempts(2, 2), 1
-    assert _attempts_at(lane, 2, policy) == Attempts()
-    assert _attempts_at(lane, 1, policy) == Attempts(2, 2)
-    lane.running = True
-    assert _attempts_at(lane, 1, RetryPolicy(3, exact=True)) == Attempts(2, 2)
+    lane.history.attempts, lane.history.sequence = Attempts(2, 2), 1
+    assert lane.history.before(2, policy) == Attempts()
+    assert lane.history.before(1, policy) == Attempts(2, 2)
+    lane.history.running = True
+    assert lane.history.before(1, RetryPolicy(3, exact=True)) == Attempts(2, 2)
 
 
 @simulated
@@ -43,8 +43,8 @@ async def test_an_attempt_that_healing_excuses_is_repeated_even_if_a_library_rep
     node, service = await start(sim, Wrapping())
     await note(node, "k", "slow")
     await sim.sleep(0.1)
-    (task,) = service.scheduler.lanes
-    service.scheduler.healed[task] = False
+    (task,) = service.scheduler.tasks.running.values()
+    service.scheduler.tasks.expect_healing(task, charged=False)
     task.cancel()
     assert await lines(node, "k") == ["slow"]
 
@@ -82,9 +82,9 @@ async def test_loading_the_index_skips_damaged_entries_and_those_of_other_partit
     due_s = service._intake.time_s + 60
     await service._store.write([Put(due_key("k"), DUE.pack(due_s)), Put(due_key(NEIGHBOR), b"damaged")])
     others = {str(number): each for number, each in service.held.items() if number != NUMBER}
-    await service._intake._load_index(others)
+    await load_index(service._store, others, service._intake.advance)
     assert service.held[NUMBER].due.next_s == inf
-    await service._intake._load_index({str(NUMBER): service.held[NUMBER]})
+    await load_index(service._store, {str(NUMBER): service.held[NUMBER]}, service._intake.advance)
     assert service.held[NUMBER].due.next_s == due_s
 
 
@@ -106,7 +106,7 @@ async def test_a_request_keeps_its_place_when_another_partition_leaves_and_is_an
     worker.take_in(Inbound(frame_of(Read(key="k"), "client"), "a.to.journal", "answers", node.bus.loop.time()))
     (request,) = worker.open
     service.router.take_back(service.held[NUMBER ^ 1])
-    assert request in service._intake.waiting
+    assert request in service._intake.requests_for(service.held[NUMBER])
     await sim.sleep(0.1)
     worker.close(request, Lines())
     await sim.sleep(0.1)

@@ -147,7 +147,7 @@ async def test_a_refused_event_of_the_wrong_form_reaches_no_key(sim):
     assert unverified_frame(b"xx" + body[2:]) is None
     for number, wrong in enumerate([body, body[:20]]):
         await node.transport.store(node.subjects.durable("journal.Note"), wrong, message_id=str(number))
-        event = await node.cells["journal"].service.scheduler._decoder.decode(await newest(node, "Note"))
+        event = await node.cells["journal"].service._decoder.decode(await newest(node, "Note"))
         assert list(event.targets) == [NO_KEY]
 
 
@@ -228,7 +228,7 @@ async def test_a_replay_window_stays_in_memory_while_another_is_loading(sim, mon
     await lines(node, "k")
     service = node.cells["journal"].service
     pages, partition = service._pages, service.held[NUMBER]
-    event = await service.scheduler._decoder.decode(await newest(node, "Note"))
+    event = await service._decoder.decode(await newest(node, "Note"))
     loading = HeldCall(service._store, "read", lambda keys: keys[0].startswith("seen"))
     await node.publish(Cancel(key="other"), durable=True)
     await loading.reached()

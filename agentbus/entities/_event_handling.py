@@ -1,0 +1,83 @@
+"""Decides whether an event or a reminder may reach its handlers, or must be skipped, postponed or given up."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from ..agents._agent_and_node_views import AgentView
+from ..errors import NotYetTrusted, SchemaMismatch
+from ..messaging._encoding._inbound_message import Inbound
+from ..messaging._encoding._serialization import decode_frame
+from ..transports._interface import Repeated
+from ._dead_letters import KeyDeadLetters, reminder_job
+from ._events import EventDecoder, LogEvent
+from ._machine import Lane
+from ._model import NO_KEY, Reminder
+from ._replays import ReplayPages
+from ._retries import AttemptRunner
+from ._store import EntityStore
+from ._workers import KeyedEventWorker
+
+
+class EventHandling:
+    """Checks the events and the reminders of one copy. Each method runs as the task of a lane."""
+
+    def __init__(
+        self,
+        host: AgentView,
+        store: EntityStore,
+        decoder: EventDecoder,
+        pages: ReplayPages,
+        attempts: AttemptRunner,
+        letters: KeyDeadLetters,
+    ) -> None:
+        self._bus = host.port.bus
+        self._store = store
+        self._decoder = decoder
+        self._pages = pages
+        self._attempts = attempts
+        self._letters = letters
+
+    async def handle(self, lane: Lane, event: LogEvent) -> None:
+        """Handle the lane's first event."""
+        workers = event.targets[lane.key]
+        if isinstance(event.error, NotYetTrusted):
+            event = await self._store.persist(partial(self._decoder.decode, event.stored))
+        error = event.error
+        if error is None and event.sequence in lane.unverified:
+            await self._pages.load([(lane.partition, event)])
+            if not lane.partition.active:
+                return
+            # The claim stays open if other keys have yet to check the same event.
+            error = self._pages.claim(lane.partition, event, complete=len(event.targets) == 1)
+            if error is None:
+                lane.mark_verified(event.sequence)
+        if isinstance(error, Repeated):
+            self._letters.skip(lane, event)
+            # A copy that has lost the partition finds the replay windows of its successor, and must report nothing.
+            lane.add_outcome(then=lambda lost, why=error: None if lost else self._bus.refuse(event.job.subject, why))
+        elif isinstance(error, NotYetTrusted):
+            await self._attempts.postpone(lane, event, workers[0], error)
+        elif error := error or (event.key_error if lane.key == NO_KEY else None):
+            workers[0].counters.received += 1
+            workers[0].malformed(str(error))
+            await self._letters.give_up(lane, event, workers[0], error)
+        else:
+            assert event.inbound is not None
+            await self._attempts.run(lane, event, workers, event.inbound)
+
+    async def remind(self, lane: Lane, reminder: Reminder, worker: KeyedEventWorker | None) -> None:
+        """Handle the lane's earliest reminder."""
+        frame = decode_frame(reminder.frame)
+        if worker is None:
+            await self._letters.give_up(
+                lane, reminder, None, SchemaMismatch(f"the entity has no @reminder for {frame.type}")
+            )
+            return
+        job = reminder_job(self._bus.subjects, lane.key, reminder)
+        # The job's subject has the key in base64, so `agentbus why` gets a description instead.
+        activity = f"sets the reminder {reminder.name!r} of key {lane.key!r}: {frame.type}"
+        self._bus.causes.sent(f"{self._bus.subjects.realm}.does.{activity}", frame)
+        await self._attempts.run(
+            lane, reminder, [worker], Inbound(frame, job.subject, "", self._bus.loop.time(), job=job)
+        )

@@ -1,0 +1,92 @@
+"""Gives each working lane one task, and delays the lane after a failure."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from .._concurrency._tasks import cancel
+from ..runtime._behaviors._behavior_worker import BehaviorWorker
+from ._machine import Lane, Partition
+
+UNEXPECTED_ERROR_S = 1.0
+"""The delay after an error that was raised outside a handler."""
+
+
+class LaneTasks:
+    """Ensures that a key runs one handler at a time: a lane has either a task, or a retry timer, or neither.
+
+    Args:
+        ended: Called when a lane's task has ended in any way.
+        ready: Called when the lane may start its next task.
+
+    Attributes:
+        running: The task of each working lane. Cancelling it rolls its handler back, and counts an attempt.
+    """
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, ended: Callable[[Lane], None], ready: Callable[[Lane], None]
+    ) -> None:
+        self._loop = loop
+        self._ended = ended
+        self._ready = ready
+        self.running: dict[Lane, asyncio.Task[None]] = {}
+        self._lanes: dict[asyncio.Task[None], Lane] = {}  # the inverse of `running`
+        self._delays_s: dict[Lane, float] = {}  # Each becomes a timer when its lane's task ends.
+        self._timers: dict[Lane, asyncio.TimerHandle] = {}
+        self._healed = WeakKeyDictionary[asyncio.Task[None], bool]()
+
+    def is_busy(self, lane: Lane) -> bool:
+        """Return whether a lane is working, or is waiting for a retry."""
+        return lane in self.running or lane in self._timers
+
+    def lane_of(self, task: asyncio.Task[None]) -> Lane | None:
+        """Return the lane for which a task is working."""
+        return self._lanes.get(task)
+
+    def start(self, lane: Lane, worker: BehaviorWorker, work: Coroutine[Any, Any, None]) -> None:
+        """Run the next work of a lane that is not busy, as a task of `worker`."""
+        task = self._loop.create_task(work, name=worker.spec.name, context=worker.contexts.fresh())
+        self.running[lane] = task
+        self._lanes[task] = lane
+        worker.tasks[task] = None
+        if not worker.sampled:
+            worker.start_sampling()
+        task.add_done_callback(partial(self._task_done, lane, worker))
+
+    def retry_after(self, lane: Lane, delay_s: float) -> None:
+        """Delay a lane once its task has ended. A timer that started now could fire while the task still runs."""
+        self._delays_s[lane] = delay_s
+
+    def interrupt(self, partition: Partition) -> None:
+        """Cancel the tasks and the retries of a partition."""
+        for lane in partition.lanes.values():
+            cancel(self.running.get(lane), self._timers.pop(lane, None))
+
+    def expect_healing(self, task: asyncio.Task[None], *, charged: bool) -> None:
+        """Note that healing is about to cancel a task, and whether that counts as an attempt."""
+        self._healed[task] = charged
+
+    def charged_by_healing(self, lane: Lane) -> bool | None:
+        """Return what `expect_healing` has noted for a lane's task, or None."""
+        return self._healed.get(self.running[lane])
+
+    def _task_done(self, lane: Lane, worker: BehaviorWorker, task: asyncio.Task[None]) -> None:
+        del self.running[lane], self._lanes[task], worker.tasks[task]
+        self._ended(lane)
+        delay_s = self._delays_s.pop(lane, None)
+        if not task.cancelled() and isinstance(error := task.exception(), Exception):
+            delay_s = UNEXPECTED_ERROR_S
+            worker.failed(error)
+        if delay_s is None:
+            self._ready(lane)
+        elif lane.partition.active:
+            lane.partition.mark_dirty()  # The record shows the failure to operators and to the next holder.
+            self._timers[lane] = self._loop.call_later(delay_s, self._retry, lane)
+
+    def _retry(self, lane: Lane) -> None:
+        del self._timers[lane]
+        self._ready(lane)

@@ -1,0 +1,62 @@
+"""Converts a partition to and from its record, which is all that one holder passes on to the next."""
+
+from __future__ import annotations
+
+from ..messaging._durable._retry_policy import Attempts
+from ._attempts import AttemptHistory
+from ._codec import EntityOpenKey, EntityPartition
+from ._machine import CommitFence, Partition
+from ._model import OutgoingEvent
+
+
+def encode_record(partition: Partition, holder: EntityPartition) -> bytes:
+    """Serialize a partition as it is without its waiting outcomes. `holder` has the fields that describe this copy."""
+    wire = EntityPartition(
+        position=partition.position, time_s=partition.time_s, commit=partition.commit, restores=partition.restores
+    )
+    wire.MergeFrom(holder)
+    if partition.gives_up:
+        wire.holder = ""
+    for lane, first, attempts in partition.open_keys():
+        added = wire.open.add(key=lane.key, first=first, last=lane.last, crashes=lane.history.crashes)
+        if lane.unverified:
+            added.unverified.extend(sorted(lane.unverified))
+        if attempts is not None:
+            added.attempted = lane.history.sequence
+            added.running = lane.history.running
+            added.cancelled = attempts.cancelled
+            added.attempts = attempts.begun
+            added.charged = attempts.charged
+            added.first_attempt_s = attempts.first_s
+    for subject, frame in partition.outbox:
+        wire.outbox.add(subject=subject, frame=frame)
+    return wire.SerializeToString()
+
+
+def decode_record(number: int, wire: EntityPartition, revision: int = 0, *, crashed: bool) -> Partition:
+    """Build a partition for its next holder. If the last holder has `crashed`, its running attempts count."""
+    partition = Partition(
+        number,
+        position=wire.position,
+        checked=wire.position,
+        time_s=wire.time_s,
+        commit=wire.commit,
+        outbox=[OutgoingEvent(each.subject, each.frame) for each in wire.outbox],
+        restores=tuple(wire.restores),
+        fence=CommitFence(revision=revision),
+        recovering=crashed,
+    )
+    for each in wire.open:
+        partition.lane(each.key).inherit(each.first, each.last, each.unverified, _history_of(each, crashed=crashed))
+    return partition
+
+
+def _history_of(key: EntityOpenKey, *, crashed: bool) -> AttemptHistory:
+    suspect = crashed and (key.running or not key.attempts)  # A key that waited for a retry has caused nothing.
+    return AttemptHistory(
+        attempts=Attempts(key.attempts, key.charged, key.first_attempt_s, key.cancelled) if key.attempts else None,
+        sequence=key.attempted,
+        running=key.running and not crashed,
+        crashes=key.crashes + suspect,
+        suspect_until=key.last,
+    )
