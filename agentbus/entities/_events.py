@@ -27,7 +27,8 @@ from ..transports._stream_specs import MESSAGE_ID
 from ._model import NO_KEY
 from ._workers import KeyedEventWorker
 
-KEY_HEADER, OTHER_KEYS_HEADER = "Agentbus-Entity-Key", "Agentbus-Entity-Other-Keys"
+KEY_HEADER = "Agentbus-Entity-Key"
+OTHER_KEYS_HEADER = "Agentbus-Entity-Other-Keys"
 EVENT_BYTES = 1500
 """The memory of a decoded event without its payload."""
 
@@ -54,7 +55,9 @@ class CommittedJob:
     def retry(self, delay_s: float = 0.0) -> None:
         """Do nothing."""
 
-    ack = discard = progress = retry
+    ack = retry
+    discard = retry
+    progress = retry
 
 
 @dataclass(slots=True)
@@ -92,7 +95,8 @@ class EventDecoder:
     """
 
     def __init__(self, host: AgentView, streams: DurableStreams, workers: Sequence[KeyedEventWorker]) -> None:
-        self._bus, self._streams = host.port.bus, streams
+        self._bus = host.port.bus
+        self._streams = streams
         self._by_type: dict[str, list[KeyedEventWorker]] = {}
         for worker in workers:
             if not worker.is_reminder:
@@ -120,7 +124,8 @@ class EventDecoder:
         try:
             inbound = self._open(event, kind)
             if inbound.opened is not None:
-                event.opened, event.page = inbound.opened, replays().page_name(inbound.opened, stored.subject)
+                event.opened = inbound.opened
+                event.page = replays().page_name(inbound.opened, stored.subject)
             if returned:
                 event.returned = True
                 kind = full_name(returned.spec.type)
@@ -128,11 +133,13 @@ class EventDecoder:
                 inbound = self._open(event, kind)
             if inbound.frame.type == LARGE_TYPE and self._bus.arrivals is not None:
                 inbound = await self._bus.arrivals.stored(inbound, kind)
-                event.job, event.size = inbound.job or job, event.size + len(inbound.frame.payloads[0])
+                event.job = inbound.job or job
+                event.size = event.size + len(inbound.frame.payloads[0])
         except ContentPending:
             raise
         except (SchemaMismatch, ContentFailed, PayloadTooLarge, DecodeError) as error:
-            event.error, event.targets = event.error or error, {NO_KEY: workers}
+            event.error = event.error or error
+            event.targets = {NO_KEY: workers}
             return event
         event.inbound = inbound
         if returned and not returned.is_reminder:  # The handlers with the same key were rolled back together.
@@ -175,7 +182,8 @@ def _find_keys(event: LogEvent, inbound: Inbound, workers: Sequence[KeyedEventWo
         try:
             key = worker.key_of(inbound)
         except (SchemaMismatch, Unauthorized) as error:
-            key, event.key_error = NO_KEY, error
+            key = NO_KEY
+            event.key_error = error
         event.targets.setdefault(key, []).append(worker)
 
 

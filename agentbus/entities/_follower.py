@@ -11,10 +11,12 @@ from itertools import islice
 from .._concurrency._tasks import wait_for_event
 from ..transports._interface import Consumption, StoredMessage, Transport
 
-BUFFER_BYTES, MESSAGE_BYTES = 16 << 20, 500
+BUFFER_BYTES = 16 << 20
+MESSAGE_BYTES = 500
 SKIP_MESSAGES = 50_000
 """A new subscription is cheaper than reading past this many messages."""
-STALL_S, FOLLOW_S = 3.0, 7.0
+STALL_S = 3.0
+FOLLOW_S = 7.0
 
 
 class PacedFollower:
@@ -27,11 +29,16 @@ class PacedFollower:
     """
 
     def __init__(self, transport: Transport, stream: str, filters: Sequence[str]) -> None:
-        self._transport, self._stream, self._filters = transport, stream, filters
+        self._transport = transport
+        self._stream = stream
+        self._filters = filters
         self._time = asyncio.get_running_loop().time
         self._buffer: deque[StoredMessage] = deque()
         self._following: Consumption | None = None
-        self._start = self._end = self._bytes = self.expected = 0  # The buffer covers (start, end].
+        self._start = 0  # The buffer covers (start, end].
+        self._end = 0
+        self._bytes = 0
+        self.expected = 0
         self._waiting_s: float | None = None
         self._stall_s = STALL_S  # This doubles, because a subscription may need time to check a gap with other servers.
         self._generation = 0  # A subscription whose start has timed out may still deliver.
@@ -43,7 +50,8 @@ class PacedFollower:
             self.close()
         while self._buffer and self._buffer[0].sequence <= after:
             self._bytes -= MESSAGE_BYTES + len(self._buffer.popleft().body)
-        self._start, self._end = after, max(self._end, after)
+        self._start = after
+        self._end = max(self._end, after)
         if self._following is None and self._bytes < BUFFER_BYTES // 4:
             self._generation += 1
             receive = partial(self._receive, self._generation)
@@ -87,5 +95,7 @@ class PacedFollower:
         self._pause()
         self._generation += 1
         self._buffer.clear()
-        self._start = self._end = self._bytes = 0
+        self._start = 0
+        self._end = 0
+        self._bytes = 0
         self._waiting_s = None

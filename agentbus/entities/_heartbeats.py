@@ -27,7 +27,11 @@ class CopyHeartbeats:
     def __init__(
         self, bus: Bus, store: EntityStore, view: CopyView, types: RecordedTypes, changed: Callable[[], None]
     ) -> None:
-        self._bus, self._store, self._view, self._types, self._changed = bus, store, view, types, changed
+        self._bus = bus
+        self._store = store
+        self._view = view
+        self._types = types
+        self._changed = changed
         filters = [store.bucket.pattern("copy.*"), store.bucket.subject(TYPES_KEY)]
         self._reader = PacedFollower(store.transport, store.bucket.name, filters)
         self._own = EntityCopy(node=bus.name, epoch=bus.epoch)
@@ -44,14 +48,16 @@ class CopyHeartbeats:
     async def send(self) -> None:
         """Write one heartbeat."""
         self._urgent.clear()
-        bucket, read = self._store.bucket, self._after
+        bucket = self._store.bucket
+        read = self._after
         change = Put(f"copy.{self._bus.epoch:x}", self._own.SerializeToString(), ttl_s=FORGOTTEN_S)
         try:
             (self._reader.expected,) = await bucket.write([change], bucket.new_id(), 5 * HEARTBEAT_S)
         except StorageFull:
             raise self._store.note_full() from None
         if self._reader.expected <= read:  # The bucket was restored or recreated.
-            self._after, self._types.registered = 0, False
+            self._after = 0
+            self._types.registered = False
 
     async def keep_sending(self) -> None:
         """Write a heartbeat each second."""
@@ -74,5 +80,6 @@ class CopyHeartbeats:
         if subject.endswith(TYPES_KEY):
             self._types.recorded = EntityTypes.FromString(body).types
         elif body:
-            copy, now = EntityCopy.FromString(body), self._bus.loop.time()
+            copy = EntityCopy.FromString(body)
+            now = self._bus.loop.time()
             self._view.heartbeat(RunningCopy(copy.node, copy.epoch, copy.eligible, frozenset(copy.partitions), now))

@@ -14,9 +14,11 @@ from ..errors import SchemaMismatch
 PARTITIONS = 16
 MAX_KEY_BYTES = 256
 MAX_STATE_BYTES = 512 << 10
-MAX_EVENTS, MAX_EVENT_BYTES = 256, 512 << 10
+MAX_EVENTS = 256
+MAX_EVENT_BYTES = 512 << 10
 """The limits of the durable events of one handler."""
-MAX_REMINDERS, MAX_REMINDER_BYTES = 256, 256 << 10
+MAX_REMINDERS = 256
+MAX_REMINDER_BYTES = 256 << 10
 """The limits of the reminders of one key."""
 NO_KEY = ""
 """Stands for the key of events without a usable key, so that exactly one copy makes them dead letters."""

@@ -39,7 +39,8 @@ class CopyView:
     """One copy's view of the other copies, by their epochs."""
 
     def __init__(self, node: str, epoch: int) -> None:
-        self._node, self._epoch = node, epoch
+        self._node = node
+        self._epoch = epoch
         self._counted_s = -inf
         self.others: dict[int, RunningCopy] = {}
 

@@ -35,7 +35,8 @@ class MethodSlots:
             if len(self.holders) < self._limit or any(each.deadlocked for each in lane.requests):
                 self.holders[lane] = None
             else:
-                admitted = self.waiting[lane] = asyncio.Event()
+                admitted = asyncio.Event()
+                self.waiting[lane] = admitted
                 await admitted.wait()
             yield
         finally:
@@ -73,7 +74,8 @@ class SuspectGroups:
     """Runs the keys that may kill the process in ever smaller groups, until the last attempt of a key runs alone."""
 
     def __init__(self) -> None:
-        self._queue, self._places = asyncio.Lock(), asyncio.Semaphore(GROUP_SIZES[-1])
+        self._queue = asyncio.Lock()
+        self._places = asyncio.Semaphore(GROUP_SIZES[-1])
 
     @asynccontextmanager
     async def attempt(self, attempts_left: int, record: Callable[[], Awaitable[None]]) -> AsyncGenerator[None]:
