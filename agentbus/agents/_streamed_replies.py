@@ -51,7 +51,9 @@ class _ReplyStream(Generic[R]):
         ask: Ask | None = None,
         *,
         delegated: Delegate | None = None,
+        release_id: Callable[[], None] | None = None,
     ) -> None:
+        self._release_id = release_id  # lets a retry have this request's automatic id
         self._port = port
         self._kind = kind
         self._left_s = left_s  # the time left for the caller's own request
@@ -82,6 +84,10 @@ class _ReplyStream(Generic[R]):
             await in_loop(self._port, partial(self.__aexit__, *_))
             return
         self._over = True
+        is_aborted = any(isinstance(each, CancelledError | TimeoutError) for each in _)
+        if self._release_id and any(call.has_failed or (is_aborted and not call.over) for call in self._calls):
+            self._release_id()
+        self._release_id = None
         bus, reading = self._port.bus, self._reading
         if reading is not None and (reading.open or any(kind is not None for _, kind, _ in reading.items)):
             self._broken_off = True

@@ -58,6 +58,11 @@ class ToolSpec:
     approval: ApprovalRule | None = None
     served: ToolOffer | None = None
 
+    @property
+    def hints(self) -> Mapping[str, Any]:
+        """The tool's annotations, such as ``idempotentHint``."""
+        return {} if self.served is None else self.served.annotations
+
 
 def described(
     function: Callable[..., Any],

@@ -36,6 +36,13 @@ class Toolbox:
         self._tools = tools
         self.offers: Sequence[ToolDefinition] = [replace(tool.offer, name=name) for name, tool in tools.items()]
 
+    def hints(self, name: str) -> Mapping[str, Any]:
+        """Return the annotations of a tool, such as ``idempotentHint``."""
+        tool = self._tools.get(name)
+        if isinstance(tool, FunctionTool):
+            return tool.marked.hints
+        return tool.hints if isinstance(tool, AgentTool) else {}
+
     async def call(self, call: Call, ctx: Context) -> str:
         """Run a tool call, and return its result or an error message as text for the model."""
         tool = self._tools.get(call.name)

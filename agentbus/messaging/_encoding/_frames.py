@@ -50,7 +50,7 @@ STABLE_ID = Struct(">QQ")
 ID_REQUIRED = " with id="
 """On the wire, the suffix of the type of requests whose ids are required. A release that knows no ids would ignore a
 new field and run the handler, but it refuses an unknown type."""
-REQUEST_ID_BYTES = STABLE_ID.size + 3 + len(ID_REQUIRED)
+REQUEST_ID_BYTES = STABLE_ID.size + 6 + len(ID_REQUIRED)
 """The maximum bytes that the id of a request adds to a frame."""
 EPOCH_CHANCE_BITS = 20
 """The number of random low bits in an epoch. Without them, agents of the same name on two nodes that start in the same
@@ -106,6 +106,7 @@ class Cause(NamedTuple):
         scoped_ids: Whether all senders of a gateway's chain scope chosen ids. Earlier releases drop this flag.
         request_id: The id of a request, or empty. Further messages do not inherit it. See `_request_ids`.
         id_required: Whether the receiver must honor `request_id`. It is equal for all requests of a frame.
+        id_for_turns: Whether only a durable turn may honor `request_id`. See `agents._automatic_ids`.
     """
 
     message: str = ""
@@ -118,6 +119,7 @@ class Cause(NamedTuple):
     scoped_ids: bool = False
     request_id: bytes = b""
     id_required: bool = False
+    id_for_turns: bool = False
 
     @property
     def payment(self) -> Payment | None:
@@ -150,7 +152,7 @@ def cause_bytes(cause: Cause | str) -> int:
     """Return the maximum bytes that a cause adds to a frame. A string is only a traceparent."""
     if isinstance(cause, str):
         return len(cause)
-    message, first, budget, trace, tab, user, signed_in, _, request_id, _ = cause
+    message, first, budget, trace, tab, user, signed_in, _, request_id, _, _ = cause
     texts = f"{message}{first}{trace}{tab}"
     size = CAUSE_BYTES + (3 if tab else 0) + (len(user) + 9 if user else 0) + (REQUEST_ID_BYTES if request_id else 0)
     if signed_in is not None:
@@ -322,8 +324,14 @@ def encode_frame(frame: Frame) -> bytes:
             wire.window = window
         if frame.causes and frame.cause(0).id_required:
             wire.type += ID_REQUIRED
+    if frame.causes:
+        _add_causes(wire, frame)
+    return wire.SerializeToString()
+
+
+def _add_causes(wire: WireFrame, frame: Frame) -> None:
     for cause, count in frame.causes:
-        message, first, budget, _, tab, user, _, scoped_ids, request_id, _ = cause
+        message, first, budget, _, tab, user, _, scoped_ids, request_id, _, id_for_turns = cause
         added = wire.causes.add()
         added.message, added.count = message, count
         if first != message:
@@ -337,7 +345,7 @@ def encode_frame(frame: Frame) -> bytes:
             added.scoped_ids = scoped_ids
         if request_id:
             added.request_id = request_id
-    return wire.SerializeToString()
+            added.id_for_turns = id_for_turns
 
 
 def encode_one(head: Head, payload: bytes, deadline_ms: int, answer: int, asking: RequestOptions | None) -> bytes:
@@ -464,6 +472,7 @@ def decode_frame(body: bytes) -> Frame:
                     cause.scoped_ids if user else False,
                     cause.request_id if deadlines else b"",
                     id_required,
+                    cause.id_for_turns if deadlines else False,
                 ),
                 cause.count or size,
             )

@@ -48,10 +48,12 @@ def identified(cause: Cause | str, digest: bytes, *, required: bool = False) -> 
     return cause._replace(request_id=digest, id_required=required)
 
 
-def received_id(users: UserStatements, inbound: Inbound, index: int) -> ReceivedId | None:
-    """Return the id of the request at `index`, or None if it has no id."""
+def received_id(users: UserStatements, inbound: Inbound, index: int, *, is_turn: bool = False) -> ReceivedId | None:
+    """Return the id of the request at `index`, or None if it has no id for this kind of receiver."""
     frame = inbound.frame
     if not frame.causes or not (cause := frame.cause(index)).request_id:
+        return None
+    if cause.id_for_turns and not is_turn:
         return None
     owner = users.scope(inbound, index).owner if cause.user else ""
     return ReceivedId(derived_id(cause.request_id, frame.type.encode(), owner), cause.id_required)

@@ -121,7 +121,7 @@ class StreamingCall(RequestCall):
         outcomes: Counts the end of each reply.
     """
 
-    __slots__ = ("_contact_s", "_idle_s", "_outcomes", "_several", "_stop_s", "bus", "reading")
+    __slots__ = ("_contact_s", "_idle_s", "_outcomes", "_several", "_stop_s", "bus", "has_failed", "reading")
     strict = True
     in_parts = True
 
@@ -139,6 +139,7 @@ class StreamingCall(RequestCall):
     ) -> None:
         loop = port.bus.loop
         super().__init__(loop.create_future(), what, timeout_s, of, port)
+        self.has_failed = False
         self.bus = port.bus
         now = loop.time()
         self.reading = reading
@@ -252,6 +253,7 @@ class StreamingCall(RequestCall):
 
     def count(self, error: BaseException | None, receiver: str = "") -> None:
         """Count the outcome of a reply."""
+        self.has_failed |= error is not None
         if self._outcomes is not None and self.port is not None and not self.future.done():
             self._outcomes.count(error, self.port.source, receiver)
 

@@ -14,10 +14,12 @@ from ...wire.v1.failure_pb2 import Failure
 from ...wire.v1.turns_pb2 import (
     CancelTurn,
     JoinTurn,
+    KeptTurn,
     StepOutcome,
     TurnAsked,
     TurnCancelled,
     TurnJoined,
+    TurnReceipt,
     TurnRecord,
     WithdrawTurn,
 )
@@ -27,6 +29,8 @@ __all__ = [
     "HEAD",
     "CancelTurn",
     "JoinTurn",
+    "KeptTurn",
+    "TurnReceipt",
     "TurnAsked",
     "TurnCancelled",
     "TurnJoined",
@@ -79,6 +83,16 @@ def decode_owner(value: bytes, what: str) -> tuple[str, bool]:
     """Return the arguments of `encode_owner`. Raises the same error as `decode`."""
     read = _record(value, what)
     return read.owner, read.chosen
+
+
+def encode_joined(owner: str, turn: str) -> bytes:
+    """Encode the only journal value of a request that has joined `turn`."""
+    return TurnRecord(format=FORMAT, owner=owner, joined=turn).SerializeToString()
+
+
+def decode_joined(value: bytes, what: str) -> str:
+    """Return the turn that a journal's first value refers to, or an empty string."""
+    return _record(value, what).joined
 
 
 def decode(value: bytes, what: str) -> tuple[Entry, ...]:
@@ -138,6 +152,19 @@ def decode_outcome(outcome: bytes, what: str) -> Any:
             return _error(read.failure)
         case _:
             return json.loads(read.json)
+
+
+def with_failure(outcome: bytes, error: BaseException | None) -> bytes:
+    """Add the error that a step's value describes, if there is one."""
+    return outcome if error is None else outcome + StepOutcome(reported=to_failure(error)).SerializeToString()
+
+
+def failure_in(outcome: bytes) -> AgentBusError | None:
+    """Return the error that a step has raised or reported, if any."""
+    read = StepOutcome.FromString(outcome)
+    if read.HasField("failure"):
+        return _error(read.failure)
+    return _error(read.reported) if read.HasField("reported") else None
 
 
 def _step(step: StepId) -> TurnRecord.Step:

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from agentbus.wire.v1 import failure_pb2 as agentbus_dot_wire_dot_v1_dot_failure__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1c\x61gentbus/wire/v1/turns.proto\x12\x10\x61gentbus.wire.v1\x1a\x1e\x61gentbus/wire/v1/failure.proto\"\xa0\x01\n\tTurnAsked\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\n\n\x02id\x18\x02 \x01(\t\x12\x0f\n\x07request\x18\x03 \x01(\x0c\x12\x0e\n\x06sender\x18\x04 \x01(\t\x12\x12\n\nsender_key\x18\x05 \x01(\x0c\x12\x14\n\x0csender_epoch\x18\x06 \x01(\x04\x12\x16\n\x0erequest_prefix\x18\x07 \x01(\t\x12\x14\n\x0crequest_blob\x18\x08 \x01(\t\"\xe8\x04\n\nTurnRecord\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x33\n\x07\x65ntries\x18\x02 \x03(\x0b\x32\".agentbus.wire.v1.TurnRecord.Entry\x12\r\n\x05owner\x18\x03 \x01(\t\x12\x0e\n\x06\x63hosen\x18\x04 \x01(\x08\x1a\xf0\x01\n\x05\x45ntry\x12\x33\n\x05taken\x18\x01 \x01(\x0b\x32\".agentbus.wire.v1.TurnRecord.TakenH\x00\x12\x0e\n\x04part\x18\x02 \x01(\x0cH\x00\x12\x32\n\x05\x62\x65gun\x18\x03 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.StepH\x00\x12\x31\n\x04\x64one\x18\x04 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.DoneH\x00\x12\x33\n\x05\x65nded\x18\x05 \x01(\x0b\x32\".agentbus.wire.v1.TurnRecord.EndedH\x00\x42\x06\n\x04kind\x1a$\n\x05Taken\x12\r\n\x05\x65vent\x18\x01 \x01(\t\x12\x0c\n\x04node\x18\x02 \x01(\t\x1a$\n\x04Step\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06number\x18\x02 \x01(\r\x1a\x81\x01\n\x04\x44one\x12/\n\x04step\x18\x01 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x12\x0f\n\x07outcome\x18\x02 \x01(\x0c\x12\x10\n\x08sub_turn\x18\x03 \x01(\t\x12\x0f\n\x07session\x18\x08 \x01(\t\x12\x14\n\x0csession_kind\x18\t \x01(\t\x1a\x33\n\x05\x45nded\x12*\n\x07\x66\x61ilure\x18\x01 \x01(\x0b\x32\x19.agentbus.wire.v1.Failure\"\xc6\x01\n\x0bStepOutcome\x12\x0e\n\x04json\x18\x01 \x01(\tH\x00\x12\r\n\x03raw\x18\x02 \x01(\x0cH\x00\x12\x38\n\x07message\x18\x03 \x01(\x0b\x32%.agentbus.wire.v1.StepOutcome.WrittenH\x00\x12,\n\x07\x66\x61ilure\x18\x04 \x01(\x0b\x32\x19.agentbus.wire.v1.FailureH\x00\x1a(\n\x07Written\x12\x0c\n\x04type\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\x0c\x42\x06\n\x04kind\"\x18\n\nCancelTurn\x12\n\n\x02id\x18\x01 \x01(\t\"\x1a\n\x0cWithdrawTurn\x12\n\n\x02id\x18\x01 \x01(\t\"\x1f\n\rTurnCancelled\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\"(\n\x08JoinTurn\x12\n\n\x02id\x18\x01 \x01(\t\x12\x10\n\x08\x62\x65havior\x18\x02 \x01(\t\"\x1c\n\nTurnJoined\x12\x0e\n\x06\x61nswer\x18\x01 \x01(\x0c\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1c\x61gentbus/wire/v1/turns.proto\x12\x10\x61gentbus.wire.v1\x1a\x1e\x61gentbus/wire/v1/failure.proto\"\xd0\x01\n\tTurnAsked\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\n\n\x02id\x18\x02 \x01(\t\x12\x0f\n\x07request\x18\x03 \x01(\x0c\x12\x0e\n\x06sender\x18\x04 \x01(\t\x12\x12\n\nsender_key\x18\x05 \x01(\x0c\x12\x14\n\x0csender_epoch\x18\x06 \x01(\x04\x12\x16\n\x0erequest_prefix\x18\x07 \x01(\t\x12\x14\n\x0crequest_blob\x18\x08 \x01(\t\x12.\n\x07receipt\x18\t \x01(\x0b\x32\x1d.agentbus.wire.v1.TurnReceipt\"\x84\x01\n\x0bTurnReceipt\x12\r\n\x05place\x18\x01 \x01(\t\x12\x0c\n\x04turn\x18\x02 \x01(\t\x12\x0f\n\x07\x63ontent\x18\x03 \x01(\x0c\x12\x0b\n\x03key\x18\x04 \x01(\t\x12\x0f\n\x07reopens\x18\x05 \x01(\t\x12\x13\n\x0b\x66irst_event\x18\x06 \x01(\t\x12\x14\n\x0cid_for_turns\x18\x07 \x01(\x08\"7\n\x08KeptTurn\x12\x0c\n\x04turn\x18\x01 \x01(\t\x12\x0f\n\x07until_s\x18\x02 \x01(\x01\x12\x0c\n\x04size\x18\x03 \x01(\x04\"\xf8\x04\n\nTurnRecord\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x33\n\x07\x65ntries\x18\x02 \x03(\x0b\x32\".agentbus.wire.v1.TurnRecord.Entry\x12\r\n\x05owner\x18\x03 \x01(\t\x12\x0e\n\x06\x63hosen\x18\x04 \x01(\x08\x12\x0e\n\x06joined\x18\t \x01(\t\x1a\xf0\x01\n\x05\x45ntry\x12\x33\n\x05taken\x18\x01 \x01(\x0b\x32\".agentbus.wire.v1.TurnRecord.TakenH\x00\x12\x0e\n\x04part\x18\x02 \x01(\x0cH\x00\x12\x32\n\x05\x62\x65gun\x18\x03 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.StepH\x00\x12\x31\n\x04\x64one\x18\x04 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.DoneH\x00\x12\x33\n\x05\x65nded\x18\x05 \x01(\x0b\x32\".agentbus.wire.v1.TurnRecord.EndedH\x00\x42\x06\n\x04kind\x1a$\n\x05Taken\x12\r\n\x05\x65vent\x18\x01 \x01(\t\x12\x0c\n\x04node\x18\x02 \x01(\t\x1a$\n\x04Step\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06number\x18\x02 \x01(\r\x1a\x81\x01\n\x04\x44one\x12/\n\x04step\x18\x01 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x12\x0f\n\x07outcome\x18\x02 \x01(\x0c\x12\x10\n\x08sub_turn\x18\x03 \x01(\t\x12\x0f\n\x07session\x18\x08 \x01(\t\x12\x14\n\x0csession_kind\x18\t \x01(\t\x1a\x33\n\x05\x45nded\x12*\n\x07\x66\x61ilure\x18\x01 \x01(\x0b\x32\x19.agentbus.wire.v1.Failure\"\xf3\x01\n\x0bStepOutcome\x12\x0e\n\x04json\x18\x01 \x01(\tH\x00\x12\r\n\x03raw\x18\x02 \x01(\x0cH\x00\x12\x38\n\x07message\x18\x03 \x01(\x0b\x32%.agentbus.wire.v1.StepOutcome.WrittenH\x00\x12,\n\x07\x66\x61ilure\x18\x04 \x01(\x0b\x32\x19.agentbus.wire.v1.FailureH\x00\x12+\n\x08reported\x18\x05 \x01(\x0b\x32\x19.agentbus.wire.v1.Failure\x1a(\n\x07Written\x12\x0c\n\x04type\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\x0c\x42\x06\n\x04kind\"\x18\n\nCancelTurn\x12\n\n\x02id\x18\x01 \x01(\t\"\x1a\n\x0cWithdrawTurn\x12\n\n\x02id\x18\x01 \x01(\t\"\x1f\n\rTurnCancelled\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\"(\n\x08JoinTurn\x12\n\n\x02id\x18\x01 \x01(\t\x12\x10\n\x08\x62\x65havior\x18\x02 \x01(\t\"\x1c\n\nTurnJoined\x12\x0e\n\x06\x61nswer\x18\x01 \x01(\x0c\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,31 +33,35 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'agentbus.wire.v1.turns_pb2'
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_TURNASKED']._serialized_start=83
-  _globals['_TURNASKED']._serialized_end=243
-  _globals['_TURNRECORD']._serialized_start=246
-  _globals['_TURNRECORD']._serialized_end=862
-  _globals['_TURNRECORD_ENTRY']._serialized_start=361
-  _globals['_TURNRECORD_ENTRY']._serialized_end=601
-  _globals['_TURNRECORD_TAKEN']._serialized_start=603
-  _globals['_TURNRECORD_TAKEN']._serialized_end=639
-  _globals['_TURNRECORD_STEP']._serialized_start=641
-  _globals['_TURNRECORD_STEP']._serialized_end=677
-  _globals['_TURNRECORD_DONE']._serialized_start=680
-  _globals['_TURNRECORD_DONE']._serialized_end=809
-  _globals['_TURNRECORD_ENDED']._serialized_start=811
-  _globals['_TURNRECORD_ENDED']._serialized_end=862
-  _globals['_STEPOUTCOME']._serialized_start=865
-  _globals['_STEPOUTCOME']._serialized_end=1063
-  _globals['_STEPOUTCOME_WRITTEN']._serialized_start=1015
-  _globals['_STEPOUTCOME_WRITTEN']._serialized_end=1055
-  _globals['_CANCELTURN']._serialized_start=1065
-  _globals['_CANCELTURN']._serialized_end=1089
-  _globals['_WITHDRAWTURN']._serialized_start=1091
-  _globals['_WITHDRAWTURN']._serialized_end=1117
-  _globals['_TURNCANCELLED']._serialized_start=1119
-  _globals['_TURNCANCELLED']._serialized_end=1150
-  _globals['_JOINTURN']._serialized_start=1152
-  _globals['_JOINTURN']._serialized_end=1192
-  _globals['_TURNJOINED']._serialized_start=1194
-  _globals['_TURNJOINED']._serialized_end=1222
+  _globals['_TURNASKED']._serialized_end=291
+  _globals['_TURNRECEIPT']._serialized_start=294
+  _globals['_TURNRECEIPT']._serialized_end=426
+  _globals['_KEPTTURN']._serialized_start=428
+  _globals['_KEPTTURN']._serialized_end=483
+  _globals['_TURNRECORD']._serialized_start=486
+  _globals['_TURNRECORD']._serialized_end=1118
+  _globals['_TURNRECORD_ENTRY']._serialized_start=617
+  _globals['_TURNRECORD_ENTRY']._serialized_end=857
+  _globals['_TURNRECORD_TAKEN']._serialized_start=859
+  _globals['_TURNRECORD_TAKEN']._serialized_end=895
+  _globals['_TURNRECORD_STEP']._serialized_start=897
+  _globals['_TURNRECORD_STEP']._serialized_end=933
+  _globals['_TURNRECORD_DONE']._serialized_start=936
+  _globals['_TURNRECORD_DONE']._serialized_end=1065
+  _globals['_TURNRECORD_ENDED']._serialized_start=1067
+  _globals['_TURNRECORD_ENDED']._serialized_end=1118
+  _globals['_STEPOUTCOME']._serialized_start=1121
+  _globals['_STEPOUTCOME']._serialized_end=1364
+  _globals['_STEPOUTCOME_WRITTEN']._serialized_start=1316
+  _globals['_STEPOUTCOME_WRITTEN']._serialized_end=1356
+  _globals['_CANCELTURN']._serialized_start=1366
+  _globals['_CANCELTURN']._serialized_end=1390
+  _globals['_WITHDRAWTURN']._serialized_start=1392
+  _globals['_WITHDRAWTURN']._serialized_end=1418
+  _globals['_TURNCANCELLED']._serialized_start=1420
+  _globals['_TURNCANCELLED']._serialized_end=1451
+  _globals['_JOINTURN']._serialized_start=1453
+  _globals['_JOINTURN']._serialized_end=1493
+  _globals['_TURNJOINED']._serialized_start=1495
+  _globals['_TURNJOINED']._serialized_end=1523
 # @@protoc_insertion_point(module_scope)

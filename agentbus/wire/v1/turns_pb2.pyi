@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class TurnAsked(_message.Message):
-    __slots__ = ("format", "id", "request", "sender", "sender_key", "sender_epoch", "request_prefix", "request_blob")
+    __slots__ = ("format", "id", "request", "sender", "sender_key", "sender_epoch", "request_prefix", "request_blob", "receipt")
     FORMAT_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     REQUEST_FIELD_NUMBER: _ClassVar[int]
@@ -16,6 +16,7 @@ class TurnAsked(_message.Message):
     SENDER_EPOCH_FIELD_NUMBER: _ClassVar[int]
     REQUEST_PREFIX_FIELD_NUMBER: _ClassVar[int]
     REQUEST_BLOB_FIELD_NUMBER: _ClassVar[int]
+    RECEIPT_FIELD_NUMBER: _ClassVar[int]
     format: int
     id: str
     request: bytes
@@ -24,10 +25,39 @@ class TurnAsked(_message.Message):
     sender_epoch: int
     request_prefix: str
     request_blob: str
-    def __init__(self, format: _Optional[int] = ..., id: _Optional[str] = ..., request: _Optional[bytes] = ..., sender: _Optional[str] = ..., sender_key: _Optional[bytes] = ..., sender_epoch: _Optional[int] = ..., request_prefix: _Optional[str] = ..., request_blob: _Optional[str] = ...) -> None: ...
+    receipt: TurnReceipt
+    def __init__(self, format: _Optional[int] = ..., id: _Optional[str] = ..., request: _Optional[bytes] = ..., sender: _Optional[str] = ..., sender_key: _Optional[bytes] = ..., sender_epoch: _Optional[int] = ..., request_prefix: _Optional[str] = ..., request_blob: _Optional[str] = ..., receipt: _Optional[_Union[TurnReceipt, _Mapping]] = ...) -> None: ...
+
+class TurnReceipt(_message.Message):
+    __slots__ = ("place", "turn", "content", "key", "reopens", "first_event", "id_for_turns")
+    PLACE_FIELD_NUMBER: _ClassVar[int]
+    TURN_FIELD_NUMBER: _ClassVar[int]
+    CONTENT_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    REOPENS_FIELD_NUMBER: _ClassVar[int]
+    FIRST_EVENT_FIELD_NUMBER: _ClassVar[int]
+    ID_FOR_TURNS_FIELD_NUMBER: _ClassVar[int]
+    place: str
+    turn: str
+    content: bytes
+    key: str
+    reopens: str
+    first_event: str
+    id_for_turns: bool
+    def __init__(self, place: _Optional[str] = ..., turn: _Optional[str] = ..., content: _Optional[bytes] = ..., key: _Optional[str] = ..., reopens: _Optional[str] = ..., first_event: _Optional[str] = ..., id_for_turns: bool = ...) -> None: ...
+
+class KeptTurn(_message.Message):
+    __slots__ = ("turn", "until_s", "size")
+    TURN_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_S_FIELD_NUMBER: _ClassVar[int]
+    SIZE_FIELD_NUMBER: _ClassVar[int]
+    turn: str
+    until_s: float
+    size: int
+    def __init__(self, turn: _Optional[str] = ..., until_s: _Optional[float] = ..., size: _Optional[int] = ...) -> None: ...
 
 class TurnRecord(_message.Message):
-    __slots__ = ("format", "entries", "owner", "chosen")
+    __slots__ = ("format", "entries", "owner", "chosen", "joined")
     class Entry(_message.Message):
         __slots__ = ("taken", "part", "begun", "done", "ended")
         TAKEN_FIELD_NUMBER: _ClassVar[int]
@@ -77,14 +107,16 @@ class TurnRecord(_message.Message):
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
     CHOSEN_FIELD_NUMBER: _ClassVar[int]
+    JOINED_FIELD_NUMBER: _ClassVar[int]
     format: int
     entries: _containers.RepeatedCompositeFieldContainer[TurnRecord.Entry]
     owner: str
     chosen: bool
-    def __init__(self, format: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[TurnRecord.Entry, _Mapping]]] = ..., owner: _Optional[str] = ..., chosen: bool = ...) -> None: ...
+    joined: str
+    def __init__(self, format: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[TurnRecord.Entry, _Mapping]]] = ..., owner: _Optional[str] = ..., chosen: bool = ..., joined: _Optional[str] = ...) -> None: ...
 
 class StepOutcome(_message.Message):
-    __slots__ = ("json", "raw", "message", "failure")
+    __slots__ = ("json", "raw", "message", "failure", "reported")
     class Written(_message.Message):
         __slots__ = ("type", "message")
         TYPE_FIELD_NUMBER: _ClassVar[int]
@@ -96,11 +128,13 @@ class StepOutcome(_message.Message):
     RAW_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     FAILURE_FIELD_NUMBER: _ClassVar[int]
+    REPORTED_FIELD_NUMBER: _ClassVar[int]
     json: str
     raw: bytes
     message: StepOutcome.Written
     failure: _failure_pb2.Failure
-    def __init__(self, json: _Optional[str] = ..., raw: _Optional[bytes] = ..., message: _Optional[_Union[StepOutcome.Written, _Mapping]] = ..., failure: _Optional[_Union[_failure_pb2.Failure, _Mapping]] = ...) -> None: ...
+    reported: _failure_pb2.Failure
+    def __init__(self, json: _Optional[str] = ..., raw: _Optional[bytes] = ..., message: _Optional[_Union[StepOutcome.Written, _Mapping]] = ..., failure: _Optional[_Union[_failure_pb2.Failure, _Mapping]] = ..., reported: _Optional[_Union[_failure_pb2.Failure, _Mapping]] = ...) -> None: ...
 
 class CancelTurn(_message.Message):
     __slots__ = ("id",)

@@ -1,0 +1,65 @@
+"""Repeats the tool call of a durable turn during an outage.
+
+An error text would become the call's stored result. The model would then either give up an approved call, or make a new
+call with a new key, although the first call may have taken effect. So the call is repeated under its key. If the outage
+lasts too long, the turn fails, and a retry of the turn's request continues with the same call.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager, nullcontext
+from math import inf
+
+from ..._concurrency._retry import OutageLog
+from ..._lowlevel import attempt_at, current_call
+from ..._support._failure_classification import FailureKind, classify
+from ...agents._handler_context import Context
+from ...errors import Busy
+
+FIRST_PAUSE_S = 0.5
+LONGEST_PAUSE_S = 10.0
+
+
+class ToolOutage(Busy):
+    """A call of a durable turn has no result, and may be repeated under its key."""
+
+
+def is_durable_call() -> bool:
+    """Return whether a durable turn, in this agent or in the calling agent, makes the running call."""
+    call = current_call()
+    return call is not None and call.durable
+
+
+def interrupts_call(error: BaseException) -> bool:
+    """Return whether an error is an outage that must not become the result of the running call."""
+    return is_durable_call() and classify(error).kind is FailureKind.OUTAGE
+
+
+def waiting_for_agents(ctx: Context, timeout_s: float) -> AbstractContextManager[object]:
+    """Let the requests of a tool wait for absent agents. Half of its timeout remains for handling their errors."""
+    call = current_call()
+    if call is None or not call.durable:
+        return nullcontext()
+    return attempt_at(call._replace(resend_until_s=ctx.now() + timeout_s / 2))
+
+
+async def outlasting_outages(ctx: Context, attempt: Callable[[], Awaitable[str]], patience_s: float) -> str:
+    """Repeat an attempt after each `ToolOutage`. Raise that error when one outage has lasted for `patience_s`."""
+    outage = OutageLog(ctx.log, "a tool call is repeated until an outage ends")
+    until_s = inf
+    pause_s = FIRST_PAUSE_S
+    while True:
+        try:
+            result = await attempt()
+        except ToolOutage as error:
+            until_s = min(until_s, ctx.now() + patience_s)
+            if ctx.now() >= until_s:
+                raise
+            outage.failed(error)
+        else:
+            outage.ended()
+            return result
+        await asyncio.sleep(pause_s)
+        pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
