@@ -50,7 +50,7 @@ STABLE_ID = Struct(">QQ")
 ID_REQUIRED = " with id="
 """On the wire, the suffix of the type of requests whose ids are required. A release that knows no ids would ignore a
 new field and run the handler, but it refuses an unknown type."""
-REQUEST_ID_BYTES = STABLE_ID.size + 6 + len(ID_REQUIRED)
+REQUEST_ID_BYTES = STABLE_ID.size + 21 + len(ID_REQUIRED)
 """The maximum bytes that the id of a request adds to a frame."""
 EPOCH_CHANCE_BITS = 20
 """The number of random low bits in an epoch. Without them, agents of the same name on two nodes that start in the same
@@ -105,8 +105,9 @@ class Cause(NamedTuple):
         signed_in: The user for whom a gateway on this node starts a chain. It becomes `user` when the message is sent.
         scoped_ids: Whether all senders of a gateway's chain scope chosen ids. Earlier releases drop this flag.
         request_id: The id of a request, or empty. Further messages do not inherit it. See `_request_ids`.
-        id_required: Whether the receiver must honor `request_id`. It is equal for all requests of a frame.
+        id_required: Whether the receiver must honor `request_id`.
         id_for_turns: Whether only a durable turn may honor `request_id`. See `agents._automatic_ids`.
+        resends: The sequence number of the first attempt if this is a resend, and otherwise 0. See `_resending_call`.
     """
 
     message: str = ""
@@ -120,6 +121,12 @@ class Cause(NamedTuple):
     request_id: bytes = b""
     id_required: bool = False
     id_for_turns: bool = False
+    resends: int = 0
+
+    @property
+    def needs_id_support(self) -> bool:
+        """Whether a receiver must not ignore `request_id`. This is equal for all requests of a frame."""
+        return self.id_required or self.resends > 0
 
     @property
     def payment(self) -> Payment | None:
@@ -152,7 +159,7 @@ def cause_bytes(cause: Cause | str) -> int:
     """Return the maximum bytes that a cause adds to a frame. A string is only a traceparent."""
     if isinstance(cause, str):
         return len(cause)
-    message, first, budget, trace, tab, user, signed_in, _, request_id, _, _ = cause
+    message, first, budget, trace, tab, user, signed_in, _, request_id, _, _, _ = cause
     texts = f"{message}{first}{trace}{tab}"
     size = CAUSE_BYTES + (3 if tab else 0) + (len(user) + 9 if user else 0) + (REQUEST_ID_BYTES if request_id else 0)
     if signed_in is not None:
@@ -322,7 +329,7 @@ def encode_frame(frame: Frame) -> bytes:
             wire.queue_ms = queue_ms
         if window:
             wire.window = window
-        if frame.causes and frame.cause(0).id_required:
+        if frame.causes and frame.cause(0).needs_id_support:
             wire.type += ID_REQUIRED
     if frame.causes:
         _add_causes(wire, frame)
@@ -331,7 +338,7 @@ def encode_frame(frame: Frame) -> bytes:
 
 def _add_causes(wire: WireFrame, frame: Frame) -> None:
     for cause, count in frame.causes:
-        message, first, budget, _, tab, user, _, scoped_ids, request_id, _, id_for_turns = cause
+        message, first, budget, _, tab, user, _, scoped_ids, request_id, id_required, id_for_turns, resends = cause
         added = wire.causes.add()
         added.message, added.count = message, count
         if first != message:
@@ -346,6 +353,9 @@ def _add_causes(wire: WireFrame, frame: Frame) -> None:
         if request_id:
             added.request_id = request_id
             added.id_for_turns = id_for_turns
+            if resends:
+                added.resends = resends
+                added.id_optional = not id_required
 
 
 def encode_one(head: Head, payload: bytes, deadline_ms: int, answer: int, asking: RequestOptions | None) -> bytes:
@@ -471,8 +481,9 @@ def decode_frame(body: bytes) -> Frame:
                     None,
                     cause.scoped_ids if user else False,
                     cause.request_id if deadlines else b"",
-                    id_required,
+                    id_required and not cause.id_optional,
                     cause.id_for_turns if deadlines else False,
+                    cause.resends if id_required else 0,
                 ),
                 cause.count or size,
             )

@@ -30,9 +30,10 @@ class PingCall(RequestCall):
 
     Attributes:
         uptime_s: The seconds for which the replying node has been running; 0 if unknown.
+        accepts_resends: Whether the agent accepts the resends of `_resending_call`.
     """
 
-    __slots__ = ("_asker", "uptime_s")
+    __slots__ = ("_asker", "accepts_resends", "uptime_s")
 
     def __init__(
         self, future: asyncio.Future[tuple[str, bytes]], to: str, asker: PingListener, timeout_s: float
@@ -40,13 +41,16 @@ class PingCall(RequestCall):
         super().__init__(future, f"a ping to {to!r}", timeout_s, to)
         self._asker = asker
         self.uptime_s = 0.0
+        self.accepts_resends = False
 
     def answer(self, kind: str, source: str, payload: bytes) -> None:
         if kind == FAILURE_TYPE:
             self._asker.check_no_more()
         else:
             with suppress(DecodeError):
-                self.uptime_s = Pace.FromString(payload).uptime_s
+                reply = Pace.FromString(payload)
+                self.uptime_s = reply.uptime_s
+                self.accepts_resends = reply.accepts_resends
         self._end(None)
 
     def fail(self, error: AgentBusError) -> None:

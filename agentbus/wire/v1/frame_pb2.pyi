@@ -80,7 +80,7 @@ class OneMessage(_message.Message):
     def __init__(self, type: _Optional[str] = ..., source: _Optional[str] = ..., epoch: _Optional[int] = ..., hops: _Optional[int] = ..., sequence: _Optional[int] = ..., time_us: _Optional[int] = ..., payload: _Optional[bytes] = ..., deadline_ms: _Optional[int] = ..., answer: _Optional[int] = ..., signs: bool = ..., queue_ms: _Optional[int] = ..., window: _Optional[int] = ..., reply_type: _Optional[str] = ...) -> None: ...
 
 class Cause(_message.Message):
-    __slots__ = ("message", "first", "budget", "count", "owner", "turn", "keeper", "since_s", "signature", "tab", "user", "scoped_ids", "request_id", "id_for_turns")
+    __slots__ = ("message", "first", "budget", "count", "owner", "turn", "keeper", "since_s", "signature", "tab", "user", "scoped_ids", "request_id", "id_for_turns", "resends", "id_optional")
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     FIRST_FIELD_NUMBER: _ClassVar[int]
     BUDGET_FIELD_NUMBER: _ClassVar[int]
@@ -95,6 +95,8 @@ class Cause(_message.Message):
     SCOPED_IDS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     ID_FOR_TURNS_FIELD_NUMBER: _ClassVar[int]
+    RESENDS_FIELD_NUMBER: _ClassVar[int]
+    ID_OPTIONAL_FIELD_NUMBER: _ClassVar[int]
     message: str
     first: str
     budget: str
@@ -109,7 +111,9 @@ class Cause(_message.Message):
     scoped_ids: bool
     request_id: bytes
     id_for_turns: bool
-    def __init__(self, message: _Optional[str] = ..., first: _Optional[str] = ..., budget: _Optional[str] = ..., count: _Optional[int] = ..., owner: _Optional[str] = ..., turn: _Optional[str] = ..., keeper: _Optional[str] = ..., since_s: _Optional[int] = ..., signature: _Optional[bytes] = ..., tab: _Optional[str] = ..., user: _Optional[bytes] = ..., scoped_ids: bool = ..., request_id: _Optional[bytes] = ..., id_for_turns: bool = ...) -> None: ...
+    resends: int
+    id_optional: bool
+    def __init__(self, message: _Optional[str] = ..., first: _Optional[str] = ..., budget: _Optional[str] = ..., count: _Optional[int] = ..., owner: _Optional[str] = ..., turn: _Optional[str] = ..., keeper: _Optional[str] = ..., since_s: _Optional[int] = ..., signature: _Optional[bytes] = ..., tab: _Optional[str] = ..., user: _Optional[bytes] = ..., scoped_ids: bool = ..., request_id: _Optional[bytes] = ..., id_for_turns: bool = ..., resends: _Optional[int] = ..., id_optional: bool = ...) -> None: ...
 
 class LastPart(_message.Message):
     __slots__ = ("parts",)
@@ -176,10 +180,12 @@ class Credit(_message.Message):
     def __init__(self, agent: _Optional[str] = ..., request: _Optional[int] = ..., until: _Optional[int] = ...) -> None: ...
 
 class Pace(_message.Message):
-    __slots__ = ("uptime_s",)
+    __slots__ = ("uptime_s", "accepts_resends")
     UPTIME_S_FIELD_NUMBER: _ClassVar[int]
+    ACCEPTS_RESENDS_FIELD_NUMBER: _ClassVar[int]
     uptime_s: float
-    def __init__(self, uptime_s: _Optional[float] = ...) -> None: ...
+    accepts_resends: bool
+    def __init__(self, uptime_s: _Optional[float] = ..., accepts_resends: bool = ...) -> None: ...
 
 class StandbyQuery(_message.Message):
     __slots__ = ()
