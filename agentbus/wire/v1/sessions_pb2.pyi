@@ -54,6 +54,27 @@ class SessionHead(_message.Message):
     writer: ChatTurn
     def __init__(self, format: _Optional[int] = ..., name: _Optional[str] = ..., turn: _Optional[str] = ..., changed_s: _Optional[float] = ..., first: _Optional[int] = ..., end: _Optional[int] = ..., expires_s: _Optional[float] = ..., kept: _Optional[int] = ..., tail: _Optional[bytes] = ..., chats: _Optional[_Iterable[bytes]] = ..., request: _Optional[str] = ..., files: _Optional[_Iterable[_Union[SessionHead.File, _Mapping]]] = ..., lists_files: bool = ..., tree: _Optional[str] = ..., writer: _Optional[_Union[ChatTurn, _Mapping]] = ...) -> None: ...
 
+class SessionQueue(_message.Message):
+    __slots__ = ("turns",)
+    class Turn(_message.Message):
+        __slots__ = ("id", "token", "durable", "sequence", "node", "epoch")
+        ID_FIELD_NUMBER: _ClassVar[int]
+        TOKEN_FIELD_NUMBER: _ClassVar[int]
+        DURABLE_FIELD_NUMBER: _ClassVar[int]
+        SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+        NODE_FIELD_NUMBER: _ClassVar[int]
+        EPOCH_FIELD_NUMBER: _ClassVar[int]
+        id: str
+        token: int
+        durable: bool
+        sequence: int
+        node: str
+        epoch: int
+        def __init__(self, id: _Optional[str] = ..., token: _Optional[int] = ..., durable: bool = ..., sequence: _Optional[int] = ..., node: _Optional[str] = ..., epoch: _Optional[int] = ...) -> None: ...
+    TURNS_FIELD_NUMBER: _ClassVar[int]
+    turns: _containers.RepeatedCompositeFieldContainer[SessionQueue.Turn]
+    def __init__(self, turns: _Optional[_Iterable[_Union[SessionQueue.Turn, _Mapping]]] = ...) -> None: ...
+
 class ChatTurn(_message.Message):
     __slots__ = ("id", "parent", "before", "asked", "depth", "number", "answered", "answer_unknown", "paused", "continued", "chats", "owner", "recent", "omitted")
     ID_FIELD_NUMBER: _ClassVar[int]
@@ -128,7 +149,7 @@ class SessionHistory(_message.Message):
         data: bytes
         def __init__(self, media_type: _Optional[str] = ..., cid: _Optional[str] = ..., data: _Optional[bytes] = ...) -> None: ...
     class Said(_message.Message):
-        __slots__ = ("role", "text", "calls", "call_id", "images", "extra", "asked_bytes", "asked_tokens", "withheld", "native", "native_turn", "pinned", "blobs")
+        __slots__ = ("role", "text", "calls", "call_id", "images", "extra", "asked_bytes", "asked_tokens", "withheld", "native", "native_turn", "pinned", "blobs", "attempt")
         ROLE_FIELD_NUMBER: _ClassVar[int]
         TEXT_FIELD_NUMBER: _ClassVar[int]
         CALLS_FIELD_NUMBER: _ClassVar[int]
@@ -142,6 +163,7 @@ class SessionHistory(_message.Message):
         NATIVE_TURN_FIELD_NUMBER: _ClassVar[int]
         PINNED_FIELD_NUMBER: _ClassVar[int]
         BLOBS_FIELD_NUMBER: _ClassVar[int]
+        ATTEMPT_FIELD_NUMBER: _ClassVar[int]
         role: str
         text: str
         calls: _containers.RepeatedCompositeFieldContainer[SessionHistory.Call]
@@ -155,7 +177,8 @@ class SessionHistory(_message.Message):
         native_turn: str
         pinned: bool
         blobs: _containers.RepeatedScalarFieldContainer[str]
-        def __init__(self, role: _Optional[str] = ..., text: _Optional[str] = ..., calls: _Optional[_Iterable[_Union[SessionHistory.Call, _Mapping]]] = ..., call_id: _Optional[str] = ..., images: _Optional[_Iterable[_Union[SessionHistory.Image, _Mapping]]] = ..., extra: _Optional[str] = ..., asked_bytes: _Optional[int] = ..., asked_tokens: _Optional[int] = ..., withheld: bool = ..., native: _Optional[str] = ..., native_turn: _Optional[str] = ..., pinned: bool = ..., blobs: _Optional[_Iterable[str]] = ...) -> None: ...
+        attempt: str
+        def __init__(self, role: _Optional[str] = ..., text: _Optional[str] = ..., calls: _Optional[_Iterable[_Union[SessionHistory.Call, _Mapping]]] = ..., call_id: _Optional[str] = ..., images: _Optional[_Iterable[_Union[SessionHistory.Image, _Mapping]]] = ..., extra: _Optional[str] = ..., asked_bytes: _Optional[int] = ..., asked_tokens: _Optional[int] = ..., withheld: bool = ..., native: _Optional[str] = ..., native_turn: _Optional[str] = ..., pinned: bool = ..., blobs: _Optional[_Iterable[str]] = ..., attempt: _Optional[str] = ...) -> None: ...
     SAID_FIELD_NUMBER: _ClassVar[int]
     said: _containers.RepeatedCompositeFieldContainer[SessionHistory.Said]
     def __init__(self, said: _Optional[_Iterable[_Union[SessionHistory.Said, _Mapping]]] = ...) -> None: ...
