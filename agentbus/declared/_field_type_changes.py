@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import logging
 import struct
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor as Field
@@ -144,6 +144,19 @@ def _warn_of_empty_message(type_name: str, path: str) -> None:
             path,
             type_name,
         )
+
+
+def without_fields(descriptor: Any, data: bytes, removed: Container[tuple[str, int]]) -> bytes:
+    """Delete unknown fields at any depth of a valid message. `removed` has the messages' full names and the numbers."""
+    pieces: list[bytes] = []
+    for number, wire_type, value, whole in _wire_fields(data):
+        field = descriptor.fields_by_number.get(number)
+        if field is not None and wire_type == _LENGTH and field.type == Field.TYPE_MESSAGE:
+            inner = without_fields(field.message_type, value, removed)
+            pieces.append(_varint(number << 3 | _LENGTH) + _varint(len(inner)) + inner)
+        elif field is not None or wire_type == _GROUP or (descriptor.full_name, number) not in removed:
+            pieces.append(whole)
+    return b"".join(pieces)
 
 
 def _wire_fields(data: bytes) -> Iterator[tuple[int, int, bytes, bytes]]:

@@ -3,7 +3,7 @@
 Such a node may neither list consumers nor read the bucket of another node's entity. Readers therefore describe
 themselves in ``{realm}.seen.{node}.reader.{kind}.{name}``, where the newest record of any node counts. The record of a
 consumer only reveals its name. The record of an entity has its subjects and the positions of its partitions. The
-stream's age limit removes old records.
+name of a "state" record links an entity to its state's type. The stream's age limit removes old records.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ WRITE_S = 2.0
 """The shortest time between two writes of a record."""
 RENEW_S = 86400.0
 
-RecordKind = Literal["consumer", "entity"]
+RecordKind = Literal["consumer", "entity", "state"]
 
 
 class ReaderRecord(NamedTuple):
