@@ -35,6 +35,7 @@ _EXPORTS = {
     "agentbus.storage.turns._entry_points": ("DurableRpc", "cancel", "follow", "turn_state"),
     "agentbus.storage.turns._model": ("TurnState",),
     "agentbus.storage.turns._resumable_reply": ("read_on",),
+    "agentbus.storage.turns._turn_runner": ("start_parking",),
     # Annotations of the decorators. These modules depend on the decorators' own modules.
     "agentbus.agents._bidding_policies": ("Strategy",),
     "agentbus.agents._handler_context": ("Context",),
@@ -74,6 +75,7 @@ if TYPE_CHECKING:
     from .storage.turns._entry_points import turn_state as turn_state
     from .storage.turns._model import TurnState as TurnState
     from .storage.turns._resumable_reply import read_on as read_on
+    from .storage.turns._turn_runner import start_parking as start_parking
 else:
     _import = lazy_exports(__name__, _EXPORTS)
 

@@ -19,7 +19,9 @@ from ..storage.leases._leader_election import LeaderElection, is_renewed, open_e
 from ..storage.leases._name_lease import NameLease
 from ..storage.turns._journal_store import JournalStore
 from ..storage.turns._machine import HeldSession
+from ..storage.turns._parked_turns import wake_turn
 from ..storage.turns._replaying_context import TurnContext, step_scope
+from ..storage.turns._waiting import TurnWaiter, pause_turn, working
 from ..transports._domains import DomainTransport
 from ..transports._interface import last_confirmed, makes_streams
 from ..transports._unguessable_ids import unguessable_id
@@ -54,4 +56,8 @@ __all__ = [
     "read_confirmed",
     "step_scope",
     "unguessable_id",
+    "TurnWaiter",
+    "pause_turn",
+    "wake_turn",
+    "working",
 ]

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from ..errors import AgentBusError, StorageFailed, Unauthorized
-from ..transports._interface import Job, Opened, Repeated, storage_time_s
+from ..transports._interface import Job, Opened, Repeated, address_of, storage_time_s
 from ._replay_claim_store import ClaimStore, page_of
 from ._replay_claims import FIRST, ClaimVerdict
 
@@ -95,6 +95,10 @@ class PendingClaim:
     @property
     def stored_s(self) -> float:
         return storage_time_s(self.job)
+
+    @property
+    def address(self) -> str:
+        return address_of(self.job)
 
     def ack(self) -> None:
         self.job.ack()

@@ -175,6 +175,11 @@ def storage_time_s(job: Job) -> float:
     return getattr(job, "stored_s", 0.0)
 
 
+def address_of(job: Job) -> str:
+    """Return the argument for `Redelivering.redeliver`, or an empty string if a custom transport has none."""
+    return getattr(job, "address", "")
+
+
 class JobView:
     """A `Job` that delegates to another job, for subclasses that override some of its methods."""
 
@@ -210,6 +215,10 @@ class JobView:
     @property
     def stored_s(self) -> float:
         return storage_time_s(self._job)
+
+    @property
+    def address(self) -> str:
+        return address_of(self._job)
 
     def ack(self) -> None:
         self._job.ack()
@@ -612,6 +621,15 @@ class Inspecting(Protocol):
 
     async def delete_message(self, stream: str, sequence: int, *, timeout_s: float = 5.0) -> bool:
         """Delete one message. Return False if no message has this sequence number."""
+        ...
+
+
+@runtime_checkable
+class Redelivering(Protocol):
+    """An optional interface of transports on which any connection can end the delay of a `Job.retry`."""
+
+    def redeliver(self, address: str) -> None:
+        """Request the next delivery of a message now. The request may be lost. See `address_of`."""
         ...
 
 

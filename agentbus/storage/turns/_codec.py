@@ -21,6 +21,9 @@ from ...wire.v1.turns_pb2 import (
     TurnJoined,
     TurnReceipt,
     TurnRecord,
+    TurnWoken,
+    WaitingTurn,
+    WakeTurn,
     WithdrawTurn,
 )
 from ._machine import Entry, HeldSession, PartEntry, StepFinished, StepId, StepStarted, SubTurn, TurnClaimed, TurnEnded
@@ -34,6 +37,9 @@ __all__ = [
     "TurnAsked",
     "TurnCancelled",
     "TurnJoined",
+    "TurnWoken",
+    "WaitingTurn",
+    "WakeTurn",
     "WithdrawTurn",
     "decode",
     "decode_outcome",

@@ -93,6 +93,15 @@ def died() -> HandlerFailed:
     )
 
 
+def dropped() -> HandlerFailed:
+    """Return the error of a waiting turn whose event is no longer in the log."""
+    return HandlerFailed(
+        "the log dropped the request of this turn while the turn was waiting. Send a new request, and raise the log's "
+        "size or age limit.",
+        error_type="Lost",
+    )
+
+
 def missing(turn: str) -> TurnNotFound:
     """The error for a turn whose journal is not there."""
     return TurnNotFound(

@@ -267,6 +267,16 @@ class MessageRouter:
         if link.up:
             self.control(link, partial(self._settle, delivery, settlement, delay_s), loss=True)
 
+    def redeliver(self, link: MemoryConnection, address: str) -> None:
+        """See `Redelivering.redeliver`."""
+
+        def arrive() -> None:
+            self._storage.redeliver(address, _now())
+            self._jobs_due = True
+
+        if link.up:
+            self.control(link, arrive, loss=True)
+
     def jobs_changed(self) -> None:
         """Schedule a check for jobs to deliver."""
         self._jobs_due = True

@@ -251,6 +251,10 @@ class MemoryTransport:
             lambda: self._exchange.attach(spec, self._link, receiver), left_s, f"consumer {spec.name}"
         )
 
+    def redeliver(self, address: str) -> None:
+        """Request the next delivery of a message now, given the address of its last delivery."""
+        self._exchange.redeliver(self._link, address)
+
     async def close(self, *, timeout_s: float = 1.0) -> None:
         """See `Transport.close`."""
         if self._state is LinkState.CLOSED:

@@ -636,6 +636,11 @@ class NatsTransport(DomainAccess):
         self._sent += 1
         return True
 
+    def redeliver(self, address: str) -> None:
+        """Request the next delivery of a message now, given the acknowledgement subject of its last delivery."""
+        if address.startswith("$JS.ACK.") and address.isprintable() and " " not in address:  # It comes from storage.
+            self.settle(address, b"-NAK")
+
     def acknowledge(self, subjects: Sequence[str]) -> bool:
         """Acknowledge several jobs with one write, as `settle` does for one job."""
         link = self._interests.link

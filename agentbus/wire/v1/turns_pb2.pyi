@@ -167,3 +167,31 @@ class TurnJoined(_message.Message):
     ANSWER_FIELD_NUMBER: _ClassVar[int]
     answer: bytes
     def __init__(self, answer: _Optional[bytes] = ...) -> None: ...
+
+class WakeTurn(_message.Message):
+    __slots__ = ("id",)
+    ID_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    def __init__(self, id: _Optional[str] = ...) -> None: ...
+
+class TurnWoken(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class WaitingTurn(_message.Message):
+    __slots__ = ("id", "behavior", "sequence", "deliveries", "address", "until_s", "woken")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    BEHAVIOR_FIELD_NUMBER: _ClassVar[int]
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    DELIVERIES_FIELD_NUMBER: _ClassVar[int]
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_S_FIELD_NUMBER: _ClassVar[int]
+    WOKEN_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    behavior: str
+    sequence: int
+    deliveries: int
+    address: str
+    until_s: float
+    woken: bool
+    def __init__(self, id: _Optional[str] = ..., behavior: _Optional[str] = ..., sequence: _Optional[int] = ..., deliveries: _Optional[int] = ..., address: _Optional[str] = ..., until_s: _Optional[float] = ..., woken: bool = ...) -> None: ...

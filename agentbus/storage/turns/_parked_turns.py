@@ -1,0 +1,275 @@
+"""Stores the waits of durable turns, wakes the turns, and notices when the log drops one of their events.
+
+A parked turn has no task. Its event was returned to the log with a delay, and a second negative acknowledgement ends
+that delay. So the original event comes back, with its ids, user and budget. Each waiting turn has a `WaitingTurn`
+under ``AGENT.parked.DIGEST``, which all hosts of the agent watch::
+
+    none -- register --> waiting in its handler -- park --> parked (has an address)
+    waiting or parked -- wake_turn --> woken
+    any -- admit, unregister --> none
+
+`park`, `wake_turn` and `admit` use compare-and-set, because waking a running turn would deliver it to a second process.
+A negative acknowledgement can be lost, so it is repeated while a turn stays woken.
+"""
+
+from __future__ import annotations
+
+import contextvars
+from collections.abc import Awaitable, Callable, Generator
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import NamedTuple
+
+from google.protobuf.message import DecodeError
+
+from ..._concurrency._retry import repeat
+from ..._concurrency._tasks import OwnedTasks, cancel, restarting
+from ...agents._behavior_specs import TURNS_OF
+from ...agents._handler_context import Context, host_of
+from ...errors import AgentBusError, Conflict
+from ...messaging._bus import Bus
+from ...runtime._durable._durable_worker import DurableWorker
+from ...transports._interface import ConsumerSpec, Inspecting, Job, Redelivering, Transport, address_of
+from ...transports._stream_specs import DetailedPosition
+from .._bucket_reserve import using_reserve
+from .._key_follower import KeyFollower
+from .._key_value_bucket import Bucket
+from .._store_access import get_confirmed
+from .._store_interface import Delete, Entry
+from ._codec import TurnAsked, WaitingTurn
+from ._journal_store import BUCKET, JournalStore
+from ._journal_writer import FORGOTTEN_S, KEEP_S, key_of
+
+REDELIVERY_S = 3600.0
+"""The longest delay of a parked event. It lets earlier releases, which send no wake-ups, continue the turn."""
+MAX_RESIDENT = 32
+"""The most turns of a behavior that wait in their handlers in one process, even if it has many more slots."""
+CHECK_S = 5.0
+"""Seconds between two checks for lost wake-ups and dropped events, while any turn waits."""
+REPEATED_WAKE_UPS = 64
+"""The most wake-ups that one check repeats."""
+
+
+class _KnownWait(NamedTuple):
+    """The part of a `WaitingTurn` that each host keeps in memory."""
+
+    revision: int
+    sequence: int
+    is_redelivered: bool
+    is_parked: bool
+    is_woken: bool
+
+
+async def wake_turn(ctx: Context, turn: str) -> None:
+    """Wake a turn of this agent, in any process. Nothing happens unless it waits. Raises the errors of the storage."""
+    bucket = await host_of(ctx).port.bus.shared(JournalStore).bucket()
+    while True:
+        with suppress(Conflict):
+            entry = await get_confirmed(bucket, _key(ctx.me, turn))
+            if entry is not None and not _decode(entry).woken:
+                await _send_wake_up(ctx.transport, bucket, entry)
+            return
+
+
+async def _send_wake_up(transport: Transport, bucket: Bucket, entry: Entry) -> None:
+    wait = _decode(entry)
+    wait.woken = True
+    with using_reserve():  # A full bucket gets room when turns end.
+        await bucket.update(entry.key, wait.SerializeToString(), entry.revision, ttl_s=KEEP_S)
+    if wait.address and isinstance(transport, Redelivering):
+        transport.redeliver(wait.address)
+
+
+def _key(agent: str, turn: str) -> str:
+    return key_of(agent, turn).replace(".turns.", ".parked.")
+
+
+def _decode(entry: Entry) -> WaitingTurn:
+    try:
+        return WaitingTurn.FromString(entry.value)
+    except DecodeError:
+        return WaitingTurn()
+
+
+class ParkedTurns:
+    """The waiting turns of one durable behavior. Implements `Parking` and `Consumption`.
+
+    Args:
+        worker: The worker that runs the turns.
+        consumer: Its consumer.
+        fail_dropped: Ends a turn whose event is gone, and returns whether the turn was still open.
+    """
+
+    def __init__(
+        self, worker: DurableWorker, consumer: ConsumerSpec, fail_dropped: Callable[[WaitingTurn], Awaitable[bool]]
+    ) -> None:
+        self._worker = worker
+        self._consumer = consumer
+        self._fail_dropped = fail_dropped
+        self._bus = worker.host.port.bus
+        self._agent = worker.host.name
+        self._behavior = worker.spec.name.removeprefix(TURNS_OF)
+        self._bucket = self._bus.shared(JournalStore).bucket
+        self._follower = KeyFollower(self._bus.transport, self._bus.subjects.realm, BUCKET, f"{self._agent}.parked.*")
+        self._tasks = OwnedTasks()
+        self._known: dict[str, _KnownWait] = {}  # by key, in the order of the last change
+        self._woken: set[int] = set()  # the revisions that were woken and still parked at the last check
+        self._resident: set[str] = set()  # the turns that wait in their handlers here
+        self._on_wake: dict[str, tuple[int, Callable[[], None]]] = {}  # by key, with the registered revision
+        self._on_parked: dict[str, list[Callable[[], None]]] = {}  # by key
+
+    def start(self) -> None:
+        """Start watching the stored waits."""
+        self._bus.shared(ParkedTurnsByBehavior)[self._agent, self._behavior] = self
+        for work in partial(self._follower.run, self._note), partial(repeat, self._check, AgentBusError, CHECK_S):
+            self._tasks.spawn(restarting(work), f"{self._agent}: parked turns", context=contextvars.Context())
+
+    def stop(self) -> None:
+        """See `Consumption.stop`."""
+        cancel(*self._tasks)
+        self._known.clear()
+
+    def counts(self) -> tuple[int, int]:
+        """See `Parking.counts`."""
+        return len(self._known), sum(wait.is_redelivered for wait in self._known.values())
+
+    # -- a turn that runs here ---------------------------------------------------------------------------------------
+
+    async def register(self, turn: str, job: Job) -> int:
+        """Store that a turn waits in its handler, and return the revision."""
+        bucket = await self._bucket()
+        self._follower.retry_now()
+        return await bucket.put(_key(self._agent, turn), self._record(turn, job).SerializeToString(), ttl_s=KEEP_S)
+
+    def on_wake(self, turn: str, revision: int, wake: Callable[[], None]) -> None:
+        """Call `wake` once when this revision of a turn's wait has been replaced."""
+        key = _key(self._agent, turn)
+        if key in self._known and self._known[key].revision > revision:
+            wake()
+        else:
+            self._on_wake[key] = revision, wake
+
+    def may_stay(self, turn: str, job: Job) -> bool:
+        """Return whether a turn may wait in its handler. It must do so on a transport that cannot wake it."""
+        if len(self._resident) < min(MAX_RESIDENT, self._worker.spec.concurrency // 2):
+            self._resident.add(turn)
+        return turn in self._resident or not (address_of(job) and isinstance(self._bus.transport, Redelivering))
+
+    def leave(self, turn: str) -> None:
+        """Undo `on_wake` and `may_stay`."""
+        self._resident.discard(turn)
+        self._on_wake.pop(_key(self._agent, turn), None)
+
+    async def unregister(self, turn: str) -> None:
+        """Remove a turn's wait. After a failure, a check removes it once the event is settled."""
+        with suppress(AgentBusError):
+            await self._delete(_key(self._agent, turn), None)
+
+    async def park(self, turn: str, job: Job, revision: int, until_s: float) -> None:
+        """Return a turn's event to the log. Raises `Conflict` if a wake-up came first."""
+        wait = self._record(turn, job)
+        wait.address = address_of(job)
+        wait.until_s = until_s
+        await (await self._bucket()).update(_key(self._agent, turn), wait.SerializeToString(), revision, ttl_s=KEEP_S)
+        job.retry(min(REDELIVERY_S, max(0.0, until_s - self._bus.clock_us() / 1e6)))
+
+    async def admit(self, job: Job, message: TurnAsked, reset_attempts: Callable[[], Awaitable[None]]) -> bool:
+        """See `Parking.admit`."""
+        key = _key(self._agent, message.id)
+        if job.attempt == 1 and key not in self._known:  # A restored consumer counts its deliveries from 1 again.
+            return True
+        while (entry := await get_confirmed(await self._bucket(), key)) is not None:
+            wait = _decode(entry)
+            if wait.sequence != job.sequence:  # A repeated request has another event for the same turn.
+                break
+            with suppress(Conflict):
+                if wait.address and not wait.woken and wait.until_s > self._bus.clock_us() / 1e6 + CHECK_S:
+                    await self.park(message.id, job, entry.revision, wait.until_s)
+                    return False
+                if wait.address:
+                    await reset_attempts()
+                await self._delete(key, entry.revision)
+                break
+        return True
+
+    @contextmanager
+    def on_parked(self, turn: str, notify: Callable[[], None]) -> Generator[None]:
+        """Call `notify` whenever any process parks a turn during the block, and at once if the turn is parked."""
+        key = _key(self._agent, turn)
+        self._on_parked.setdefault(key, []).append(notify)
+        try:
+            if key in self._known and self._known[key].is_parked:
+                notify()
+            yield
+        finally:
+            self._on_parked[key].remove(notify)
+            if not self._on_parked[key]:
+                del self._on_parked[key]
+
+    def _record(self, turn: str, job: Job) -> WaitingTurn:
+        return WaitingTurn(id=turn, behavior=self._behavior, sequence=job.sequence, deliveries=job.attempt)
+
+    async def _delete(self, key: str, revision: int | None) -> None:
+        await (await self._bucket()).commit([Delete(key, revision, ttl_s=FORGOTTEN_S)])
+
+    # -- the turns of all hosts --------------------------------------------------------------------------------------
+
+    def _note(self, entry: Entry) -> None:
+        key = entry.key
+        wait = _decode(entry)
+        self._known.pop(key, None)
+        if wait.behavior == self._behavior:
+            is_parked = bool(wait.address)
+            self._known[key] = _KnownWait(entry.revision, wait.sequence, wait.deliveries > 1, is_parked, wait.woken)
+            for notify in self._on_parked.get(key, ()) if is_parked else ():
+                notify()
+        if key in self._on_wake and self._on_wake[key][0] < entry.revision:
+            self._on_wake.pop(key)[1]()
+
+    async def _check(self) -> None:
+        if self._known:
+            await self._end_dropped()
+            await self._repeat_wake_ups()
+
+    async def _current(self, key: str, known: _KnownWait) -> Entry | None:
+        """Read a wait, unless it has changed. The watch misses expiries, so a missing wait is forgotten here."""
+        entry = await get_confirmed(await self._bucket(), key)
+        if entry is None and self._known.get(key) == known:
+            del self._known[key]
+        return entry if entry is not None and entry.revision == known.revision else None
+
+    async def _repeat_wake_ups(self) -> None:
+        woken = [(key, wait) for key, wait in self._known.items() if wait.is_woken and wait.is_parked]
+        overdue = [(key, wait) for key, wait in woken if wait.revision in self._woken]
+        self._woken = {wait.revision for _, wait in woken}
+        if len(self._worker.held) >= self._worker.max_in_flight:  # The events probably wait for a free slot.
+            return
+        for key, wait in overdue[:REPEATED_WAKE_UPS]:
+            if (entry := await self._current(key, wait)) is not None:
+                with suppress(Conflict):
+                    await _send_wake_up(self._bus.transport, await self._bucket(), entry)
+
+    async def _end_dropped(self) -> None:
+        transport = self._bus.transport
+        if not isinstance(transport, Inspecting):
+            return
+        known = self._known.copy()  # A wait that is stored later may be newer than the state of the log.
+        log = await transport.stream_state(self._consumer.stream)
+        position = await transport.consumer_position(self._consumer.stream, self._consumer.name)
+        first = log.first
+        is_drained = False
+        if isinstance(position, DetailedPosition):
+            first = max(first, position.settled_up_to + 1)
+            is_drained = not position.unsettled
+        for key, wait in known.items():
+            is_gone = wait.sequence < first or (is_drained and wait.sequence > log.last)  # A new log starts at 1.
+            if is_gone and (entry := await self._current(key, wait)) is not None:
+                self._worker.lost(int(await self._fail_dropped(_decode(entry))))
+                await self._delete(key, entry.revision)
+
+
+class ParkedTurnsByBehavior(dict[tuple[str, str], ParkedTurns]):
+    """The `ParkedTurns` of a node, by agent and method: ``bus.shared(ParkedTurnsByBehavior)``."""
+
+    def __init__(self, _bus: Bus) -> None:
+        super().__init__()
