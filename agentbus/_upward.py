@@ -25,6 +25,7 @@ _EXPORTS = {
     "agentbus.content._node_backend": ("ContentBackend",),
     "agentbus.content._public_api": ("Content",),
     "agentbus.conversations.sessions": ("Overflow", "Session", "session"),
+    "agentbus.conversations.sessions._open_and_list": ("release_session",),
     "agentbus.conversations.tools._remote_tools": ("ToolQuery", "wanted"),
     "agentbus.detection._accusation_checks": ("Reproducer",),
     "agentbus.healing._settings": ("Healing",),
@@ -61,6 +62,7 @@ if TYPE_CHECKING:
     from .conversations.sessions import Overflow as Overflow
     from .conversations.sessions import Session as Session
     from .conversations.sessions import session as session
+    from .conversations.sessions._open_and_list import release_session as release_session
     from .conversations.tools._remote_tools import ToolQuery as ToolQuery
     from .conversations.tools._remote_tools import wanted as wanted
     from .detection._accusation_checks import Reproducer as Reproducer

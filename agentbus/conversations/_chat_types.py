@@ -65,6 +65,7 @@ class Said:
         native_turn: The id of the `Hosted` turn that ended here.
         pinned: Whether the message belongs to the exchange with `Ask.system_messages`, which survives shortening.
         blobs: The ids of large values that are stored outside `native`.
+        attempt: Identifies the attempt of an entity's handler that has added the message.
     """
 
     role: Role
@@ -79,6 +80,7 @@ class Said:
     native_turn: str = field(default="", compare=False, repr=False)
     pinned: bool = field(default=False, compare=False, repr=False)
     blobs: tuple[str, ...] = field(default=(), compare=False, repr=False)
+    attempt: str = field(default="", compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,9 +8,10 @@ from typing import cast
 
 from ..._support._message_parsing import parse_message
 from ...errors import CheckpointInvalid
-from ...wire.v1.sessions_pb2 import ChatTurn, SessionHead, SessionHistory, SessionTree
+from ...wire.v1.sessions_pb2 import ChatTurn, SessionHead, SessionHistory, SessionQueue, SessionTree
 from .._chat_types import Call, Image, Role, Said
 from ._model import FileEntry, Head
+from ._queue_machine import QueuedTurn, TurnQueue
 
 __all__ = ["ChatTurn", "SessionTree", "decode", "decode_head", "encode", "encode_head"]
 
@@ -39,6 +40,7 @@ def encode(messages: Iterable[Said], *, images: bool = False) -> bytes:
                 native_turn=each.native_turn,
                 pinned=each.pinned,
                 blobs=each.blobs,
+                attempt=each.attempt,
             )
             for each in messages
         ]
@@ -63,6 +65,7 @@ def decode(data: bytes, what: str) -> tuple[Said, ...]:
             native_turn=each.native_turn,
             pinned=each.pinned,
             blobs=tuple(each.blobs),
+            attempt=each.attempt,
         )
         for each in read.said
     )
@@ -120,4 +123,20 @@ def decode_head(value: bytes, what: str) -> Head:
         lists_files=read.lists_files,
         tree=read.tree,
         writer=read.writer.SerializeToString(),
+    )
+
+
+def encode_queue(queue: TurnQueue) -> bytes:
+    return SessionQueue(turns=map(asdict, queue)).SerializeToString()
+
+
+def decode_queue(value: bytes) -> TurnQueue:
+    """Decode a queue. A damaged queue counts as empty, because its turns join again."""
+    try:
+        turns = parse_message(SessionQueue, value, CheckpointInvalid, "not a queue").turns
+    except CheckpointInvalid:
+        return ()
+    return tuple(
+        QueuedTurn(id=t.id, token=t.token, durable=t.durable, sequence=t.sequence, node=t.node, epoch=t.epoch)
+        for t in turns
     )

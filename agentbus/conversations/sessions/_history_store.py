@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from asyncio import gather
 from collections.abc import Callable, Generator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from math import ceil, inf
 
@@ -21,7 +21,7 @@ from ...errors import CheckpointInvalid, Conflict, StorageFull
 from ...storage import Delete, Put
 from ...storage._store_interface import Store
 from ._codec import ChatTurn, decode_head, encode_head
-from ._files import SessionFiles
+from ._files import SessionFiles, deletions
 from ._model import Head, SessionLost
 
 TAIL_BYTES = 4 << 10
@@ -248,3 +248,18 @@ async def read_rest(store: Store, key: str, head: Head, what: str) -> list[bytes
 def removed(key: str, head: Head) -> list[Put | Delete]:
     """Return the changes that delete the segments of a head."""
     return [Delete(f"{key}.{number}", ttl_s=FORGOTTEN_S) for number in range(head.first, head.end)]
+
+
+async def expire_after(store: Store, key: str, keep_s: float) -> None:
+    """Shorten the lifetime of a session that no turn uses any more."""
+    if (entry := await store.get(key)) is None:
+        return
+    head = decode_head(entry.value, key)
+    files = tuple(replace(each, expires_s=0.0) for each in head.files)
+    value = encode_head(replace(head, expires_s=0.0, files=files))  # A turn that opens the session renews all parts.
+    changes = [Put(key, value, entry.revision, keep_s)]
+    for part in (*removed(key, head), *deletions(key, head.files)):
+        if found := await store.get(part.key):
+            changes.append(Put(found.key, found.value, found.revision, 2 * keep_s))
+    with suppress(Conflict):
+        await store.commit(changes)

@@ -28,29 +28,44 @@ async def turn(ctx: Context, bucket: Bucket, key: str, name: str) -> AsyncGenera
         DeadlineExceeded: Another turn still held the lease at the deadline of the request.
         StorageFailed: The storage did not answer until then.
     """
-    me = Holder(name=f"{ctx.node}/{ctx.rng.getrandbits(64):x}", epoch=ctx.epoch, node=ctx.node)
-    left_s = ctx.deadline_s
-    patience_s = WAIT_S if left_s is None else max(left_s - ANSWER_S, left_s / 2, 0.0)
+    me = Holder(name=f"{ctx.node}/{ctx.rng.getrandbits(64):x} {ctx.message_id}", epoch=ctx.epoch, node=ctx.node)
+    limit_s = patience_s(ctx)
     async with Leases(_Store(bucket), me, config=CONFIG, judge=holder_liveness(ctx)) as leases:
         try:
-            await leases.acquire(key, timeout_s=patience_s)
+            await leases.acquire(key, timeout_s=limit_s)
         except DeadlineExceeded:
             holder = leases.lease(key).holder
             if leases.full:
-                raise StorageFull(
-                    f"session {name!r} of agent {ctx.me!r} cannot be opened, because bucket {bucket.name} is full. "
-                    "Delete sessions with `agentbus session rm`."
-                ) from None
+                raise bucket_full(ctx, bucket, name) from None
             if leases.unavailable:
-                raise StorageFailed(
-                    f"session {name!r} of agent {ctx.me!r}: the storage did not answer within {patience_s:.3g} s. "
-                    f"{bucket.uplink_hint or 'Check that most servers are up, or ask with a greater timeout_s'}"
-                ) from None
+                raise storage_silent(ctx, bucket, name, limit_s) from None
+            blocking = holder.name.partition(" ")[2] if holder else ""
             raise DeadlineExceeded(
-                f"session {name!r} of agent {ctx.me!r}: another turn had it for {patience_s:.3g} s"
+                f"session {name!r} of agent {ctx.me!r}: another turn had it for {limit_s:.3g} s"
                 f"{f', on node {holder.node!r}' if holder else ''}. Ask again later, or with a greater timeout_s"
+                f"{f'. The blocking turn is {blocking}' if blocking else ''}"
             ) from None
         yield str(me)
+
+
+def patience_s(ctx: Context) -> float:
+    """Return the seconds that a turn may wait for another turn."""
+    left_s = ctx.deadline_s
+    return WAIT_S if left_s is None else max(left_s - ANSWER_S, left_s / 2, 0.0)
+
+
+def bucket_full(ctx: Context, bucket: Bucket, name: str) -> StorageFull:
+    return StorageFull(
+        f"session {name!r} of agent {ctx.me!r} cannot be opened, because bucket {bucket.name} is full. "
+        "Delete sessions with `agentbus session rm`."
+    )
+
+
+def storage_silent(ctx: Context, bucket: Bucket, name: str, waited_s: float) -> StorageFailed:
+    return StorageFailed(
+        f"session {name!r} of agent {ctx.me!r}: the storage did not answer within {waited_s:.3g} s. "
+        f"{bucket.uplink_hint or 'Check that most servers are up, or ask with a greater timeout_s'}"
+    )
 
 
 class _Store:
