@@ -26,7 +26,7 @@ The journal is in the bucket ``checkpoints``, under the agent's name. That bucke
 shared with sessions and checkpoints. While it is full, new turns are refused with `StorageFull`, and running turns
 wait. A turn whose journal exceeds 16 MiB ends with `PayloadTooLarge`. Whenever a turn ends on a node, that node removes
 the journals of its turns that ended more than an hour ago. At the latest, a journal expires seven days after it was
-written.
+written. See docs/guides/idempotency.md for requests with ids, whose journals are kept for a day.
 
 See also `Node.follow`, `Node.cancel` and `Context.step`.
 """
