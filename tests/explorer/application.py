@@ -144,6 +144,10 @@ class Application(ABC):
     async def check(self) -> None:
         """Check the promises that must hold once the system has recovered."""
 
+    def other_agents(self) -> dict[str, Agent]:
+        """Return the further agents of one host."""
+        return {}
+
     async def run(self) -> None:
         sim = self.sim
         agent_class = self.agent_class()
@@ -151,7 +155,7 @@ class Application(ABC):
             agent_class.supervision = sim.rng.choice((Supervision(max_restarts=999), Supervision(then="escalate")))
         drain_s = sim.rng.choice((0.5, 5.0))
         for name in self.hosts:
-            await sim.node(name, agents={"agent": agent_class(self)}, drain_s=drain_s)
+            await sim.node(name, agents={"agent": agent_class(self), **self.other_agents()}, drain_s=drain_s)
         self.web = await sim.node("web")
         delay_s = sim.rng.choice((0.0, 0.002, 0.05))
         sim.link(delay_s=(delay_s / 2, delay_s))

@@ -5,6 +5,7 @@ from itertools import cycle, product
 from agentbus.testing import Simulation
 from agentbus.testing._fault_kinds import DEFAULT_KINDS
 
+from .conversations import Conversations
 from .durable_handlers import DurableHandlers
 from .durable_turns import DurableTurns
 from .entities import Entities
@@ -19,6 +20,7 @@ FEATURES = {
     "requests": RequestsAndStreams,
     "jobs": Jobs,
     "turns": DurableTurns,
+    "conversations": Conversations,
 }
 FAULTS = {
     "all": (*DEFAULT_KINDS, "stale_read", "clock"),

@@ -59,9 +59,7 @@ async def queued_turn(ctx: Context, bucket: Bucket, key: str, name: str) -> Asyn
                     must_leave = False
             yield me
     except (asyncio.CancelledError, GeneratorExit):
-        if (
-            place.me.durable
-        ):  # The turn is parked or handed over. If it has ended instead, its end releases the session.
+        if place.me.durable:  # The turn is parked or handed over. Otherwise its end releases the session.
             must_leave = False
         raise
     finally:

@@ -327,8 +327,10 @@ class Leases:
     async def close(self, *, timeout_s: float = 2.0) -> None:
         """Releases all leases, within `timeout_s`."""
         self.closed, leases = True, list(self._leases.values())
-        await asyncio.gather(*(lease.release(timeout_s=timeout_s) for lease in leases if lease.token is not None))
-        await self.abandon()
+        try:
+            await asyncio.gather(*(lease.release(timeout_s=timeout_s) for lease in leases if lease.token is not None))
+        finally:
+            await self.abandon()
 
     async def abandon(self) -> None:
         """Close without releasing the leases, which then go stale."""

@@ -62,7 +62,7 @@ def test_retry_removes_only_the_messages_of_its_failed_attempt(fault):
                 raise ValueError("a bug")
 
         @rpc(Credits, Credits, key="customer")
-        async def read(self, credits, ctx):
+        async def read(self, request, ctx):
             return ctx.state
 
     async def scenario(sim):

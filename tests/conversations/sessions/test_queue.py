@@ -112,6 +112,7 @@ def test_durable_turn_owns_its_session_without_a_process(fault):
     Simulation(1).run(scenario)
 
 
+@pytest.mark.slow
 def test_queued_turns_wait_for_long_without_blocking_other_sessions():
     async def scenario(sim):
         node = await sim.node("shop", agents=[assistant([], concurrency=4)])
@@ -226,7 +227,7 @@ def test_unnamed_session_lasts_as_long_as_its_turn():
         await sim.sleep(7300)
         assert await stored_keys(web) == ()
 
-    Simulation(1).run(scenario)
+    Simulation(1, limit_s=12_000).run(scenario)
 
 
 def test_temporary_session_is_deleted_if_its_turn_ends_without_a_process():

@@ -360,7 +360,7 @@ def test_sessions_are_listed_and_deleted() -> None:
             with pytest.raises(SessionLost, match="or it was deleted"):
                 await conversation.add(user("more"))
         bucket = await Bucket.open(one.transport, "checkpoints", realm=one.realm)
-        assert len([key for key in await bucket.keys() if not key.endswith(".turn")]) == 4
+        assert len([key for key in await bucket.keys() if not key.endswith((".turn", ".queue"))]) == 4
         assert await history(one, "long") == []
 
     Simulation().run(scenario)
@@ -372,7 +372,7 @@ def test_a_damaged_session_is_named() -> None:
         async with session(ctx, "anna") as conversation:
             await conversation.add(user("x" * 9000))
         bucket = await Bucket.open(ctx.transport, "checkpoints", realm=ctx.realm)
-        (part, _) = await bucket.keys("clerk.sessions.*.*")
+        (part, *_) = await bucket.keys("clerk.sessions.*.*")
         await bucket.delete(part)
         with pytest.raises(CheckpointInvalid, match="session 'anna': a part of its history is missing"):
             await history(ctx)
