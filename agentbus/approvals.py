@@ -148,3 +148,46 @@ class KeepingDesk(Protocol):
             Busy: The desk is closed, or too many calls are waiting.
         """
         ...
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TurnCall:
+    """A tool call of a durable turn.
+
+    Attributes:
+        key: The call's idempotency key, to which the approval belongs.
+        repeatable: Whether an approval that has been used also counts for further attempts with this key.
+        description: See `call` of `KeepingDesk.keep_asking`.
+        agent, turn, event: The turn's agent, the turn's id, and the id of the event that started the turn.
+    """
+
+    key: str
+    repeatable: bool
+    description: str
+    agent: str
+    turn: str
+    event: str
+
+
+@dataclass(frozen=True, slots=True)
+class Undecided:
+    """A stored call that people can answer for another `remaining_s` seconds."""
+
+    question_id: str
+    remaining_s: float
+
+
+@runtime_checkable
+class KeyedDesk(Protocol):
+    """An approval desk that wakes a durable turn when its call is decided, so that the turn need not keep running."""
+
+    def _longest_wait_s(self) -> float:
+        """Return how long a call may wait for its approval."""
+        ...
+
+    async def _decision(self, question: Question, call: TurnCall) -> Undecided | None:
+        """Use the call's approval and return None, or store the call unless it is stored.
+
+        Raises the errors of `KeepingDesk.keep_asking`, and those of the storage.
+        """
+        ...

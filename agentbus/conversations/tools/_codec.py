@@ -17,6 +17,8 @@ NAME = re.compile(r"[A-Za-z0-9_-]{1,64}")
 """The tool names that model servers accept."""
 LONGEST_S = 86_400.0
 """Upper bound for the timeout that another agent's tool declares."""
+LONGEST_APPROVAL_S = 30 * 86_400.0
+"""Upper bound for the time that it declares for an approval."""
 ANNOTATIONS = {
     "title": str,
     "readOnlyHint": bool,
@@ -34,16 +36,19 @@ class ToolOffer(ToolDefinition):
     Attributes:
         annotations: Some of `ANNOTATIONS`. They are claims of the tool's owner.
         output_schema: The JSON Schema of the result, if the result is an object.
+        approval_s: The time that a call may wait for its approval, as another agent has declared it.
     """
 
     annotations: Mapping[str, Any] = field(default_factory=dict[str, Any])
     output_schema: Mapping[str, Any] | None = None
+    approval_s: float = 0.0
 
 
-def encode(offer: ToolDefinition, timeout_s: float) -> OfferedTool:
+def encode(offer: ToolDefinition, timeout_s: float, approval_s: float = 0.0) -> OfferedTool:
     """Encode a tool and its timeout for other agents."""
     schema = json.dumps(offer.schema, ensure_ascii=False)
     tool = OfferedTool(name=offer.name, description=offer.description, schema=schema, timeout_s=timeout_s)
+    tool.approval_s = approval_s
     if isinstance(offer, ToolOffer):
         tool.annotations = json.dumps(dict(offer.annotations)) if offer.annotations else ""
         tool.output_schema = json.dumps(offer.output_schema) if offer.output_schema else ""
@@ -58,7 +63,8 @@ def decode(found: FoundTools) -> Iterator[tuple[ToolOffer, float]]:
             given = _object(tool.annotations) or {}
             hints = {name: given[name] for name, kind in ANNOTATIONS.items() if isinstance(given.get(name), kind)}
             output = output if output.get("type") == "object" else None
-            yield ToolOffer(tool.name, tool.description, schema, hints, output), tool.timeout_s
+            approval_s = min(LONGEST_APPROVAL_S, max(0.0, tool.approval_s))
+            yield ToolOffer(tool.name, tool.description, schema, hints, output, approval_s), tool.timeout_s
 
 
 def structured_content(result: ToolResult, offer: ToolOffer) -> dict[str, Any] | None:

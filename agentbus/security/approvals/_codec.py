@@ -149,6 +149,7 @@ def encode_call(call: Call, now: float, *, whole: bool, agreed: Sequence[str] = 
         origin=call.origin,
         causes=call.causes,
         agreed=agreed,
+        may_have_run=call.may_have_run,
         user=_encode_user(about.user),
     )
 
@@ -192,6 +193,8 @@ def call_of(kept: KeptCall, realm: str, now: float, now_us: int) -> Call:
         until_s=now + (kept.until_us - now_us) / 1e6,
         origin=stored_call.origin,
         causes=tuple(stored_call.causes),
+        of_turn=bool(kept.turn.key),
+        may_have_run=stored_call.may_have_run,
     )
 
 

@@ -8,8 +8,8 @@
             -- Gone -----------> withdrawn
 
 A call is decided once. An answer counts only for a pending call that it matches in every detail. Two approvers must
-have different keys and names, and must give different approvals. At most `pending` calls wait, and at most `remembered`
-decided calls are remembered.
+have different keys and names, and must give different approvals. At most `pending` calls wait beside those of durable
+turns, and at most `remembered` decided calls are remembered.
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ from __future__ import annotations
 from collections import Counter, OrderedDict
 from collections.abc import Iterator
 from dataclasses import dataclass, fields, replace
+from heapq import heappop, heappush
+from itertools import count
 from typing import Annotated
 
 from ..._support._validation import FINITE, THRESHOLD, Above, AtLeast, check_settings
@@ -44,10 +46,11 @@ class ApprovalsConfig:
     """Timeouts and limits for calls that wait for a person.
 
     Attributes:
-        wait_s: The longest wait, unless the requester stops earlier.
+        wait_s: The longest wait, unless the requester stops earlier. A durable turn waits for at most six days.
         keep_s: How long a model's tool call, or an answer without a waiting requester, is stored.
         pending: The maximum number of pending calls. Further calls fail with `Busy`.
         pending_each: The same limit for one sender.
+        stored: The maximum number of pending tool calls of durable turns, to which the other two limits do not apply.
         remembered: How many decided calls are remembered, to recognize second answers.
         skew_s: How far a person's clock may differ.
     """
@@ -56,6 +59,7 @@ class ApprovalsConfig:
     keep_s: Annotated[float, AtLeast(1), FINITE] = 86_400.0
     pending: Annotated[int, AtLeast(1), THRESHOLD] = 1024
     pending_each: Annotated[int, AtLeast(1), THRESHOLD] = 128
+    stored: Annotated[int, AtLeast(1), THRESHOLD] = 10_000
     remembered: Annotated[int, AtLeast(1)] = 1024
     skew_s: Annotated[float, Above(0), FINITE] = 60.0
 
@@ -69,7 +73,10 @@ class PendingApprovals:
     def __init__(self, config: ApprovalsConfig | None = None) -> None:
         self._config = config or ApprovalsConfig()
         self._pending: dict[str, Call] = {}
-        self._of_sender: Counter[str] = Counter()
+        self._of_sender: Counter[str] = Counter()  # without the calls of durable turns
+        self._positions: dict[str, int] = {}  # The numbers of the pending calls, which rise in their order.
+        self._numbers = count(1)
+        self._deadlines: list[tuple[float, int, str]] = []  # A heap, which may contain outdated entries.
         self._decided: OrderedDict[str, Decided] = OrderedDict()
         self._agreed: dict[str, list[Answered]] = {}  # Approvals that wait for a second person, by call id.
 
@@ -84,6 +91,17 @@ class PendingApprovals:
         """Return the pending call with this id."""
         return self._pending.get(id)
 
+    def after(self, position: int) -> list[tuple[int, Call]]:
+        """Return the pending calls after a position, each with its own position. The first position is 1."""
+        return [(at, self._pending[call_id]) for call_id, at in self._positions.items() if at > position]
+
+    def forget(self, call_id: str, *, unless_decided: bool = False) -> None:
+        """Remove a call without an outcome, so that it can be submitted again."""
+        if call_id in self._pending:
+            self._remove(self._pending[call_id])
+        if not unless_decided:
+            self._decided.pop(call_id, None)
+
     def agreed(self, id: str) -> tuple[str, ...]:  # noqa: A002
         """Return the people who have approved a call that still needs a second approval."""
         return tuple(yes.by for yes in self._agreed.get(id, ()))
@@ -95,7 +113,12 @@ class PendingApprovals:
 
     def next_deadline(self) -> float | None:
         """Return the time at which the next call expires, or None if no call is pending."""
-        return min((call.until_s for call in self._pending.values()), default=None)
+        while self._deadlines:
+            until_s, _, call_id = self._deadlines[0]
+            if call_id in self._pending and self._pending[call_id].until_s == until_s:
+                return until_s
+            heappop(self._deadlines)
+        return None
 
     def handle(self, event: Event, now: float) -> list[Effect]:
         """Apply an event and return its effects. `now` is in seconds of a monotonic clock."""
@@ -104,26 +127,38 @@ class PendingApprovals:
         if isinstance(event, Answered):
             return [self._answered(event, now)]
         if isinstance(event, AskedAgain):
-            self._pending[event.id] = replace(self._pending[event.id], until_s=event.until_s)
+            self._put(replace(self._pending[event.id], until_s=event.until_s))
             return []
         if isinstance(event, Gone):
             call = self._pending.get(event.id)
             return [self._decide(call, Outcome.WITHDRAWN, event.why)] if call is not None else []
-        due = [call for call in self._pending.values() if call.until_s <= now]
-        return [self._decide(call, Outcome.EXPIRED, "nobody answered in time") for call in due]
+        due: dict[str, Call] = {}
+        while (until_s := self.next_deadline()) is not None and until_s <= now:
+            call_id = heappop(self._deadlines)[2]
+            due[call_id] = self._pending[call_id]
+        oldest_first = sorted(due, key=self._positions.__getitem__)
+        return [self._decide(due[call_id], Outcome.EXPIRED, "nobody answered in time") for call_id in oldest_first]
+
+    def _put(self, call: Call) -> None:
+        self._pending[call.about.id] = call
+        position = self._positions.setdefault(call.about.id, next(self._numbers))
+        heappush(self._deadlines, (call.until_s, position, call.about.id))
+        if len(self._deadlines) > 2 * len(self._pending):
+            self._deadlines = sorted((each.until_s, at, each.about.id) for at, each in self.after(0))
 
     def _asked(self, call: Call, now: float) -> list[Effect]:
         if call.about.id in self._pending or call.about.id in self._decided:
             return [Refusal(Why.DECIDED, f"call {call.about.id} was submitted before")]
-        if len(self._pending) >= self._config.pending:
-            return [Refusal(Why.FULL, f"{len(self._pending)} calls wait for approval already")]
-        if self._of_sender[call.sender] >= self._config.pending_each:
+        if not call.of_turn and (total := self._of_sender.total()) >= self._config.pending:
+            return [Refusal(Why.FULL, f"{total} calls wait for approval already")]
+        if not call.of_turn and self._of_sender[call.sender] >= self._config.pending_each:
             theirs = self._of_sender[call.sender]
             return [
                 Refusal(Why.FULL, f"{theirs} calls of {call.sender or 'foreign clients'} wait for approval already")
             ]
-        self._pending[call.about.id] = call
-        self._of_sender[call.sender] += 1
+        self._put(call)
+        if not call.of_turn:
+            self._of_sender[call.sender] += 1
         if call.until_s <= now:
             return [self._decide(call, Outcome.EXPIRED, "its requester has stopped waiting")]
         return []
@@ -167,12 +202,17 @@ class PendingApprovals:
         reasons = "; ".join(filter(None, (other.answer.reason, event.answer.reason)))
         return self._decide(call, Outcome.APPROVED, reasons, f"{other.by} and {event.by}")
 
-    def _decide(self, call: Call, outcome: Outcome, reason: str, by: str = "") -> Decided:
+    def _remove(self, call: Call) -> None:
         del self._pending[call.about.id]
+        del self._positions[call.about.id]
         self._agreed.pop(call.about.id, None)
-        self._of_sender[call.sender] -= 1
-        if not self._of_sender[call.sender]:
-            del self._of_sender[call.sender]
+        if not call.of_turn:
+            self._of_sender[call.sender] -= 1
+            if not self._of_sender[call.sender]:
+                del self._of_sender[call.sender]
+
+    def _decide(self, call: Call, outcome: Outcome, reason: str, by: str = "") -> Decided:
+        self._remove(call)
         decided = Decided(call=call, outcome=outcome, reason=reason, by=by)
         self._decided[call.about.id] = decided
         if len(self._decided) > self._config.remembered:

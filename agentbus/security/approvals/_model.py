@@ -61,6 +61,8 @@ class Call:
         asked_us: The arrival time, in microseconds since 1970.
         until_s: The deadline, on the monotonic clock.
         origin, causes: For whom the work is done, and the messages that led here: see `agentbus.approvals.Question`.
+        of_turn: Whether the call is stored for a durable turn. Such calls have their own limit.
+        may_have_run: Whether an earlier attempt was approved, and was then interrupted.
     """
 
     about: Subject
@@ -71,6 +73,8 @@ class Call:
     until_s: float
     origin: str = ""
     causes: tuple[str, ...] = ()
+    of_turn: bool = False
+    may_have_run: bool = False
 
 
 class Outcome(Enum):

@@ -53,16 +53,18 @@ def is_about(call: Call, question: Question) -> bool:
     return seen == (question.approval, question.agent, question.behavior, question.type, question.payload)
 
 
-def waiting(docket: PendingApprovals, id: str, ctx: Context) -> WaitingReply:  # noqa: A002
-    """List the pending calls without large payloads, or return the call with this id and its payload."""
+def waiting(docket: PendingApprovals, id: str, ctx: Context, after: int = 0) -> WaitingReply:  # noqa: A002
+    """List one page of calls without large payloads, or return the call with this id and its payload."""
     reply = WaitingReply(realm=ctx.realm, node=ctx.node)
     size = 0
-    for call in docket if not id else filter(None, [docket.get(id)]):
+    calls = [(0, call) for call in filter(None, [docket.get(id)])] if id else docket.after(after)
+    for position, call in calls:
         whole = bool(id) or len(call.payload) <= SHOWN_BYTES
         encoded_call = encode_call(call, ctx.now(), whole=whole, agreed=docket.agreed(call.about.id))
         size += encoded_call.ByteSize()
         if size > LIST_BYTES:
-            reply.more = len(docket) - len(reply.calls)
+            reply.more = len(calls) - len(reply.calls)
+            reply.cursor = max(0, position - 1)
             break
         reply.calls.append(encoded_call)
     return reply

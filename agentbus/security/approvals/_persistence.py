@@ -14,14 +14,18 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from hashlib import sha256
+from typing import NamedTuple
 
 from ..._support._storage_defaults import default
 from ...agents._handler_context import Context
 from ...approvals import Question
 from ...errors import AgentBusError, Conflict, error_text
 from ...messaging._sites._site_placement import site_of
-from ...storage import Bucket
+from ...storage import Bucket, Entry
+from ...storage._key_follower import KeyFollower
 from ...storage._store_access import get_confirmed
+from ...storage.turns._end_notices import END_NOTICES, end_notice_key
+from ...storage.turns._journal_writer import KEEP_S
 from ...transports._domains import storage_timeout_s
 from ...users import UserClaim
 from ._codec import AnswerRequest, KeptCall, WaitingReply, WaitingRequest, call_of, decode_kept, encode_kept
@@ -39,6 +43,25 @@ NONE = "-"
 """An id that matches no call."""
 Read = Callable[[AnswerRequest, Context], Answered]
 """Verifies an answer. Raises `Unauthorized`."""
+AT_ONCE = 64
+"""The number of calls that are taken over, woken or deleted concurrently."""
+
+
+class KnownCall(NamedTuple):
+    """A stored call as the watch has reported it. `notice` is the key of the end notice of its durable turn, if any."""
+
+    value: bytes
+    revision: int
+    id: str
+    node: str
+    asked_us: int
+    until_us: int
+    decided: bool
+    notice: str
+
+    def is_open(self, clock_s: float) -> bool:
+        """Return whether people may still have to answer the call."""
+        return not self.decided and self.until_us > clock_s * 1e6
 
 
 class ApprovalStore:
@@ -53,24 +76,50 @@ class ApprovalStore:
 
     Attributes:
         places: The storage keys of the currently pending calls, by call id.
+        known: The stored calls of all nodes, by storage key. It can lag behind the storage.
+        calls, end_notices: Watch the stored calls, and the ends of their turns.
         lock: Held while a stored call is submitted or decided.
     """
 
     def __init__(self, ctx: Context, keep_s: float) -> None:
         self.places: dict[str, str] = {}
+        self.known: dict[str, KnownCall] = {}
+        self.calls = KeyFollower(ctx.transport, ctx.realm, BUCKET, f"{ctx.me}.{PLACE}.>")
+        self.end_notices = KeyFollower(ctx.transport, ctx.realm, BUCKET, END_NOTICES)
         self.lock = asyncio.Lock()
         self._ctx = ctx
         self._keep_s = int(keep_s)
         self._taken: set[str] = set()
         self._bucket: Bucket | None = None
 
+    def note(self, entry: Entry) -> KnownCall | None:
+        """Update `known`, and return the entry that this replaces."""
+        before = self.known.pop(entry.key, None)
+        if not entry.deleted and (kept := decode_kept(entry.value)) is not None:
+            notice = end_notice_key(kept.turn.agent, kept.turn.event) if kept.turn.key else ""
+            self.known[entry.key] = KnownCall(
+                entry.value, entry.revision, kept.call.id, kept.node, kept.asked_us, kept.until_us, kept.decided, notice
+            )
+        return before
+
+    def outdated(self) -> list[str]:
+        """Return the keys in `known` that are of no further use. The watch does not report expiries."""
+        now_us = self._ctx.clock() * 1e6
+        known = self.known.items()
+        return [key for key, call in known if now_us > (call.asked_us + KEEP_S * 1e6 if call.notice else call.until_us)]
+
+    def prefix(self, call: str, user: UserClaim) -> str:
+        """Return the start of the storage keys of all calls that look alike. A number follows it."""
+        if user.verified:  # Other calls keep the keys under which earlier releases stored them.
+            call = ascii((call, user.issuer, user.subject))
+        return f"{self._ctx.me}.{PLACE}.{sha256(call.encode('utf-8', 'replace')).hexdigest()[:40]}"
+
     def reserve(self, call: str, user: UserClaim) -> str:
         """Reserve a storage key for a call until `release`. Equal calls that are pending together get different
         keys."""
-        if user.verified:  # Other calls keep the keys under which earlier releases stored them.
-            call = ascii((call, user.issuer, user.subject))
-        digest, number = sha256(call.encode("utf-8", "replace")).hexdigest()[:40], 0
-        while (place := f"{self._ctx.me}.{PLACE}.{digest}.{number}") in self._taken:
+        prefix = self.prefix(call, user)
+        number = 0
+        while (place := f"{prefix}.{number}") in self._taken or (place in self.known and self.known[place].notice):
             number += 1
         self._taken.add(place)
         return place
@@ -82,7 +131,7 @@ class ApprovalStore:
     async def find(self, place: str) -> tuple[KeptCall, int] | None:
         """Return the call that is stored under a key, with its revision."""
         try:
-            entry = await get_confirmed(await self._opened(), place)
+            entry = await get_confirmed(await self.opened(), place)
         except AgentBusError as error:
             self._warn(error)
             return None
@@ -91,12 +140,12 @@ class ApprovalStore:
 
     async def has(self, place: str) -> bool:
         """Return whether a call is stored under a key. Raises the same errors as `keep`."""
-        return await get_confirmed(await self._opened(), place) is not None
+        return await get_confirmed(await self.opened(), place) is not None
 
     async def take(self, place: str, revision: int) -> bool:
         """Remove a call, and return whether it was still stored. Only one of several competing callers gets True."""
         try:
-            await (await self._opened()).delete(place, revision=revision)
+            await (await self.opened()).delete(place, revision=revision)
         except Conflict:
             return False
         except AgentBusError as error:
@@ -106,7 +155,7 @@ class ApprovalStore:
 
     async def keep(self, place: str, kept: KeptCall) -> None:
         """Store a call. Raises `StorageFailed`, `StorageFull` or `Unauthorized`."""
-        await (await self._opened()).put(place, kept.SerializeToString(), ttl_s=self._keep_s)
+        await (await self.opened()).put(place, kept.SerializeToString(), ttl_s=self._ttl_s(kept))
 
     async def try_to_keep(self, place: str, kept: KeptCall) -> bool:
         """Store a call, and return whether that succeeded. A call that is not stored is lost when the agent stops."""
@@ -119,12 +168,12 @@ class ApprovalStore:
 
     async def remove(self, place: str) -> None:
         """Delete a call. Raises the same errors as `keep`."""
-        await (await self._opened()).delete(place)
+        await (await self.opened()).delete(place)
 
     async def claim(self, place: str, kept: KeptCall, revision: int) -> bool:
         """Take over a call that another node has stored, and return whether this node was first. Raises as `keep`."""
         try:
-            await (await self._opened()).update(place, kept.SerializeToString(), revision=revision, ttl_s=self._keep_s)
+            await (await self.opened()).update(place, kept.SerializeToString(), revision, ttl_s=self._ttl_s(kept))
         except Conflict:
             return False
         return True
@@ -139,7 +188,13 @@ class ApprovalStore:
             (entry.key, kept, entry.revision) for entry in entries if (kept := decode_kept(entry.value)) is not None
         ]
 
-    async def _opened(self) -> Bucket:
+    def _ttl_s(self, kept: KeptCall) -> int:
+        if kept.turn.key:
+            return KEEP_S
+        return self._keep_s if kept.answers else max(self._keep_s, int(kept.until_us / 1e6 - self._ctx.clock()))
+
+    async def opened(self) -> Bucket:
+        """Return the bucket, which is created on first use."""
         if self._bucket is None:
             ctx = self._ctx
             self._bucket = await Bucket.open(
@@ -149,6 +204,8 @@ class ApprovalStore:
                 max_bytes=BUCKET_BYTES,
                 site=site_of(ctx.transport),
             )
+            self.calls.retry_now()
+            self.end_notices.retry_now()
         return self._bucket
 
     def _warn(self, error: AgentBusError) -> None:
@@ -195,38 +252,55 @@ class ApprovalRecovery:
         if found is None:
             return None
         kept, revision = found
-        call = self._call(kept)
-        if not is_about(call, question):
+        call = self.call_of(kept)
+        if kept.turn.key or not is_about(call, question):
             return None
-        decided = self._replay(PendingApprovals(), replace(call, until_s=float("inf")), kept.answers)
+        decided = self.decision_of(kept, kept.answers)
         if decided is not None:
             return decided if await self.shelf.take(place, revision) else None
         if kept.node != self._ctx.node and kept.node not in await self._desks():
             await self._claim(place, kept, revision)
         return call.about.id if self._restored(place, kept) else None
 
+    def decision_of(self, kept: KeptCall, answers: Sequence[AnswerRequest]) -> Decided | None:
+        """Verify stored answers, and return the decision that they amount to."""
+        return self._replay(PendingApprovals(), replace(self.call_of(kept), until_s=float("inf")), answers)
+
+    def may_be_orphaned(self, place: str) -> bool:
+        """Return whether a call is open, but is neither pending here nor on a node that responded to the last check."""
+        known = self.shelf.known.get(place)
+        if known is None or not self._is_unlisted(known):
+            return False
+        return known.node == self._ctx.node or known.node not in self._responding[1]
+
     async def restore(self) -> None:
         """Resubmit the calls that this node stored before it stopped, and the calls of nodes that are gone."""
-        try:
-            found = [each for each in await self.shelf.all() if self._is_open(each[1])]
-            others = {kept.node for _, kept, _ in found} - {self._ctx.node}
-            gone = others - await self._desks() if others else others
-            async with self.shelf.lock:
-                for place, kept, revision in found:
-                    if kept.node in gone:
-                        await self._claim(place, kept, revision)
-                    elif kept.node == self._ctx.node and await self.shelf.find(place) != (kept, revision):
-                        continue  # The listing is stale, and the call may have been decided since.
-                    self._restored(place, kept)
-        except AgentBusError:  # Nothing is stored yet, or the storage is down. The next poll tries again.
-            return
+        with suppress(AgentBusError):  # The storage is down. The next check tries again.
+            await self._restore_from({self._ctx.node})
+            if others := {call.node for call in self.shelf.known.values() if self._is_unlisted(call)} - {
+                self._ctx.node
+            }:
+                await self._restore_from(others - await self._desks(fresh=True))
+
+    def make_pending(self, kept: KeptCall) -> Call | None:
+        """List a stored call, and return it. Return None if it is decided, or if too many calls are pending."""
+        if self._docket.get(kept.call.id) is None:
+            self._replay(self._docket, self.call_of(kept), kept.answers)
+            if kept.answers and self._docket.get(kept.call.id) is not None:
+                self._proofs[kept.call.id] = list(kept.answers)
+        return self._docket.get(kept.call.id)
+
+    def unlist(self, call_id: str, *, unless_decided: bool = False) -> None:
+        """Undo `make_pending`."""
+        self._docket.forget(call_id, unless_decided=unless_decided)
+        self._proofs.pop(call_id, None)
 
     async def keep(self, place: str, id: str) -> None:  # noqa: A002
         """Store a pending call, if the storage is available."""
         call = self._docket.get(id)
         if call is not None:
             self.shelf.places[id] = place
-            if not await self.shelf.try_to_keep(place, self._encoded(call, self._proofs.get(id, ()))):
+            if not await self.shelf.try_to_keep(place, self.encoded(call, self._proofs.get(id, ()))):
                 self.shelf.places.pop(id, None)
 
     async def decide(self, call: Call, answers: Sequence[AnswerRequest], *, waited: bool) -> None:
@@ -237,31 +311,52 @@ class ApprovalRecovery:
         if waited:
             await self.shelf.remove(place)
         else:
-            await self.shelf.keep(place, self._encoded(call, answers))
+            await self.shelf.keep(place, self.encoded(call, answers))
 
     async def discard(self, agent: str, message_ids: Collection[str]) -> None:
         """Delete the stored calls that an agent has made for these requests, if the storage is available."""
         with suppress(AgentBusError):
             async with self.shelf.lock:
                 for place, kept, _ in await self.shelf.all():
-                    if kept.call.agent == agent and kept.call.message_id in message_ids:
+                    if kept.call.agent == agent and kept.call.message_id in message_ids and not kept.turn.key:
                         await self.shelf.remove(place)
 
     # -- internal ------------------------------------------------------------------------------------------------------
 
-    def _is_open(self, kept: KeptCall) -> bool:
-        """Return whether a stored call is undecided, has not expired, and is not already pending here."""
-        call = self._call(kept)
-        if call.until_s <= self._ctx.now() or self._docket.get(call.about.id) is not None:
-            return False
-        return self._replay(PendingApprovals(), call, kept.answers) is None
+    def _is_unlisted(self, known: KnownCall) -> bool:
+        return self._docket.get(known.id) is None and known.is_open(self._ctx.clock())
 
-    async def _desks(self) -> set[str]:
+    async def _restore_from(self, nodes: set[str]) -> None:
+        found = [
+            (key, call) for key, call in self.shelf.known.items() if call.node in nodes and self._is_unlisted(call)
+        ]
+        for start in range(0, len(found), AT_ONCE):
+            async with self.shelf.lock:
+                if not any(await asyncio.gather(*(self._restore(*each) for each in found[start : start + AT_ONCE]))):
+                    return
+
+    async def _restore(self, place: str, known: KnownCall) -> bool:
+        """Return False if the storage has failed. The call of a durable turn is listed when the watch reports it."""
+        kept = KeptCall.FromString(known.value)
+        if kept.answers and self.decision_of(kept, kept.answers) is not None:
+            return True
+        if kept.node != self._ctx.node:
+            try:
+                await self._claim(place, kept, known.revision)
+            except AgentBusError:
+                return False
+        elif await self.shelf.find(place) != (kept, known.revision):
+            return True  # The watch lags, and the call may have been decided since.
+        if not kept.turn.key:
+            self._restored(place, kept)
+        return True
+
+    async def _desks(self, *, fresh: bool = False) -> set[str]:
         """Return the nodes whose `Approvals` agents respond.
 
         The check takes `ANSWER_S`, during which answers may wait for the lock. Calls that arrive together share it.
         """
-        if self._ctx.now() > self._responding[0] + ANSWER_S:
+        if fresh or self._ctx.now() > self._responding[0] + ANSWER_S:
             replies = await self._ctx.gather(WaitingRequest(id=NONE), WaitingReply, timeout_s=ANSWER_S)
             self._responding = self._ctx.now(), {reply.message.node for reply in replies}
         return self._responding[1]
@@ -273,22 +368,20 @@ class ApprovalRecovery:
         ours.node = self._ctx.node
         if await self.shelf.claim(place, ours, revision):
             self._ctx.log.info(
-                "took over a pending approval from another node", **facts(self._call(ours)), before=kept.node
+                "took over a pending approval from another node", **facts(self.call_of(ours)), before=kept.node
             )
             kept.node = ours.node
 
     def _restored(self, place: str, kept: KeptCall) -> bool:
         """Make a stored call pending here if possible, and return whether it is pending."""
-        call = self._call(kept)
+        call = self.call_of(kept)
         id = call.about.id  # noqa: A001
         if self._docket.get(id) is not None:
             return True
         if kept.node != self._ctx.node or call.until_s <= self._ctx.now():
             return False
-        self._replay(self._docket, call, kept.answers)
-        if self._docket.get(id) is None:  # The call was decided, or too many calls are pending.
+        if self.make_pending(kept) is None:
             return False
-        self._proofs[id] = list(kept.answers)
         self.shelf.places[id] = place
         return True
 
@@ -306,10 +399,12 @@ class ApprovalRecovery:
                 effects += docket.handle(answered, now)
         return next((effect for effect in effects if isinstance(effect, Decided)), None)
 
-    def _call(self, kept: KeptCall) -> Call:
+    def call_of(self, kept: KeptCall) -> Call:
+        """Decode a stored call."""
         return call_of(kept, self._ctx.realm, self._ctx.now(), int(self._ctx.clock() * 1e6))
 
-    def _encoded(self, call: Call, answers: Sequence[AnswerRequest]) -> KeptCall:
+    def encoded(self, call: Call, answers: Sequence[AnswerRequest]) -> KeptCall:
+        """Encode a call for the storage."""
         return encode_kept(call, answers, self._ctx.now(), int(self._ctx.clock() * 1e6))
 
 

@@ -71,25 +71,36 @@ class AnswerReply(_message.Message):
     def __init__(self, node: _Optional[str] = ..., here: bool = ..., error: _Optional[str] = ..., text: _Optional[str] = ...) -> None: ...
 
 class WaitingRequest(_message.Message):
-    __slots__ = ("id",)
+    __slots__ = ("id", "after")
+    class AfterEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
     ID_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
     id: str
-    def __init__(self, id: _Optional[str] = ...) -> None: ...
+    after: _containers.ScalarMap[str, int]
+    def __init__(self, id: _Optional[str] = ..., after: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
 class WaitingReply(_message.Message):
-    __slots__ = ("realm", "node", "calls", "more")
+    __slots__ = ("realm", "node", "calls", "more", "cursor")
     REALM_FIELD_NUMBER: _ClassVar[int]
     NODE_FIELD_NUMBER: _ClassVar[int]
     CALLS_FIELD_NUMBER: _ClassVar[int]
     MORE_FIELD_NUMBER: _ClassVar[int]
+    CURSOR_FIELD_NUMBER: _ClassVar[int]
     realm: str
     node: str
     calls: _containers.RepeatedCompositeFieldContainer[WaitingCall]
     more: int
-    def __init__(self, realm: _Optional[str] = ..., node: _Optional[str] = ..., calls: _Optional[_Iterable[_Union[WaitingCall, _Mapping]]] = ..., more: _Optional[int] = ...) -> None: ...
+    cursor: int
+    def __init__(self, realm: _Optional[str] = ..., node: _Optional[str] = ..., calls: _Optional[_Iterable[_Union[WaitingCall, _Mapping]]] = ..., more: _Optional[int] = ..., cursor: _Optional[int] = ...) -> None: ...
 
 class WaitingCall(_message.Message):
-    __slots__ = ("id", "approval", "agent", "behavior", "sender", "message_id", "type", "payload", "payload_size", "remaining_ms", "origin", "causes", "agreed", "user")
+    __slots__ = ("id", "approval", "agent", "behavior", "sender", "message_id", "type", "payload", "payload_size", "remaining_ms", "origin", "causes", "agreed", "user", "may_have_run")
     ID_FIELD_NUMBER: _ClassVar[int]
     APPROVAL_FIELD_NUMBER: _ClassVar[int]
     AGENT_FIELD_NUMBER: _ClassVar[int]
@@ -104,6 +115,7 @@ class WaitingCall(_message.Message):
     CAUSES_FIELD_NUMBER: _ClassVar[int]
     AGREED_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
+    MAY_HAVE_RUN_FIELD_NUMBER: _ClassVar[int]
     id: str
     approval: str
     agent: str
@@ -118,7 +130,8 @@ class WaitingCall(_message.Message):
     causes: _containers.RepeatedScalarFieldContainer[str]
     agreed: _containers.RepeatedScalarFieldContainer[str]
     user: _users_pb2.UserClaim
-    def __init__(self, id: _Optional[str] = ..., approval: _Optional[str] = ..., agent: _Optional[str] = ..., behavior: _Optional[str] = ..., sender: _Optional[str] = ..., message_id: _Optional[str] = ..., type: _Optional[str] = ..., payload: _Optional[bytes] = ..., payload_size: _Optional[int] = ..., remaining_ms: _Optional[int] = ..., origin: _Optional[str] = ..., causes: _Optional[_Iterable[str]] = ..., agreed: _Optional[_Iterable[str]] = ..., user: _Optional[_Union[_users_pb2.UserClaim, _Mapping]] = ...) -> None: ...
+    may_have_run: bool
+    def __init__(self, id: _Optional[str] = ..., approval: _Optional[str] = ..., agent: _Optional[str] = ..., behavior: _Optional[str] = ..., sender: _Optional[str] = ..., message_id: _Optional[str] = ..., type: _Optional[str] = ..., payload: _Optional[bytes] = ..., payload_size: _Optional[int] = ..., remaining_ms: _Optional[int] = ..., origin: _Optional[str] = ..., causes: _Optional[_Iterable[str]] = ..., agreed: _Optional[_Iterable[str]] = ..., user: _Optional[_Union[_users_pb2.UserClaim, _Mapping]] = ..., may_have_run: bool = ...) -> None: ...
 
 class ApprovalDecided(_message.Message):
     __slots__ = ("realm", "node", "id", "approval", "agent", "behavior", "sender", "message_id", "type", "payload_sha256", "outcome", "reason", "by", "asked_us", "decided_us", "proof", "earlier_proofs", "user")
@@ -161,15 +174,34 @@ class ApprovalDecided(_message.Message):
     def __init__(self, realm: _Optional[str] = ..., node: _Optional[str] = ..., id: _Optional[str] = ..., approval: _Optional[str] = ..., agent: _Optional[str] = ..., behavior: _Optional[str] = ..., sender: _Optional[str] = ..., message_id: _Optional[str] = ..., type: _Optional[str] = ..., payload_sha256: _Optional[bytes] = ..., outcome: _Optional[_Union[ApprovalOutcome, str]] = ..., reason: _Optional[str] = ..., by: _Optional[str] = ..., asked_us: _Optional[int] = ..., decided_us: _Optional[int] = ..., proof: _Optional[_Union[AnswerRequest, _Mapping]] = ..., earlier_proofs: _Optional[_Iterable[_Union[AnswerRequest, _Mapping]]] = ..., user: _Optional[_Union[_users_pb2.UserClaim, _Mapping]] = ...) -> None: ...
 
 class KeptCall(_message.Message):
-    __slots__ = ("node", "call", "asked_us", "until_us", "answers")
+    __slots__ = ("node", "call", "asked_us", "until_us", "answers", "turn", "decided", "used_answers", "withdrawn")
+    class Turn(_message.Message):
+        __slots__ = ("key", "agent", "id", "event")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        AGENT_FIELD_NUMBER: _ClassVar[int]
+        ID_FIELD_NUMBER: _ClassVar[int]
+        EVENT_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        agent: str
+        id: str
+        event: str
+        def __init__(self, key: _Optional[str] = ..., agent: _Optional[str] = ..., id: _Optional[str] = ..., event: _Optional[str] = ...) -> None: ...
     NODE_FIELD_NUMBER: _ClassVar[int]
     CALL_FIELD_NUMBER: _ClassVar[int]
     ASKED_US_FIELD_NUMBER: _ClassVar[int]
     UNTIL_US_FIELD_NUMBER: _ClassVar[int]
     ANSWERS_FIELD_NUMBER: _ClassVar[int]
+    TURN_FIELD_NUMBER: _ClassVar[int]
+    DECIDED_FIELD_NUMBER: _ClassVar[int]
+    USED_ANSWERS_FIELD_NUMBER: _ClassVar[int]
+    WITHDRAWN_FIELD_NUMBER: _ClassVar[int]
     node: str
     call: WaitingCall
     asked_us: int
     until_us: int
     answers: _containers.RepeatedCompositeFieldContainer[AnswerRequest]
-    def __init__(self, node: _Optional[str] = ..., call: _Optional[_Union[WaitingCall, _Mapping]] = ..., asked_us: _Optional[int] = ..., until_us: _Optional[int] = ..., answers: _Optional[_Iterable[_Union[AnswerRequest, _Mapping]]] = ...) -> None: ...
+    turn: KeptCall.Turn
+    decided: bool
+    used_answers: _containers.RepeatedCompositeFieldContainer[AnswerRequest]
+    withdrawn: str
+    def __init__(self, node: _Optional[str] = ..., call: _Optional[_Union[WaitingCall, _Mapping]] = ..., asked_us: _Optional[int] = ..., until_us: _Optional[int] = ..., answers: _Optional[_Iterable[_Union[AnswerRequest, _Mapping]]] = ..., turn: _Optional[_Union[KeptCall.Turn, _Mapping]] = ..., decided: bool = ..., used_answers: _Optional[_Iterable[_Union[AnswerRequest, _Mapping]]] = ..., withdrawn: _Optional[str] = ...) -> None: ...

@@ -18,23 +18,25 @@ class FoundTools(_message.Message):
     def __init__(self, tools: _Optional[_Iterable[_Union[OfferedTool, _Mapping]]] = ...) -> None: ...
 
 class OfferedTool(_message.Message):
-    __slots__ = ("name", "description", "schema", "timeout_s", "annotations", "output_schema")
+    __slots__ = ("name", "description", "schema", "timeout_s", "annotations", "output_schema", "approval_s")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
     SCHEMA_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_S_FIELD_NUMBER: _ClassVar[int]
     ANNOTATIONS_FIELD_NUMBER: _ClassVar[int]
     OUTPUT_SCHEMA_FIELD_NUMBER: _ClassVar[int]
+    APPROVAL_S_FIELD_NUMBER: _ClassVar[int]
     name: str
     description: str
     schema: str
     timeout_s: float
     annotations: str
     output_schema: str
-    def __init__(self, name: _Optional[str] = ..., description: _Optional[str] = ..., schema: _Optional[str] = ..., timeout_s: _Optional[float] = ..., annotations: _Optional[str] = ..., output_schema: _Optional[str] = ...) -> None: ...
+    approval_s: float
+    def __init__(self, name: _Optional[str] = ..., description: _Optional[str] = ..., schema: _Optional[str] = ..., timeout_s: _Optional[float] = ..., annotations: _Optional[str] = ..., output_schema: _Optional[str] = ..., approval_s: _Optional[float] = ...) -> None: ...
 
 class CallTool(_message.Message):
-    __slots__ = ("name", "arguments", "session", "user", "key", "durable")
+    __slots__ = ("name", "arguments", "session", "user", "key", "durable", "turn", "turn_event")
     class User(_message.Message):
         __slots__ = ("issuer", "subject")
         ISSUER_FIELD_NUMBER: _ClassVar[int]
@@ -48,29 +50,37 @@ class CallTool(_message.Message):
     USER_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     DURABLE_FIELD_NUMBER: _ClassVar[int]
+    TURN_FIELD_NUMBER: _ClassVar[int]
+    TURN_EVENT_FIELD_NUMBER: _ClassVar[int]
     name: str
     arguments: str
     session: str
     user: CallTool.User
     key: str
     durable: bool
-    def __init__(self, name: _Optional[str] = ..., arguments: _Optional[str] = ..., session: _Optional[str] = ..., user: _Optional[_Union[CallTool.User, _Mapping]] = ..., key: _Optional[str] = ..., durable: bool = ...) -> None: ...
+    turn: str
+    turn_event: str
+    def __init__(self, name: _Optional[str] = ..., arguments: _Optional[str] = ..., session: _Optional[str] = ..., user: _Optional[_Union[CallTool.User, _Mapping]] = ..., key: _Optional[str] = ..., durable: bool = ..., turn: _Optional[str] = ..., turn_event: _Optional[str] = ...) -> None: ...
 
 class ToolResult(_message.Message):
-    __slots__ = ("text", "waits_for", "failed", "question_id", "structured", "not_called")
+    __slots__ = ("text", "waits_for", "failed", "question_id", "structured", "not_called", "pending_s", "pending_approval")
     TEXT_FIELD_NUMBER: _ClassVar[int]
     WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
     FAILED_FIELD_NUMBER: _ClassVar[int]
     QUESTION_ID_FIELD_NUMBER: _ClassVar[int]
     STRUCTURED_FIELD_NUMBER: _ClassVar[int]
     NOT_CALLED_FIELD_NUMBER: _ClassVar[int]
+    PENDING_S_FIELD_NUMBER: _ClassVar[int]
+    PENDING_APPROVAL_FIELD_NUMBER: _ClassVar[int]
     text: str
     waits_for: str
     failed: bool
     question_id: str
     structured: str
     not_called: bool
-    def __init__(self, text: _Optional[str] = ..., waits_for: _Optional[str] = ..., failed: bool = ..., question_id: _Optional[str] = ..., structured: _Optional[str] = ..., not_called: bool = ...) -> None: ...
+    pending_s: float
+    pending_approval: str
+    def __init__(self, text: _Optional[str] = ..., waits_for: _Optional[str] = ..., failed: bool = ..., question_id: _Optional[str] = ..., structured: _Optional[str] = ..., not_called: bool = ..., pending_s: _Optional[float] = ..., pending_approval: _Optional[str] = ...) -> None: ...
 
 class ToolApproval(_message.Message):
     __slots__ = ("origin", "arguments")

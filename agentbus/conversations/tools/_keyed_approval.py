@@ -1,0 +1,96 @@
+"""Waits for the approval of a durable turn's call in such a way that the turn can be parked.
+
+Each attempt at the call asks the desk, and ends with `ApprovalPending` while nobody has decided. Another agent's tool
+sends that as its reply. The turn makes the next attempt when the desk wakes it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import ExitStack
+from contextvars import ContextVar
+from typing import TypeVar
+
+from ..._lowlevel import current_call
+from ..._lowlevel.storage import TurnContext, TurnWaiter
+from ...agents._handler_context import Context
+from ...approvals import AwaitedApproval, KeyedDesk, Question, TurnCall
+from ...errors import Busy, NotConnected, StorageFailed
+from ._approval_wait_notices import waiting
+from ._codec import CallTool
+
+T = TypeVar("T")
+
+RECHECK_S = 6 * 3600.0
+"""Seconds after which a parked turn asks again without a wake-up, as it must if its desk has lost the call."""
+OUTAGE_S = 2.0
+"""Seconds between two attempts while the desk or its storage is unavailable."""
+SHORTEST_S = 0.05
+
+SERVED_CALL: ContextVar[tuple[str, CallTool] | None] = ContextVar("agentbus_served_call", default=None)
+"""The key and the request of the call that the current task runs for another agent."""
+
+
+class ApprovalPending(Exception):
+    """The tool has not run, because people have not decided. An empty `approval` means that the desk is unavailable."""
+
+    def __init__(self, approval: AwaitedApproval, retry_s: float) -> None:
+        super().__init__(f"the call waits for the approval {approval!r}")
+        self.approval = approval
+        self.retry_s = min(RECHECK_S, max(SHORTEST_S, retry_s))
+
+
+def turn_call(ctx: Context, describe: Callable[[str], str]) -> TurnCall | None:
+    """Return the running call if a durable turn can wait for it. `describe` takes the turn's id."""
+    call = current_call()
+    served = SERVED_CALL.get()
+    if call is None or not call.durable:
+        return None
+    if isinstance(ctx, TurnContext):
+        agent, turn, event = ctx.me, ctx.message_id, ctx.event_id
+    elif served is not None and served[0] == call.key and served[1].turn:  # A call within that call has another key.
+        agent, turn, event = ctx.sender, served[1].turn, served[1].turn_event
+    else:
+        return None
+    return TurnCall(
+        key=call.key, repeatable=call.repeatable, description=describe(turn), agent=agent, turn=turn, event=event
+    )
+
+
+async def approve_turn_call(ctx: Context, desk: KeyedDesk, question: Question, call: TurnCall) -> None:
+    """Return when the call is approved. For another agent's turn, raise `ApprovalPending` instead of waiting."""
+    is_stored = False
+
+    async def attempt() -> None:
+        nonlocal is_stored
+        try:
+            undecided = await desk._decision(question, call)  # pyright: ignore[reportPrivateUsage]
+        except (StorageFailed, NotConnected, Busy) as error:
+            if isinstance(error, Busy) and not is_stored:  # The desk may be full.
+                raise
+            raise ApprovalPending(AwaitedApproval(""), OUTAGE_S) from error
+        if undecided is not None:
+            is_stored = True
+            raise ApprovalPending(AwaitedApproval(question.approval, undecided.question_id), undecided.remaining_s)
+
+    if isinstance(ctx, TurnContext):
+        await ctx.promise_end_notice()
+    await until_decided(ctx, attempt)
+
+
+async def until_decided(ctx: Context, attempt: Callable[[], Awaitable[T]]) -> T:
+    """In a durable turn, repeat an attempt while it raises `ApprovalPending`, and report each question once."""
+    if not isinstance(ctx, TurnContext):
+        return await attempt()
+    waiter = TurnWaiter(ctx)
+    reported = {""}
+    with ExitStack() as reports:
+        while True:
+            try:
+                return await attempt()
+            except ApprovalPending as pending:
+                if pending.approval.question_id not in reported:
+                    reported.add(pending.approval.question_id)
+                    reports.enter_context(waiting(pending.approval, ctx))
+                retry_s = pending.retry_s
+            await waiter.wait(retry_s)
