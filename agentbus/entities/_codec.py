@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from struct import Struct
 
 from ..wire.v1.entities_pb2 import (
@@ -19,7 +20,8 @@ from ..wire.v1.entities_pb2 import (
     RemoveEntityType,
 )
 from ..wire.v1.frame_pb2 import Frame
-from ._model import KeyEntry, Reminder
+from ..wire.v1.receipts_pb2 import ReceiptDirectory, ReceiptPage
+from ._model import KeyEntry, Receipt, Reminder
 
 __all__ = [
     "DeleteEntityKey",
@@ -32,6 +34,7 @@ __all__ = [
     "EntityTypes",
     "EntityWaits",
     "ForwardedRequest",
+    "ReceiptDirectory",
     "RemoveEntityType",
 ]
 
@@ -51,6 +54,20 @@ def decode_entry(value: bytes) -> KeyEntry:
     """Parse the result of `encode_entry`. Raises `DecodeError`."""
     wire = EntityEntry.FromString(value)
     return KeyEntry(wire.state, tuple(Reminder(each.due_s, each.name, each.frame) for each in wire.reminders))
+
+
+def encode_receipts(receipts: Iterable[Receipt]) -> bytes:
+    """Serialize a page of receipts."""
+    page = ReceiptPage()
+    for digest, content, reply, failed in receipts:
+        page.receipts.add(digest=digest, content=content, reply=reply, failed=failed)
+    return page.SerializeToString()
+
+
+def decode_receipts(value: bytes) -> list[Receipt]:
+    """Parse the result of `encode_receipts`. Raises `DecodeError`."""
+    page = ReceiptPage.FromString(value)
+    return [Receipt(each.digest, each.content, each.reply, each.failed) for each in page.receipts]
 
 
 def reminder_message(reminder: Reminder | EntityReminder) -> tuple[str, bytes]:

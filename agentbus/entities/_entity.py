@@ -33,6 +33,7 @@ SpecT = TypeVar("SpecT", OnSpec, RpcSpec)
 _ReminderMethod = Callable[[A, T, EntityContext[S]], Coroutine[Any, Any, None]]
 
 CONCURRENCY = 1024
+MAX_RECEIPTS_S = 366 * 86400.0
 
 
 class _StateType:
@@ -84,10 +85,13 @@ class Entity(Agent):
         state: The message type of a key's state.
         max_bytes: The size of the bucket ``entity-NAME``, 512 MiB by default. A higher value enlarges an existing
             bucket. With identities, the realm sets the size.
+        keep_receipts_s: How long a key recognizes a repeated request or event by its id, from a second to a year. The
+            default is a day. See docs/guides/entity-receipts.md.
     """
 
     state: ClassVar[type[Message]]
     max_bytes: ClassVar[int] = ENTITY_BYTES
+    keep_receipts_s: ClassVar[float] = 86400.0
     __agentbus_runner__ = EntityRunner
     __agentbus_no_failover__ = "all copies of an entity share its keys"
 
@@ -102,6 +106,10 @@ class Entity(Agent):
         ):
             raise DefinitionError(
                 f"{cls.__qualname__}.max_bytes is invalid. Use a number of bytes, or -1 for no limit."
+            )
+        if type(cls.keep_receipts_s) not in (int, float) or not 1 <= cls.keep_receipts_s <= MAX_RECEIPTS_S:
+            raise DefinitionError(
+                f"{cls.__qualname__}.keep_receipts_s is invalid. Use a number of seconds between 1 and a year."
             )
         if hasattr(cls, "state"):
             cls.state = cast("Any", _StateType(cls.state))

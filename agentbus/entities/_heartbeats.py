@@ -34,13 +34,19 @@ class CopyHeartbeats:
         self._changed = changed
         filters = [store.bucket.pattern("copy.*"), store.bucket.subject(TYPES_KEY)]
         self._reader = PacedFollower(store.transport, store.bucket.name, filters)
-        self._own = EntityCopy(node=bus.name, epoch=bus.epoch)
+        self._own = EntityCopy(node=bus.name, epoch=bus.epoch, keeps_receipts=True)
         self._urgent = asyncio.Event()
         self._after = 0
 
     def announce(self, eligible: bool, partitions: Iterable[int]) -> None:
         """Set the content of the heartbeat. A change is sent at once."""
-        own = EntityCopy(node=self._bus.name, epoch=self._bus.epoch, eligible=eligible, partitions=sorted(partitions))
+        own = EntityCopy(
+            node=self._bus.name,
+            epoch=self._bus.epoch,
+            eligible=eligible,
+            partitions=sorted(partitions),
+            keeps_receipts=True,
+        )
         if own != self._own:
             self._own = own
             self._urgent.set()
@@ -82,4 +88,6 @@ class CopyHeartbeats:
         elif body:
             copy = EntityCopy.FromString(body)
             now = self._bus.loop.time()
+            if not copy.keeps_receipts:
+                self._view.note_older_copy(now)
             self._view.heartbeat(RunningCopy(copy.node, copy.epoch, copy.eligible, frozenset(copy.partitions), now))

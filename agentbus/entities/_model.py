@@ -20,6 +20,12 @@ MAX_EVENT_BYTES = 512 << 10
 MAX_REMINDERS = 256
 MAX_REMINDER_BYTES = 256 << 10
 """The limits of the reminders of one key."""
+MAX_REPLY_BYTES = 512 << 10
+"""The limit of a reply in a receipt."""
+RECEIPT_WRITES = 3
+"""The most writes that the receipts of one partition add to a commit."""
+OUTBOX_TAG = "outbox"
+"""The `Cause.tab` of an event that is stored exactly once, and therefore needs no receipt."""
 NO_KEY = ""
 """Stands for the key of events without a usable key, so that exactly one copy makes them dead letters."""
 TYPES_KEY = "types"
@@ -60,6 +66,36 @@ class OutgoingEvent(NamedTuple):
     @property
     def size(self) -> int:
         return len(self.subject.encode()) + len(self.frame)
+
+
+class Receipt(NamedTuple):
+    """The proof that a key has handled or published a message.
+
+    Attributes:
+        digest: The result of `receipt_digest`.
+        content: A hash of a request whose `digest` does not cover its content.
+        reply: The serialized reply to a request, which is a `Failure` if the request has `failed`.
+    """
+
+    digest: bytes
+    content: bytes = b""
+    reply: bytes = b""
+    failed: bool = False
+
+    @property
+    def size(self) -> int:
+        """An upper bound of the serialized size."""
+        return len(self.digest) + len(self.content) + len(self.reply) + 14
+
+
+GAP = Receipt(b"")
+"""Takes the place of the receipt that a request with an optional id could not leave."""
+
+
+def receipt_digest(key: str, label: str, content: bytes = b"") -> bytes:
+    """Return the name of a receipt. It is part of the stored format."""
+    head = f"{len(key)}:{key}{len(label)}:{label}".encode("utf-8", "surrogatepass")
+    return blake2b(head + content, digest_size=16).digest()
 
 
 def checked_key(key: object) -> str:

@@ -42,6 +42,7 @@ class CopyView:
         self._node = node
         self._epoch = epoch
         self._counted_s = -inf
+        self.older_copy_s = -inf  # the last heartbeat of a copy that keeps no receipts
         self.others: dict[int, RunningCopy] = {}
 
     def heartbeat(self, copy: RunningCopy) -> None:
@@ -53,6 +54,10 @@ class CopyView:
             for other in self.others.values():
                 other.missed += 1
             self.others = {epoch: other for epoch, other in self.others.items() if other.missed < MISSED_HEARTBEATS}
+
+    def note_older_copy(self, now: float) -> None:
+        """Record that a copy keeps no receipts. A frozen copy leaves `others`, but can still forward a request."""
+        self.older_copy_s = now
 
     def probe_failed(self, epoch: int) -> None:
         """Record that the broker has no subscription of a copy."""

@@ -131,7 +131,7 @@ class EntityStore:
             found += messages
             if state.fullest[1] >= 0.8 and self._bus.loop.time() - self._warned_s >= WARN_EVERY_S:
                 self._warned_s = self._bus.loop.time()
-                self._host.log.warning("the bucket of an entity is nearly full", remedy=self._enlarge_command())
+                self._host.log.warning("the bucket of an entity is nearly full", remedy=self.enlarge_command())
         return found
 
     async def write(self, changes: Sequence[Put | Delete]) -> tuple[int, ...]:
@@ -166,14 +166,15 @@ class EntityStore:
         if self.no_room_s - before_s >= WARN_EVERY_S:
             self._host.log.error("the bucket of an entity is full", error=str(self.full_error()))
 
-    def _enlarge_command(self) -> str:
+    def enlarge_command(self) -> str:
+        """Return the command that enlarges the bucket."""
         return self._bus.subjects.command(f"cluster --max-bytes {bucket_name(self._host.name)}=SIZE")
 
     def full_error(self) -> StorageFull:
         """Return the error of a full bucket."""
         return StorageFull(
             f"the bucket {bucket_name(self._host.name)!r} is full, so no state can grow, and the events that need room "
-            f"wait in the log. Delete keys, or enlarge the bucket with `{self._enlarge_command()}`."
+            f"wait in the log. Delete keys, or enlarge the bucket with `{self.enlarge_command()}`."
         )
 
     async def markers(self, partitions: Sequence[int]) -> Sequence[StoredMessage | None]:

@@ -170,18 +170,20 @@ class EntityCutover(_message.Message):
     def __init__(self, sequence: _Optional[int] = ..., time_s: _Optional[float] = ..., methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., letters_handled: bool = ...) -> None: ...
 
 class EntityCopy(_message.Message):
-    __slots__ = ("node", "epoch", "eligible", "partitions", "types")
+    __slots__ = ("node", "epoch", "eligible", "partitions", "keeps_receipts", "types")
     NODE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     ELIGIBLE_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    KEEPS_RECEIPTS_FIELD_NUMBER: _ClassVar[int]
     TYPES_FIELD_NUMBER: _ClassVar[int]
     node: str
     epoch: int
     eligible: bool
     partitions: _containers.RepeatedScalarFieldContainer[int]
+    keeps_receipts: bool
     types: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, node: _Optional[str] = ..., epoch: _Optional[int] = ..., eligible: bool = ..., partitions: _Optional[_Iterable[int]] = ..., types: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, node: _Optional[str] = ..., epoch: _Optional[int] = ..., eligible: bool = ..., partitions: _Optional[_Iterable[int]] = ..., keeps_receipts: bool = ..., types: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ForwardedRequest(_message.Message):
     __slots__ = ("frame", "subject", "reply", "foreign", "waited_s", "signer")

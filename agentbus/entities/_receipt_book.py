@@ -1,0 +1,227 @@
+"""The receipts of one partition, and their layout in the bucket. Does no I/O.
+
+A receipt proves that a key has handled a message. Nearly every lookup is for a new message, so the answer "no" must
+need no read, and a receipt must not need a write of its own. A day can bring millions of receipts.
+
+* A commit appends all its receipts to the *open page*, which is one write. A page that has reached its size is closed.
+* The holder keeps an *index* in memory, with nine bytes for each receipt. It reads a page only if the index matches.
+* Consecutive pages form a *block*, whose part of the index is stored when the next block starts. A new holder therefore
+  reads the pages of only the last block.
+* The broker deletes the entries of a block at one time. The *directory* lists the blocks and their sizes.
+
+Receipts are not part of a key's entry or of the partition's record, because a copy of an earlier release would drop
+them there.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from math import ceil
+from typing import NamedTuple
+
+from ..storage import Put
+from ..storage._bucket_reserve import OVERHEAD_BYTES
+from ._codec import ReceiptDirectory, decode_receipts, encode_receipts
+from ._model import GAP, Receipt
+
+PREFIX_BYTES = 5
+INDEX_BYTES = PREFIX_BYTES + 4
+BLOCK_PAGES = 128
+BLOCK_SHARE = 1 / 32
+"""A block accepts receipts for this share of the retention. A receipt outlives the retention by at most that much."""
+GAP_RESOLUTION_S = 60.0
+
+
+class PageLimits(NamedTuple):
+    """The retention of receipts, and the sizes at which a page and a block are closed."""
+
+    keep_s: float
+    page_bytes: int
+    block_bytes: int
+
+
+def directory_key(partition: int) -> str:
+    """Return the name of a partition's directory in the bucket."""
+    return f"receipts.{partition}"
+
+
+def stored_bytes(receipts: Iterable[Receipt]) -> int:
+    """Return the bytes that receipts add to their page and to the index."""
+    return sum(each.size + INDEX_BYTES for each in receipts)
+
+
+class PageIndex:
+    """Maps the prefixes of digests to page numbers. A dictionary would need ten times the memory."""
+
+    def __init__(self) -> None:
+        # Each row has the entries with one first byte. Their pages ascend, so that old entries can be cut off.
+        self._rows: defaultdict[int, bytearray] = defaultdict(bytearray)
+
+    def add(self, digest: bytes, page: int) -> None:
+        """Add a receipt of the newest page."""
+        self._rows[digest[0]] += digest[:PREFIX_BYTES] + page.to_bytes(INDEX_BYTES - PREFIX_BYTES)
+
+    def pages(self, digest: bytes) -> Iterator[int]:
+        """Yield the pages that may contain a digest."""
+        row = self._rows.get(digest[0], b"")
+        offset = -1
+        while (offset := row.find(digest[:PREFIX_BYTES], offset + 1)) >= 0:
+            if offset % INDEX_BYTES == 0:
+                yield _page_at(row, offset)
+
+    def encode(self, first_page: int) -> bytes:
+        """Serialize the entries from a page onwards."""
+        return b"".join(row[_offset_of(row, first_page) :] for _, row in sorted(self._rows.items()))
+
+    def extend(self, encoded: bytes) -> None:
+        """Add a result of `encode` whose pages are newer than all others."""
+        first_bytes = encoded[::INDEX_BYTES]
+        start = 0
+        while start < len(first_bytes):
+            end = bisect_right(first_bytes, first_bytes[start], start)
+            self._rows[first_bytes[start]] += encoded[start * INDEX_BYTES : end * INDEX_BYTES]
+            start = end
+
+    def drop_before(self, page: int) -> None:
+        """Remove the entries of older pages."""
+        for row in self._rows.values():
+            del row[: _offset_of(row, page)]
+
+
+def _page_at(row: bytes | bytearray, offset: int) -> int:
+    return int.from_bytes(row[offset + PREFIX_BYTES : offset + INDEX_BYTES])
+
+
+def _offset_of(row: bytearray, page: int) -> int:
+    return INDEX_BYTES * bisect_left(range(0, len(row), INDEX_BYTES), page, key=lambda offset: _page_at(row, offset))
+
+
+class ReceiptBook:
+    """A holder's view of a partition's receipts. Like the partition, it is discarded if a commit fails.
+
+    Attributes:
+        gap_s: When a request with an id last ran without a receipt.
+        uncommitted_bytes: The size of the receipts that have been added, but not committed.
+    """
+
+    def __init__(self, partition: int, directory: ReceiptDirectory) -> None:
+        self._key = directory_key(partition)
+        self._directory = directory
+        self._index = PageIndex()  # has the committed receipts, and those of the running commit
+        self._uncommitted: dict[bytes, Receipt] = {}
+        self._open_page = b""
+        self._open_count = 0
+        self.gap_s = directory.gap_s
+        self.uncommitted_bytes = 0
+
+    def _page_key(self, page: int) -> str:
+        return f"{self._key}.page.{page}"
+
+    def _index_key(self, block: ReceiptDirectory.Block) -> str:
+        return f"{self._key}.index.{block.first_page}"
+
+    def _unindexed_pages(self) -> range:
+        blocks = self._directory.blocks
+        return range(blocks[-1].first_page, self._directory.open_page + 1) if blocks else range(0)
+
+    def keys_to_load(self) -> list[str]:
+        """Return the entries that `load` needs."""
+        return [*map(self._index_key, self._directory.blocks[:-1]), *map(self._page_key, self._unindexed_pages())]
+
+    def load(self, values: Mapping[str, bytes]) -> None:
+        """Build the index. An entry that has expired is empty."""
+        for block in self._directory.blocks[:-1]:
+            self._index.extend(values[self._index_key(block)])
+        for page in self._unindexed_pages():  # The last of them is the open page.
+            self._open_page = values[self._page_key(page)]
+            receipts = decode_receipts(self._open_page)
+            self._open_count = len(receipts)
+            for receipt in receipts:
+                self._index.add(receipt.digest, page)
+
+    def locate(self, digest: bytes, now_s: float) -> Receipt | list[str]:
+        """Return an uncommitted receipt, or else the keys of the pages that may contain it."""
+        self._expire(now_s)
+        return self._uncommitted.get(digest) or [self._page_key(page) for page in self._index.pages(digest)]
+
+    def add(self, receipts: Sequence[Receipt], now_s: float) -> None:
+        """Make the receipts of an outcome visible to the key's next handlers."""
+        self.uncommitted_bytes += stored_bytes(receipts)
+        for receipt in receipts:
+            if receipt is GAP:
+                self.gap_s = now_s
+            else:
+                self._uncommitted[receipt.digest] = receipt
+
+    def changes(self, receipts: Sequence[Receipt], now_s: float, limits: PageLimits) -> list[Put]:
+        """Return the writes, at most `RECEIPT_WRITES`, by which a commit stores receipts that have been added."""
+        self._expire(now_s)
+        directory = self._directory
+        before = (len(directory.blocks), directory.open_page, directory.gap_s)
+        writes: list[Put] = []
+        if self.gap_s >= directory.gap_s + GAP_RESOLUTION_S:
+            directory.gap_s = self.gap_s
+        if appended := [each for each in receipts if each is not GAP]:
+            if not self._has_open_block(now_s, limits):
+                writes += self._start_block(now_s, limits)
+            writes.append(self._append(appended, now_s))
+            if len(self._open_page) >= limits.page_bytes:
+                self._close_page()
+        if before != (len(directory.blocks), directory.open_page, directory.gap_s):
+            # The directory never expires, so that no page number is used twice.
+            writes.append(Put(self._key, directory.SerializeToString()))
+        return writes
+
+    def committed(self, receipts: Sequence[Receipt]) -> None:
+        """Release the memory of receipts, which can be read from their page from here on."""
+        self.uncommitted_bytes -= stored_bytes(receipts)
+        for receipt in receipts:
+            self._uncommitted.pop(receipt.digest, None)
+
+    def _has_open_block(self, now_s: float, limits: PageLimits) -> bool:
+        blocks = self._directory.blocks
+        return (
+            bool(blocks)
+            and blocks[-1].expires_s >= now_s + limits.keep_s
+            and blocks[-1].size < limits.block_bytes
+            and len(self._unindexed_pages()) < BLOCK_PAGES
+        )
+
+    def _start_block(self, now_s: float, limits: PageLimits) -> list[Put]:
+        blocks = self._directory.blocks
+        writes: list[Put] = []
+        if blocks:
+            self._close_page()
+            writes.append(self._put(self._index_key(blocks[-1]), self._index.encode(blocks[-1].first_page), now_s))
+        expires_s = now_s + limits.keep_s * (1 + BLOCK_SHARE)
+        blocks.add(first_page=self._directory.open_page, expires_s=expires_s, size=OVERHEAD_BYTES)
+        return writes
+
+    def _append(self, receipts: Sequence[Receipt], now_s: float) -> Put:
+        page = self._directory.open_page
+        self._open_page += encode_receipts(receipts)  # Concatenation merges protobuf messages.
+        self._open_count += len(receipts)
+        for receipt in receipts:
+            self._index.add(receipt.digest, page)
+        return self._put(self._page_key(page), self._open_page, now_s)
+
+    def _put(self, key: str, value: bytes, now_s: float) -> Put:
+        """Return a write that expires with the last block."""
+        return Put(key, value, ttl_s=max(1, ceil(self._directory.blocks[-1].expires_s - now_s)))
+
+    def _close_page(self) -> None:
+        if self._open_page:
+            self._directory.blocks[-1].size += OVERHEAD_BYTES + len(self._open_page) + INDEX_BYTES * self._open_count
+        self._directory.open_page += 1
+        self._open_page = b""
+        self._open_count = 0
+
+    def _expire(self, now_s: float) -> None:
+        blocks = self._directory.blocks
+        while blocks and blocks[0].expires_s <= now_s:
+            if len(blocks) == 1:
+                self._close_page()
+            del blocks[0]
+            self._index.drop_before(blocks[0].first_page if blocks else self._directory.open_page)

@@ -1,0 +1,111 @@
+"""Loads and reads the receipts of a copy's partitions. `_receipt_book` describes their layout."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from functools import partial
+
+from ..agents._agent_and_node_views import AgentView
+from ..storage import Put
+from ._codec import ReceiptDirectory, decode_receipts
+from ._machine import Outcome, Partition
+from ._model import MAX_REPLY_BYTES, PARTITIONS, Receipt
+from ._receipt_book import PageLimits, ReceiptBook, directory_key
+from ._receipt_room import ReceiptRoom
+from ._store import EntityStore
+
+
+class ReceiptStore:
+    """The receipts of one copy.
+
+    A partition's book is loaded at its first lookup, so a takeover does not wait for it. A copy that has lost the
+    partition may get wrong answers, but it cannot commit, and nothing takes effect without a commit.
+
+    Attributes:
+        max_reply_bytes: The largest reply that fits into a page.
+    """
+
+    def __init__(self, host: AgentView, store: EntityStore, keep_s: float) -> None:
+        self._store = store
+        self._keep_s = keep_s
+        self._books: dict[Partition, ReceiptBook] = {}
+        # Each partition has one read at a time, which bounds the memory of the pages in transit.
+        self._reading = [asyncio.Lock() for _ in range(PARTITIONS)]
+        self._last_found: dict[Partition, tuple[str, dict[bytes, Receipt]]] = {}  # Repetitions come in runs.
+        self.room = ReceiptRoom(host, store, lambda: sum(each.uncommitted_bytes for each in self._books.values()))
+        self.max_reply_bytes = min(MAX_REPLY_BYTES, store.transport.max_payload // 2)
+
+    async def find(self, partition: Partition, digest: bytes) -> Receipt | None:
+        """Return a receipt, which may be uncommitted. Only the task of the receipt's key may call this."""
+        book = self._books.get(partition) or await self._load(partition)
+        found = book.locate(digest, self.room.time_s())
+        if isinstance(found, Receipt):
+            return found
+        for key in found:
+            if receipt := await self._find_in_page(partition, key, digest):
+                return receipt
+        return None
+
+    async def _find_in_page(self, partition: Partition, key: str, digest: bytes) -> Receipt | None:
+        async with self._reading[partition.number]:
+            last_key, receipts = self._last_found.get(partition, ("", {}))
+            if key != last_key or digest not in receipts:  # The page may have grown since it was read.
+                receipts = {each.digest: each for each in decode_receipts((await self._read(partition, [key]))[key])}
+                self._last_found[partition] = (key, receipts)
+            return receipts.get(digest)
+
+    async def _load(self, partition: Partition) -> ReceiptBook:
+        async with self._reading[partition.number]:
+            if partition not in self._books:
+                await self.room.refresh()
+                key = directory_key(partition.number)
+                directory = ReceiptDirectory.FromString((await self._read(partition, [key]))[key])
+                book = ReceiptBook(partition.number, directory)
+                book.load(await self._read(partition, book.keys_to_load()))
+                self._books[partition] = book
+            return self._books[partition]
+
+    async def _read(self, partition: Partition, keys: Sequence[str]) -> dict[str, bytes]:
+        found = await self._store.persist(partial(self._store.read, keys))
+        if not partition.held:  # A handler has swallowed the cancellation.
+            raise asyncio.CancelledError
+        return {key: stored.body if stored else b"" for key, stored in zip(keys, found, strict=True)}
+
+    def gap_age_s(self, partition: Partition) -> float:
+        """Return the seconds since a request with an id ran without a receipt. It is valid after `find`."""
+        return self.room.time_s() - self._books[partition].gap_s
+
+    def add(self, partition: Partition, receipts: Sequence[Receipt]) -> None:
+        """Record the receipts of a new outcome, for which `find` has found nothing."""
+        if partition.held:
+            self._books[partition].add(receipts, self.room.time_s())
+
+    def changes(self, outcomes: Iterable[Outcome]) -> list[Put]:
+        """Return the writes for the outcomes of a commit."""
+        limits = PageLimits(self._keep_s, self.room.page_bytes, self.max_reply_bytes)
+        return [
+            write
+            for partition, receipts in _by_partition(outcomes).items()
+            for write in self._books[partition].changes(receipts, self.room.time_s(), limits)
+        ]
+
+    def committed(self, outcomes: Iterable[Outcome]) -> None:
+        """Record that the result of `changes` is stored."""
+        for partition, receipts in _by_partition(outcomes).items():
+            if partition.held:
+                self._books[partition].committed(receipts)
+
+    def forget(self, partition: Partition) -> None:
+        """Drop the book of a partition that is no longer held."""
+        self._books.pop(partition, None)
+        self._last_found.pop(partition, None)
+
+
+def _by_partition(outcomes: Iterable[Outcome]) -> dict[Partition, list[Receipt]]:
+    receipts: defaultdict[Partition, list[Receipt]] = defaultdict(list)
+    for outcome in outcomes:
+        if outcome.receipts:
+            receipts[outcome.lane.partition] += outcome.receipts
+    return receipts

@@ -1,0 +1,42 @@
+from google.protobuf.internal import containers as _containers
+from google.protobuf import descriptor as _descriptor
+from google.protobuf import message as _message
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+
+DESCRIPTOR: _descriptor.FileDescriptor
+
+class ReceiptDirectory(_message.Message):
+    __slots__ = ("blocks", "open_page", "gap_s")
+    class Block(_message.Message):
+        __slots__ = ("first_page", "expires_s", "size")
+        FIRST_PAGE_FIELD_NUMBER: _ClassVar[int]
+        EXPIRES_S_FIELD_NUMBER: _ClassVar[int]
+        SIZE_FIELD_NUMBER: _ClassVar[int]
+        first_page: int
+        expires_s: float
+        size: int
+        def __init__(self, first_page: _Optional[int] = ..., expires_s: _Optional[float] = ..., size: _Optional[int] = ...) -> None: ...
+    BLOCKS_FIELD_NUMBER: _ClassVar[int]
+    OPEN_PAGE_FIELD_NUMBER: _ClassVar[int]
+    GAP_S_FIELD_NUMBER: _ClassVar[int]
+    blocks: _containers.RepeatedCompositeFieldContainer[ReceiptDirectory.Block]
+    open_page: int
+    gap_s: float
+    def __init__(self, blocks: _Optional[_Iterable[_Union[ReceiptDirectory.Block, _Mapping]]] = ..., open_page: _Optional[int] = ..., gap_s: _Optional[float] = ...) -> None: ...
+
+class ReceiptPage(_message.Message):
+    __slots__ = ("receipts",)
+    class Receipt(_message.Message):
+        __slots__ = ("digest", "content", "reply", "failed")
+        DIGEST_FIELD_NUMBER: _ClassVar[int]
+        CONTENT_FIELD_NUMBER: _ClassVar[int]
+        REPLY_FIELD_NUMBER: _ClassVar[int]
+        FAILED_FIELD_NUMBER: _ClassVar[int]
+        digest: bytes
+        content: bytes
+        reply: bytes
+        failed: bool
+        def __init__(self, digest: _Optional[bytes] = ..., content: _Optional[bytes] = ..., reply: _Optional[bytes] = ..., failed: bool = ...) -> None: ...
+    RECEIPTS_FIELD_NUMBER: _ClassVar[int]
+    receipts: _containers.RepeatedCompositeFieldContainer[ReceiptPage.Receipt]
+    def __init__(self, receipts: _Optional[_Iterable[_Union[ReceiptPage.Receipt, _Mapping]]] = ...) -> None: ...

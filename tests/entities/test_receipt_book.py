@@ -1,0 +1,49 @@
+"""The layout of receipts, compared with a dictionary through takeovers and expiry."""
+
+from math import inf
+from random import Random
+
+import pytest
+
+from agentbus.entities._codec import ReceiptDirectory, decode_receipts
+from agentbus.entities._model import RECEIPT_WRITES, Receipt
+from agentbus.entities._receipt_book import PageLimits, ReceiptBook, directory_key
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_book_finds_each_receipt_for_its_retention_and_reads_nothing_otherwise(seed):
+    rng = Random(seed)
+    limits = PageLimits(keep_s=320.0, page_bytes=200, block_bytes=1500)
+    bucket = {}
+    written = []
+    now_s = 1000.0
+
+    def read(key):
+        value, expires_s = bucket.get(key, (b"", inf))
+        return value if now_s < expires_s else b""
+
+    book = ReceiptBook(0, ReceiptDirectory())
+    for _ in range(300):
+        receipts = [
+            Receipt(rng.randbytes(16), reply=rng.randbytes(rng.randrange(40))) for _ in range(rng.randint(1, 5))
+        ]
+        book.add(receipts, now_s)
+        writes = book.changes(receipts, now_s, limits)
+        assert len({each.key for each in writes}) == len(writes) <= RECEIPT_WRITES
+        assert book.locate(receipts[0].digest, now_s) == receipts[0]
+        bucket |= {each.key: (each.value, now_s + (each.ttl_s or inf)) for each in writes}
+        book.committed(receipts)
+        written += [(each, now_s) for each in receipts]
+        now_s += rng.choices([0.1, 20, 400], [80, 19, 1])[0]
+        if rng.random() < 0.1:
+            book = ReceiptBook(0, ReceiptDirectory.FromString(read(directory_key(0))))
+            book.load({key: read(key) for key in book.keys_to_load()})
+        assert book.locate(rng.randbytes(16), now_s) == []
+        for receipt, at_s in rng.choices(written[-400:], k=10):
+            pages = book.locate(receipt.digest, now_s)
+            if now_s < at_s + 320:
+                assert len(pages) == 1
+                assert receipt in decode_receipts(read(pages[0]))
+            elif now_s > at_s + 330:
+                assert pages == []
+    assert book.uncommitted_bytes == 0

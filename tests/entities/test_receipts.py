@@ -1,0 +1,229 @@
+"""A repeated request or event takes effect once."""
+
+import asyncio
+
+import pytest
+
+from agentbus import on, rpc
+from agentbus._lowlevel import with_request_id
+from agentbus._lowlevel.frames import UserSpeaker
+from agentbus.entities import Entity
+from agentbus.errors import Busy, DefinitionError, HandlerFailed, PayloadTooLarge, Refused, Unauthorized
+from agentbus.storage._key_value_bucket import attach_bucket
+from agentbus.users import NO_USER
+
+from .journal import Cancel, Journal, Lines, Note, Noted, Read, lines, published, simulated
+
+
+class Counter(Entity):
+    """Replies with the number of its key's requests, and with as many bytes as the request's text says."""
+
+    state = Lines
+
+    @rpc(Read, Lines, key="key")
+    async def count(self, read, ctx):
+        ctx.state.lines[:] = [str(int(ctx.state.lines[0]) + 1) if ctx.state.lines else "1"]
+        return Lines(lines=[ctx.state.lines[0], "x" * int(read.text or 0)])
+
+    @on(Cancel, key="key")
+    async def delete(self, _, ctx):
+        ctx.delete()
+
+
+class Small(Counter):
+    max_bytes = 128 << 10
+    keep_receipts_s = 60
+
+
+async def count(speaker, key="k", size=0, **options):
+    return int((await lines(speaker, key, str(size), **options))[0])
+
+
+async def start(sim, entity, **options):
+    await sim.node("a", agents={"journal": entity}, **options)
+    return await sim.node("web")
+
+
+async def crash(sim):
+    sim.crash("a")
+    await sim.restart("a")
+    await sim.sleep(3)
+
+
+async def receipt_entries(node):
+    bucket = await attach_bucket(node.transport, node.subjects.realm, "entity-journal")
+    return await bucket.entries("receipts.*.>")
+
+
+@simulated
+async def test_request_gets_its_first_reply_concurrently_after_a_deletion_and_after_a_crash(sim):
+    web = await start(sim, Counter())
+    assert await asyncio.gather(*(count(web, id=name) for name in "aabab")) == [1, 1, 2, 1, 2]
+    await web.publish(Cancel(key="k"), durable=True)
+    assert await count(web, id="b") == 2
+    await crash(sim)
+    assert await count(await sim.node("other"), id="b") == 2
+    assert await count(web) == 1
+
+
+@simulated
+async def test_request_that_changed_nothing_or_was_declined_keeps_its_result(sim):
+    failing = {"declined": Refused, "broken": KeyError}
+    web = await start(sim, Journal(failing))
+    assert await lines(web, "k", id="read") == []
+    with pytest.raises(HandlerFailed):
+        await lines(web, "k", "broken", id="broken")
+    with pytest.raises(Refused):
+        await lines(with_request_id(web, "optional"), "k", "declined")
+    for _ in range(2):
+        with pytest.raises(Refused, match="declined"):
+            await lines(web, "k", "declined", id="declined")
+        failing.clear()
+    assert await lines(web, "k", "broken", id="broken") == ["broken"]
+    assert await lines(with_request_id(web, "optional"), "k", "declined") == ["broken", "declined"]
+    assert await lines(web, "k", id="read") == []
+
+
+@simulated
+async def test_id_belongs_to_one_key_one_client_and_one_content(sim):
+    web = await start(sim, Counter())
+    assert await count(web, id="a") == 1
+    assert await count(UserSpeaker(web, NO_USER), id="a") == 2
+    for key in map(str, range(32)):
+        assert await count(web, key, id="a") == 1
+    with pytest.raises(Refused, match="other content"):
+        await count(web, size=1, id="a")
+    assert await count(web, id="a") == 1
+    assert [await count(with_request_id(web, "b"), size=size) for size in (0, 1, 0, 1)] == [3, 4, 3, 4]
+
+
+@simulated
+async def test_middleware_authorizes_a_repetition_but_changes_nothing(sim):
+    def audit(handler):
+        async def call(message, ctx):
+            if ctx.sender != "web":
+                raise Unauthorized("only web")
+            ctx.state.lines.append("audit")
+            return Lines(lines=[*(await handler(message, ctx)).lines, "signed"])
+
+        return call
+
+    web = await start(sim, Journal(), middleware=(audit,))
+    assert [await lines(web, "k", "x", id="a") for _ in range(2)] == [["audit", "x", "signed"]] * 2
+    with pytest.raises(Unauthorized):
+        await lines(await sim.node("other"), "k", "x", id="a")
+    assert await lines(web, "k") == ["audit", "x", "audit", "signed"]
+
+
+@simulated
+async def test_idempotency_key_follows_the_id_across_nodes_and_subjects(sim):
+    keys = []
+
+    class Failing(Journal):
+        async def write(self, text, ctx):
+            keys.append(ctx.idempotency_key)
+            raise KeyError(text)
+
+    web = await start(sim, Failing())
+    for node, to, name in ((web, "journal", "a"), (await sim.node("other"), None, "a"), (web, "journal", "b")):
+        with pytest.raises(HandlerFailed):
+            await node.request(Read(key="k", text="x"), Lines, to=to, id=name)
+    assert keys[0] == keys[1] != keys[2]
+
+
+@simulated
+async def test_large_reply_is_stored_or_fails_only_an_explicit_id(sim):
+    web = await start(sim, Counter())
+    for _ in range(2):
+        assert await asyncio.gather(*(count(web, size=500_000, id=name) for name in "abcd")) == [1, 2, 3, 4]
+        await crash(sim)
+    with pytest.raises(PayloadTooLarge, match="took no effect"):
+        await count(web, size=700_000, id="e")
+    assert await count(with_request_id(web, "f"), size=700_000) == 5
+
+
+@pytest.mark.parametrize("keys", [1, 40])
+@simulated
+async def test_full_room_refuses_only_new_explicit_ids_until_receipts_expire(sim, keys):
+    web = await start(sim, Small())
+    await sim.node("b", agents={"journal": Small()})
+    await sim.sleep(3)
+    results = []
+    for start_at in range(0, 160, 20):
+        calls = [count(web, str(n % keys), 500, id=str(n)) for n in range(start_at, start_at + 20)]
+        results += await asyncio.gather(*calls, return_exceptions=True)
+    assert {type(each) for each in results} == {int, Busy}
+    assert Small.max_bytes / 4 < sum(len(each.value) + 200 for each in await receipt_entries(web)) < Small.max_bytes / 2
+    assert await count(web, "0", 500, id="0") == results[0]
+    with pytest.raises(Busy, match="no room for its receipt"):
+        await count(web, size=20_000, id="late")
+    assert await count(with_request_id(web, "optional"), size=20_000) == 1
+    assert "the room for receipts is full" in str(sim.logs)
+    await sim.sleep(65)
+    assert not await receipt_entries(web)
+    assert await count(web, size=20_000, id="late") == 2
+    assert await count(web, "0", 500, id="0") > results[0]
+
+
+@simulated
+async def test_event_is_skipped_beyond_the_window_only_if_id_and_content_are_equal(sim):
+    web = await start(sim, Journal())
+    for name, text in (("a", "x"), ("a", "x"), ("a", "y"), ("b", "x"), ("a", "y")):
+        sim.forget_message_ids()
+        await web.publish(Note(key="k", text=text), durable=True, id=name)
+        if name == "b":
+            await lines(web, "k")
+            await crash(sim)
+    assert await lines(web, "k") == ["x", "y", "x"]
+
+
+@simulated
+async def test_dead_letter_leaves_no_receipt(sim):
+    failing = {"x": ValueError}
+    web = await start(sim, Journal(failing))
+    await web.publish(Note(key="k", text="x"), durable=True, id="a")
+    assert await lines(web, "k") == []
+    failing.clear()
+    [letter] = await web.dead_letters.ls()
+    await web.dead_letters.retry(letter.number)
+    assert await lines(web, "k") == ["x"]
+
+
+@simulated
+async def test_outgoing_event_is_skipped_only_if_id_and_content_were_committed(sim):
+    errors = [KeyError()]
+
+    class Naming(Journal):
+        async def write(self, text, ctx):
+            for _ in range(2):
+                await ctx.publish(Noted(key=ctx.key, text=text), durable=True, id="same")
+            if errors:
+                raise errors.pop()
+
+    web = await start(sim, Naming())
+    with pytest.raises(HandlerFailed):
+        await lines(web, "k", "x")
+    for text in "xxy":
+        await lines(web, "k", text)
+    await crash(sim)
+    await lines(web, "k", "y")
+    assert await published(web) == {"k": ["x", "y"]}
+
+
+@simulated
+async def test_messages_without_ids_and_events_between_entities_leave_no_receipts(sim):
+    class Echo(Journal):
+        @on(Noted, key="key")
+        async def echo(self, noted, ctx):
+            ctx.state.lines.append("echo")
+
+    web = await start(sim, Echo())
+    await lines(web, "k", "x")
+    assert await lines(web, "k") == ["x", "echo"]
+    assert not await receipt_entries(web)
+
+
+@pytest.mark.parametrize("seconds", [0, -1, float("nan"), float("inf"), "day", True])
+def test_invalid_retention_is_refused(seconds):
+    with pytest.raises(DefinitionError, match="keep_receipts_s"):
+        type("Wrong", (Counter,), {"keep_receipts_s": seconds})

@@ -1,0 +1,104 @@
+"""Requests with ids get past a frozen copy, and no resend adds an effect."""
+
+import asyncio
+
+import pytest
+
+from agentbus import Agent, rpc
+from agentbus._lowlevel import with_request_id
+from agentbus.errors import HandlerFailed
+
+from .journal import Journal, Lines, Read, lines, simulated
+
+KEYS = [str(number) for number in range(24)]
+
+
+async def two_copies(sim, create=Journal):
+    for name in "ab":
+        await sim.node(name, agents={"journal": create()})
+    await sim.sleep(3)
+    return await sim.node("web")
+
+
+async def write_all(web, *, required, to="journal"):
+    speaker = with_request_id(web, "once", required=required)
+    calls = [speaker.request(Read(key=key, text="x"), Lines, to=to, timeout_s=30) for key in KEYS]
+    return await asyncio.gather(*calls, return_exceptions=True)
+
+
+class Slow(Journal):
+    async def write(self, text, ctx):
+        await super().write(text, ctx)
+        await asyncio.sleep(0.2)
+
+
+@pytest.mark.parametrize("frozen_s", [3, 6, 40])
+@pytest.mark.parametrize(
+    ("required", "to", "after_s"), [(True, "journal", 0.1), (True, None, 0), (False, "journal", 0)]
+)
+@simulated
+async def test_frozen_copy_fails_and_doubles_no_request(sim, frozen_s, required, to, after_s):
+    web = await two_copies(sim, Slow)
+    writing = asyncio.create_task(write_all(web, required=required, to=to))
+    await sim.sleep(after_s)
+    sim.pause("a")
+    await sim.sleep(frozen_s)
+    sim.resume("a")
+    assert await writing == [Lines(lines=["x"])] * len(KEYS)
+    await sim.sleep(5)
+    assert [await lines(web, key) for key in KEYS] == [["x"]] * len(KEYS)
+    assert not web.bus.calls.open
+
+
+@simulated
+async def test_failed_call_does_not_succeed_when_the_frozen_copy_wakes_up(sim):
+    failing = {"x": KeyError}
+    web = await two_copies(sim, lambda: Journal(failing))
+    sim.pause("a")
+    assert {type(each) for each in await write_all(web, required=True)} == {HandlerFailed}
+    failing.clear()
+    sim.partition({"web"}, {"a", "b"})  # The caller's cancellations do not arrive.
+    sim.resume("a")
+    await sim.sleep(5)
+    sim.heal()
+    assert [await lines(web, key) for key in KEYS] == [[]] * len(KEYS)
+
+
+@simulated
+async def test_optional_ids_without_room_are_not_doubled_by_resends(sim):
+    class Roomless(Journal):
+        max_bytes = 64 << 10
+
+        @rpc(Read, Lines, key="key")
+        async def read(self, read, ctx):
+            if read.text:
+                ctx.state.lines.append(read.text)
+            # Only the first run has a reply that does not fit.
+            return Lines(lines=["x" * 40_000]) if read.text and len(ctx.state.lines) == 1 else ctx.state
+
+    web = await two_copies(sim, Roomless)
+    sim.pause("a")
+    writing = asyncio.create_task(write_all(web, required=False))
+    await sim.sleep(3.5)
+    sim.resume("a")
+    assert {type(each) for each in await writing} == {Lines}
+    await sim.sleep(3)
+    assert [await lines(web, key) for key in KEYS] == [["x"]] * len(KEYS)
+
+
+@simulated
+async def test_ordinary_agent_receives_no_resends(sim):
+    class Plain(Agent):
+        @rpc(Read, Lines)
+        async def read(self, read, ctx):
+            return Lines()
+
+    web = await two_copies(sim, Plain)
+    sim.pause("a")
+    writing = asyncio.create_task(write_all(web, required=False))
+    await sim.sleep(10)
+    sim.resume("a")
+    assert await writing == [Lines()] * len(KEYS)
+    assert sum(sim.running(name).statistics().agents["journal"].behaviors["read"].received for name in "ab") == len(
+        KEYS
+    )
