@@ -184,7 +184,7 @@ def _adapted(cls: type[Entity], spec: SpecT) -> SpecT:
     if spec.key is None:
         return spec
     if isinstance(spec, RpcSpec):
-        spec = replace(spec, key_scope="realm")
+        spec = replace(spec, key_scope="realm", honors_ids=True)
     concurrency = CONCURRENCY if is_default(spec.concurrency) else spec.concurrency
     return replace(spec, concurrency=concurrency, middleware=(*spec.middleware, rolling_back))
 
