@@ -31,8 +31,11 @@ _EXPORTS = {
     "agentbus.healing._settings": ("Healing",),
     "agentbus.monitoring._tracing": ("spans",),
     "agentbus.security._environment_identity": ("identity_source",),
+    "agentbus.storage._declarations": ("ReleaseRefused",),
+    "agentbus.storage.checkpoints._release": ("CheckpointRelease",),
     "agentbus.storage.leases._rpc_key_locks": ("RealmLocks",),
     "agentbus.storage.leases._singleton_lease": ("SingletonLease",),
+    "agentbus.storage.leases._singleton_schedule": ("SingletonSchedule",),
     "agentbus.storage.turns._entry_points": ("DurableRpc", "cancel", "follow", "turn_state"),
     "agentbus.storage.turns._model": ("TurnState",),
     "agentbus.storage.turns._resumable_reply": ("read_on",),
@@ -69,8 +72,11 @@ if TYPE_CHECKING:
     from .healing._settings import Healing as Healing
     from .monitoring._tracing import spans as spans
     from .security._environment_identity import identity_source as identity_source
+    from .storage._declarations import ReleaseRefused as ReleaseRefused
+    from .storage.checkpoints._release import CheckpointRelease as CheckpointRelease
     from .storage.leases._rpc_key_locks import RealmLocks as RealmLocks
     from .storage.leases._singleton_lease import SingletonLease as SingletonLease
+    from .storage.leases._singleton_schedule import SingletonSchedule as SingletonSchedule
     from .storage.turns._entry_points import DurableRpc as DurableRpc
     from .storage.turns._entry_points import cancel as cancel
     from .storage.turns._entry_points import follow as follow

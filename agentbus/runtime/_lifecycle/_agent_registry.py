@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, TypeGuard, TypeVar, cast
 
 from ..._concurrency._tasks import OwnedTasks
 from ..._support._subjects import check_name, node_of
-from ...agents._agent import Agent, default_name_of, is_hosted, is_singleton, renew
+from ...agents._agent import Agent, default_name_of, has_checkpoints, is_hosted, is_singleton, renew
 from ...agents._history_support import history_guesses
 from ...agents._instance_behaviors import definition_of
 from ...agents._supervision import Supervision
@@ -30,6 +30,7 @@ from .._node_state import nodes
 from ._agent_runner import AgentRunner
 from ._agent_statistics import StatisticsSources
 from ._duplicate_agent_detection import left_behind
+from ._handover_runner import HandoverRunner
 from ._singleton_runner import SingletonRunner
 from ._start_order import StartOrder
 from ._start_outages import StartOutages
@@ -186,7 +187,8 @@ class AgentRegistry:
                 await outages.run(cell.node_started)
 
     def _new_runner(self, agent: Agent, name: str, supervision: Supervision | None) -> AgentRunner:
-        runner = agent.__agentbus_runner__ or (SingletonRunner if is_singleton(agent) else AgentRunner)
+        ordinary = HandoverRunner if has_checkpoints(agent) else AgentRunner
+        runner = agent.__agentbus_runner__ or (SingletonRunner if is_singleton(agent) else ordinary)
         self.cells[name] = runner(self._node, self._node.port.named(name), agent, supervision)
         return self.cells[name]
 

@@ -11,17 +11,19 @@ The runner delegates hooks to `_lifecycle_hooks`, ticks and background tasks to 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any
 
+from ... import _upward as upward
 from ..._concurrency._abandoned_tasks import let_go
 from ..._concurrency._tasks import cancel, finish_despite_cancellation, spawn
 from ..._support._failure_classification import classify
 from ...agents._agent import Agent, mark_hosted, renew
 from ...agents._agent_and_node_views import NodeView
-from ...agents._behavior_specs import TURNS_OF
+from ...agents._behavior_specs import TURNS_OF, EverySpec
+from ...agents._handler_context import Context
 from ...agents._supervision import UNLIMITED, Decision, Escalate, Restart, Resume, Supervision, decide, recent
 from ...errors import AgentStopped, Closed, ConfigurationError, error_text
 from ...messaging._ports._sending_port import Port
@@ -32,6 +34,7 @@ from .._behaviors._mistake_warnings import is_built_in
 from .._behaviors._running_handlers import RunningHandler
 from .._behaviors._task_errors import failure_of, settle
 from .._durable._durable_worker import DurableWorker
+from .._singletons._unsaved_events import UnsavedEvents
 from .._work._work_executor import ExecutorRegistry
 from ._agent_statistics import snapshot
 from ._agent_view import AgentHost, State, source_of
@@ -169,8 +172,11 @@ class AgentRunner(AgentHost):
         await self._intake.begin()
         self._still_starting()
         if self.unsaved is not None:
-            await self.unsaved.begin()
+            await self._begin_saving(self.unsaved)
             self._still_starting()
+
+    async def _begin_saving(self, unsaved: UnsavedEvents) -> None:
+        await unsaved.begin()
 
     async def _start_failed(self) -> None:
         self._intake.end()
@@ -206,7 +212,7 @@ class AgentRunner(AgentHost):
                 return
             except BaseException as raised:  # the constructor may raise anything, too
                 error = failure_of(raised)
-                if error is None:
+                if error is None or (first and isinstance(error, upward.ReleaseRefused)):
                     raise
                 self._still_starting()  # a hook that fails during a stop is no reason to start it again
                 if await self._waited_for_broker(error):
@@ -255,16 +261,7 @@ class AgentRunner(AgentHost):
         self.lost_task = False
         self._become("running")
         if self.behaviors.every:
-            self._tickers = tuple(
-                PeriodicTask(
-                    self,
-                    spec,
-                    getattr(self.agent, spec.name),
-                    self.ticks.setdefault(spec.name, Counters()),
-                    partial(self.until_allowed, is_built_in(self, spec)),
-                )
-                for spec in self.behaviors.every
-            )
+            self._tickers = tuple(self._ticker(spec, getattr(self.agent, spec.name)) for spec in self.behaviors.every)
         if beside := [spec.name for spec in self.behaviors.lifespans if spec.beside]:
             self._companions = tuple(
                 BackgroundTask(self, name, getattr(self.agent, name), self._returned, self._companion_failed)
@@ -274,6 +271,12 @@ class AgentRunner(AgentHost):
             worker.resume()
         if self.unsaved is not None and self.unsaved.closed:  # a start hook has ignored a `Conflict`
             self.superseded()
+
+    def _ticker(
+        self, spec: EverySpec, act: Callable[[Context], Awaitable[None]], elapsed_s: float = 0.0
+    ) -> PeriodicTask:
+        counters = self.ticks.setdefault(spec.name, Counters())
+        return PeriodicTask(self, spec, act, counters, partial(self.until_allowed, is_built_in(self, spec)), elapsed_s)
 
     # -- failures ------------------------------------------------------------------------------------------------------
 

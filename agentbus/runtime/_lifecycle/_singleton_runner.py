@@ -20,18 +20,17 @@ from ... import _upward as upward
 from ..._support._failure_classification import classify
 from ...agents._agent import Agent, mark_hosted
 from ...agents._agent_and_node_views import NodeView
+from ...agents._behavior_specs import EverySpec
 from ...agents._handler_context import Context
 from ...agents._supervision import Supervision
-from ...errors import AgentStopped, Busy, ConfigurationError, error_text
-from ...messaging._encoding._inbound_message import Inbound
-from ...messaging._encoding._serialization import STANDBY_TYPE, NotStarted, StandbyQuery
+from ...errors import AgentStopped, ConfigurationError, error_text
+from ...messaging._encoding._serialization import HandoverStatus
 from ...messaging._ports._sending_port import Port
-from ...transports._interface import Subscription
-from .._behaviors._behavior_worker import answer
+from .._behaviors._background_tasks import PeriodicTask
 from .._behaviors._mistake_warnings import is_built_in
 from .._singletons._catch_up import CatchUp
-from ._agent_runner import AgentRunner
 from ._dispatcher import WorkKind
+from ._exclusive_runner import ExclusiveRunner
 
 T = TypeVar("T")
 
@@ -53,17 +52,17 @@ class _StartFailed(Exception):
         self.delay_s, self.error = delay_s, error
 
 
-class SingletonRunner(AgentRunner):
+class SingletonRunner(ExclusiveRunner):
     """Runs an agent while this node holds the agent's lease. The arguments are those of `AgentRunner`."""
 
-    __slots__ = ("_catch_up", "_failing_until_s", "_gave_way_s", "_has_run", "_lease", "_standby", "_token")
+    __slots__ = ("_catch_up", "_failing_until_s", "_gave_way_s", "_has_run", "_lease", "_schedule", "_token")
 
     def __init__(self, node: NodeView, port: Port, agent: Agent, supervision: Supervision | None = None) -> None:
         super().__init__(node, port, agent, supervision)
         self._lease = upward.SingletonLease(
             Context(self), agent, lambda: node.connections, self._end_term, self._policy.start_s
         )
-        self._standby: Subscription | None = None
+        self._schedule: upward.SingletonSchedule | None = None
         self._token: int | None = None
         self._catch_up: CatchUp | None = None
         self._has_run = False
@@ -112,9 +111,6 @@ class SingletonRunner(AgentRunner):
             await self._lease.wait_until_confirmed()
             await self._catch_up.wait()
 
-    def refusal(self, text: str) -> Busy:
-        return super().refusal(text) if self.state == "running" else NotStarted(text)
-
     # -- starting a term -------------------------------------------------------------------------------------------
 
     async def start(self) -> None:
@@ -131,6 +127,9 @@ class SingletonRunner(AgentRunner):
             if free:
                 await self._start_term()
             else:
+                if self._handover is not None:
+                    await self._handover.release.check_beside_running_copy()
+                    self._still_starting()
                 self._become("standby")
                 self._transition(self._next_term(0.0), "stand by")
         except BaseException:
@@ -143,19 +142,51 @@ class SingletonRunner(AgentRunner):
         self._token = self._lease.token
         for worker in self.workers.values():
             worker.reset()
+        await self._replace_ordinary_copy()
         await self._bring_up(rebuild=rebuild)
+        timers = [spec for spec in self.behaviors.every if not is_built_in(self, spec)]
+        self._schedule = upward.SingletonSchedule(Context(self), self._lease.bucket, timers)
+        await self._schedule.load()
         await self._lease.started()
         self._still_starting()
         await self._subscribe()
         sources = dict.fromkeys(worker.source for worker in self.durable_workers if worker.source is not None)
         self._catch_up = CatchUp(list(sources), self.port.bus, lambda: self.connections, self.log, self.task_failed)
-        if not all(is_built_in(self, spec) for spec in self.behaviors.every):
+        if timers:
             self._catch_up.use()
         self._failing_until_s = -inf
         self._run()
         self.log.info("this node runs the singleton", fencing_token=self._token)
         if self._lease.token != self._token or not self._lease.eligible:
             self._end_term("the lease ended while the agent was starting")
+
+    async def _replace_ordinary_copy(self) -> None:
+        """The previous release may run the agent without `singleton`, and so without the lease."""
+        if self._handover is None:
+            return
+        if not await self._handover.release.follows_singleton():
+            await self._handover.take_over(self._policy.start_s)
+        self._still_starting()
+        self._handover.listen()
+
+    def _handover_status(self, take_over: bool) -> HandoverStatus.State:
+        # A holder never hands over, and an earlier holder is fenced without waiting for it.
+        if take_over and self.state != "stopping":
+            return HandoverStatus.UNRELATED
+        return super()._handover_status(take_over)
+
+    def _ticker(
+        self, spec: EverySpec, act: Callable[[Context], Awaitable[None]], elapsed_s: float = 0.0
+    ) -> PeriodicTask:
+        schedule = self._schedule
+        assert schedule is not None
+
+        async def record_and_act(ctx: Context) -> None:
+            await schedule.record_tick(spec.name)
+            await self._lease.wait_until_confirmed()
+            await act(ctx)
+
+        return super()._ticker(spec, record_and_act, schedule.elapsed_s(spec.name))
 
     async def _next_term(self, delay_s: float) -> None:
         """Stands by until this node holds the lease and the agent has started."""
@@ -247,7 +278,6 @@ class SingletonRunner(AgentRunner):
 
     def begin_stop(self) -> None:
         self._lease.eligible = False
-        self._offer_to_stand_by(False)
         super().begin_stop()
         if self._catch_up is not None:
             self._catch_up.close()
@@ -255,6 +285,7 @@ class SingletonRunner(AgentRunner):
     async def _run_stop_hooks(self) -> None:
         self._end_catch_up()
         await super()._run_stop_hooks()
+        self._end_handover()
         self._token = None
         if self.state == "restarting":
             await self._lease.release()
@@ -270,21 +301,4 @@ class SingletonRunner(AgentRunner):
     def abort(self) -> None:
         super().abort()
         self._end_catch_up()
-        self._offer_to_stand_by(False)
         self._lease.abort()
-
-    # -- callers that wait for a holder ----------------------------------------------------------------------------
-
-    def _offer_to_stand_by(self, offer: bool) -> None:
-        """Starts or stops answering `StandbyQuery`, which tells a caller that its request is worth sending again."""
-        bus = self.port.bus
-        if offer and self._standby is None:
-            subject = bus.subjects.agent(self.name, STANDBY_TYPE)
-            self._standby = bus.listen(subject, self._answer_query, STANDBY_TYPE, "standby")
-        elif not offer and self._standby is not None:
-            self._standby.unsubscribe()
-            self._standby = None
-
-    def _answer_query(self, inbound: Inbound) -> None:
-        for index in range(len(inbound.frame.payloads)):
-            answer(self, inbound, index, StandbyQuery())

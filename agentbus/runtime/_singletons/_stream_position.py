@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 TIME_TOLERANCE_S = 1e-5
@@ -55,6 +56,19 @@ class StreamPosition:
     def contains(self, sequence: int) -> bool:
         """Return whether the state contains the effect of an event."""
         return sequence <= self.after and sequence not in self.open
+
+    def contains_stored(self, sequence: int, stored_s: float) -> bool:
+        """Like `contains`, but not for a later event that has reused the sequence number in a restored stream."""
+        return self.contains(sequence) and stored_s <= self.time_s + TIME_TOLERANCE_S
+
+
+def position_of(positions: Mapping[str, StreamPosition], name: str, filters: tuple[str, ...]) -> StreamPosition | None:
+    """Find a behavior's position. Behaviors of one type may have changed places, so their topics identify them."""
+    consumer = name.partition("#")[0]
+    for key in (name, *positions):
+        if key in positions and key.partition("#")[0] == consumer and positions[key].filters == filters:
+            return positions[key]
+    return positions.get(consumer)
 
 
 @dataclass(frozen=True, slots=True)

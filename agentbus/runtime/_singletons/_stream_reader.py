@@ -130,7 +130,7 @@ class StreamReader:
             self.repetition = position.repetition
             await self._check_empty_gap(position)
         if position is None or (self.repetition.until and not position.after):
-            position = StreamPosition(await _consumer_position(self._transport, self.spec))
+            position = StreamPosition(await consumer_position(self._transport, self.spec))
         self._last = self._read = await self._rewound(position.after, position.time_s)
         await self.check_history()
         sequences = sorted(
@@ -398,7 +398,11 @@ class StreamReader:
         return found if found is not None and found.sequence == sequence else None
 
 
-async def _consumer_position(transport: Transport, spec: ConsumerSpec) -> int:
+class ConsumerHasGaps(ConfigurationError):
+    """A consumer has handled events after an unfinished one. The broker does not report which events those are."""
+
+
+async def consumer_position(transport: Transport, spec: ConsumerSpec) -> int:
     """Return the sequence number up to which a consumer of the broker has handled all events, and no later ones."""
     if not isinstance(transport, Inspecting):
         return 0
@@ -421,9 +425,9 @@ async def _consumer_position(transport: Transport, spec: ConsumerSpec) -> int:
                 break
             sequence, delivered = message.sequence, delivered + 1
     if delivered > position.unsettled:
-        raise ConfigurationError(
-            f"the singleton cannot continue from the consumer {spec.name!r}, because {position.unsettled} of its "
-            "events are still running or waiting for a retry. Run the agent without `singleton` until `agentbus ps` "
-            "shows no retrying events, and stop that agent before you start the singleton."
+        raise ConsumerHasGaps(
+            f"the agent cannot continue from the consumer {spec.name!r}, because {position.unsettled} of its events "
+            "are still running or waiting for a retry. Run the previous release until `agentbus ps` shows no retrying "
+            "events, and start this release again."
         )
     return position.settled_up_to

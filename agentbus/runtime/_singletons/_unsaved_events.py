@@ -13,7 +13,7 @@ Each instance of an agent has its own object.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from contextvars import Context, ContextVar
 from dataclasses import dataclass, replace
@@ -33,7 +33,7 @@ from .._behaviors._task_errors import failure_of, is_cancelling
 from ._handler_gate import HandlerGate
 from ._ownership_check import OwnershipCheck
 from ._reader_group import POLL_S, ReaderGroup
-from ._stream_position import Progress, StreamPosition
+from ._stream_position import Progress, StreamPosition, position_of
 from ._stream_reader import MAX_BYTES, MAX_EVENTS, StreamReader
 
 SAVE_EVENTS, SAVE_BYTES = MAX_EVENTS // 4, MAX_BYTES // 4
@@ -90,7 +90,8 @@ class UnsavedEvents:
     Attributes:
         due: whether a save is needed before the usual time.
         started: whether the start hooks and the subscriptions have succeeded.
-        converted: whether the state comes from another `checkpoint_version`.
+        converted: whether the state comes from another `checkpoint_version`, durable name or kind of agent.
+        inherited: by consumer, the events that the state contains although that consumer has not delivered them.
         ownership: checks that no newer copy has taken over, unless the agent is a singleton.
         closed: whether this instance of the agent will not save again.
         next_save_s: the loop time by which the agent should save again.
@@ -106,6 +107,7 @@ class UnsavedEvents:
         self._lock = asyncio.Lock()
         self._early: asyncio.Task[None] | None = None
         self.due = self.started = self.converted = self.closed = False
+        self.inherited: Mapping[str, StreamPosition] = {}
         self.ownership: OwnershipCheck | None = None
         self.next_save_s, self.save_error = inf, ""
 
@@ -244,7 +246,6 @@ class PositionedEvents(UnsavedEvents):
 
     Attributes:
         torn: whether a durable handler was cancelled. The state may then contain half of an event, and is never saved.
-        renamed: whether a behavior has a new durable name, and so receives events that the state contains.
     """
 
     def __init__(self, host: _Host, save: Callable[[], Awaitable[None]], loaded: Progress) -> None:
@@ -256,7 +257,7 @@ class PositionedEvents(UnsavedEvents):
         self._groups: dict[str, ReaderGroup] = {}
         self._gate = HandlerGate[_RunningHandler]()
         self._warned_s: dict[str, float] = {}
-        self.torn = self.renamed = False
+        self.torn = False
 
     @property
     def _earlier_crashes(self) -> int:
@@ -282,7 +283,7 @@ class PositionedEvents(UnsavedEvents):
         reader = StreamReader(
             transport, log, spec, behavior, receiver, lambda: 2 if self._earlier_crashes >= crashes else 1
         )
-        await reader.prepare(self._loaded_position(name, spec))
+        await reader.prepare(position_of(self._loaded.positions, name, spec.filters))
         self._readers[name] = reader
         self._readers_of.setdefault(owner, []).append(reader)
         if group not in self._groups:
@@ -290,31 +291,7 @@ class PositionedEvents(UnsavedEvents):
         self._groups[group].add(reader)
         return self._groups[group], reader
 
-    def _loaded_position(self, name: str, spec: ConsumerSpec) -> StreamPosition | None:
-        """Behaviors of one type may have changed places in the class, so their topics identify their positions."""
-        positions = self._loaded.positions
-        for key in (name, *positions):
-            if key in positions and key.partition("#")[0] == spec.name and positions[key].filters == spec.filters:
-                return positions[key]
-        return positions.get(spec.name)
-
-    def _check_for_new_names(self) -> None:
-        loaded = self._loaded.positions
-        abandoned = {position.filters: position for name, position in loaded.items() if name not in self._readers}
-        for name, reader in self._readers.items():
-            former = abandoned.get(reader.spec.filters)
-            if former is not None and former.after > (loaded[name].after if name in loaded else 0):
-                self.renamed = True
-                self._host.log.warning(
-                    "a behavior has another durable name, so it receives stored events that its state already contains",
-                    behavior=reader.behavior.name,
-                    handled_up_to=former.after,
-                    remedy="skip the events whose ctx.delivery.sequence is at most handled_up_to. If they were applied "
-                    "twice, stop the agent, and run `agentbus checkpoint restore`",
-                )
-
     async def begin(self) -> None:
-        self._check_for_new_names()
         await super().begin()
         if self._groups:
             self._stable_s = self._host.port.bus.loop.time() + STABLE_S

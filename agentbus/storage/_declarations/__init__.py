@@ -10,7 +10,7 @@ Each kind of agent stores the history in the same write as the data that depends
 from ._codec import decode_history, encode_history
 from ._comparison import Comparison, compare
 from ._model import Declaration, History, Reader, with_started
-from ._refusal import Refusal, ReleaseRefused
+from ._refusal import Refusal, ReleaseRefused, discard_hint
 
 __all__ = [
     "Comparison",
@@ -21,6 +21,7 @@ __all__ = [
     "ReleaseRefused",
     "compare",
     "decode_history",
+    "discard_hint",
     "encode_history",
     "with_started",
 ]

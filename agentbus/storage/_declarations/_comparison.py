@@ -11,8 +11,7 @@ from ._refusal import Refusal
 _SAME_HANDLER: tuple[Callable[[Reader, Reader], bool], ...] = (
     lambda old, new: old == new,
     lambda old, new: (old.type, old.topic) == (new.type, new.topic),
-    lambda old, new: old.consumer == new.consumer,
-    Reader.overlaps,
+    lambda old, new: old.consumer == new.consumer or old.overlaps(new),
 )
 """The signs that a reader replaces another one, strongest first."""
 
@@ -49,7 +48,10 @@ def compare(history: History, starting: Declaration, *, upgrades: bool, downgrad
                 continue
             if len({each.durable for each in candidates}) > 1:
                 return Comparison(refusal=_merged(new, candidates))
-            predecessors[new] = candidates[0], earlier
+            old = candidates[0]
+            if earlier.kind == starting.kind == "checkpointed" and old.consumer == new.consumer and old != new:
+                return Comparison(refusal=_other_topic(old, new))
+            predecessors[new] = old, earlier
     return Comparison(rollback=starting in history[:-1], predecessors=predecessors)
 
 
@@ -76,6 +78,13 @@ def _merged(new: Reader, candidates: list[Reader]) -> Refusal:
         f"the durable name {new.durable!r} could continue from {names}, which have separate positions for {new.type}",
         "Keep one @on for each of the earlier topics, and rename one durable name in each release. A method can have "
         "several @on decorators.",
+    )
+
+
+def _other_topic(old: Reader, new: Reader) -> Refusal:
+    return Refusal(
+        f"the consumer {old.consumer!r} reads the topic {old.topic!r}, and the class has {new.topic!r}",
+        f'Change the durable name too, as in durable="{new.durable}-2". No event is then handled twice.',
     )
 
 

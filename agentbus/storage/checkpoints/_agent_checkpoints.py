@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 
 from ...agents._handler_context import Context
 from ...errors import StorageFailed, StorageFull, Unauthorized
@@ -11,6 +12,7 @@ from ...runtime._singletons._stream_position import Progress
 from ...transports._interface import StreamLimits
 from .._key_value_bucket import Bucket
 from ._checkpoint_store import Checkpoint, Checkpoints, Upgrade
+from ._codec import Head, Lineage
 from ._kept_checkpoints import KeptCheckpoints, Saved
 
 
@@ -20,6 +22,7 @@ class AgentCheckpoints(Checkpoints):
     Attributes:
         other_versions: The checkpoints of other versions that `claim` has converted, dropped or skipped, newest first.
             The next save keeps them.
+        loaded: The head of the checkpoint that `claim` has loaded, without its state.
     """
 
     def __init__(
@@ -35,12 +38,11 @@ class AgentCheckpoints(Checkpoints):
         self._bucket, self._transport, self._log = bucket, ctx.transport, ctx.log
         self._stream = log_spec(ctx.realm, StreamLimits()).name
         self.other_versions: list[Saved] = []
-        self._loaded: Saved | None = None  # until the first save
+        self.loaded: Head | None = None
 
-    def keep_loaded(self) -> None:
-        """Let the first save keep the loaded checkpoint, even if it has the current version."""
-        if self._loaded is not None and self._loaded not in self.other_versions:
-            self.other_versions.append(self._loaded)
+    def set_lineage(self, name: str, lineage: Lineage) -> None:
+        """Set the lineage for the next save."""
+        self._writers[name].lineage = lineage
 
     def progress_of(self, name: str) -> Progress | None:
         """Return the progress that was last loaded or set."""
@@ -55,7 +57,7 @@ class AgentCheckpoints(Checkpoints):
         if not read:
             return None
         number = await self._save(name, read[-1].state, read[-1].head.version)
-        self._loaded = read[-1]
+        self.loaded = replace(read[-1].head, state=b"")
         self.other_versions = [saved for saved in read if saved.head.version != self._version]
         return found and Checkpoint(name=name, number=number, state=found.state)
 
@@ -64,7 +66,6 @@ class AgentCheckpoints(Checkpoints):
         while self.other_versions:
             await self._keep_copy(name, self.other_versions[-1], len(state))
             self.other_versions.pop()
-        self._loaded = None
         return await super().save(name, state)
 
     async def _keep_copy(self, name: str, saved: Saved, new_bytes: int) -> None:

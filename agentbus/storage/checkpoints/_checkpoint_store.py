@@ -27,7 +27,7 @@ from .._key_value_bucket import Bucket
 from .._pending_write import OutcomeUnknown, PendingWrite, Version
 from .._store_access import backend_of
 from .._store_interface import Delete, Put, Store
-from ._codec import read_head, split
+from ._codec import NO_LINEAGE, Lineage, read_head, split
 from ._kept_checkpoints import KeptCheckpoints, Saved, read_state
 
 Upgrade = Callable[[bytes, int], bytes | None]
@@ -66,6 +66,7 @@ class _CheckpointWriter:
         fenced: Whether another writer has taken the name.
         progress: A singleton's position in the stream of durable events. Each save stores it again, so that a program
             that edits the state does not make the singleton repeat its events.
+        lineage: Each save stores it again, for the same reason.
         read: The intact checkpoints that the load has tried, newest first and unconverted, until the next save.
     """
 
@@ -78,6 +79,7 @@ class _CheckpointWriter:
     saved: bool = False
     fenced: bool = False
     progress: Progress | None = None
+    lineage: Lineage = NO_LINEAGE
     read: list[Saved] = field(default_factory=list[Saved])
     saving: asyncio.Lock = field(default_factory=asyncio.Lock)
 
@@ -208,7 +210,12 @@ class Checkpoints:
         index = number % self._keep
         slot, key = writer.slots[index], f"{name}.{index}"
         head, chunks = split(
-            state, number=number, version=version, room=self._store.max_value, progress=writer.progress
+            state,
+            number=number,
+            version=version,
+            room=self._store.max_value,
+            progress=writer.progress,
+            lineage=writer.lineage,
         )
         changes: list[Put | Delete] = [Put(f"{key}.{at}", chunk) for at, chunk in enumerate(chunks)]
         changes += [Delete(f"{key}.{at}") for at in range(len(chunks), slot.chunks)]
@@ -246,7 +253,9 @@ class Checkpoints:
         writer = _CheckpointWriter([_slot(head) for head in heads], self._backend.new_id(), authors, revision, time_s)
         if (newest := max(filter(None, heads), key=lambda head: _slot(head).number, default=None)) is not None:
             with suppress(CheckpointInvalid):
-                writer.progress = read_head(newest.entry.value, "").progress
+                head = read_head(newest.entry.value, "")
+                writer.progress = head.progress
+                writer.lineage = head.lineage
         return writer
 
     async def _load(self, name: str, *, confirmed: bool) -> Checkpoint | None:
@@ -278,6 +287,7 @@ class Checkpoints:
         self._writers[name].read.append(Saved(head, stored))
         state = stored if head.version == self._version or convert is None else convert(stored, head.version)
         self._writers[name].progress = head.progress
+        self._writers[name].lineage = head.lineage
         return None if state is None else Checkpoint(name=name, number=head.number, state=state)
 
 

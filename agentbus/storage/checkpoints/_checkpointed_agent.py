@@ -25,13 +25,14 @@ from ...agents._agent import Agent, is_singleton
 from ...agents._decorators import every, on_start, on_stop
 from ...agents._handler_context import Context, bus_of, host_of
 from ...errors import AgentBusError, CheckpointInvalid, Conflict, NotConnected, StorageFailed
-from ...messaging._sites._site_placement import site_of
 from ...runtime._lifecycle._lifecycle_hooks import last_save
 from ...runtime._singletons._ownership_check import OwnershipCheck
 from ...runtime._singletons._stream_position import Progress
 from ...runtime._singletons._unsaved_events import PositionedEvents, UnsavedEvents
-from .._key_value_bucket import Bucket
+from .._declarations import discard_hint
 from ._agent_checkpoints import AgentCheckpoints
+from ._codec import Lineage
+from ._release import CheckpointRelease
 
 TICK_S = 1.0
 """Seconds between two checks whether a save is due."""
@@ -53,12 +54,12 @@ class Checkpointed(Protocol):
 class CheckpointedAgent(Agent):
     """An agent whose state survives restarts. Subclasses implement `snapshot` and `restore`.
 
-    See docs/guides/storage.md for the guarantees, and docs/guides/state-upgrades.md for new formats.
+    See docs/guides/storage.md for the guarantees, and docs/guides/state-upgrades.md for new releases.
 
-    Of two running agents with one name, the later agent wins, or the first to save if there was no checkpoint. The
-    other gets `Conflict`, releases its unsaved events, logs an error and stays idle. Before each handler or timer, an
-    agent checks for a newer copy if it has reconnected or its last check is over 2 s old. A connected agent continues
-    if the bucket does not answer for 3 s.
+    A starting copy lets the running copy with its name save and stop, and the earlier copy then stays idle. If the
+    earlier copy does not answer for 3 s, its next save gets `Conflict`, and it releases its unsaved events. Before each
+    handler or timer, an agent checks for a newer copy if it has reconnected or its last check is over 2 s old. A
+    connected agent continues if the bucket does not answer for 3 s.
 
     A state with a newer `checkpoint_version` prevents the start, unless you implement `downgrade_checkpoint`. If the
     bucket has no room to keep the other version's last checkpoint, the agent logs a warning and starts without keeping
@@ -103,7 +104,8 @@ class CheckpointedAgent(Agent):
     def upgrade_checkpoint(self, state: bytes, version: int) -> bytes | None:
         """Convert a state of an older `checkpoint_version`, or return None to drop it with a warning.
 
-        In both cases, ``agentbus checkpoint restore`` can recover the unconverted state.
+        In both cases, ``agentbus checkpoint restore`` can recover the unconverted state. The method must have no side
+        effects, because a copy that starts beside a running copy also calls it as a trial.
         """
         raise CheckpointInvalid(
             f"it is of version {version}, and {type(self).__name__} has "
@@ -122,26 +124,27 @@ class CheckpointedAgent(Agent):
     @on_start
     async def restore_checkpoint(self, ctx: Context) -> None:
         """Restores the newest checkpoint, if there is one. Raises `CheckpointInvalid`, `StorageFailed`."""
-        bucket = await Bucket.open(
-            ctx.transport,
-            self.checkpoint_bucket,
-            realm=ctx.realm,
-            replicas=self.checkpoint_replicas,
-            max_bytes=self.checkpoint_bucket_bytes,
-            site=site_of(ctx.transport),
-        )
+        release = CheckpointRelease(host_of(ctx))
         self.__checkpoints = AgentCheckpoints(
-            bucket,
+            await release.open_bucket(),
             ctx,
             version=self.checkpoint_version,
             upgrade=self.upgrade_checkpoint,
             downgrade=self.downgrade_checkpoint,
         )
         self.__saved_at, self.__reconnects = ctx.now(), _reconnects(ctx)
-        found = await self.__checkpoints.claim(ctx.me)
+        try:
+            found = await self.__checkpoints.claim(ctx.me)
+        except CheckpointInvalid as error:
+            if hint := discard_hint(ctx.transport.url):
+                raise CheckpointInvalid(f"{error}.{hint}", reasons=error.reasons) from None
+            raise
+        loaded = self.__checkpoints.loaded
+        lineage, moved = await release.continue_from(loaded, has_state=found is not None)
         if found is not None:
             self.restore(found.state)
-            self.__saved = None if self.__checkpoints.other_versions else found.state
+            same_release = loaded is not None and loaded.lineage.history == lineage.history
+            self.__saved = found.state if same_release and not self.__checkpoints.other_versions else None
             ctx.log.info("checkpoint restored", number=found.number, size=len(found.state))
         elif self.__checkpoints.other_versions:
             version = self.__checkpoints.other_versions[-1].head.version
@@ -152,15 +155,23 @@ class CheckpointedAgent(Agent):
                 remedy="if this is a mistake, stop the agent, correct the method, and run "
                 f"`agentbus checkpoint restore {ctx.me} v{version}{bucket_option}`",
             )
-        host, save = host_of(ctx), partial(self.save_checkpoint, ctx)
+        self.__track_events(ctx, self.__checkpoints, lineage, moved=moved)
+
+    def __track_events(self, ctx: Context, checkpoints: AgentCheckpoints, lineage: Lineage, *, moved: bool) -> None:
+        host = host_of(ctx)
+        save = partial(self.save_checkpoint, ctx)
         if is_singleton(self):
-            self.__unsaved = PositionedEvents(host, save, self.__checkpoints.progress_of(ctx.me) or Progress())
+            crashes = (checkpoints.progress_of(ctx.me) or Progress()).crashes
+            checkpoints.set_lineage(ctx.me, Lineage(lineage.history))
+            self.__unsaved = PositionedEvents(host, save, Progress(crashes, lineage.inherited))
         else:
+            checkpoints.set_lineage(ctx.me, lineage)
             self.__unsaved = UnsavedEvents(host, save)
+            self.__unsaved.inherited = lineage.inherited
             self.__unsaved.ownership = OwnershipCheck(
-                ctx.transport, lambda: host.connections, partial(self.__check_ownership, ctx, self.__checkpoints)
+                ctx.transport, lambda: host.connections, partial(self.__check_ownership, ctx, checkpoints)
             )
-        self.__unsaved.converted = bool(self.__checkpoints.other_versions)
+        self.__unsaved.converted = moved or bool(checkpoints.other_versions)
         self.__unsaved.next_save_s = ctx.now() + self.checkpoint_every_s
         host.unsaved = self.__unsaved
 
@@ -211,7 +222,7 @@ class CheckpointedAgent(Agent):
         the handler's event as done, and the event is not retried even if the handler raises an exception afterwards.
         Each save of a singleton can delay new durable handlers while it waits. A long handler postpones the checkpoint.
 
-        In `@on_start`, a converted state is saved only once the start has succeeded, and the call returns at once.
+        In `@on_start`, a converted state is saved only once the node has started, and the call returns at once.
         After a failed start, this method does nothing.
 
         Raises:
@@ -223,8 +234,6 @@ class CheckpointedAgent(Agent):
             return
         if not unsaved.started and (unsaved.converted or unsaved.closed):
             return
-        if isinstance(unsaved, PositionedEvents) and unsaved.renamed:
-            checkpoints.keep_loaded()
         try:
             async with unsaved.commit() as must_write:
                 state, progress = _serialize(self.snapshot(), type(self)), unsaved.progress()

@@ -4,18 +4,30 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from google.protobuf.message import DecodeError
 
 from ...errors import CheckpointInvalid
 from ...runtime._singletons._stream_position import Progress, Repetition, StreamPosition
 from ...wire.v1 import checkpoints_pb2 as wire
+from .._declarations import History, decode_history, encode_history
 
 FORMAT = 1
 """The version of this layout. A head with another format is invalid."""
 HEAD_BYTES = 256
 """Maximum bytes of a head, excluding an inline state."""
+
+
+@dataclass(frozen=True, slots=True)
+class Lineage:
+    """What a checkpoint records about the releases that have saved it. `_succession` explains `inherited`."""
+
+    history: History = ()
+    inherited: dict[str, StreamPosition] = field(default_factory=dict[str, StreamPosition])
+
+
+NO_LINEAGE = Lineage()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -29,14 +41,25 @@ class Head:
     chunks: int
     state: bytes = b""
     progress: Progress | None = None
+    lineage: Lineage = NO_LINEAGE
 
 
 def split(
-    state: bytes, *, number: int, version: int, room: int, progress: Progress | None = None
+    state: bytes,
+    *,
+    number: int,
+    version: int,
+    room: int,
+    progress: Progress | None = None,
+    lineage: Lineage = NO_LINEAGE,
 ) -> tuple[bytes, tuple[bytes, ...]]:
     """Split a state into a head and chunks of at most `room` bytes each."""
-    encoded = None if progress is None else _encode_progress(progress)
-    small = len(state) + HEAD_BYTES + (0 if encoded is None else encoded.ByteSize()) <= room
+    records = wire.CheckpointHead(
+        progress=None if progress is None else _encode_progress(progress),
+        declarations=encode_history(lineage.history),
+        inherited=_encode_progress(Progress(0, lineage.inherited)) if lineage.inherited else None,
+    )
+    small = len(state) + HEAD_BYTES + records.ByteSize() <= room
     chunks = () if small else tuple(state[at : at + room] for at in range(0, len(state), room))
     head = wire.CheckpointHead(
         format=FORMAT,
@@ -46,8 +69,8 @@ def split(
         digest=hashlib.sha256(state).digest(),
         chunks=len(chunks),
         state=state if small else b"",
-        progress=encoded,
     )
+    head.MergeFrom(records)
     return head.SerializeToString(deterministic=True), chunks
 
 
@@ -87,6 +110,7 @@ def read_head(value: bytes, what: str) -> Head:
     head = wire.CheckpointHead()
     try:
         head.ParseFromString(value)
+        history = decode_history(head.declarations)
     except DecodeError:
         raise CheckpointInvalid(f"{what}: its head is not a valid checkpoint head") from None
     if head.format != FORMAT:
@@ -99,6 +123,7 @@ def read_head(value: bytes, what: str) -> Head:
         chunks=head.chunks,
         state=head.state,
         progress=_decode_progress(head.progress) if head.HasField("progress") else None,
+        lineage=Lineage(history, _decode_progress(head.inherited).positions),
     )
 
 

@@ -92,7 +92,12 @@ class KeptCheckpoints:
         saved = await _with_next_events(saved, transport, log)
         old, label = saved.head, label_of(saved.head)
         head, chunks = split(
-            saved.state, number=old.number, version=old.version, room=self._bucket.max_value, progress=old.progress
+            saved.state,
+            number=old.number,
+            version=old.version,
+            room=self._bucket.max_value,
+            progress=old.progress,
+            lineage=old.lineage,
         )
         key = self._prefix + label
         await self._bucket.commit([*(Put(f"{key}.{at}", chunk) for at, chunk in enumerate(chunks)), Put(key, head)])

@@ -100,6 +100,7 @@ class Rollback(Checkpoints):
         if self.current is not None:
             label = await self.kept.add(self.current, len(kept.state), self._bus.transport, self._log)
         self._writers[self._agent].progress = progress
+        self._writers[self._agent].lineage = kept.head.lineage
         for _ in range(self._keep):  # An agent that cannot convert one slot would load the other slot.
             await self._save(self._agent, kept.state, kept.head.version)
         return label

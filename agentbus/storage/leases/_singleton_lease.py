@@ -73,6 +73,7 @@ class SingletonLease:
         self._ended = ended
         self._connection = connections(), self._bus.loop.time()  # the current connection, and when it was noticed
         self._election: LeaderElection | None = None
+        self._bucket: Bucket | None = None
         self._closed = False
         self._tasks: list[asyncio.Task[None]] = []
         self._replaced_token: int | None = None
@@ -92,6 +93,7 @@ class SingletonLease:
         ctx, bus, key = self._ctx, self._bus, f"{self._ctx.me}.lease"
         with bucket_needed_by(f"agent {ctx.me!r} is a singleton, which"):
             bucket = await open_election_bucket(ctx)
+            self._bucket = bucket
             await check_writable(bucket, key)
             if self._has_checkpoints and (site := site_of(bus.transport)):
                 await _check_site(bucket, ctx.me, site)
@@ -122,6 +124,12 @@ class SingletonLease:
             spawn(work, f"{host.name}: watch the lease", context=Variables(), on_failure=host.task_failed)
             for work in (watch, self._check_expiry())
         ]
+
+    @property
+    def bucket(self) -> Bucket:
+        """The bucket of the lease, after `open`."""
+        assert self._bucket is not None
+        return self._bucket
 
     @property
     def token(self) -> int | None:

@@ -6,7 +6,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class CheckpointHead(_message.Message):
-    __slots__ = ("format", "number", "version", "length", "digest", "chunks", "state", "progress")
+    __slots__ = ("format", "number", "version", "length", "digest", "chunks", "state", "progress", "declarations", "inherited")
     FORMAT_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -15,6 +15,8 @@ class CheckpointHead(_message.Message):
     CHUNKS_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    DECLARATIONS_FIELD_NUMBER: _ClassVar[int]
+    INHERITED_FIELD_NUMBER: _ClassVar[int]
     format: int
     number: int
     version: int
@@ -23,7 +25,9 @@ class CheckpointHead(_message.Message):
     chunks: int
     state: bytes
     progress: CheckpointProgress
-    def __init__(self, format: _Optional[int] = ..., number: _Optional[int] = ..., version: _Optional[int] = ..., length: _Optional[int] = ..., digest: _Optional[bytes] = ..., chunks: _Optional[int] = ..., state: _Optional[bytes] = ..., progress: _Optional[_Union[CheckpointProgress, _Mapping]] = ...) -> None: ...
+    declarations: bytes
+    inherited: CheckpointProgress
+    def __init__(self, format: _Optional[int] = ..., number: _Optional[int] = ..., version: _Optional[int] = ..., length: _Optional[int] = ..., digest: _Optional[bytes] = ..., chunks: _Optional[int] = ..., state: _Optional[bytes] = ..., progress: _Optional[_Union[CheckpointProgress, _Mapping]] = ..., declarations: _Optional[bytes] = ..., inherited: _Optional[_Union[CheckpointProgress, _Mapping]] = ...) -> None: ...
 
 class CheckpointProgress(_message.Message):
     __slots__ = ("crashes", "positions")

@@ -43,7 +43,7 @@ class HandoverQuery(_message.Message):
     def __init__(self, site: _Optional[str] = ..., bucket: _Optional[str] = ..., take_over: bool = ...) -> None: ...
 
 class HandoverStatus(_message.Message):
-    __slots__ = ("state", "singleton")
+    __slots__ = ("state",)
     class State(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         UNRELATED: _ClassVar[HandoverStatus.State]
@@ -55,7 +55,5 @@ class HandoverStatus(_message.Message):
     RUNNING: HandoverStatus.State
     SAVING: HandoverStatus.State
     STATE_FIELD_NUMBER: _ClassVar[int]
-    SINGLETON_FIELD_NUMBER: _ClassVar[int]
     state: HandoverStatus.State
-    singleton: bool
-    def __init__(self, state: _Optional[_Union[HandoverStatus.State, str]] = ..., singleton: bool = ...) -> None: ...
+    def __init__(self, state: _Optional[_Union[HandoverStatus.State, str]] = ...) -> None: ...

@@ -72,9 +72,17 @@ def test_standby_that_cannot_read_the_checkpoint_logs_an_error():
     class Newer(Till):
         checkpoint_version = 2
 
+        def upgrade_checkpoint(self, state, version):
+            return state
+
     async def scenario(sim):
+        await sim.node("first", agents=[Till()])
         await sim.node("a", agents={"till": Newer()})
         await sim.node("b", agents=[Till()])
+        sim.pause("b")
+        await sim.stop("first")
+        await sim.sleep(1)
+        sim.resume("b")
         await sim.stop("a")
         await sim.sleep(1)
         assert any(entry["level"] == "error" and "downgrade_checkpoint" in entry["error"] for entry in sim.logs)

@@ -3,7 +3,6 @@
 import pytest
 
 from agentbus import Context, Supervision, on, rpc
-from agentbus.errors import HandlerFailed
 from agentbus.testing import Simulation
 
 from .till import Booked, Fare, PlainTill, booked, logged, pay, state_of
@@ -109,9 +108,12 @@ def test_copy_that_finds_a_newer_copy_during_its_restart_does_not_start_again():
     async def scenario(sim):
         old = await sim.node("old", agents={"till": Supervised()})
         await sim.sleep(6)
+        sim.disconnect("old")
         new = await sim.node("new", agents={"till": PlainTill()})
-        with pytest.raises(HandlerFailed):
-            await old.request(Booked(), Booked)
+        sim.reconnect("old")
+        await sim.sleep(1)
+        old.cells["till"].agent.numbers.append(-1)
+        old.cells["till"].failed("book", ValueError("a bug"))
         await pay(new, range(5), 3)
         assert (state_of(old), state_of(new)) == ("superseded", "running")
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from structlog.testing import capture_logs
 
-from agentbus import Context, Node, on, on_start, on_stop
+from agentbus import Agent, Context, Node, on, on_start, on_stop
 from agentbus.errors import AgentBusError
 from agentbus.storage import Bucket, Checkpoints
 from agentbus.storage.checkpoints._kept_checkpoints import KeptCheckpoints
@@ -70,34 +70,21 @@ def test_failed_start_saves_nothing(base, bug):
 
 @pytest.mark.parametrize("version", [1, 2])
 def test_failed_subscription_saves_nothing_in_the_stop_hooks(version):
-    class OtherTopic(release(PlainTill, version, save_again=save_again)):
-        @on(Fare, durable="till", topic="other")
+    class Other(Agent):
+        @on(Fare, durable="taken", topic="other")
         async def book(self, fare: Fare, ctx: Context) -> None: ...
+
+    class TakenName(release(PlainTill, version, save_again=save_again)):
+        @on(Fare, durable="taken")
+        async def audit(self, fare: Fare, ctx: Context) -> None: ...
 
     async def scenario(sim):
         web = await first_release(sim, PlainTill)
+        await web.add(Other())
         with pytest.raises(AgentBusError, match="consumer"):
-            await start(sim, "new", OtherTopic())
+            await start(sim, "new", TakenName())
         await start(sim, "back", release(PlainTill, 1, fail)())
         assert (await booked(web)).numbers == [0, 1, 2]
-
-    Simulation().run(scenario)
-
-
-def test_new_durable_name_is_reported_once_and_keeps_the_checkpoint():
-    class Renamed(Till):
-        @on(Fare, durable="other")
-        async def book(self, fare: Fare, ctx: Context) -> None:
-            self.numbers.append(fare.number)
-
-    async def scenario(sim):
-        web = await first_release(sim, Till)
-        for name in "ab":
-            await start(sim, name, Renamed())
-            await sim.sleep(6)
-            await sim.stop(name)
-        assert [entry["handled_up_to"] for entry in sim.logs if entry["level"] == "warning"] == [3]
-        assert await kept_states(web) == [(1, Booked(numbers=[0, 1, 2]).SerializeToString())]
 
     Simulation().run(scenario)
 
@@ -119,7 +106,7 @@ def test_rollback_reports_events_whose_signatures_have_expired(days):
     Simulation().run(scenario)
 
 
-def test_old_copy_is_fenced_while_the_new_release_is_still_starting():
+def test_old_copy_stands_by_while_the_new_release_is_still_starting():
     @on_start
     async def warm_up(self, ctx: Context) -> None:
         await asyncio.sleep(10)
@@ -131,8 +118,10 @@ def test_old_copy_is_fenced_while_the_new_release_is_still_starting():
         await sim.sleep(1)
         await pay(old, [1])
         await sim.sleep(6)
-        assert state_of(old) == "superseded"
+        assert state_of(old) == "standby"
         await starting
+        await sim.sleep(1)
+        assert state_of(old) == "superseded"
 
     Simulation().run(scenario)
 

@@ -1,0 +1,127 @@
+"""What singletons and ordinary agents with checkpoints share: one copy works at a time, and callers wait for the next.
+
+A release that has converted the checkpoint must not save it before its whole node has started, because the previous
+release could not continue if a later agent failed. Until then, the agent holds back its messages and timers. A later
+agent's start hook may need this agent, though, so a message from its own node ends the wait.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from ..._concurrency._tasks import cancel, spawn
+from ...agents._agent import Agent, has_checkpoints
+from ...agents._agent_and_node_views import NodeView
+from ...agents._supervision import Supervision
+from ...errors import AgentStopped, Busy
+from ...messaging._encoding._frames import Frame
+from ...messaging._encoding._inbound_message import Inbound
+from ...messaging._encoding._serialization import STANDBY_TYPE, HandoverStatus, NotStarted, StandbyQuery, full_name
+from ...messaging._ports._sending_port import Port
+from ...transports._interface import Subscription
+from .._behaviors._behavior_worker import answer
+from .._singletons._unsaved_events import UnsavedEvents
+from ._agent_runner import AgentRunner
+from ._handover import Handover
+
+
+class ExclusiveRunner(AgentRunner):
+    """The base of `SingletonRunner` and `HandoverRunner`. The arguments are those of `AgentRunner`."""
+
+    __slots__ = ("_early_save", "_handover", "_node_has_started", "_standby", "_stop_watching")
+
+    def __init__(self, node: NodeView, port: Port, agent: Agent, supervision: Supervision | None = None) -> None:
+        super().__init__(node, port, agent, supervision)
+        self._handover = Handover(self, self._handover_status) if has_checkpoints(agent) else None
+        self._standby: Subscription | None = None
+        self._node_has_started = False
+        self._stop_watching: Callable[[], object] | None = None  # set while a converted checkpoint is held back
+        self._early_save: asyncio.Task[None] | None = None
+
+    def refusal(self, text: str) -> Busy:
+        return super().refusal(text) if self.state == "running" else NotStarted(text)
+
+    def _handover_status(self, take_over: bool) -> HandoverStatus.State:
+        if self.state == "stopping":
+            return HandoverStatus.SAVING
+        has_started = self._node_has_started and self.state == "running"
+        return HandoverStatus.RUNNING if has_started else HandoverStatus.STARTING
+
+    def _end_handover(self) -> None:
+        if self._handover is not None:
+            self._handover.close()
+
+    # -- a converted checkpoint ------------------------------------------------------------------------------------
+
+    async def _begin_saving(self, unsaved: UnsavedEvents) -> None:
+        # An agent with a gate of its own, such as a voter, is already rebuilding its state from messages.
+        if self._node_has_started or not unsaved.converted or self.gate is not None:
+            await unsaved.begin()
+        else:
+            self.close_gate("waits for the other agents of its node", exempt="")
+            self._stop_watching = self.port.bus.hand_sealed_to(self._save_if_needed)
+
+    def _save_if_needed(self, _subject: str, frame: Frame) -> None:
+        if self._early_save is not None or frame.source == self.name:
+            return
+        if any(frame.type == full_name(spec.type) for spec in (*self.behaviors.rpc, *self.behaviors.on)):
+            # After a failure, `node_started` tries again.
+            self._early_save = spawn(self._save_converted(), f"{self.name}: save", expected=Exception)
+
+    async def node_started(self) -> None:
+        if self._early_save is not None:
+            await asyncio.wait([self._early_save])
+        await self._save_converted()
+        self._node_has_started = True
+
+    async def _save_converted(self) -> None:
+        if self._stop_watching is not None and self.unsaved is not None and self.state == "running":
+            self._stop_watching()
+            await self.unsaved.begin()
+            self._stop_holding_back()
+
+    def _stop_holding_back(self) -> None:
+        if self._stop_watching is not None:
+            self._stop_watching()
+            self._stop_watching = None
+            if self.gate is not None:
+                self.gate.open()
+
+    # -- ending ----------------------------------------------------------------------------------------------------
+
+    async def _run_stop_hooks(self) -> None:
+        cancel(self._early_save)
+        self._stop_holding_back()
+        await super()._run_stop_hooks()
+
+    def _give_up(self, error: AgentStopped, *, escalate: bool, tell: bool = True) -> None:
+        self._end_handover()
+        super()._give_up(error, escalate=escalate, tell=tell)
+
+    def begin_stop(self) -> None:
+        self._offer_to_stand_by(False)
+        super().begin_stop()
+
+    def abort(self) -> None:
+        super().abort()
+        cancel(self._early_save)
+        self._stop_holding_back()
+        self._offer_to_stand_by(False)
+        self._end_handover()
+
+    # -- callers that wait for a holder ----------------------------------------------------------------------------
+
+    def _offer_to_stand_by(self, offer: bool) -> None:
+        """Starts or stops answering `StandbyQuery`, which tells a caller that its request is worth sending again."""
+        bus = self.port.bus
+        if offer and self._standby is None:
+            subject = bus.subjects.agent(self.name, STANDBY_TYPE)
+            self._standby = bus.listen(subject, self._answer_query, STANDBY_TYPE, "standby")
+        elif not offer and self._standby is not None:
+            self._standby.unsubscribe()
+            self._standby = None
+
+    def _answer_query(self, inbound: Inbound) -> None:
+        for index in range(len(inbound.frame.payloads)):
+            answer(self, inbound, index, StandbyQuery())

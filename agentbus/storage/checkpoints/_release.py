@@ -1,0 +1,153 @@
+"""Checks the class of a starting `CheckpointedAgent` against what is stored under its name. Nothing here writes."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, cast
+
+from ..._support._storage_defaults import ENTITY_PREFIX
+from ...agents._agent_and_node_views import AgentView
+from ...errors import AgentBusError, CheckpointInvalid, StorageFailed, Unauthorized, error_text
+from ...messaging._durable._durable_streams import log_spec
+from ...messaging._sites._site_placement import site_of
+from ...transports._domains import DomainTransport
+from ...transports._interface import StreamLimits
+from .._declarations import History, Refusal, compare, with_started
+from .._key_value_bucket import Bucket, attach_bucket
+from ._checkpoint_store import Checkpoints
+from ._codec import Head, Lineage
+from ._succession import Succession, declaration_of, history_of, stored_history
+
+if TYPE_CHECKING:
+    from ._checkpointed_agent import CheckpointedAgent
+
+SHARED_BUCKET = "checkpoints"
+
+
+class CheckpointRelease:
+    """The release that one copy of an agent with checkpoints runs.
+
+    Attributes:
+        site, bucket: Where its checkpoints are stored.
+    """
+
+    def __init__(self, host: AgentView) -> None:
+        self._host = host
+        self._agent = cast("CheckpointedAgent", host.agent)
+        self._transport = host.port.bus.transport
+        self._realm = host.port.bus.subjects.realm
+        self._declaration = declaration_of(host, self._agent.checkpoint_version)
+        self._follows_singleton = False
+        self.site = site_of(self._transport)
+        self.bucket = self._agent.checkpoint_bucket
+
+    async def open_bucket(self) -> Bucket:
+        """Open the bucket of the checkpoints."""
+        return await Bucket.open(
+            self._transport,
+            self.bucket,
+            realm=self._realm,
+            replicas=self._agent.checkpoint_replicas,
+            max_bytes=self._agent.checkpoint_bucket_bytes,
+            site=self.site,
+        )
+
+    async def history(self) -> History:
+        """Return the history of the newest checkpoint, by a confirmed read."""
+        return await stored_history(await self.open_bucket(), self._host.name)
+
+    async def follows_singleton(self) -> bool:
+        """Return whether a singleton is known to have saved the checkpoint, so that no ordinary copy is running."""
+        if not self._follows_singleton:
+            with suppress(AgentBusError):  # The agent's start reports that.
+                history = await self.history()
+                self._follows_singleton = bool(history) and history[-1].kind == "singleton"
+        return self._follows_singleton
+
+    async def check_beside_running_copy(self) -> None:
+        """Raise `ReleaseRefused` if this release could not take over from the copy that is running."""
+        bucket = await self.open_bucket()
+        history = await stored_history(bucket, self._host.name)
+        if not history:
+            await self._check_for_state_elsewhere()
+            return
+        self._follows_singleton = history[-1].kind == "singleton"
+        if self._follows_singleton and self._declaration.kind != "singleton":
+            raise self._error(
+                Refusal(
+                    "the agent is running as a singleton, and the class is not one",
+                    "Keep `singleton = True`, or stop all copies of the singleton first, including standbys.",
+                )
+            )
+        comparison = compare(
+            history,
+            self._declaration,
+            upgrades=self._overrides("upgrade_checkpoint"),
+            downgrades=self._overrides("downgrade_checkpoint"),
+        )
+        if comparison.refusal is not None:
+            raise self._error(comparison.refusal)
+        if history[-1].version != self._declaration.version and self._converts_first():
+            trial = Checkpoints(bucket, version=self._declaration.version, upgrade=self._try, downgrade=self._try)
+            with suppress(CheckpointInvalid):  # The running copy has replaced the chunks meanwhile.
+                await trial.load(self._host.name)
+
+    def _overrides(self, method: str) -> bool:
+        return sum(method in vars(base) for base in type(self._agent).__mro__) > 1
+
+    def _converts_first(self) -> bool:
+        """Return whether the conversion precedes all hooks, so that it cannot need anything that they prepare."""
+        behaviors = self._host.behaviors
+        first = [each.name for each in behaviors.start[:1]]
+        own_hook = first == ["restore_checkpoint"] and not self._overrides("restore_checkpoint")
+        return own_hook and all(each.beside for each in behaviors.lifespans)
+
+    def _try(self, state: bytes, version: int) -> None:
+        method = "upgrade_checkpoint" if version < self._declaration.version else "downgrade_checkpoint"
+        try:
+            getattr(self._agent, method)(state, version)
+        except Exception as error:
+            cause = f"{method} fails for the state of version {version} ({type(error).__name__}: {error_text(error)})"
+            raise self._error(Refusal(cause, f"Correct {method}.")) from error
+
+    async def continue_from(self, loaded: Head | None, *, has_state: bool) -> tuple[Lineage, bool]:
+        """Return this release's lineage with all positions, and `Succession.moved`. Raises `ReleaseRefused`."""
+        if loaded is None:
+            await self._check_for_state_elsewhere()
+            return Lineage((self._declaration,)), False
+        history = history_of(loaded)
+        comparison = compare(history, self._declaration, upgrades=True, downgrades=True)  # It is converted already.
+        if comparison.refusal is not None and has_state:
+            raise self._error(comparison.refusal)
+        succession = Succession(self._host, loaded)
+        positions = await succession.positions(self._declaration, comparison, has_state=has_state)
+        return Lineage(with_started(history, self._declaration), positions), succession.moved
+
+    async def _check_for_state_elsewhere(self) -> None:
+        """An agent without a checkpoint must not begin again if its name has a state in another place."""
+        name = self._host.name
+        otherwise = "To start with an empty state, and handle the stored events again, give the agent another name."
+        log = log_spec(self._realm, StreamLimits()).name
+        # Not every agent may read an entity's bucket, but all may read its markers in the log.
+        markers = f"{self._realm}.marker.*.{ENTITY_PREFIX}{name}.*"
+        if self._declaration.readers and await self._exists(log) and await self._transport.after(log, markers, 0):
+            cause = "an entity has the state of that name, and a checkpoint cannot continue from it"
+            raise self._error(Refusal(cause, f"Keep the class an Entity. {otherwise}"))
+        if self.bucket != SHARED_BUCKET and await self._exists(f"KV_{self._realm}_{SHARED_BUCKET}"):
+            shared = await attach_bucket(self._transport, self._realm, SHARED_BUCKET, self.site)
+            if await stored_history(shared, name):
+                cause = f"its checkpoint is in the bucket {SHARED_BUCKET!r}, and not in {self.bucket!r}"
+                remedy = "Remove checkpoint_bucket. If the bucket is too small, run `agentbus cluster --max-bytes`."
+                raise self._error(Refusal(cause, f"{remedy} {otherwise}"))
+
+    async def _exists(self, stream: str) -> bool:
+        with suppress(Unauthorized):
+            if isinstance(self._transport, DomainTransport):
+                return await self._transport.stream_layout(stream) is not None
+            with suppress(StorageFailed):  # Other transports have no separate error for a missing stream.
+                await self._transport.after(stream, ">", 0)
+                return True
+        return False
+
+    def _error(self, refusal: Refusal) -> Exception:
+        return refusal.error(self._host.name, self._transport.url)

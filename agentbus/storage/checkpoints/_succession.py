@@ -1,0 +1,156 @@
+"""Lets a release continue from the checkpoint of a release with other durable names, or of another kind of agent.
+
+A singleton has its positions in its checkpoint, and an ordinary agent has them in consumers of the broker. An agent may
+not move a consumer. An ordinary agent therefore stores the positions that it has inherited, and acknowledges the events
+before them without handling them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import replace
+
+from ..._support._subjects import ALL, expand_topic, type_name
+from ...agents._agent import is_singleton
+from ...agents._agent_and_node_views import AgentView
+from ...agents._behavior_specs import TURNS_OF
+from ...errors import CheckpointInvalid
+from ...messaging._durable._dead_letters import RETURNED
+from ...messaging._durable._durable_streams import log_spec
+from ...messaging._encoding._serialization import full_name
+from ...runtime._singletons._stream_position import StreamPosition, position_of
+from ...runtime._singletons._stream_reader import ConsumerHasGaps, consumer_position
+from ...transports._interface import ConsumerSpec, StreamLimits
+from .._declarations import Comparison, Declaration, History, Reader, ReleaseRefused, discard_hint
+from .._key_value_bucket import Bucket
+from .._store_access import get_confirmed
+from ._codec import Head, read_head
+
+SETTLE_S = 0.25
+"""Seconds for the broker to apply the last acknowledgements of the previous copy, which it does not confirm."""
+
+
+def declaration_of(host: AgentView, version: int) -> Declaration:
+    """Return the declaration of an agent with checkpoints."""
+    readers = tuple(
+        Reader(
+            full_name(spec.type),
+            expand_topic(spec.topic, node=host.node, agent=host.name),
+            spec.durable.replace("{agent}", host.name),
+        )
+        for spec in host.behaviors.on
+        if spec.durable and not spec.name.startswith(TURNS_OF)
+    )
+    kind = "singleton" if is_singleton(host.agent) else "checkpointed"
+    return Declaration(kind=kind, version=version, readers=readers)
+
+
+def history_of(head: Head) -> History:
+    """Return a checkpoint's history. If an earlier agentbus has saved it, its positions show a singleton's readers."""
+    if history := head.lineage.history:  # A program may have converted the state with `Checkpoints`.
+        return (*history[:-1], replace(history[-1], version=head.version))
+    if head.progress is None:
+        return (Declaration(kind="checkpointed", version=head.version),)
+    readers: list[Reader] = []
+    for name, position in sorted(head.progress.positions.items()):
+        if position.filters:
+            _, _, token, *topic = position.filters[0].split(".")
+            if type_name(token) != RETURNED:
+                durable = name.partition("#")[0].removesuffix(f"--{token}")
+                readers.append(Reader(type_name(token), ALL if position.filters[1:] else ".".join(topic), durable))
+    return (Declaration(kind="singleton", version=head.version, readers=tuple(readers)),)
+
+
+async def stored_history(bucket: Bucket, agent: str) -> History:
+    """Return the history of an agent's newest checkpoint. It is empty if there is no checkpoint."""
+    heads: list[Head] = []
+    for entry in await asyncio.gather(get_confirmed(bucket, f"{agent}.0"), get_confirmed(bucket, f"{agent}.1")):
+        try:
+            heads += [read_head(entry.value, "")] if entry else []
+        except CheckpointInvalid:
+            continue
+    return history_of(max(heads, key=lambda head: head.number)) if heads else ()
+
+
+class Succession:
+    """Finds the positions from which a starting agent continues.
+
+    Attributes:
+        moved: Whether `positions` has given a position to another durable name or another kind of agent.
+    """
+
+    def __init__(self, host: AgentView, loaded: Head) -> None:
+        self._host = host
+        self._bus = host.port.bus
+        self._stream = log_spec(self._bus.subjects.realm, StreamLimits()).name
+        self._saved = {**loaded.lineage.inherited, **(loaded.progress.positions if loaded.progress else {})}
+        self._kind = history_of(loaded)[-1].kind
+        self._settled_s = self._bus.loop.time() + SETTLE_S
+        self.moved = False
+
+    async def positions(
+        self, starting: Declaration, comparison: Comparison, *, has_state: bool
+    ) -> dict[str, StreamPosition]:
+        """Return the positions by the names of `Progress.positions`. Raises `ReleaseRefused`, `StorageFailed`.
+
+        Args:
+            has_state: False if the conversion has dropped the state. A new durable name then rebuilds the state.
+        """
+        positions = dict(self._saved)
+        self.moved = self._kind != starting.kind
+        if self.moved and starting.kind == "singleton":
+            positions |= await self._returned_letters()
+        count = Counter[str]()
+        for new in starting.readers:
+            count[new.consumer] += 1
+            name = new.consumer if count[new.consumer] == 1 else f"{new.consumer}#{count[new.consumer]}"
+            old, earlier = comparison.predecessors.get(new, (None, starting))
+            if old is None or (old.durable != new.durable and not has_state):
+                continue
+            position = position_of(self._saved, old.consumer, self._filters(old))
+            if (old.durable, earlier.kind) != (new.durable, starting.kind):
+                self.moved = True
+                position = await self._move(old, earlier, position or StreamPosition())
+                # Replay protection remembers events by durable name.
+                position = replace(position, repetition=self._saved.get(name, position).repetition)
+                self._host.log.info(
+                    "a handler continues from its saved position", durable=new.durable, saved_as=old.durable
+                )
+            if position is not None:
+                positions[name] = replace(position, filters=position.filters and self._filters(new))
+        return positions
+
+    def _filters(self, reader: Reader) -> tuple[str, ...]:
+        return self._bus.subjects.durables(reader.type, reader.topic)
+
+    async def _move(self, old: Reader, earlier: Declaration, position: StreamPosition) -> StreamPosition:
+        position = replace(position, filters=self._filters(old))
+        if earlier.kind == "checkpointed":
+            position = await self._with_consumer(old.consumer, position)
+        if position.after and not position.time_s:
+            last = await self._bus.transport.after(self._stream, ">", position.after - 1)
+            if last is not None and last.sequence == position.after:
+                return replace(position, time_s=last.time_s)
+        return position
+
+    async def _returned_letters(self) -> Mapping[str, StreamPosition]:
+        return {
+            name: await self._with_consumer(name, position)
+            for name, position in self._saved.items()
+            if name.endswith("--returned")
+        }
+
+    async def _with_consumer(self, name: str, inherited: StreamPosition) -> StreamPosition:
+        """Add the events that a consumer has handled to the position that it had inherited."""
+        transport = self._bus.transport
+        spec = ConsumerSpec(stream=self._stream, name=name, filters=inherited.filters)
+        await asyncio.sleep(self._settled_s - self._bus.loop.time())
+        try:
+            after = await consumer_position(transport, spec)
+        except ConsumerHasGaps as error:
+            raise ReleaseRefused(f"{error}{discard_hint(transport.url)}") from None
+        if after >= inherited.after:
+            return StreamPosition(after, filters=inherited.filters, repetition=inherited.repetition)
+        return replace(inherited, open={each: attempt for each, attempt in inherited.open.items() if each > after})

@@ -1,0 +1,266 @@
+"""A new release of an agent with checkpoints continues exactly, or is refused while the old release keeps serving."""
+
+import asyncio
+
+import pytest
+
+from agentbus import Agent, Context, Node, every, lifespan, on, on_start, rpc
+from agentbus.errors import AgentStopped, ConfigurationError
+from agentbus.messaging._encoding._serialization import HandoverQuery, HandoverStatus
+from agentbus.runtime._singletons._stream_position import StreamPosition
+from agentbus.storage import Bucket
+from agentbus.testing import Simulation
+from agentbus.wire.v1.checkpoints_pb2 import CheckpointHead
+
+from .test_upgrades import both_kinds, fail, kept_states, release
+from .till import Ask, Fare, PlainTill, Till, booked, logged, pay, state_of
+
+
+@rpc(Fare, Ask)
+async def add(self, fare: Fare, ctx: Context) -> Ask:
+    await asyncio.sleep(0.3)
+    self.numbers.append(fare.number)
+    return Ask()
+
+
+def version(base, number=1, **members):
+    return release(base, number, lambda state: state, add=add, **members)
+
+
+def renamed(base, durable):
+    class Renamed(base):
+        @on(Fare, durable=durable)
+        async def book(self, fare: Fare, ctx: Context) -> None:
+            self.numbers.append(fare.number)
+
+    return Renamed
+
+
+class Mailer(Agent):
+    @on_start
+    async def log_in(self, ctx: Context) -> None:
+        await asyncio.sleep(0.1)
+        fail()
+
+
+async def add_all(node, numbers):
+    for number in numbers:
+        await node.request(Fare(number=number), Ask, to="till", timeout_s=20)
+
+
+@both_kinds
+@pytest.mark.parametrize("old_is_stopping", [False, True])
+def test_handover_keeps_every_request_even_before_the_first_checkpoint(base, old_is_stopping):
+    async def scenario(sim):
+        web = await sim.node("web")
+        await sim.node("old", agents={"till": version(PlainTill)()})
+        adding = asyncio.create_task(add_all(web, range(10)))
+        await sim.sleep(1)
+        stopping = [sim.stop("old")] if old_is_stopping else []
+        await asyncio.gather(*stopping, sim.node("new", agents={"till": version(base)()}), adding)
+        reply = await booked(web)
+        assert (reply.node, reply.numbers) == ("new", list(range(10)))
+
+    Simulation().run(scenario)
+
+
+@both_kinds
+@pytest.mark.parametrize("crashes", [False, True])
+def test_old_copy_continues_if_the_new_node_does_not_start(base, crashes):
+    async def scenario(sim):
+        web = await sim.node("web")
+        old = await sim.node("old", agents={"till": release(PlainTill, 1, fail, add=add)()})
+        await add_all(web, range(3))
+        starting = asyncio.create_task(sim.node("new", agents={"till": version(base, 2)(), "mailer": Mailer()}))
+        await sim.sleep(0.5)
+        assert state_of(old) == "standby"
+        await pay(web, [3])
+        if crashes:
+            sim.crash("new")
+        await add_all(web, [4])
+        await asyncio.gather(starting, return_exceptions=True)
+        await sim.sleep(40)
+        assert (sorted((await booked(web)).numbers), await kept_states(web)) == (list(range(5)), [])
+
+    Simulation().run(scenario)
+
+
+@both_kinds
+def test_conversion_is_not_saved_if_a_later_agent_fails_to_start(base):
+    async def scenario(sim):
+        web = await sim.node("web")
+        await sim.node("old", agents={"till": base()})
+        await sim.stop("old")
+        await pay(web, range(3))
+        with pytest.raises(AgentStopped):
+            await sim.node("new", agents={"till": version(base, 2)(), "mailer": Mailer()})
+        await sim.restart("old")
+        await sim.sleep(1)
+        assert (sorted((await booked(web)).numbers), await kept_states(web)) == ([0, 1, 2], [])
+
+    Simulation().run(scenario)
+
+
+@both_kinds
+def test_converted_agent_answers_the_start_hook_of_a_later_agent(base):
+    class Needy(Agent):
+        @on_start
+        async def ask(self, ctx: Context) -> None:
+            await add_all(ctx, [1])
+
+    async def scenario(sim):
+        await sim.node("old", agents={"till": base()})
+        await sim.stop("old")
+        new = await sim.node("new", agents={"till": version(base, 2)(), "needy": Needy()})
+        assert ((await booked(new)).numbers, logged(sim, "error")) == ([1], [])
+
+    Simulation().run(scenario)
+
+
+@both_kinds
+@pytest.mark.parametrize(
+    ("members", "remedy"),
+    [
+        ({"checkpoint_version": 3}, "Write upgrade_checkpoint"),
+        ({"checkpoint_version": 1}, "Write downgrade_checkpoint"),
+        ({"checkpoint_version": 3, "upgrade_checkpoint": fail}, "a bug.*Correct upgrade_checkpoint"),
+        ({"checkpoint_version": 2, "checkpoint_bucket": "other"}, "Remove checkpoint_bucket"),
+    ],
+)
+def test_second_copy_is_refused_at_its_start(base, members, remedy):
+    async def scenario(sim):
+        old = await sim.node("old", agents={"till": version(base, 2)()})
+        await sim.sleep(6)
+        with pytest.raises(ConfigurationError, match=remedy) as refused:
+            await sim.node("new", agents={"till": type("New", (base,), members)()})
+        assert state_of(old) == "running"
+        assert "discard" not in str(refused.value)
+
+    Simulation().run(scenario)
+
+
+def test_standby_does_not_try_a_conversion_that_may_need_its_lifespan():
+    class New(Till):
+        checkpoint_version = 2
+
+        @lifespan
+        async def connect(self, ctx: Context):
+            self.convert = bytes
+            yield
+
+        def upgrade_checkpoint(self, state, version):
+            return self.convert(state)
+
+    async def scenario(sim):
+        await sim.node("old", agents=[Till()])
+        new = await sim.node("new", agents={"till": New()})
+        await sim.stop("old")
+        assert (await booked(new)).node == "new"
+
+    Simulation().run(scenario)
+
+
+@pytest.mark.parametrize("new", [renamed(Till, "other"), PlainTill, renamed(PlainTill, "other")])
+@pytest.mark.parametrize("recorded", [False, True])
+def test_position_of_a_singleton_moves_with_its_unfinished_events(new, recorded):
+    async def refuse(till, fare, ctx):
+        if fare.number == 1:
+            raise OSError("the bank is down")
+
+    async def scenario(sim):
+        web = await sim.node("web")
+        await sim.node("old", agents=[Till(refuse)])
+        await pay(web, range(3), 0.1)
+        await sim.stop("old")
+        bucket = await Bucket.open(web, "checkpoints")
+        for key in () if recorded else ("till.0", "till.1"):
+            head = CheckpointHead.FromString((await bucket.get(key)).value)
+            head.ClearField("declarations")
+            await bucket.put(key, head.SerializeToString())
+        for number, kind in enumerate([new, new, Till, new], 3):
+            await pay(web, [number])
+            await sim.node(f"n{number}", agents={"till": kind()})
+            await sim.sleep(1)
+            assert sorted((await booked(web)).numbers) == list(range(number + 1))
+            await sim.stop(f"n{number}")
+
+    Simulation().run(scenario)
+
+
+@both_kinds
+def test_new_durable_name_rebuilds_a_state_that_the_release_drops(base):
+    async def scenario(sim):
+        await pay(await sim.node("old", agents={"till": base()}), range(3), 0.1)
+        await sim.stop("old")
+        new = await sim.node("new", agents={"till": release(renamed(base, "other"), 2, lambda _: None)()})
+        await sim.sleep(1)
+        assert (await booked(new)).numbers == [0, 1, 2]
+
+    Simulation().run(scenario)
+
+
+def test_inherited_position_does_not_contain_the_new_events_of_a_restored_stream():
+    position = StreamPosition(10, 1000.0)
+    assert (position.contains_stored(9, 999.0), position.contains_stored(9, 1001.0)) == (True, False)
+
+
+def test_handover_is_only_for_a_copy_of_the_agent():
+    async def scenario(sim):
+        node = await sim.node("a", agents={"till": PlainTill()})
+        reply = await node.request(HandoverQuery(bucket="checkpoints", take_over=True), HandoverStatus, to="till")
+        assert (reply.state, state_of(node)) == (HandoverStatus.UNRELATED, "running")
+
+    Simulation().run(scenario)
+
+
+def test_handover_gives_up_on_a_copy_that_hangs():
+    async def scenario(sim):
+        old = await sim.node("old", agents={"till": PlainTill()})
+        await sim.sleep(6)
+        sim.pause("old")
+        new = await sim.node("new", agents={"till": PlainTill()})
+        assert sim.now() < 10
+        sim.resume("old")
+        await pay(new, range(10), 1)
+        assert (state_of(old), state_of(new)) == ("superseded", "running")
+        assert any("has not handed over" in event for event in logged(sim, "warning"))
+
+    Simulation().run(scenario)
+
+
+@pytest.mark.slow
+async def test_refusal_on_the_embedded_server_names_the_folder_to_delete(tmp_path):
+    class New(Till):
+        checkpoint_version = 2
+
+    async with Node(f"embedded://{tmp_path}", name="old", agents=[Till()]):
+        with pytest.raises(ConfigurationError) as refused:
+            await Node(f"embedded://{tmp_path}", name="new", agents={"till": New()}).start()
+    assert f"delete the folder {tmp_path}" in str(refused.value)
+
+
+@pytest.mark.parametrize("base", [Agent, Till])
+@pytest.mark.parametrize("ending", ["rolling", "stop", "crash"])
+def test_timer_of_a_singleton_keeps_its_period_across_deployments(base, ending):
+    ticks = []
+
+    class Reporter(base):
+        singleton = True
+
+        @every(20.0)
+        async def report(self, ctx: Context) -> None:
+            ticks.append(ctx.now())
+
+    async def scenario(sim):
+        await sim.node("n0", agents=[Reporter()])
+        for number in range(10):
+            await sim.sleep(7)
+            if ending == "stop":
+                await sim.stop(f"n{number}")
+            elif ending == "crash":
+                sim.crash(f"n{number}")
+            await sim.node(f"n{number + 1}", agents=[Reporter()])
+            await sim.stop(f"n{number}")
+
+    Simulation().run(scenario)
+    assert ticks == pytest.approx([20, 40, 60], abs=3)
