@@ -66,9 +66,29 @@ class ListedCall(NamedTuple):
 
 
 async def ask_desks(link: CommandConnection, realm: str, call_id: str, timeout_s: float) -> list[WaitingReply]:
-    """Ask each node that hosts `Approvals` for one call, or for all calls if `call_id` is empty."""
+    """Ask each node that hosts `Approvals` for one call, or for its oldest calls if `call_id` is empty."""
+    return await _ask(link, realm, WaitingRequest(id=call_id), timeout_s)
+
+
+async def add_further_pages(link: CommandConnection, realm: str, desks: list[WaitingReply], timeout_s: float) -> None:
+    """Complete the lists of `ask_desks`. `more` remains set for a node that sends no further page."""
+    unfinished = {desk.node: desk for desk in desks if desk.cursor}
+    while unfinished:
+        request = WaitingRequest(after={node: desk.cursor for node, desk in unfinished.items()})
+        asked = unfinished
+        unfinished = {}
+        for page in await _ask(link, realm, request, timeout_s):
+            if (desk := asked.pop(page.node, None)) is not None:
+                desk.calls.extend(page.calls)
+                desk.more = page.more
+                if page.cursor > desk.cursor:
+                    desk.cursor = page.cursor
+                    unfinished[desk.node] = desk
+
+
+async def _ask(link: CommandConnection, realm: str, request: WaitingRequest, timeout_s: float) -> list[WaitingReply]:
     subject = Subjects(realm).all(full_name(WaitingRequest))
-    bodies = await link.collect(subject, WaitingRequest(id=call_id).SerializeToString(), timeout_s=timeout_s)
+    bodies = await link.collect(subject, request.SerializeToString(), timeout_s=timeout_s)
     desks = [desk for body in bodies if (desk := _parsed(WaitingReply, body)) is not None and desk.node]
     return sorted(desks, key=lambda desk: desk.node)
 

@@ -25,6 +25,7 @@ from ..security.approvals import (
     signed_answer,
 )
 from ..users import read_claim
+from ._calls import Caller
 
 TIMEOUT_S = 3.0
 
@@ -38,8 +39,10 @@ class ApprovalPrompt:
     text: str
 
 
-async def find_prompt(ctx: Context, question_id: str, client: str) -> ApprovalPrompt | None:
+async def find_prompt(caller: Caller, question_id: str) -> ApprovalPrompt | None:
     """Return None unless the call waits on behalf of this client, and all that would be signed can be shown."""
+    ctx = caller.client.ctx
+    client = caller.client.name
     with suppress(AgentBusError, DecodeError):
         async with ctx.stream_all(WaitingRequest(id=question_id), WaitingReply, timeout_s=TIMEOUT_S) as desks:
             async for _, desk in desks:
@@ -47,6 +50,8 @@ async def find_prompt(ctx: Context, question_id: str, client: str) -> ApprovalPr
                     if (call.id, call.origin, call.payload_size) == (question_id, client, len(call.payload)):
                         shown = json.dumps(await _arguments(ctx, call), ensure_ascii=False)
                         text = f"{call.agent}.{call.behavior} needs the approval {call.approval!r} to run with {shown}"
+                        if call.may_have_run:
+                            text = f"This call was interrupted, and may have run. {text}"
                         user = read_claim(call.user)
                         return ApprovalPrompt(desk, call, f"{text} for the {user}" if user else text)
     return None

@@ -101,12 +101,13 @@ class HandlerTask:
         rang: Whether the handler was cancelled because its deadline passed or its caller stopped waiting.
         ends_s: The deadline while it is not scheduled yet; otherwise 0.
         until_s: The extended deadline, if chunks of the reply have moved it; otherwise 0.
+        pauses: The number of waits for a person, during which the deadline does not apply.
         port: The agent's port.
         inbound, index: The request's frame and its index there. `inbound` is None between two requests.
         speech: The streaming reply, if there is one.
     """
 
-    __slots__ = ("_bucket", "ends_s", "inbound", "index", "port", "rang", "speech", "task", "until_s")
+    __slots__ = ("_bucket", "ends_s", "inbound", "index", "pauses", "port", "rang", "speech", "task", "until_s")
 
     def __init__(self, port: ControlPort) -> None:
         task = asyncio.current_task()
@@ -117,6 +118,7 @@ class HandlerTask:
         self.ends_s = self.until_s = 0.0
         self.inbound: Inbound | None = None
         self.index = 0
+        self.pauses = 0
         self.speech: OpenReplyStream | None = None
         self._bucket: Bucket | None = None
 
@@ -135,6 +137,8 @@ class HandlerTask:
         if self._bucket is not None:
             self._bucket.pop(self, None)
             self._bucket = None
+            self.pauses = 0
+            self.until_s = 0.0
         if self.speech is not None:
             self.speech.close()
             self.speech = None
@@ -146,6 +150,8 @@ class HandlerTask:
 
     def expire(self) -> None:
         """Cancel the handler, unless its deadline was extended."""
+        if self.pauses:
+            self.until_s = self.task.get_loop().time() + BEAT_S
         if self.until_s > self.task.get_loop().time():
             self._bucket = self.port.deadlines.add(self, self.until_s)
         else:
@@ -175,6 +181,7 @@ class PendingRequests:
 
     Attributes:
         gone: Queued requests whose caller has left. A worker removes each key when it reaches the request.
+        on_left: For requests that wait outside a queue, the function to call instead. Their worker removes it.
         on_late: Called with the seconds for which the event loop was blocked while requests were pending.
     """
 
@@ -191,6 +198,7 @@ class PendingRequests:
         "_workers",
         "gone",
         "on_late",
+        "on_left",
     )
 
     def __init__(self, node: str, loop: asyncio.AbstractEventLoop) -> None:
@@ -199,6 +207,7 @@ class PendingRequests:
         self._workers: dict[RequestAcceptor, None] = {}
         self._known: dict[Key, HandlerTask | None] = {}  # requests with a heartbeat, and streaming replies
         self.gone: dict[Key, None] = {}
+        self.on_left: dict[Key, Callable[[], None]] = {}
         self._deserted: dict[str, tuple[float, float]] = {}  # by inbox: the first and last report that it is gone
         self._context = copy_context()
         self._looks = (float("-inf"), float("-inf"))  # the times of the last two checks
@@ -228,6 +237,10 @@ class PendingRequests:
         """Register a streaming reply at once, so that credit and cancellation work before the first heartbeat."""
         self._known[key] = handling
 
+    def handler_of(self, key: Key) -> HandlerTask | None:
+        """Return the task that is handling a request."""
+        return next((each for worker in self._workers for each in worker.running() if each.is_at(key)), None)
+
     def close(self) -> None:
         """Stop sending heartbeats."""
         cancel(self._timer)
@@ -243,8 +256,8 @@ class PendingRequests:
             except DecodeError as error:
                 raise SchemaMismatch(f"not a {frame.type}: {error}") from None
             key = (cancellation.agent, frame.source, frame.epoch, cancellation.request)
-            if key in self._known:
-                self._stop(key, self._known.pop(key))
+            if key in self._known or key in self.on_left:
+                self._stop(key, self._known.pop(key, None))
 
     def credit(self, frame: Frame) -> None:
         """Pass the readers' new credit to their streaming replies. Raises `SchemaMismatch`."""
@@ -260,9 +273,11 @@ class PendingRequests:
 
     def _stop(self, key: Key, handling: HandlerTask | None) -> None:
         """Cancel a request. `handling` is its task as of the last heartbeat, or None if it was queued then."""
+        if key in self.on_left:
+            self.on_left[key]()
+            return
         if handling is None:  # the handler may have started since
-            running = (each for worker in self._workers for each in worker.running())
-            handling = next((each for each in running if each.is_at(key)), None)
+            handling = self.handler_of(key)
         if handling is None:
             self.gone[key] = None
         elif handling.is_at(key):

@@ -4,7 +4,7 @@ A request is held outside the mailbox until the node's approvals agent has decid
 `concurrency`, so other requests can overtake it. Held and queued requests together are limited to `mailbox`. Only an
 approval moves a request into the mailbox, and without an approvals agent the request is refused.
 
-Invariant: every held request is answered, unless its requester has stopped waiting.
+Invariant: every held request is answered, unless its requester has stopped waiting. It is then withdrawn.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from ...errors import AgentBusError, Busy, DeadlineExceeded, HandlerFailed, Payl
 from ...messaging._encoding._inbound_message import Inbound
 from ...messaging._encoding._serialization import Signs, full_name, sender_of
 from ...messaging._ports._port_replies import send_note
-from ...messaging._requests._accepted_request_tracking import Accepted
+from ...messaging._requests._accepted_request_tracking import Accepted, key_of
 from ...users import NO_CLAIM, claim_of
 from .._behaviors._behavior_worker import answer
 from .._behaviors._mailbox import part
@@ -77,7 +77,7 @@ class ApprovalWorker(RequestWorker):
     def reject_waiting(self, why: str) -> None:
         super().reject_waiting(why)
         for held in list(self._held):
-            self._held.discard(held)
+            self._release(held)
             if held.withdraw is not None:
                 held.withdraw()
             self.counters.received += 1
@@ -106,17 +106,34 @@ class ApprovalWorker(RequestWorker):
             question = replace(question, on_id=partial(setattr, note, "question_id"))
             held.withdraw = desk.ask_approval(question, self._settler(held))
             if held in self._held:  # the desk has not answered at once
+                if inbound.frame.source:
+                    self.port.bus.pending.on_left[key_of(self.port, inbound, 0)] = partial(self._abandon, held)
                 send_note(self.port, inbound, 0, note)
         except AgentBusError as error:
-            self._held.discard(held)
+            self._release(held)
             self._refuse(inbound, error)
         except Exception as error:  # the approvals agent failed, so the request is not approved
             self.host.dropped(
                 self.spec.name, 1, f"its approvals agent raised {type(error).__name__}: {error_text(error)}"
             )
             if held in self._held:
-                self._held.discard(held)
+                self._release(held)
                 self._refuse(inbound, HandlerFailed(error_text(error), error_type=type(error).__name__))
+
+    def _release(self, held: _PendingApproval) -> None:
+        self._held.discard(held)
+        self.port.bus.pending.on_left.pop(key_of(self.port, held.inbound, 0), None)
+
+    def _abandon(self, held: _PendingApproval) -> None:
+        """Withdraws the question of a caller that has cancelled its request, or whose process is gone."""
+        self._release(held)
+        if held.withdraw is not None:
+            held.withdraw()
+        self._note("not approved", held, "its caller has left")
+        self.counters.received += 1
+        self._expired(held.inbound, 0)
+        if held.inbound.engagement is not None:
+            held.inbound.engagement.end()
 
     def _asks_for(self, message: Message) -> bool:
         """Whether this request needs approval."""
@@ -156,7 +173,7 @@ class ApprovalWorker(RequestWorker):
         def settle(error: AgentBusError | None) -> None:
             if held not in self._held:
                 return
-            self._held.discard(held)
+            self._release(held)
             self._note("approved" if error is None else "not approved", held, error)
             if error is None:
                 send_note(self.port, held.inbound, 0, Signs.Note(waits_for=""))

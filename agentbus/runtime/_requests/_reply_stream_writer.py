@@ -345,7 +345,7 @@ class StreamingContext(Context):
 
     def _remaining_s(self) -> float | None:
         handling = self.speech.handling
-        if handling.speech is self.speech and handling.until_s:  # a joined reply has extended the deadline
+        if handling.speech is self.speech and handling.until_s and not handling.pauses:  # chunks have extended it
             return handling.until_s - self.now()
         return super()._remaining_s()
 

@@ -1,4 +1,4 @@
-"""Frees the handler that streams the reply of a parked turn to its caller.
+"""Keeps the caller of a waiting turn connected, and frees the handler of its request if the turn is parked.
 
 Callers of every release read the journal themselves after an error that means that their agent was interrupted (see
 `_resumable_reply`). So the handler sends such an error, which the caller's program never sees, and ends. A plain NATS
@@ -7,12 +7,18 @@ client cannot read the journal, and keeps its handler.
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Generator
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+
+from google.protobuf.message import Message
 
 from ...agents._handler_context import Context, host_of
 from ...errors import Busy
+from ...messaging._encoding._serialization import Signs
+from ...messaging._ports._port_replies import send_note
 from ...runtime._behaviors._behavior_worker import answer
-from ...runtime._requests._reply_stream_writer import StreamingContext
+from ...runtime._requests._deadline_pause import deadline_paused
+from ...runtime._requests._reply_stream_writer import JoiningStreamWriter, StreamingContext
 from ._parked_turns import ParkedTurnsByBehavior
 
 
@@ -32,3 +38,20 @@ def handing_over(ctx: Context, behavior: str, turn: str) -> AbstractContextManag
             writer.handling.stop()
 
     return parked.on_parked(turn, hand_over)
+
+
+@contextmanager
+def reporting_waits(ctx: Context) -> Generator[Callable[[Message], None]]:
+    """Yield a function that takes each chunk. A caller that gets one joined reply learns of approvals by notes."""
+
+    def inspect(part: Message) -> None:
+        if isinstance(ctx, StreamingContext) and isinstance(writer := ctx.speech, JoiningStreamWriter):
+            wait.close()
+            if isinstance(approval := getattr(part, "waits_for", ""), str) and approval:
+                request = writer.host.port, writer.inbound, writer.index
+                send_note(*request, Signs.Note(waits_for=approval, question_id=str(getattr(part, "question_id", ""))))
+                wait.callback(send_note, *request, Signs.Note(waits_for=""))
+                wait.enter_context(deadline_paused(ctx))
+
+    with ExitStack() as wait:
+        yield inspect

@@ -19,6 +19,7 @@ from google.protobuf.message import Message
 
 from ..._support._storage_defaults import STORAGE_S
 from ...errors import AgentBusError, Busy, DeadlineExceeded, NoResponders, NotConnected, StorageFailed
+from ...messaging._bus import Bus
 from ...messaging._encoding._serialization import Pace, Signs
 from ...messaging._ports._reply_stream_reader import ResponderStream, StreamingCall
 from ...messaging._ports._sending_port import Port
@@ -60,6 +61,13 @@ async def read_on(call: RequestCall, responder: Responder, lost: AgentBusError) 
             call.fail(outcome)
     finally:  # the first process may be alive, and still be sending parts
         call.port.bus.heartbeats.leave(call, responder)
+
+
+class _AnsweredPings(dict[str, float]):
+    """The loop time of each agent's last answer. A node's readers share it, because there may be thousands."""
+
+    def __init__(self, _bus: Bus) -> None:
+        super().__init__()
 
 
 class _ResumingReader:
@@ -131,11 +139,19 @@ class _ResumingReader:
                 return None
         if not values and not await self._is_stored():
             return self._lost  # nothing was done, so the request may be sent again
-        if values > 1 and await self._answers(Pace(), Pace):  # else the request may never have been queued
+        if values > 1 and await self._is_hosted():  # else the request may never have been queued
             self._alive_s = self._now()
         elif self._now() - self._alive_s >= CONTINUE_S:
             return self._interrupted(f"no process has continued it within {CONTINUE_S:g} s")
         return None
+
+    async def _is_hosted(self) -> bool:
+        pings = self._port.bus.shared(_AnsweredPings)
+        if self._agent not in pings or self._now() - pings[self._agent] > RETRY_S:
+            if not await self._answers(Pace(), Pace):
+                return False
+            pings[self._agent] = self._now()
+        return True
 
     async def _is_stored(self) -> bool:
         return await (await self._port.bus.shared(JournalStore).journal(self._agent, self._turn)).exists()

@@ -6,7 +6,14 @@ from argparse import Namespace
 from pathlib import Path
 from typing import Any
 
-from agentbus._inspection._approvals import ListedCall, ask_desks, by_urgency, only_call, send_decision
+from agentbus._inspection._approvals import (
+    ListedCall,
+    add_further_pages,
+    ask_desks,
+    by_urgency,
+    only_call,
+    send_decision,
+)
 from agentbus._inspection._queries import CommandConnection
 from agentbus.errors import ConfigurationError, NoResponders
 from agentbus.security import KeyPair
@@ -39,6 +46,7 @@ async def show(arguments: Namespace) -> None:
         desks = await _ask(link, arguments, arguments.id)
         if arguments.id:
             only_call(desks, arguments.id, _listing(arguments))  # Raises if the call does not exist.
+        await add_further_pages(link, arguments.realm, desks, arguments.timeout)
     waiting = by_urgency(desks)
     if arguments.json:
         for each in waiting:
@@ -111,7 +119,8 @@ def _listing(arguments: Namespace) -> str:
 
 
 def _row(each: ListedCall) -> list[str]:
-    return [each.call.id, each.call.approval, each.name, each.desk.node, each.asked_by]
+    name = f"{each.name} (may have run)" if each.call.may_have_run else each.name
+    return [each.call.id, each.call.approval, name, each.desk.node, each.asked_by]
 
 
 def _as_json(each: ListedCall, known: KnownTypes) -> dict[str, Any]:
@@ -128,6 +137,7 @@ def _as_json(each: ListedCall, known: KnownTypes) -> dict[str, Any]:
         "origin": call.origin,
         "causes": list(call.causes),
         "agreed": list(call.agreed),
+        "may_have_run": call.may_have_run,
         "remaining_s": call.remaining_ms / 1000,
         "type": call.type,
         "request": signed_content(call.type, call.payload, known).value if each.complete else None,

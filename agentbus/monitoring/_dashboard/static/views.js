@@ -183,6 +183,7 @@ function approvals({ calls: waiting, hint }, parameters, controls) {
       "li.card",
       { "data-key": call.id },
       h("div.row", badge(call.approval, "warn"), h("h2", call.name), call.sha256 && controls.includes("approve") && buttons(call)),
+      call.may_have_run && h("p", "This call was approved before, and was interrupted. It may have run."),
       h("p.muted", `Asked by ${call.asked_by} · node ${call.node} · ${duration(call.remaining_s)} left`, call.agreed && ` · approved by ${call.agreed}`),
       call.sha256 ? block(call.request) : link(`Show the request (${plural(call.bytes, "byte")})`, "approvals", { id: call.id }),
     );
