@@ -312,6 +312,7 @@ class PageViews:
                 "name": each.name,
                 "node": each.desk.node,
                 "asked_by": each.asked_by,
+                "may_have_run": each.call.may_have_run,
                 "agreed": ", ".join(each.call.agreed),
                 "remaining_s": each.call.remaining_ms / 1000,
                 "bytes": each.call.payload_size,
