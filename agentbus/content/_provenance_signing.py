@@ -25,6 +25,10 @@ class StatementSigner(EnvelopeSigner, Protocol):
         """The enrolment that proves who owns the key."""
         ...
 
+    def is_signed_by(self, key: bytes, signed: bytes, signature: bytes, signed_s: float) -> bool:
+        """Verify a signature of a known public key, unless that key's signatures from this time are revoked."""
+        ...
+
     def check(self, origin: Origin, signed: bytes, signature: bytes) -> bool | None:
         """Verify a signature. See `Check` in `provenance._signed_statements`."""
         ...

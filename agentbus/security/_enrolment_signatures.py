@@ -99,9 +99,18 @@ class NodeAttester:
         enrolment: The node's signed enrolment. Each statement includes it, to show who owns the key.
         issuers, former: The realm's current issuers, and its replaced issuers.
         realm: The realm's name.
+        distrust: The keys that the operator has withdrawn.
     """
 
-    def __init__(self, pair: KeyPair, enrolment: bytes, issuers: Issuers, former: FormerIssuers, realm: str) -> None:
+    def __init__(
+        self,
+        pair: KeyPair,
+        enrolment: bytes,
+        issuers: Issuers,
+        former: FormerIssuers,
+        realm: str,
+        distrust: Distrust | None = None,
+    ) -> None:
         self.key_id = pair.public
         self.public_key = pair.key
         self.sign = pair.sign
@@ -109,6 +118,11 @@ class NodeAttester:
         self._issuers = issuers
         self._former = former
         self._realm = realm
+        self._distrust = distrust or Distrust()
+
+    def is_signed_by(self, key: bytes, signed: bytes, signature: bytes, signed_s: float) -> bool:
+        """Verify a signature of a known public key, unless that key's signatures from this time are revoked."""
+        return signed_s < self._distrust.revoked.get(key, inf) and verified(key, signed, signature)
 
     def check(self, origin: Origin, signed: bytes, signature: bytes) -> bool | None:
         """Return whether the node named in a statement has signed it, or None if that cannot be decided here.

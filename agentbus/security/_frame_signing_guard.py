@@ -258,7 +258,7 @@ class Guard:
     @property
     def attester(self) -> NodeAttester:
         """Signs the content store's provenance statements with this node's key."""
-        return NodeAttester(self._pair, self._enrolment, self._issuers, self._former, self._realm)
+        return NodeAttester(self._pair, self._enrolment, self._issuers, self._former, self._realm, self._distrust)
 
     @property
     def overhead(self) -> int:

@@ -3,8 +3,9 @@
 A node reserves part of a budget before each model call. 'ls' shows the spent and reserved amounts of each agent, team,
 session and turn.
 
-'free' does not charge the budget for a dead process's last calls. With identities, it needs an identity that is
-enrolled for the budget's owner.
+The reservation of a killed process is charged in full, about 30 s after the budget is next used. 'free' releases or
+refunds such reservations, so that the process's last calls are not charged. With identities, 'free' needs an identity
+that is enrolled for the budget's owner.
 """
 
 from __future__ import annotations

@@ -2,9 +2,9 @@
 
 In such a realm, only nodes that are enrolled for the owner's name may write the owner's accounts. Other nodes compute a
 change and send it to the owner's node (the keeper). The keeper stores the change if `allowed` accepts it and the
-payment carries the keeper's own signature.
+payment carries the signature of a node that has declared the budget (see `_keepers`).
 
-Only the node that signed a payment checks the signature, so no keys are distributed. The signature covers:
+The signature covers:
 
 * The budget and its owner, so that nobody can spend a budget that was not given to them.
 * The turn, for a per-turn budget. Otherwise one payment would pay for any number of turns.
@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections.abc import Sequence
 from dataclasses import dataclass
 from hmac import compare_digest
 from itertools import count
@@ -32,8 +33,10 @@ from ...content._provenance_signing import attester_of
 from ...errors import AgentBusError, BudgetExceeded, Busy, Conflict, Refused, StorageFailed, Unauthorized
 from ...transports._interface import Subscription
 from ._codec import CHANGE, AccountChanged, decode, decode_change, encode
+from ._keepers import read_keepers, record_keeper
 from ._machine import allowed, grows
-from ._model import SESSION_S, TURN_S, Account, Budget, Change, Terms, place_of
+from ._model import SESSION_S, TURN_S, Account, Budget, Change, KeeperKey, Terms, place_of
+from ._orphaned_reservations import OrphanedReservations
 from ._remote_accounts import ANSWER_S, keeper_of
 
 if TYPE_CHECKING:
@@ -60,13 +63,14 @@ class PaymentSigner:
         payment = payment._replace(turn=turn, keeper=self._bus.node, since_s=since_s)
         return payment._replace(signature=self._signature(payment))
 
-    def check(self, payment: Payment, terms: Terms) -> None:
-        """Raises `Unauthorized` if this node has not signed the payment."""
+    def check(self, payment: Payment, terms: Terms, keepers: Sequence[KeeperKey] = ()) -> None:
+        """Raise `Unauthorized` unless this node or one of the `keepers` has signed the payment."""
         same = bool(payment.turn) is (terms.per == "turn")
-        if not same or not compare_digest(self._signature(payment), payment.signature):
+        is_own = compare_digest(self._signature(payment), payment.signature)
+        if not same or not (is_own or self._is_signed_by(keepers, payment)):
             raise Unauthorized(
                 f"budget {payment.name!r} of {payment.owner!r} does not pay for this call, because node "
-                f"{self._bus.node!r} has not signed the payment with its current key"
+                f"{payment.keeper!r} has not signed the payment with a valid key"
             )
 
     def check_time(self, payment: Payment, terms: Terms) -> None:
@@ -83,7 +87,18 @@ class PaymentSigner:
         attester = attester_of(self._bus.guard)
         if attester is None:
             return b""
-        return attester.sign(DOMAIN + json.dumps([self._bus.subjects.realm, *payment[:-1]]).encode())
+        return attester.sign(self._signed_data(payment))
+
+    def _is_signed_by(self, keepers: Sequence[KeeperKey], payment: Payment) -> bool:
+        attester = attester_of(self._bus.guard)
+        return attester is not None and any(
+            attester.is_signed_by(each.key, self._signed_data(payment), payment.signature, payment.since_s)
+            for each in keepers
+            if each.node == payment.keeper
+        )
+
+    def _signed_data(self, payment: Payment) -> bytes:
+        return DOMAIN + json.dumps([self._bus.subjects.realm, *payment[:-1]]).encode()
 
     def _now_s(self) -> float:
         return self._bus.clock_us() / 1e6
@@ -122,6 +137,8 @@ class AccountServer:
             subject = keeper_of(self._bus.subjects.realm, self._bus.node)
             self._subscription = self._bus.listen(subject, self._hear, CHANGE, "keeper")  # One worker stores a change.
             await self._bus.transport.flush()
+        if attester := attester_of(self._bus.guard):
+            await record_keeper(bucket, port.source, budget.name, KeeperKey(self._bus.node, attester.public_key))
         self._bus.shared(PaymentFactory).sign(
             port.source, budget.name, lambda payment: self._signer.signed(payment, budget.terms)
         )
@@ -133,23 +150,26 @@ class AccountServer:
         if self._changes:
             await asyncio.wait(self._changes)
 
-    def check(self, payment: Payment) -> None:
+    async def check(self, payment: Payment) -> None:
         """Check that a payment is valid.
 
         Raises:
-            Unauthorized: This node did not sign the payment, or the payment has expired.
+            Unauthorized: No node of the owner signed the payment, or the payment has expired.
             StorageFailed: This node does not serve the budget.
         """
-        self._signer.check_time(payment, self._found(payment).terms)
+        self._signer.check_time(payment, (await self._found(payment)).terms)
 
-    def _found(self, payment: Payment) -> _DeclaredBudget:
+    async def _found(self, payment: Payment) -> _DeclaredBudget:
         kept = self._kept.get((payment.owner, payment.name))
         if kept is None:
             raise StorageFailed(
                 f"budget {payment.name!r} of {payment.owner!r}: node {self._bus.node!r} has not declared it since its"
                 " start"
             )
-        self._signer.check(payment, kept.terms)
+        try:
+            self._signer.check(payment, kept.terms)
+        except Unauthorized:
+            self._signer.check(payment, kept.terms, await read_keepers(kept.bucket, payment.owner, payment.name))
         return kept
 
     # -- requests from other nodes ---------------------------------------------------------------------------------
@@ -187,7 +207,8 @@ class AccountServer:
 
     async def _store(self, change: Change, holder: str) -> int:
         """Store an account for another node. Return the new revision, or 0 after a conflict."""
-        payment, kept = change.payment, self._found(change.payment)
+        payment = change.payment
+        kept = await self._found(payment)
         name, terms = payment.name, kept.terms
         if change.user:
             if terms.each_user is None:
@@ -198,6 +219,8 @@ class AccountServer:
         entry = await kept.bucket.get(place.key)
         before = Account(terms.unit, place.scope) if entry is None else decode(entry.value, what)
         after = decode(change.account, what)
+        unchanged = [hold for hold in before.holds if hold in after.holds]
+        self._bus.shared(OrphanedReservations).watch(kept.port, kept.bucket, place, unchanged)
         if grows(before, after):
             self._signer.check_time(payment, terms)
         if change.revision != (0 if entry is None else entry.revision):

@@ -92,7 +92,7 @@ class Tills:
         """Return the balance for the budget that came with a message.
 
         With signed frames, changes go through the node that signed the payment, even if this node could write the
-        account. Only the signer can check the signature.
+        account. Only the nodes that have declared the budget check the signature.
         """
         if self._bus.guard is None:
             return self._till(ctx, await self.bucket(place.owner), place, terms)
@@ -102,7 +102,7 @@ class Tills:
                 "the payment. The node that sets a budget must `declare` it when it starts"
             )
         if payment.keeper == self._bus.node:
-            self._bus.shared(AccountServer).check(payment)
+            await self._bus.shared(AccountServer).check(payment)
             return self._till(ctx, await self.bucket(place.owner), place, terms)
         port, bucket = port_of(ctx), await self._opened()
         user = place.scope if terms.per == "user" else ""

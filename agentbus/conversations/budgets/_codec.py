@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import cast
 
 from ..._lowlevel.frames import Payment
 from ..._support._message_parsing import parse_message
 from ...errors import CheckpointInvalid
-from ...wire.v1.budgets_pb2 import AccountChange, AccountChanged, BudgetAccount, BudgetTerms, BudgetWarning
-from ._model import Account, Change, Hold, Per, Terms, Unit
+from ...wire.v1.budgets_pb2 import (
+    AccountChange,
+    AccountChanged,
+    BudgetAccount,
+    BudgetKeepers,
+    BudgetTerms,
+    BudgetWarning,
+)
+from ._model import Account, Change, Hold, KeeperKey, Per, Terms, Unit
 
 __all__ = [
     "CHANGE",
@@ -16,9 +24,11 @@ __all__ = [
     "BudgetWarning",
     "decode",
     "decode_change",
+    "decode_keepers",
     "decode_terms",
     "encode",
     "encode_change",
+    "encode_keepers",
     "encode_terms",
 ]
 
@@ -36,10 +46,8 @@ def encode(account: Account) -> bytes:
         limit=account.limit,
         spent=account.spent,
         warned=account.warned,
-        holds=[
-            BudgetAccount.Hold(id=h.id, node=h.node, epoch=h.epoch, settled=h.settled, reserved=h.reserved)
-            for h in account.holds
-        ],
+        holds=map(_encode_hold, account.holds),
+        orphans=map(_encode_hold, account.orphans),
     ).SerializeToString()
 
 
@@ -56,8 +64,30 @@ def decode(value: bytes, what: str) -> Account:
         limit=read.limit,
         spent=read.spent,
         warned=read.warned,
-        holds=tuple(Hold(h.id, h.node, h.epoch, h.settled, h.reserved) for h in read.holds),
+        holds=tuple(map(_decode_hold, read.holds)),
+        orphans=tuple(map(_decode_hold, read.orphans)),
     )
+
+
+def _encode_hold(hold: Hold) -> BudgetAccount.Hold:
+    return BudgetAccount.Hold(
+        id=hold.id, node=hold.node, epoch=hold.epoch, settled=hold.settled, reserved=hold.reserved
+    )
+
+
+def _decode_hold(hold: BudgetAccount.Hold) -> Hold:
+    return Hold(hold.id, hold.node, hold.epoch, hold.settled, hold.reserved)
+
+
+def encode_keepers(keepers: Sequence[KeeperKey]) -> bytes:
+    stored = [BudgetKeepers.Keeper(node=each.node, key=each.key) for each in keepers]
+    return BudgetKeepers(keepers=stored).SerializeToString()
+
+
+def decode_keepers(value: bytes) -> list[KeeperKey]:
+    """Decode the nodes that have declared a budget. Raises `CheckpointInvalid`."""
+    read = parse_message(BudgetKeepers, value, CheckpointInvalid, "the stored list of a budget's nodes is damaged")
+    return [KeeperKey(each.node, each.key) for each in read.keepers]
 
 
 def encode_terms(terms: Terms) -> bytes:
@@ -88,11 +118,12 @@ def encode_change(change: Change) -> AccountChange:
         revision=change.revision,
         account=change.account,
         user=change.user,
+        keeper=payment.keeper,
     )
 
 
 def decode_change(payload: bytes, keeper: str) -> Change:
     """Decode a change request that `keeper` has received. Raises `SchemaMismatch`."""
     read = parse_message(AccountChange, payload)
-    payment = Payment(read.budget, read.owner, read.turn, keeper, read.since_s, read.signature)
+    payment = Payment(read.budget, read.owner, read.turn, read.keeper or keeper, read.since_s, read.signature)
     return Change(payment, read.session, read.revision, read.account, read.user)

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from ..._concurrency._backoff import backoff_s
 from ..._concurrency._tasks import spawn, wait_for_event
-from ..._lowlevel import bus_of
+from ..._lowlevel import bus_of, port_of
 from ..._lowlevel.storage import HolderLiveness, get_confirmed
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, BudgetExceeded, ConfigurationError, Conflict, StorageFailed
@@ -22,6 +22,7 @@ from ..sessions._turn_lease import holder_liveness
 from ._codec import BudgetWarning, decode, encode
 from ._machine import AccountUpdate, BudgetShare
 from ._model import Account, AccountLocation, Hold, Terms, amount
+from ._orphaned_reservations import OrphanedReservations
 from ._remote_accounts import Accounts
 
 SETTLE_S = 1.0
@@ -200,6 +201,8 @@ class LocalBalance:
         if account.unit != self.terms.unit:
             raise ConfigurationError(f"{what} already counts {account.unit}, not {self.terms.unit}. Use another name")
         self._others = tuple(hold for hold in account.holds if hold.id != share.id)
+        if isinstance(self._accounts, Bucket) and not self._closing:  # Otherwise, the keeper watches them.
+            self._bus.shared(OrphanedReservations).watch(port_of(self.ctx), self._accounts, self.place, self._others)
         gone = {hold.id for hold in self._others if self._waiting and self._is_over(hold)}
         waiting = [each.most for each in self._waiting if not each.room.done()]
         settlement = share.settle(account, self.terms.limit, waiting, gone, ahead=not self._closing)

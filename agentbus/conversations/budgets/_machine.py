@@ -5,7 +5,7 @@ if it makes many calls. It later settles the actual cost and releases the rest. 
 million calls as after one.
 
 Invariant: as long as no call exceeds its maximum cost, the sum of spent and reserved amounts never exceeds the limit.
-The reservation of a killed process stays in place.
+The reservation of a killed process is therefore charged in full.
 """
 
 from __future__ import annotations
@@ -15,6 +15,9 @@ from dataclasses import dataclass, replace
 from math import inf
 
 from ._model import LARGEST, Account, Hold
+
+MOST_ORPHANS = 64
+"""The number of charged reservations that an account remembers, so that an operator can refund them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,6 +97,7 @@ class BudgetShare:
             gone: The ids of the shares whose processes have ended.
             ahead: Whether to reserve for future calls too.
         """
+        account = _reinstated(account, self.id)
         others = [hold for hold in account.holds if hold.id != self.id]
         mine = next((hold for hold in account.holds if hold.id == self.id), None)
         new = self.used - (self.settled if mine is None else mine.settled)
@@ -154,6 +158,9 @@ def allowed(before: Account, after: Account, limit: int, holder: str) -> Account
         ValueError: The request changes anything else.
         OverflowError: Not enough is left.
     """
+    for orphan in before.orphans:
+        if orphan.node == holder and orphan not in after.orphans:
+            before = _reinstated(before, orphan.id)
     others, kept = (
         [hold for hold in account.holds if not (hold.node == holder and hold.id.startswith(f"{holder}/"))]
         for account in (before, after)
@@ -166,7 +173,31 @@ def allowed(before: Account, after: Account, limit: int, holder: str) -> Account
         by_others = sum(hold.reserved for hold in others)
         if grows(before, after) or (after.limit > limit and after.reserved > by_others):
             raise OverflowError
-    return replace(after, limit=limit, warned=min(after.warned, max(before.warned, limit)))
+    return replace(after, limit=limit, warned=min(after.warned, max(before.warned, limit)), orphans=before.orphans)
+
+
+def with_orphans_charged(account: Account, orphans: Container[Hold]) -> Account:
+    """Charge the reservations of ended processes. A reservation that has changed since it was read is kept."""
+    charged = [hold for hold in account.holds if hold in orphans]
+    return replace(
+        account,
+        spent=account.spent + sum(hold.reserved for hold in charged),
+        holds=tuple(hold for hold in account.holds if hold not in orphans),
+        orphans=(*account.orphans, *charged)[-MOST_ORPHANS:],
+    )
+
+
+def _reinstated(account: Account, share: str) -> Account:
+    """Turn the charge for a share back into its reservation, because its process was only disconnected."""
+    orphan = next((hold for hold in account.orphans if hold.id == share), None)
+    if orphan is None:
+        return account
+    return replace(
+        account,
+        spent=max(0, account.spent - orphan.reserved),
+        holds=(*account.holds, orphan),
+        orphans=tuple(hold for hold in account.orphans if hold != orphan),
+    )
 
 
 def grows(before: Account, after: Account) -> bool:

@@ -193,6 +193,7 @@ class Account:
         spent: The settled total of all processes.
         warned: The highest limit for which a warning was published.
         holds: The shares of the processes.
+        orphans: The last reservations that were added to `spent` because their processes had ended.
     """
 
     unit: Unit
@@ -201,11 +202,20 @@ class Account:
     spent: int = 0
     warned: int = 0
     holds: tuple[Hold, ...] = ()
+    orphans: tuple[Hold, ...] = ()
 
     @property
     def reserved(self) -> int:
         """The total that all processes have reserved."""
         return sum(hold.reserved for hold in self.holds)
+
+
+@dataclass(frozen=True, slots=True)
+class KeeperKey:
+    """A node that has declared a budget, and the public key with which that node signs payments."""
+
+    node: str
+    key: bytes
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,8 @@ from ..._support._subjects import check_name
 from ...errors import Busy, Conflict, DeadlineExceeded, NoResponders, StorageFailed
 from ...storage import Bucket
 from ._codec import AccountChanged, encode_change
-from ._model import Change
+from ._keepers import read_keepers
+from ._model import Change, KeeperKey
 
 ANSWER_S = 15.0
 """Timeout of one attempt at a change by the keeper."""
@@ -23,6 +24,8 @@ def keeper_of(realm: str, node: str) -> str:
 
 class RemoteAccounts:
     """The accounts that one payment is charged to, written through the payment's keeper.
+
+    If that node does not answer, the next attempt goes to another node that has declared the budget.
 
     Args:
         port: Sends the requests to the keeper.
@@ -41,6 +44,8 @@ class RemoteAccounts:
         self._session = session
         self._user = user
         self._subject = keeper_of(port.bus.subjects.realm, payment.keeper)
+        self._keepers: list[KeeperKey] = []
+        self._failovers = 0
         self.bucket = bucket
         self.get = bucket.get
 
@@ -63,14 +68,29 @@ class RemoteAccounts:
         try:
             changed = await port.request(route, change, ANSWER_S, "")
         except (NoResponders, DeadlineExceeded, Busy) as error:
+            # The write may have been stored, so the caller must read the account again before the next attempt.
+            await self._fail_over()
             raise StorageFailed(
                 f"budget {payment.name!r} of {payment.owner!r} is kept by node {payment.keeper!r}, which does not "
-                "answer. No call was made. That node must be running, and must `declare` the budget when it "
-                f"starts. ({error})"
+                "answer. No call was made. A node of the owner must be running, and must `declare` the budget when "
+                f"it starts. ({error})"
             ) from None
+        except StorageFailed:  # The node may have restarted without this budget.
+            await self._fail_over()
+            raise
         if not changed.revision:
             raise Conflict(f"{key}: another change came first")
         return changed.revision
+
+    async def _fail_over(self) -> None:
+        """Choose the next node. Start again with the most recent node whenever the list changes."""
+        payment = self._payment
+        keepers = await read_keepers(self.bucket, payment.owner, payment.name)
+        self._failovers = self._failovers + 1 if keepers == self._keepers else 0
+        self._keepers = keepers
+        nodes = list(dict.fromkeys(each.node for each in keepers))
+        if payment.keeper in nodes:  # Otherwise, no other node can verify the payment.
+            self._subject = keeper_of(self._port.bus.subjects.realm, nodes[self._failovers % len(nodes)])
 
 
 Accounts: TypeAlias = Bucket | RemoteAccounts

@@ -91,7 +91,8 @@ async def declare(speaker: Speaker, *budgets: Budget) -> None:
     `speaker` is the owner, which is a node or an agent's context. Call this function at each start, and attach a budget
     as in ``request(..., budget="trip")``. See docs/guides/causes.md#budgets-follow-the-chain.
 
-    With identities, the declaring node signs the permission to charge and records the spending, so it must be running.
+    With identities, the declaring node signs the permission to charge and records the spending. If that node has
+    stopped, another node that has declared the budget for the same owner takes over, so one such node must be running.
 
     Raises:
         Unauthorized: The node may not write under the name of the budget's owner or team.

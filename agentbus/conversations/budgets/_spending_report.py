@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from ..._lowlevel import Speaker, bus_of, port_of
-from ...errors import AgentBusError, Conflict
+from ...errors import Conflict
 from ._balance_registry import open_bucket
 from ._codec import decode, encode
 from ._model import PLACE, SESSION_S, TURN_S, Account, Hold
-
-LOOKS = 3
-"""A process counts as dead after this many consecutive checks find no subscriber for it."""
-LOOK_S = 0.5
+from ._orphaned_reservations import has_ended
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +45,8 @@ async def list_budgets(speaker: Speaker, name: str = "*") -> tuple[BudgetInfo, .
 async def free(speaker: Speaker, name: str) -> tuple[tuple[BudgetInfo, Hold], ...]:
     """Release the reservations that dead processes still hold in the budgets with this name.
 
-    Calls in a process's last second are not charged.
+    The last 64 such reservations that each account has already charged are refunded. Calls in a process's last second
+    are then not charged.
 
     Returns:
         Pairs of a `BudgetInfo` and a released reservation.
@@ -62,29 +59,16 @@ async def free(speaker: Speaker, name: str) -> tuple[tuple[BudgetInfo, Hold], ..
     bucket = await open_bucket(bus.transport, bus.subjects.realm)
     freed: list[tuple[BudgetInfo, Hold]] = []
     for info in await list_budgets(speaker, name):
-        gone = {hold.id for hold in info.account.holds if await _has_ended(speaker, hold)}
+        gone = {hold.id for hold in info.account.holds if await has_ended(port_of(speaker), hold)}
         ttl_s = {"turn": TURN_S, "session": SESSION_S, "user": SESSION_S}.get(info.per)
-        while gone and (entry := await bucket.get(info.key)) is not None:
+        while (gone or info.account.orphans) and (entry := await bucket.get(info.key)) is not None:
             account = decode(entry.value, f"budget {name!r}")
             holds = tuple(hold for hold in account.holds if hold.id not in gone)
+            spent = max(0, account.spent - sum(hold.reserved for hold in account.orphans))
+            after = replace(account, spent=spent, holds=holds, orphans=())
             with suppress(Conflict):  # another process changed the account, so retry
-                await bucket.update(info.key, encode(replace(account, holds=holds)), entry.revision, ttl_s=ttl_s)
+                await bucket.update(info.key, encode(after), entry.revision, ttl_s=ttl_s)
                 freed += [(info, hold) for hold in account.holds if hold.id in gone]
+                freed += [(info, hold) for hold in account.orphans]
                 break
     return tuple(freed)
-
-
-async def _has_ended(speaker: Speaker, hold: Hold) -> bool:
-    """Return whether a process has no subscription. Check repeatedly, because it may be reconnecting."""
-    port = port_of(speaker)
-    for look in range(LOOKS):
-        if look:
-            await asyncio.sleep(LOOK_S)
-        nobody = asyncio.Event()
-        try:
-            port.probe(hold.node, hold.epoch, nobody.set)
-            async with asyncio.timeout(LOOK_S):
-                await nobody.wait()
-        except (AgentBusError, TimeoutError):
-            return False
-    return True

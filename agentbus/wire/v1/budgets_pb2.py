@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1e\x61gentbus/wire/v1/budgets.proto\x12\x10\x61gentbus.wire.v1\"s\n\x0b\x42udgetTerms\x12\x0c\n\x04unit\x18\x01 \x01(\t\x12\r\n\x05limit\x18\x02 \x01(\x04\x12\x0b\n\x03per\x18\x03 \x01(\t\x12\x13\n\x0buser_budget\x18\x04 \x01(\t\x12\x11\n\tuser_unit\x18\x05 \x01(\t\x12\x12\n\nuser_limit\x18\x06 \x01(\x04\"\xf3\x01\n\rBudgetAccount\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x0c\n\x04unit\x18\x02 \x01(\t\x12\r\n\x05scope\x18\x03 \x01(\t\x12\r\n\x05limit\x18\x04 \x01(\x04\x12\r\n\x05spent\x18\x05 \x01(\x04\x12\x0e\n\x06warned\x18\x06 \x01(\x04\x12\x33\n\x05holds\x18\x07 \x03(\x0b\x32$.agentbus.wire.v1.BudgetAccount.Hold\x1aR\n\x04Hold\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04node\x18\x02 \x01(\t\x12\r\n\x05\x65poch\x18\x03 \x01(\x04\x12\x0f\n\x07settled\x18\x04 \x01(\x03\x12\x10\n\x08reserved\x18\x05 \x01(\x04\"g\n\rBudgetWarning\x12\r\n\x05owner\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\r\n\x05scope\x18\x03 \x01(\t\x12\x0c\n\x04unit\x18\x04 \x01(\t\x12\r\n\x05limit\x18\x05 \x01(\x04\x12\r\n\x05spent\x18\x06 \x01(\x04\"\xa2\x01\n\rAccountChange\x12\r\n\x05owner\x18\x01 \x01(\t\x12\x0e\n\x06\x62udget\x18\x02 \x01(\t\x12\x0c\n\x04turn\x18\x03 \x01(\t\x12\x0f\n\x07since_s\x18\x04 \x01(\x04\x12\x11\n\tsignature\x18\x05 \x01(\x0c\x12\x0f\n\x07session\x18\x06 \x01(\t\x12\x10\n\x08revision\x18\x07 \x01(\x04\x12\x0f\n\x07\x61\x63\x63ount\x18\x08 \x01(\x0c\x12\x0c\n\x04user\x18\t \x01(\t\"\"\n\x0e\x41\x63\x63ountChanged\x12\x10\n\x08revision\x18\x01 \x01(\x04\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1e\x61gentbus/wire/v1/budgets.proto\x12\x10\x61gentbus.wire.v1\"s\n\x0b\x42udgetTerms\x12\x0c\n\x04unit\x18\x01 \x01(\t\x12\r\n\x05limit\x18\x02 \x01(\x04\x12\x0b\n\x03per\x18\x03 \x01(\t\x12\x13\n\x0buser_budget\x18\x04 \x01(\t\x12\x11\n\tuser_unit\x18\x05 \x01(\t\x12\x12\n\nuser_limit\x18\x06 \x01(\x04\"\xaa\x02\n\rBudgetAccount\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x0c\n\x04unit\x18\x02 \x01(\t\x12\r\n\x05scope\x18\x03 \x01(\t\x12\r\n\x05limit\x18\x04 \x01(\x04\x12\r\n\x05spent\x18\x05 \x01(\x04\x12\x0e\n\x06warned\x18\x06 \x01(\x04\x12\x33\n\x05holds\x18\x07 \x03(\x0b\x32$.agentbus.wire.v1.BudgetAccount.Hold\x12\x35\n\x07orphans\x18\x08 \x03(\x0b\x32$.agentbus.wire.v1.BudgetAccount.Hold\x1aR\n\x04Hold\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04node\x18\x02 \x01(\t\x12\r\n\x05\x65poch\x18\x03 \x01(\x04\x12\x0f\n\x07settled\x18\x04 \x01(\x03\x12\x10\n\x08reserved\x18\x05 \x01(\x04\"m\n\rBudgetKeepers\x12\x37\n\x07keepers\x18\x01 \x03(\x0b\x32&.agentbus.wire.v1.BudgetKeepers.Keeper\x1a#\n\x06Keeper\x12\x0c\n\x04node\x18\x01 \x01(\t\x12\x0b\n\x03key\x18\x02 \x01(\x0c\"g\n\rBudgetWarning\x12\r\n\x05owner\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\r\n\x05scope\x18\x03 \x01(\t\x12\x0c\n\x04unit\x18\x04 \x01(\t\x12\r\n\x05limit\x18\x05 \x01(\x04\x12\r\n\x05spent\x18\x06 \x01(\x04\"\xb2\x01\n\rAccountChange\x12\r\n\x05owner\x18\x01 \x01(\t\x12\x0e\n\x06\x62udget\x18\x02 \x01(\t\x12\x0c\n\x04turn\x18\x03 \x01(\t\x12\x0f\n\x07since_s\x18\x04 \x01(\x04\x12\x11\n\tsignature\x18\x05 \x01(\x0c\x12\x0f\n\x07session\x18\x06 \x01(\t\x12\x10\n\x08revision\x18\x07 \x01(\x04\x12\x0f\n\x07\x61\x63\x63ount\x18\x08 \x01(\x0c\x12\x0c\n\x04user\x18\t \x01(\t\x12\x0e\n\x06keeper\x18\n \x01(\t\"\"\n\x0e\x41\x63\x63ountChanged\x12\x10\n\x08revision\x18\x01 \x01(\x04\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,13 +34,17 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_BUDGETTERMS']._serialized_start=52
   _globals['_BUDGETTERMS']._serialized_end=167
   _globals['_BUDGETACCOUNT']._serialized_start=170
-  _globals['_BUDGETACCOUNT']._serialized_end=413
-  _globals['_BUDGETACCOUNT_HOLD']._serialized_start=331
-  _globals['_BUDGETACCOUNT_HOLD']._serialized_end=413
-  _globals['_BUDGETWARNING']._serialized_start=415
-  _globals['_BUDGETWARNING']._serialized_end=518
-  _globals['_ACCOUNTCHANGE']._serialized_start=521
-  _globals['_ACCOUNTCHANGE']._serialized_end=683
-  _globals['_ACCOUNTCHANGED']._serialized_start=685
-  _globals['_ACCOUNTCHANGED']._serialized_end=719
+  _globals['_BUDGETACCOUNT']._serialized_end=468
+  _globals['_BUDGETACCOUNT_HOLD']._serialized_start=386
+  _globals['_BUDGETACCOUNT_HOLD']._serialized_end=468
+  _globals['_BUDGETKEEPERS']._serialized_start=470
+  _globals['_BUDGETKEEPERS']._serialized_end=579
+  _globals['_BUDGETKEEPERS_KEEPER']._serialized_start=544
+  _globals['_BUDGETKEEPERS_KEEPER']._serialized_end=579
+  _globals['_BUDGETWARNING']._serialized_start=581
+  _globals['_BUDGETWARNING']._serialized_end=684
+  _globals['_ACCOUNTCHANGE']._serialized_start=687
+  _globals['_ACCOUNTCHANGE']._serialized_end=865
+  _globals['_ACCOUNTCHANGED']._serialized_start=867
+  _globals['_ACCOUNTCHANGED']._serialized_end=901
 # @@protoc_insertion_point(module_scope)

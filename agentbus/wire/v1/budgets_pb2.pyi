@@ -22,7 +22,7 @@ class BudgetTerms(_message.Message):
     def __init__(self, unit: _Optional[str] = ..., limit: _Optional[int] = ..., per: _Optional[str] = ..., user_budget: _Optional[str] = ..., user_unit: _Optional[str] = ..., user_limit: _Optional[int] = ...) -> None: ...
 
 class BudgetAccount(_message.Message):
-    __slots__ = ("format", "unit", "scope", "limit", "spent", "warned", "holds")
+    __slots__ = ("format", "unit", "scope", "limit", "spent", "warned", "holds", "orphans")
     class Hold(_message.Message):
         __slots__ = ("id", "node", "epoch", "settled", "reserved")
         ID_FIELD_NUMBER: _ClassVar[int]
@@ -43,6 +43,7 @@ class BudgetAccount(_message.Message):
     SPENT_FIELD_NUMBER: _ClassVar[int]
     WARNED_FIELD_NUMBER: _ClassVar[int]
     HOLDS_FIELD_NUMBER: _ClassVar[int]
+    ORPHANS_FIELD_NUMBER: _ClassVar[int]
     format: int
     unit: str
     scope: str
@@ -50,7 +51,21 @@ class BudgetAccount(_message.Message):
     spent: int
     warned: int
     holds: _containers.RepeatedCompositeFieldContainer[BudgetAccount.Hold]
-    def __init__(self, format: _Optional[int] = ..., unit: _Optional[str] = ..., scope: _Optional[str] = ..., limit: _Optional[int] = ..., spent: _Optional[int] = ..., warned: _Optional[int] = ..., holds: _Optional[_Iterable[_Union[BudgetAccount.Hold, _Mapping]]] = ...) -> None: ...
+    orphans: _containers.RepeatedCompositeFieldContainer[BudgetAccount.Hold]
+    def __init__(self, format: _Optional[int] = ..., unit: _Optional[str] = ..., scope: _Optional[str] = ..., limit: _Optional[int] = ..., spent: _Optional[int] = ..., warned: _Optional[int] = ..., holds: _Optional[_Iterable[_Union[BudgetAccount.Hold, _Mapping]]] = ..., orphans: _Optional[_Iterable[_Union[BudgetAccount.Hold, _Mapping]]] = ...) -> None: ...
+
+class BudgetKeepers(_message.Message):
+    __slots__ = ("keepers",)
+    class Keeper(_message.Message):
+        __slots__ = ("node", "key")
+        NODE_FIELD_NUMBER: _ClassVar[int]
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        node: str
+        key: bytes
+        def __init__(self, node: _Optional[str] = ..., key: _Optional[bytes] = ...) -> None: ...
+    KEEPERS_FIELD_NUMBER: _ClassVar[int]
+    keepers: _containers.RepeatedCompositeFieldContainer[BudgetKeepers.Keeper]
+    def __init__(self, keepers: _Optional[_Iterable[_Union[BudgetKeepers.Keeper, _Mapping]]] = ...) -> None: ...
 
 class BudgetWarning(_message.Message):
     __slots__ = ("owner", "name", "scope", "unit", "limit", "spent")
@@ -69,7 +84,7 @@ class BudgetWarning(_message.Message):
     def __init__(self, owner: _Optional[str] = ..., name: _Optional[str] = ..., scope: _Optional[str] = ..., unit: _Optional[str] = ..., limit: _Optional[int] = ..., spent: _Optional[int] = ...) -> None: ...
 
 class AccountChange(_message.Message):
-    __slots__ = ("owner", "budget", "turn", "since_s", "signature", "session", "revision", "account", "user")
+    __slots__ = ("owner", "budget", "turn", "since_s", "signature", "session", "revision", "account", "user", "keeper")
     OWNER_FIELD_NUMBER: _ClassVar[int]
     BUDGET_FIELD_NUMBER: _ClassVar[int]
     TURN_FIELD_NUMBER: _ClassVar[int]
@@ -79,6 +94,7 @@ class AccountChange(_message.Message):
     REVISION_FIELD_NUMBER: _ClassVar[int]
     ACCOUNT_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
+    KEEPER_FIELD_NUMBER: _ClassVar[int]
     owner: str
     budget: str
     turn: str
@@ -88,7 +104,8 @@ class AccountChange(_message.Message):
     revision: int
     account: bytes
     user: str
-    def __init__(self, owner: _Optional[str] = ..., budget: _Optional[str] = ..., turn: _Optional[str] = ..., since_s: _Optional[int] = ..., signature: _Optional[bytes] = ..., session: _Optional[str] = ..., revision: _Optional[int] = ..., account: _Optional[bytes] = ..., user: _Optional[str] = ...) -> None: ...
+    keeper: str
+    def __init__(self, owner: _Optional[str] = ..., budget: _Optional[str] = ..., turn: _Optional[str] = ..., since_s: _Optional[int] = ..., signature: _Optional[bytes] = ..., session: _Optional[str] = ..., revision: _Optional[int] = ..., account: _Optional[bytes] = ..., user: _Optional[str] = ..., keeper: _Optional[str] = ...) -> None: ...
 
 class AccountChanged(_message.Message):
     __slots__ = ("revision",)

@@ -170,7 +170,7 @@ def test_a_payment_that_its_owner_has_not_signed_pays_for_nothing() -> None:
             except Unauthorized as error:
                 return str(error)
 
-        refused = "does not pay for this call, because node 'one' has not signed the payment with its current key"
+        refused = "does not pay for this call, because node 'one' has not signed the payment with a valid key"
         assert await pays(trip) is True, "whoever is paid may have others work for it"
         assert await pays(trip, name="purse") == f"budget 'purse' of 'owner' {refused}"
         assert await pays(trip, name="turns", turn="t") == f"budget 'turns' of 'owner' {refused}"
