@@ -15,6 +15,7 @@ from google.protobuf.message import Message
 from agentbus._inspection._queries import unfinished
 from agentbus.agents._streamed_replies import Answer
 from agentbus.errors import DeadlineExceeded
+from agentbus.messaging._encoding._request_ids import chosen_request_id, identified
 from agentbus.messaging._ports._reply_stream_reader import IN_TIME, ChunkQueue, StreamingCall
 from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node
@@ -73,7 +74,13 @@ async def asker(arguments: Namespace, name: str = NAME) -> AsyncGenerator[Reques
 
 
 async def parts_of(
-    node: RequesterNode, request: Message, reply: type[Message], agent: str, where: str, timeout_s: float
+    node: RequesterNode,
+    request: Message,
+    reply: type[Message],
+    agent: str,
+    where: str,
+    timeout_s: float,
+    request_id: str | None = None,
 ) -> AsyncGenerator[Message]:
     """Yield the chunks of the reply. A plain reply is one chunk. Closing the generator cancels the agent's work.
 
@@ -81,16 +88,18 @@ async def parts_of(
         agent: the agent to ask, or an empty string for any agent.
         where: the destination, for error messages.
         timeout_s: the longest wait for the next chunk.
+        request_id: the id by which the agent must recognize a repeated request.
 
     Raises:
         DeadlineExceeded, NoResponders, or the error that the agent replies with.
     """
     port = node.port
+    cause = "" if request_id is None else identified("", chosen_request_id(request_id), required=True)
 
     def ask(reading: ChunkQueue) -> list[StreamingCall]:
         route = port.route_to(request, reply, agent or None, 0, IN_TIME)
         call = _Request(port, reading, route.what, of=route.to, timeout_s=LONGEST_S)
-        port.ask(route, request, call, LONGEST_S, "")
+        port.ask(route, request, call, LONGEST_S, cause)
         return [call]
 
     late = DeadlineExceeded(f"no answer {where} within {timeout_s:g} s. Wait longer with --timeout")

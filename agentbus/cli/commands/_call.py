@@ -57,6 +57,12 @@ def configure(parser: ArgumentParser) -> None:
         metavar="TIME",
         help=f"how long to wait for the reply, or for each chunk of a streaming reply (default: {TIMEOUT_S:g} s)",
     )
+    parser.add_argument(
+        "--id",
+        dest="request_id",
+        metavar="ID",
+        help="an id by which an entity or a durable turn recognizes a repeated request, and returns its first reply",
+    )
     paying = parser.add_argument_group("paying")
     paying.add_argument(
         "--pay",
@@ -82,6 +88,10 @@ def execute(arguments: Namespace) -> int:
         raise UsageError("--buyer, --account and --ledger apply only to a paid call. Add --pay LIMIT")
     if arguments.pay is not None and arguments.any:
         raise UsageError("--pay cannot be combined with --any. Name an agent that 'agentbus hire ls' shows")
+    if arguments.request_id == "":
+        raise UsageError("--id is empty. Pass a text that identifies the request, such as payment-7")
+    if arguments.request_id and arguments.pay is not None:
+        raise UsageError("--id cannot be combined with --pay, because each call is paid. Leave out --id")
     if arguments.buyer and arguments.identity is not None:
         raise UsageError("with an identity, the buyer is the identity's node. Leave out --buyer")
     asyncio.run(ask(arguments, agent, kind, read_json_input() if text == "-" else text))
@@ -135,6 +145,10 @@ async def _unsigned(
         except Unauthorized as error:
             if not error.unframed_reply:
                 raise  # Otherwise the node accepts only signed frames, but the behavior may accept plain JSON.
+    if arguments.request_id:
+        raise UsageError(
+            "this request can be sent only as plain JSON, which has no id. Pass --identity, or leave out --id"
+        )
     async with aclosing(_plain(link_of(node, arguments), arguments, endpoint, text)) as parts:
         async for part in parts:
             yield part
@@ -146,7 +160,7 @@ async def _framed(
     """Yield the reply chunks of a framed request whose types are known."""
     request, reply = known.parsed(endpoint.request, text), known.kind(endpoint.reply)
     where = f"on {endpoint.subject!r}"
-    async with aclosing(parts_of(node, request, reply, agent, where, arguments.timeout)) as parts:
+    async with aclosing(parts_of(node, request, reply, agent, where, arguments.timeout, arguments.request_id)) as parts:
         async for part in parts:
             yield known.read(endpoint.reply, part.SerializeToString())
 
