@@ -34,6 +34,7 @@ class BehaviorDescription:
         durable: whether each request starts a durable turn.
         approval: the name of the approval that a request may need, or an empty string.
         history: whether the behavior answers `Ask` and reads its history (`Agent.reads_history`).
+        honors_ids: whether a request with an ``id`` takes effect only once.
     """
 
     name: str
@@ -45,6 +46,7 @@ class BehaviorDescription:
     durable: bool
     approval: str
     history: bool = False
+    honors_ids: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -87,6 +89,7 @@ def write_description(agent: Agent) -> DescribedAgent:
             approval=spec.approval,
             inner=spec.name.startswith("_") or full_name(spec.type) in _TOOL_REQUESTS,
             history=full_name(spec.type) == ASK and reads_history(agent, spec.name),
+            honors_ids=spec.honors_ids,
         )
     return described
 
@@ -121,6 +124,7 @@ def _read_behavior(behavior: DescribedAgent.Behavior, pool: descriptor_pool.Desc
         durable=behavior.durable,
         approval=behavior.approval,
         history=behavior.history,
+        honors_ids=behavior.honors_ids,
     )
 
 

@@ -108,6 +108,10 @@ class _A2aEndpoint:
 
     async def _respond(self, request: Request) -> ASGIApp:
         """The SDK keeps its event streams alive, but not its JSON responses."""
+        caller = caller_of(request)
+        if caller.key:  # A repeated message finds its task through `MessageClaim`, so the agent needs no request id.
+            await caller.key.set_repeatable(True)
+            caller.key = None
         if await _is_streaming(request):
             return partial(self._stream, request)
         return SlowResponse(partial(self._run, request))

@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 from hashlib import sha256
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
-from .._lowlevel import AnswerControl
+from .._lowlevel import AnswerControl, with_request_id
 from .._lowlevel.frames import UserSpeaker
 from ..agents._streamed_replies import Answer
 from ..conversations import Ask
 from ..conversations.sessions._open_and_list import LIMIT, LONGEST, ONCE_S
 from ..conversations.sessions._supplied_history import adapted, check_history
 from ..conversations.tools._codec import CallTool
-from ..errors import AgentBusError, Refused, SchemaMismatch
+from ..errors import AgentBusError, Busy, Refused, SchemaMismatch
 from ..users import User
 from ._clients import Client
 from ._draining import Drain, interrupted
@@ -32,6 +33,22 @@ LOGGED_S = 7 * 86_400
 """Seconds for which a durable request counts, because the realm's log holds it for that long by default."""
 
 
+class RequestKey(Protocol):
+    """The ``Idempotency-Key`` of a request.
+
+    Attributes:
+        request_id: Equal in all attempts at the request, and different for any other request.
+        is_retry: Whether an earlier attempt may have run, so that the agent must recognize the id.
+    """
+
+    request_id: str
+    is_retry: bool
+
+    async def set_repeatable(self, repeatable: bool) -> None:
+        """Record whether the request may be sent again if this attempt fails. Raises the errors of the storage."""
+        ...
+
+
 class Caller:
     """The sender of one request.
 
@@ -40,14 +57,16 @@ class Caller:
         user: The person, if the request has an OAuth token, or if the client is trusted to name its users.
         owner: The name under which the caller's sessions, tasks and keys are stored. No client's name contains ``=``.
         call: The request's call to an agent, once there is one.
+        key: The request's idempotency key, if it has one.
     """
 
-    __slots__ = ("call", "client", "owner", "user")
+    __slots__ = ("call", "client", "key", "owner", "user")
 
     def __init__(self, client: Client, user: User | None = None) -> None:
         self.client, self.owner = client, client.name
         self.user: User | None = None
         self.call: Call[Any] | None = None
+        self.key: RequestKey | None = None
         if user:
             self.set_user(user)
 
@@ -58,6 +77,17 @@ class Caller:
     @property
     def started(self) -> bool:
         return self.call is not None and self.call.started
+
+    @property
+    def request_id(self) -> str:
+        return self.key.request_id if self.key else ""
+
+    @property
+    def approver_key(self) -> Path | None:
+        """The key file with which the gateway signs this caller's decisions in an MCP client."""
+        settings = self.client.settings
+        own = settings.users.approver_keys.get(self.user.subject) if self.user else None
+        return own or settings.approver_key
 
     def session(self, name: str) -> str:
         """Return the name under which agents store this caller's session. An unnamed session stays unnamed."""
@@ -74,6 +104,7 @@ class Call(Generic[R]):
     ) -> None:
         self._answer, self._drain, self._storage = answer, drain, storage
         self.is_abandoned = False
+        self.error: AgentBusError | None = None  # Only a repeatable call records its error.
         self._requests: Sequence[Any] = ()
         self._reserved: list[_StorageUse | _TurnUse] = []
 
@@ -85,19 +116,22 @@ class Call(Generic[R]):
             if self._drain is not None:
                 self._drain.check_accepting()
                 self._drain.interrupts.add(self._interrupt)
-            await self._answer.__aenter__()
+            await self._send()
         except BaseException:
             self._release()
             raise
-        self._requests = AnswerControl(self._answer).requests
         return self
+
+    async def _send(self) -> None:
+        await self._answer.__aenter__()
+        self._requests = AnswerControl(self._answer).requests
 
     async def __aexit__(self, kind: object = None, error: object = None, *_: object) -> None:
         self.is_abandoned = error is not None and not isinstance(error, AgentBusError)
         self._release()
         await self._answer.__aexit__()
 
-    def __aiter__(self) -> Answer[R]:
+    def __aiter__(self) -> AsyncIterator[R]:
         return self._answer
 
     @property
@@ -134,6 +168,56 @@ class Call(Generic[R]):
             self._drain.interrupts.discard(self._interrupt)
         while self._reserved:
             self._reserved.pop().settle(self)
+
+
+class _RepeatableCall(Call[R]):
+    """A call whose `answer` has a required id, which proves that the agent will recognize a retry.
+
+    An idempotency key must not cause a refusal. So if the first attempt reaches an older release, or an entity without
+    room for a receipt, the call is sent again as `fallback`, and then may not be repeated.
+    """
+
+    def __init__(
+        self,
+        answer: Answer[R],
+        fallback: Answer[R],
+        key: RequestKey,
+        drain: Drain | None,
+        storage: Sequence[_StorageUse | _TurnUse],
+    ) -> None:
+        super().__init__(answer, drain, storage)
+        self._fallback = None if key.is_retry else fallback
+        self._key = key
+
+    async def __aenter__(self) -> Self:
+        await self._key.set_repeatable(True)
+        return await super().__aenter__()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> R:
+        try:
+            chunk = await anext(self._answer)
+        except AgentBusError as error:
+            if self._fallback is None or not self._refuses_id(error):
+                self.error = error
+                raise
+        else:
+            self._fallback = None
+            return chunk
+        await self._answer.__aexit__()
+        await self._key.set_repeatable(False)
+        self._answer = self._fallback
+        self._fallback = None
+        await self._send()
+        return await anext(self._answer)
+
+    def _refuses_id(self, error: AgentBusError) -> bool:
+        """A handler can raise `SchemaMismatch` too. The fallback has an optional id, so it is then a safe retry."""
+        if isinstance(error, SchemaMismatch):
+            return not self.turn
+        return isinstance(error, Busy) and not self.started
 
 
 class _StorageUse:
@@ -221,8 +305,15 @@ class CallFactory:
             storage.append(_TurnUse(self._quotas, client, message))
         ctx = client.ctx.with_trace(trace) if trace else client.ctx
         speaker = UserSpeaker(ctx, caller.user or User()) if client.is_listed else ctx
-        answer = speaker.stream(message, reply, to=to, budget=client.budget)
-        caller.call = Call(answer, None if survives_stop else self._drain, storage)
+        key = caller.key
+        optional = with_request_id(speaker, key.request_id) if key else speaker
+        answer = optional.stream(message, reply, to=to, budget=client.budget)
+        if key and (key.is_retry or (behavior is not None and behavior.honors_ids)):
+            identified = with_request_id(speaker, key.request_id, required=True)
+            required = identified.stream(message, reply, to=to, budget=client.budget)
+            caller.call = _RepeatableCall(required, answer, key, self._drain, storage)
+        else:
+            caller.call = Call(answer, None if survives_stop else self._drain, storage)
         return caller.call
 
 
@@ -238,7 +329,7 @@ def _checked_ask(caller: Caller, message: Message, behavior: BehaviorDescription
     if not ask.session and behavior.history:
         ask.history.temporary = True
     ask.session = caller.session(ask.session)
-    return adapted(ask, behavior)
+    return adapted(ask, behavior, caller.request_id)
 
 
 def _may_store(ask: Ask, behavior: BehaviorDescription) -> bool:

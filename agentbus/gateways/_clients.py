@@ -192,6 +192,8 @@ class ClientRegistry:
                 await check_unused(self._ctx, settings.name, self._served)
             if settings.approver_key is not None:
                 KeyPair.load(settings.approver_key)
+            for key_file in settings.users.approver_keys.values():
+                KeyPair.load(key_file)
             client = Client(settings, self._ctx.speaking_as(settings.name), self._served, self._quota_mib)
             if settings.budget is not None:
                 await declare(client.ctx, settings.budget)

@@ -5,11 +5,12 @@ and a ``name``, which is the client's name by default. With ``per = "session"``,
 header has its own limit.
 
 An ``approver_key`` signs in one person's name, so it is refused for a client whose ``claims`` lack ``sub``, and for
-a client with a key and ``users``.
+a client with a key and ``users``. Such a client lists one key for each person in ``users.approver_keys``.
 """
 
 from __future__ import annotations
 
+import dataclasses
 import json
 import re
 import secrets
@@ -50,6 +51,7 @@ class UserSettings:
     field: str = ""
     rate: Rate | None = None
     quota_mib: float | None = None
+    approver_keys: Mapping[str, Path] = dataclasses.field(default_factory=dict[str, Path])
 
     @property
     def are_named(self) -> bool:
@@ -120,6 +122,7 @@ class _UsersTable(_Table):
     field: Literal["user"] | None = None
     rate: _RateTable | None = None
     budget: _UserBudgetTable | None = None
+    approver_keys: dict[str, str] = {}
     quota_mib: float | None = Field(None, gt=0, allow_inf_nan=False)
 
 
@@ -212,7 +215,7 @@ def _oauth_settings(table: _OAuthTable) -> OAuthSettings:
     return OAuthSettings(table.issuer, tuple(audience), tuple(table.scopes))
 
 
-def _user_settings(name: str, table: _ClientTable) -> UserSettings:
+def _user_settings(name: str, table: _ClientTable, path: Path) -> UserSettings:
     if (users := table.users) is None:
         return UserSettings()
     if table.claims and (users.header or users.field):
@@ -220,8 +223,11 @@ def _user_settings(name: str, table: _ClientTable) -> UserSettings:
     if table.key_sha256 and bool(users.header) == bool(users.field):
         raise ConfigurationError(f'clients.{name}.users needs either header = "NAME" or field = "user"')
     if table.key_sha256 and table.approver_key:
-        raise ConfigurationError(f"several users share clients.{name}, so it cannot have an approver_key")
-    return UserSettings(users.header, users.field or "", users.rate and users.rate.read(), users.quota_mib)
+        raise ConfigurationError(
+            f"several users share clients.{name}, so it cannot have an approver_key. Use users.approver_keys"
+        )
+    keys = {user: path.parent / Path(file).expanduser() for user, file in users.approver_keys.items()}
+    return UserSettings(users.header, users.field or "", users.rate and users.rate.read(), users.quota_mib, keys)
 
 
 def _settings(name: str, table: _ClientTable, path: Path, oauth: OAuthSettings | None) -> ClientSettings:
@@ -247,6 +253,6 @@ def _settings(name: str, table: _ClientTable, path: Path, oauth: OAuthSettings |
         agents=table.agents,
         rate=table.rate and table.rate.read(),
         budget=budget,
-        users=_user_settings(name, table),
+        users=_user_settings(name, table, path),
         approver_key=path.parent / Path(table.approver_key).expanduser() if table.approver_key else None,
     )

@@ -27,7 +27,9 @@ from mcp.shared.exceptions import MCPError
 from referencing import Registry
 
 from .._concurrency._tasks import spawn, wait_for_event
+from .._lowlevel.frames import ON_WAIT
 from .._version import __version__
+from ..approvals import question_of
 from ..conversations import Ask, Part
 from ..conversations.tools._codec import CallTool, ToolResult, structured_content
 from ..errors import AgentBusError, HandlerFailed, Refused, SchemaMismatch
@@ -48,7 +50,11 @@ INPUT_REQUIRED_SINCE = "2026-07-28"
 
 @dataclass(slots=True)
 class _OpenCall:
-    """An agent's request, and what has been read of its reply."""
+    """An agent's request, and what has been read of its reply.
+
+    An agent reports a wait for approval in a chunk, in a note about the request, or in both. `events` merges the
+    chunks and the notes, and ends with None. `reported` has the ids of the approvals that the client has seen.
+    """
 
     owner: str
     tool: ServedTool
@@ -56,6 +62,41 @@ class _OpenCall:
     texts: list[str] = field(default_factory=list[str])
     result: ToolResult | None = None
     prompt: ApprovalPrompt | None = None
+    events: asyncio.Queue[Part | ToolResult | None] = field(default_factory=asyncio.Queue[Part | ToolResult | None])
+    reported: set[str] = field(default_factory=set[str])
+    reader: asyncio.Task[None] = field(init=False)
+
+    async def start(self) -> None:
+        token = ON_WAIT.set(self._note_wait)
+        try:
+            await self.answer.__aenter__()
+            self.reader = spawn(self._read_chunks(), "reply of an MCP call", expected=Exception)
+        finally:
+            ON_WAIT.reset(token)
+
+    def _note_wait(self, _: object, approval: str, in_part: bool) -> None:
+        if question_of(approval) and not in_part:
+            self.events.put_nowait(Part(waits_for=str(approval), question_id=question_of(approval)))
+
+    async def _read_chunks(self) -> None:
+        try:
+            async for part in self.answer:
+                await self.events.join()  # A slow client slows the agent down.
+                self.events.put_nowait(part)
+        finally:
+            self.events.put_nowait(None)
+
+    async def next_event(self) -> Part | ToolResult | None:
+        """Return the next chunk or wait, or None at the end of the reply. Raises the agent's error."""
+        while (part := await self.events.get()) is not None:
+            self.events.task_done()
+            if not (part.waits_for and part.question_id):
+                return part
+            if part.text or part.question_id not in self.reported:
+                self.reported.add(part.question_id)
+                return part
+        await self.reader
+        return None
 
     def final_result(self) -> types.CallToolResult:
         offer, result = self.tool.offer, self.result
@@ -71,8 +112,9 @@ class _OpenCall:
             return self.answer.ending(error, result.text).mcp_result()
         return types.CallToolResult(content=content, structured_content=data, is_error=False)
 
-    async def aclose(self) -> None:
-        await self.answer.__aexit__(None, None, None)
+    async def aclose(self, *error: object) -> None:
+        self.reader.cancel()
+        await self.answer.__aexit__(*error)
 
 
 class McpHandlers:
@@ -151,12 +193,14 @@ class McpHandlers:
                 if params.request_state:
                     call = self._take(params.request_state, caller)
                     stack.push_async_callback(call.aclose)
-                    await self._decide(call, caller.client, params)
+                    await self._decide(call, caller, params)
                 else:
                     tool = await self.find(params.name) or self._unknown(params.name)
                     answer = self._request(caller, tool, params.arguments or {}, _trace(request))
-                    call = _OpenCall(caller.owner, tool, await stack.enter_async_context(answer))
-                await self._read(call, caller.client, request)
+                    call = _OpenCall(caller.owner, tool, answer)
+                    await call.start()
+                    stack.push_async_exit(call.aclose)
+                await self._read(call, caller, request)
                 if call.prompt is None:
                     return call.final_result()
                 stack.pop_all()
@@ -182,7 +226,7 @@ class McpHandlers:
         ask, behavior = Ask(text=text, session=session), self._catalog.known[tool.agent].chat
         return self._calls.call(caller, ask, Part, to=tool.agent, behavior=behavior, trace=trace)
 
-    async def _read(self, call: _OpenCall, client: Client, request: McpRequest) -> None:
+    async def _read(self, call: _OpenCall, caller: Caller, request: McpRequest) -> None:
         """Report parts as progress until the reply ends, or until the client must be asked for an approval."""
         count, status = 0, "working"
 
@@ -192,11 +236,11 @@ class McpHandlers:
             await request.session.report_progress(count, message=message)
 
         with Keepalive(lambda: report(status)) as keepalive:
-            async for part in call.answer:
+            while (part := await call.next_event()) is not None:
                 keepalive.touch()
                 if part.waits_for:
-                    if part.question_id and _may_approve(client, request):
-                        call.prompt = await find_prompt(client.ctx, part.question_id, client.name)
+                    if part.question_id and _may_approve(caller, request):
+                        call.prompt = await find_prompt(caller, part.question_id)
                         if call.prompt is not None:
                             return
                     status = f"waiting for the approval {part.waits_for!r} (id {part.question_id})"
@@ -239,15 +283,15 @@ class McpHandlers:
         caller.call = call.answer
         return call
 
-    async def _decide(self, call: _OpenCall, client: Client, params: types.CallToolRequestParams) -> None:
+    async def _decide(self, call: _OpenCall, caller: Caller, params: types.CallToolRequestParams) -> None:
         prompt, call.prompt = call.prompt, None
-        response, key_file = (params.input_responses or {}).get("approval"), client.settings.approver_key
+        response, key_file = (params.input_responses or {}).get("approval"), caller.approver_key
         if prompt is None or key_file is None or not isinstance(response, types.ElicitResult):
             raise Refused("the call has no decision that this client may make. Call the tool again")
         try:
-            await decide(client.ctx, prompt, key_file, approved=response.action == "accept")
+            await decide(caller.client.ctx, prompt, key_file, approved=response.action == "accept")
         except Refused:
-            if await find_prompt(client.ctx, prompt.call.id, client.name):
+            if await find_prompt(caller, prompt.call.id):
                 raise  # Otherwise the question was settled meanwhile, and the agent's reply has the outcome.
 
 
@@ -271,8 +315,8 @@ def _trace(request: McpRequest) -> str:
     return found if isinstance(found, str) else ""
 
 
-def _may_approve(client: Client, request: McpRequest) -> bool:
+def _may_approve(caller: Caller, request: McpRequest) -> bool:
     capabilities = request.session.client_capabilities
     asks = capabilities.elicitation if capabilities else None
     shows_forms = asks is not None and (asks.form is not None or asks.url is None)
-    return bool(client.settings.approver_key) and shows_forms and request.protocol_version >= INPUT_REQUIRED_SINCE
+    return bool(caller.approver_key) and shows_forms and request.protocol_version >= INPUT_REQUIRED_SINCE

@@ -129,12 +129,12 @@ def _may_follow_question(item: ChatMessage | Ask.Message) -> bool:
     return item.role in SYSTEM_ROLES or (item.role == "assistant" and not _read(item).text)
 
 
-def ask_of(messages: Sequence[Ask.Message], chat: str) -> Ask:
-    """Return the `Ask` for the result of `read_chat`. `chat` is empty if the chat has no name."""
+def ask_of(messages: Sequence[Ask.Message], chat: str, nonce: str = "") -> Ask:
+    """Return the `Ask` for the result of `read_chat`. If `chat` is empty, `nonce` or a random value names the chat."""
     *earlier, question = messages
     images = [Attachment(media_type=each.media_type, data=each.data) for each in question.images]
     # A single completion has a name too, because a handler may keep its own state under that name.
-    ask = Ask(text=question.text, session=f"chat-{chat or secrets.token_hex(16)}", attachments=images)
+    ask = Ask(text=question.text, session=f"chat-{chat or nonce or secrets.token_hex(16)}", attachments=images)
     ask.history.SetInParent()
     ask.history.temporary = not chat
     for message in earlier:

@@ -32,7 +32,7 @@ from ._responses import EventStream, SlowResponse, event
 UNSUPPORTED = ("tools", "background", "conversation", "prompt", "context_management")
 INCOMPLETE_REASONS = {"length": "max_output_tokens", "content_filter": "content_filter"}
 ONLY_CREATE = (
-    f"the gateway's Responses API supports only POST {RESPONSES_PATH}. "
+    f"the gateway's Responses API supports only POST {RESPONSES_PATH} and DELETE {RESPONSES_PATH}/ID. "
     "Continue a response with `previous_response_id`, and disconnect to cancel a response"
 )
 
@@ -112,7 +112,7 @@ class _ResponseWriter:
 
     async def whole(self) -> Response:
         ending = await self._turn.whole()
-        if ending.error is not None:  # A late error has status 200, so the body must also be a valid response.
+        if ending.error is not None:  # A late error may have status 200, so the body must also be a valid response.
             failed = self._response | {"status": "failed", "store": False, "error": _error(ending)}
             return JSONResponse(failed, ending.status, ending.headers)
         await self._save(ending.text)
@@ -146,7 +146,7 @@ class _ResponseWriter:
         async def save() -> None:
             try:
                 if self._store is not None:
-                    await self._store.save_answer(self._token, text)
+                    await self._store.save_answer(self._token, text, await self._turn.tool_record())
             except AgentBusError as error:
                 self._response["store"] = False
                 self._frontend.ctx.log.warning("a response was not stored", error=error_text(error))
@@ -214,13 +214,20 @@ async def _respond(frontend: Frontend, request: Request, asked: _ResponsesReques
     store = ResponseStore(frontend, caller_of(request))
     messages = await asked.messages(store)
     instructions = ChatMessage(role="system", content=asked.instructions).read()
-    turn = ChatTurn(frontend, request, asked.model, behavior, [instructions, *messages])
-    if is_stored := asked.store is not False:
+    is_stored = asked.store is not False
+    turn = ChatTurn(frontend, request, asked.model, behavior, [instructions, *messages], keeps_tools=is_stored)
+    if is_stored:
         await store.save_history(messages)
     writer = _ResponseWriter(frontend, asked, turn, store if is_stored else None)
     if asked.stream:
         return EventStream(writer.events(), turn.call.ending, writer.error_event)
     return SlowResponse(writer.whole)
+
+
+async def _delete(frontend: Frontend, request: Request) -> Response:
+    name = request.path_params["id"]
+    await ResponseStore(frontend, caller_of(request)).delete(name)
+    return JSONResponse({"id": name, "object": "response", "deleted": True})
 
 
 @asynccontextmanager
@@ -230,5 +237,6 @@ async def responses_routes(frontend: Frontend) -> AsyncGenerator[Sequence[BaseRo
 
     yield [
         Route(RESPONSES_PATH, partial(_create, frontend), methods=["POST"]),
+        Route(RESPONSES_PATH + "/{id}", partial(_delete, frontend), methods=["DELETE"]),
         Route(RESPONSES_PATH + "{rest:path}", refuse, methods=["GET", "POST", "DELETE"]),
     ]

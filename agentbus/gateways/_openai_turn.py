@@ -17,6 +17,7 @@ from starlette.requests import Request
 
 from .._concurrency._retry import retry
 from ..conversations import Ask, Part
+from ..conversations.sessions._tool_records import ToolRecords
 from ..errors import AgentBusError, error_text
 from ..storage.turns import TurnNotFound
 from ._endings import Ending
@@ -52,8 +53,14 @@ class ChatTurn:
         agent: str,
         behavior: BehaviorDescription,
         messages: Sequence[Ask.Message],
+        *,
+        keeps_tools: bool = False,
     ) -> None:
-        ask = ask_of(messages, request.headers.get(frontend.chat_header, ""))
+        ask = ask_of(messages, request.headers.get(frontend.chat_header, ""), caller_of(request).request_id)
+        ask.history.wants_tool_record = keeps_tools and ask.history.temporary and behavior.history
+        self._recorded_session = caller_of(request).session(ask.session) if ask.history.wants_tool_record else ""
+        self._agent = agent
+        self._store = frontend.store
         self.call = frontend.calls.call(
             caller_of(request), ask, Part, to=agent, behavior=behavior, trace=trace_of(request)
         )
@@ -65,6 +72,12 @@ class ChatTurn:
     @property
     def output_tokens(self) -> int:
         return max(0, self.tokens - self.input_tokens)
+
+    async def tool_record(self) -> bytes:
+        """Return the tool calls and results of a finished turn with `keeps_tools`, unless a named chat has them."""
+        if not self._recorded_session:
+            return b""
+        return await ToolRecords(await self._store.sessions(), self._agent).fetch(self._recorded_session)
 
     async def whole(self) -> Ending:
         texts = list[str]()

@@ -5,6 +5,10 @@ response only lists the digests of its history and its answer. A new response ex
 Everything expires at the end of a day, so a message is written again at most once a day.
 
 A message has a small first entry, which starts with its expiry time. The rest follows in entries of the largest size.
+
+A deletion removes the messages that no other response lists. A running request may be about to list one of them. So a
+request checks its messages again after it has stored its list, and a deletion reads the lists again after removing
+the messages. At least one of the two then sees the other's write, and restores the message.
 """
 
 from __future__ import annotations
@@ -22,10 +26,11 @@ from typing import TypeVar
 from starlette.exceptions import HTTPException
 
 from .._concurrency._retry import retry
-from .._lowlevel.storage import get_confirmed
+from .._lowlevel.storage import entries_confirmed, get_confirmed
+from .._support._storage_defaults import FORGOTTEN_S
 from ..conversations import Ask
 from ..errors import Conflict
-from ..storage import Entry
+from ..storage import Bucket, Delete, Entry
 from ._calls import Caller
 from ._frontend import Frontend
 from ._openai_questions import QUESTION_BYTES
@@ -59,7 +64,7 @@ class ResponseStore:
         self._client, self._prefix = caller.client, f"{frontend.ctx.me}.responses.{caller.owner}"
         # One second less keeps the expiry inside of one of the hours by which quotas count.
         self._expiry = (ceil(self._clock() / DAY_S) + KEEP_DAYS) * DAY_S - 1
-        self._history: list[Reference] = []
+        self._history: list[bytes] = []
 
     async def load(self, previous: str | None, items: Sequence[str]) -> tuple[list[Ask.Message], list[Ask.Message]]:
         """Return all messages of the response `previous`, and the answers that have the ids `items`."""
@@ -78,14 +83,51 @@ class ResponseStore:
         encoded = [message.SerializeToString() for message in messages]
         await self._quotas.charge(self._client, (len(encoded) + 1) * _REFERENCE.size, self._left_s)
         await _in_batches(self._write_message, list(dict.fromkeys(encoded)))
-        self._history = list(map(_reference, encoded))
+        self._history = encoded
 
-    async def save_answer(self, token: str, text: str) -> None:
+    async def save_answer(self, token: str, text: str, tool_record: bytes = b"") -> None:
         """Store the response ``resp_TOKEN``, whose answer has the id ``msg_TOKEN``."""
-        data = Ask.Message(role="assistant", text=text.strip()).SerializeToString()
+        data = Ask.Message(role="assistant", text=text.strip(), tool_record=tool_record).SerializeToString()
         await self._write_message(data, is_accepted=True)
-        value = b"".join(_REFERENCE.pack(*each) for each in (*self._history, _reference(data)))
+        value = b"".join(_REFERENCE.pack(*_reference(each)) for each in (*self._history, data))
         await (await self._store.own()).put(f"{self._prefix}.{token}", value, ttl_s=ceil(self._left_s))
+        await _in_batches(partial(self._write_message, is_accepted=True), list(dict.fromkeys([*self._history, data])))
+
+    async def delete(self, name: str) -> None:
+        """Delete a response, and the messages that belong to no other response."""
+        references = await self._references("resp", name)
+        key = f"{self._prefix}.{name.removeprefix('resp_')}"
+        unshared = list(set(references) - await self._listed_by_others(key))
+        removed = await _in_batches(self._remove_message, unshared)
+        listed = await self._listed_by_others(key)
+        for data in removed:
+            if _reference(data) in listed:
+                await self._write_message(data, is_accepted=True)
+        # The list is deleted last, so that the client can repeat a deletion that was interrupted.
+        for bucket in await self._store.all():
+            await _remove(bucket, key)
+
+    async def _listed_by_others(self, key: str) -> set[Reference]:
+        listed: set[Reference] = set()
+        for bucket in await self._store.all():
+            for entry in await entries_confirmed(bucket, f"{self._prefix}.*"):
+                if entry.key != key:
+                    listed.update(_REFERENCE.iter_unpack(entry.value))
+        return listed
+
+    async def _remove_message(self, reference: Reference) -> bytes:
+        """Delete a message, release its share of the quota, and return its data."""
+        digest, size = reference
+        key = f"{self._prefix}.{digest.hex()}"
+        data = b""
+        for bucket in await self._store.all():
+            if first := await _remove(bucket, f"{key}.0"):
+                self._quotas.add(self._client, -size - ENTRY_BYTES, _expiry_of(first) - self._clock())
+                data = first.value[_EXPIRY.size :]
+            for start in range(FIRST_BYTES, size, bucket.max_value):
+                if part := await _remove(bucket, f"{key}.{start}"):
+                    data += part.value
+        return data
 
     @property
     def _left_s(self) -> float:
@@ -132,6 +174,15 @@ class ResponseStore:
                 await bucket.create(f"{key}.0", first, ttl_s=ttl_s)
         except Conflict:  # Another request has stored the message, and was charged for it.
             self._quotas.add(self._client, -size, self._left_s)
+
+
+async def _remove(bucket: Bucket, key: str) -> Entry | None:
+    """Delete a key, and return its entry. Of two concurrent calls, only one returns the entry."""
+    while (entry := await get_confirmed(bucket, key)) is not None:
+        with suppress(Conflict):
+            await bucket.commit([Delete(key, entry.revision, ttl_s=FORGOTTEN_S)])
+            return entry
+    return None
 
 
 def _reference(data: bytes) -> Reference:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
-from contextlib import aclosing, asynccontextmanager
+from contextlib import aclosing, asynccontextmanager, suppress
 from typing import Any
 
 from starlette.datastructures import Headers
@@ -13,11 +13,18 @@ from starlette.responses import Response
 from starlette.types import Message, Receive, Scope, Send
 
 from .._concurrency._tasks import cancel, spawn
+from .._web import PUBLIC_URL
 from ..errors import AgentBusError
 from ._endings import Ending
 
 KEEPALIVE_S = 15.0
 """Many clients and proxies give up after 60 s of silence."""
+READ_TIMEOUT_S = 300.0
+"""Seconds that a client without a proxy is assumed to wait for a status. This is the limit of Node.js."""
+READ_TIMEOUT_HEADER = "agentbus-read-timeout"
+SILENT_SHARE = 0.8
+"""The share of a read timeout after which the keep-alive starts."""
+PROXY_HEADERS = ("forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip")
 WAITING = b": waiting\n\n"
 _UNBUFFERED = [(b"cache-control", b"no-store"), (b"x-accel-buffering", b"no")]
 STREAM_HEADERS = [(b"content-type", b"text/event-stream"), *_UNBUFFERED]
@@ -122,11 +129,31 @@ async def while_connected(receive: Receive, work: Callable[[], Awaitable[Respons
     return Response(status_code=499)
 
 
+def read_timeout_s(scope: Scope) -> float:
+    """Return how long the client and its proxies wait for a response to start, or 0 if a proxy's limit is unknown."""
+    headers = Headers(scope=scope)
+    announced = _seconds(headers, READ_TIMEOUT_HEADER)
+    is_proxied = scope[PUBLIC_URL] or scope["http_version"] == "1.0" or any(name in headers for name in PROXY_HEADERS)
+    if is_proxied and not announced:
+        return 0.0
+    announced += _seconds(headers, "x-stainless-read-timeout")  # OpenAI's Python client sends this header.
+    return min(announced, default=READ_TIMEOUT_S)
+
+
+def _seconds(headers: Headers, name: str) -> list[float]:
+    found: list[float] = []
+    for value in headers.getlist(name):
+        with suppress(ValueError):
+            found.append(max(0.0, float(value)))
+    return found
+
+
 class SlowResponse:
     """A JSON response that may take long. The work is cancelled if the client leaves.
 
     A proxy ends a silent request, and the client then repeats it. JSON may start with white space, so we send a line
-    break after each `KEEPALIVE_S`. That sends status 200, so a later error is visible only in the body.
+    break after each `KEEPALIVE_S`. That sends status 200, and a later error is visible only in the body. Breaking the
+    connection instead would make clients repeat the request. We therefore start the line breaks as late as we can.
     """
 
     def __init__(self, work: Callable[[], Awaitable[Response]]) -> None:
@@ -134,7 +161,14 @@ class SlowResponse:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         body = _Body(send, SLOW_HEADERS)
-        with Keepalive(lambda: body.write(b"\n")):
+        now = asyncio.get_running_loop().time
+        silent_until = now() + SILENT_SHARE * read_timeout_s(scope) - KEEPALIVE_S
+
+        async def keep_alive() -> None:
+            if now() > silent_until:
+                await body.write(b"\n")
+
+        with Keepalive(keep_alive):
             response = await while_connected(receive, self._work)
         if body.started:
             await body.write(bytes(response.body), more=False)

@@ -21,6 +21,8 @@ def configuration(port: int, gateways: Sequence[int], extra: str = "") -> str:
     ports = iter(gateways)
     block = re.sub(r":800[12]\b", lambda _: f":{next(ports)}", block)
     block = re.sub(r" *ssl_certificate.*\n", "", block).replace("listen 443 ssl", f"listen 127.0.0.1:{port}")
+    if "proxy_read_timeout" in extra:  # This proxy has a timeout of its own, and does not announce it.
+        block = re.sub(r".*(proxy_read_timeout|Agentbus-Read-Timeout).*\n", "", block)
     user = f"{pwd.getpwuid(os.getuid()).pw_name} {grp.getgrgid(os.getgid()).gr_name}"  # The default may not exist.
     head = f"user {user};\ndaemon off;\nmaster_process off;\npid nginx.pid;\nevents {{ worker_connections 4096; }}\n"
     return f"{head}http {{\naccess_log off;\n{TEMPORARY}{extra}\n{block}}}\n"

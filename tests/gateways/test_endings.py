@@ -70,7 +70,32 @@ async def test_cut_answer_has_its_text_and_finish_reason(error, reason):
         assert [chunk.choices[0].finish_reason async for chunk in chunks] == [None, reason]
 
 
-async def test_slow_json_response_is_kept_alive(monkeypatch):
+@pytest.mark.parametrize("headers", [{}, {"Via": "1.1 proxy", "Agentbus-Read-Timeout": "300"}])
+async def test_late_failure_raises_an_error_in_the_client_and_is_not_repeated(headers, monkeypatch):
+    monkeypatch.setattr(_responses, "KEEPALIVE_S", 0.001)
+    async with office() as (site, door), door.openai(default_headers=headers) as client:
+        calls = [
+            asyncio.create_task(client.chat.completions.create(**asked("wait ModelUnavailable"))),
+            asyncio.create_task(client.responses.create(model="clerk", input="wait Busy")),
+        ]
+        async with door.http.stream("POST", "/agents/clerk/chat", json={"text": "wait"}) as witness:
+            keepalives = witness.aiter_bytes()
+            while len(site.clerk.asks) < 3:
+                await anext(keepalives)
+            for _ in range(3):
+                await anext(keepalives)
+            site.clerk.go.set()
+            assert [chunk async for chunk in keepalives if b"error" in chunk] == []
+        for call in calls:
+            with pytest.raises(openai.APIStatusError, match="424"):
+                await call
+    assert len(site.clerk.asks) == 3
+
+
+@pytest.mark.parametrize(
+    "headers", [{"X-Forwarded-For": "192.0.2.1"}, {"Agentbus-Read-Timeout": "0.1"}, {"X-Stainless-Read-Timeout": "0.1"}]
+)
+async def test_slow_json_response_is_kept_alive(headers, monkeypatch):
     monkeypatch.setattr(_responses, "KEEPALIVE_S", 0.02)
     message = {"message": {"messageId": "1", "role": "ROLE_USER", "parts": [{"text": "wait one"}]}}
     async with office() as (site, door):
@@ -81,7 +106,7 @@ async def test_slow_json_response_is_kept_alive(monkeypatch):
             ("/a2a/clerk/message:send", message, "TASK_STATE_COMPLETED"),
         ):
             site.clerk.go.clear()
-            async with door.http.stream("POST", path, json=body, headers={"A2A-Version": "1.0"}) as response:
+            async with door.http.stream("POST", path, json=body, headers={"A2A-Version": "1.0", **headers}) as response:
                 chunks = response.aiter_bytes()
                 assert (await anext(chunks)).isspace()
                 site.clerk.go.set()

@@ -11,8 +11,8 @@ from mcp import Client, StdioServerParameters
 from mcp.client.streamable_http import streamable_http_client
 from mcp.shared.exceptions import MCPError
 
-from agentbus import Agent, Node
-from agentbus.conversations import tool
+from agentbus import Agent, Node, rpc
+from agentbus.conversations import Ask, Part, tool
 from agentbus.gateways import _responses
 from agentbus.gateways._clients_file import add_client
 from agentbus.security import KeyPair
@@ -169,6 +169,57 @@ async def test_client_with_an_approvers_key_is_asked(tmp_path):
         assert text_of(await client.call_tool("ask_shop", {"text": "order"})) == "One moment. ordered a boat for anna"
         assert site.shop.orders == ["boat", "boat"]
         assert asked[1] == """shop.order needs the approval 'spending' to run with {"item": "yacht"}"""
+
+
+async def test_only_a_user_with_an_approvers_key_is_asked(tmp_path):
+    async def accept(context, params):
+        return types.ElicitResult(action="accept", content={})
+
+    path = tmp_path / "clients.toml"
+    key = add_client(path, "web", [])
+    APPROVER.save(tmp_path / "anna.key")
+    path.write_text(path.read_text() + 'users = { header = "X-User", approver_keys = { anna = "anna.key" } }\n')
+    progress = Progress()
+    async with (
+        served(clients=path) as site,
+        httpx2.AsyncClient(headers=bearer(key) | {"X-User": "anna"}, timeout=60) as http,
+    ):
+        transport = streamable_http_client(f"{site.gateway.url}/mcp", http_client=http)
+        async with Client(transport, mode=MODERN, elicitation_callback=accept) as client:
+            assert text_of(await client.call_tool("order", {"item": "boat"})) == "ordered a boat for web"
+            http.headers["X-User"] = "bert"
+            call = asyncio.create_task(client.call_tool("order", {"item": "yacht"}, progress_callback=progress))
+            assert "waiting for the approval" in await progress.get()
+            ((desk, question),) = await waiting(site.node, desks=1)
+            await say(site.node, desk, question, pair=APPROVER, desks=1)
+            await call
+
+
+class Notary(Agent):
+    reads_history = False
+
+    @rpc(Ask, Part, approval="signing")
+    async def chat(self, ask, ctx):
+        return Part(text=f"signed {ask.text}")
+
+
+async def test_approval_of_a_request_handler_is_reported_or_prompted(tmp_path):
+    async def accept(context, params):
+        return types.ElicitResult(action="accept", content={})
+
+    path, bert, anna = approver_file(tmp_path)
+    progress = Progress()
+    async with served(["notary"], clients=path) as site:
+        await site.node.add(Notary())
+        async with site.mcp(key=bert) as client:
+            call = asyncio.create_task(client.call_tool("ask_notary", {"text": "a deed"}, progress_callback=progress))
+            message = await progress.get()
+            ((desk, question),) = await waiting(site.node, desks=1)
+            assert message == f"waiting for the approval 'signing' (id {question.id})"
+            await say(site.node, desk, question, pair=APPROVER, desks=1)
+            assert text_of(await call) == "signed a deed"
+        async with site.mcp(key=anna, elicitation_callback=accept) as client:
+            assert text_of(await client.call_tool("ask_notary", {"text": "a will"})) == "signed a will"
 
 
 async def test_call_with_an_approval_and_an_idempotency_key_runs_once(tmp_path):

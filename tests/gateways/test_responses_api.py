@@ -142,7 +142,7 @@ async def test_rest_of_the_api_is_refused():
         for problem, fields in refused.items():
             with pytest.raises(openai.BadRequestError, match=problem):
                 await client.responses.create(**{"model": "clerk", "input": "one", **fields})
-        for method in (client.responses.retrieve, client.responses.delete, client.responses.cancel):
+        for method in (client.responses.retrieve, client.responses.cancel):
             with pytest.raises(openai.BadRequestError, match="only POST"):
                 await method("resp_1")
         too_long = {"model": "clerk", "input": [user("one")] * 4097}

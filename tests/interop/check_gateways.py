@@ -84,7 +84,7 @@ def asked(text):
 async def test_slow_answer_outlasts_the_timeout_of_nginx(tmp_path, monkeypatch):
     monkeypatch.setattr(_responses, "KEEPALIVE_S", 0.1)
     async with (
-        office() as (site, door),
+        office(public_url="https://bus.example.org") as (site, door),
         nginx(tmp_path, [door.http.base_url.port] * 2, "proxy_read_timeout 1s;") as url,
         httpx.AsyncClient(timeout=60) as http,
     ):

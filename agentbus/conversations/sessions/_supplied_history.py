@@ -48,11 +48,12 @@ def check_history(ask: Ask) -> None:
             _image(image)
 
 
-def adapted(ask: Ask, behavior: BehaviorDescription) -> Ask:
+def adapted(ask: Ask, behavior: BehaviorDescription, nonce: str = "") -> Ask:
     """Return the question in the form that the agent understands.
 
     An agent that does not announce support receives the earlier messages in the text. Nothing can compare that agent's
     memory with the client's messages, so a question with a history also gets a session name that was never used.
+    That name ends with `nonce`, or with a random value.
     """
     if behavior.history or not (ask.HasField("history") or ask.system_messages):
         return ask
@@ -62,7 +63,7 @@ def adapted(ask: Ask, behavior: BehaviorDescription) -> Ask:
     plain.ClearField("system_messages")
     if ask.HasField("history"):
         plain.history.CopyFrom(Ask.History(temporary=True))
-        plain.session = f"{ask.session[:160]}-{secrets.token_hex(16)}"
+        plain.session = f"{ask.session[:160]}-{nonce or secrets.token_hex(16)}"
     return plain
 
 

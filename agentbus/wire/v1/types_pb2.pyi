@@ -27,7 +27,7 @@ class TypeDescriptions(_message.Message):
 class DescribedAgent(_message.Message):
     __slots__ = ("doc", "version", "behaviors")
     class Behavior(_message.Message):
-        __slots__ = ("name", "doc", "request", "reply", "parts", "joins", "durable", "approval", "inner", "history")
+        __slots__ = ("name", "doc", "request", "reply", "parts", "joins", "durable", "approval", "inner", "history", "honors_ids")
         NAME_FIELD_NUMBER: _ClassVar[int]
         DOC_FIELD_NUMBER: _ClassVar[int]
         REQUEST_FIELD_NUMBER: _ClassVar[int]
@@ -38,6 +38,7 @@ class DescribedAgent(_message.Message):
         APPROVAL_FIELD_NUMBER: _ClassVar[int]
         INNER_FIELD_NUMBER: _ClassVar[int]
         HISTORY_FIELD_NUMBER: _ClassVar[int]
+        HONORS_IDS_FIELD_NUMBER: _ClassVar[int]
         name: str
         doc: str
         request: str
@@ -48,7 +49,8 @@ class DescribedAgent(_message.Message):
         approval: str
         inner: bool
         history: bool
-        def __init__(self, name: _Optional[str] = ..., doc: _Optional[str] = ..., request: _Optional[str] = ..., reply: _Optional[str] = ..., parts: bool = ..., joins: bool = ..., durable: bool = ..., approval: _Optional[str] = ..., inner: bool = ..., history: bool = ...) -> None: ...
+        honors_ids: bool
+        def __init__(self, name: _Optional[str] = ..., doc: _Optional[str] = ..., request: _Optional[str] = ..., reply: _Optional[str] = ..., parts: bool = ..., joins: bool = ..., durable: bool = ..., approval: _Optional[str] = ..., inner: bool = ..., history: bool = ..., honors_ids: bool = ...) -> None: ...
     DOC_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     BEHAVIORS_FIELD_NUMBER: _ClassVar[int]

@@ -90,7 +90,7 @@ async def test_equal_answers_do_not_select_the_turn_of_another_question():
         for texts in (["Notes. Tea"], ["Notes. Teapot"], ["Notes. Jam"], ["Jam", "Fine.", "Oil"]):
             await answer(node, question(*texts))
         assert (await sent_for(node, question("Tea", "Fine.", "Which?")))[1] == "Notes. Tea"
-        assert (await sent_for(node, question("Oil", "Fine.", "Which?")))[1] == "Oil"
+        assert (await sent_for(node, question("Oil", "Fine.", "Which?")))[1::2][:2] == ["Notes. Jam", "Oil"]
 
 
 @pytest.mark.parametrize(
@@ -220,7 +220,9 @@ async def test_history_limit_keeps_the_tool_results_of_all_turns(limit):
             ask = question(*history, text)
             del ask.history.messages[:-limit]
             history += text, await answer(node, ask)
-        for sent in (await sent_for(node, ask), await sent_for(node, question(*history, "Without a limit"))):
+        regenerated = [ask] if limit > 1 else []  # One answer alone does not identify a turn if answers are equal.
+        for each in (*regenerated, question(*history, "Without a limit")):
+            sent = await sent_for(node, each)
             assert [text for text in sent if text in ("Hello", "ticket-1", "ticket-2", "Which?")] == [
                 *("Hello", "ticket-1", "ticket-2", "Which?")
             ]

@@ -1,0 +1,123 @@
+"""A retry with the same ``Idempotency-Key`` reaches an agent again only if that agent recognizes the request."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from agentbus import Agent, Message, Node, rpc
+from agentbus.agents import _agent_description
+from agentbus.conversations import Ask, Part
+from agentbus.entities import Entity
+from agentbus.errors import Busy, ModelUnavailable, Refused
+from agentbus.gateways import _idempotency
+
+from .desk import office
+
+pytestmark = pytest.mark.slow
+KEY = {"Idempotency-Key": "refund-7"}
+
+
+class Refunds(Agent):
+    reads_history = False
+
+    def __init__(self, *failures):
+        self.failures = list(failures)
+        self.payments = 0
+        self.paid = asyncio.Event()
+        self.go = asyncio.Event()
+
+    def pay(self):
+        self.payments += 1
+        self.paid.set()
+
+    async def word(self):
+        await self.go.wait()
+        if self.failures:
+            raise self.failures.pop()
+        return "Refunded."
+
+    @rpc(Ask, Part, durable=True)
+    async def chat(self, ask, ctx):
+        await ctx.step("pay", self.pay)
+        yield Part(text=await ctx.step("word", self.word))
+
+
+@pytest.mark.parametrize("route", ["chat", "responses stream", "http stream", "mcp"])
+async def test_retry_reopens_a_failed_turn_through_another_gateway(route):
+    agent = Refunds(ModelUnavailable("overloaded"))
+    agent.go.set()
+    async with office(agents=["refunds"]) as (site, first), Node(site.url, agents=[agent]):
+        second = await site.open_door(["refunds"])
+        texts = [(await door.post(route, "7", KEY, agent="refunds")).text for door in (first, second, first)]
+    assert ["Refunded." in text for text in texts] == [False, True, True]
+    assert (texts[1], agent.payments) == (texts[2], 1)
+
+
+async def test_refusal_is_replayed():
+    agent = Refunds(Refused("too late"))
+    agent.go.set()
+    async with office(agents=["refunds"]) as (site, door), Node(site.url, agents=[agent]):
+        assert [(await door.post("chat", "7", KEY, agent="refunds")).status_code for _ in range(2)] == [403, 403]
+
+
+@pytest.mark.parametrize("route", ["chat", "mcp", "a2a"])
+@pytest.mark.parametrize("end", ["stop", "abort"])
+async def test_retry_joins_the_turn_after_its_gateway_has_ended(route, end, monkeypatch):
+    monkeypatch.setattr(_idempotency, "LOST_S", 1)
+    agent = Refunds()
+    async with office(agents=["refunds"]) as (site, first), Node(site.url, agents=[agent]):
+        second = await site.open_door(["refunds"])
+        call = asyncio.create_task(first.post(route, "7", KEY, agent="refunds"))
+        await agent.paid.wait()
+        while route == "a2a" and not (await tasks_of(second)):
+            pass
+        await getattr(first.node, end)()
+        await asyncio.gather(call, return_exceptions=True)
+        agent.go.set()
+        assert "Refunded." in (await second.post(route, "7", KEY, agent="refunds")).text
+    assert agent.payments == 1
+
+
+async def tasks_of(door):
+    return (await door.http.get("/a2a/refunds/tasks", headers={"A2A-Version": "1.0"})).json().get("tasks")
+
+
+async def test_host_that_refuses_the_id_runs_the_request_once_without_it(monkeypatch):
+    """During an upgrade, a new host may describe the agent, and an old host may receive the request."""
+    read = _agent_description._read_behavior
+    monkeypatch.setattr(_agent_description, "_read_behavior", lambda *args: replace(read(*args), honors_ids=True))
+    async with office() as (site, door):
+        assert [(await door.post("http", "Busy", KEY)).status_code for _ in range(2)] == [424, 424]
+    assert len(site.clerk.asks) == 1
+
+
+class Deposit(Message, package="gateway_test"):
+    account: str = ""
+    cents: int = 0
+
+
+class Wallet(Entity):
+    state = Deposit
+
+    def __init__(self):
+        self.failures = [Busy("the bank is overloaded")]
+
+    @rpc(Deposit, Deposit, key="account")
+    async def deposit(self, deposit, ctx):
+        ctx.state.cents += deposit.cents
+        if self.failures:
+            raise self.failures.pop()
+        return ctx.state
+
+
+async def test_entity_applies_a_request_once_although_the_gateway_has_not_stored_the_response(monkeypatch):
+    async def lose(*_):
+        pass
+
+    monkeypatch.setattr(_idempotency, "LOST_S", 0)
+    monkeypatch.setattr(_idempotency._KeyedRequest, "_finish", lose)
+    body = {"account": "anna", "cents": 5}
+    async with office(agents=["wallet"]) as (site, door), Node(site.url, agents=[Wallet()]):
+        responses = [await door.http.post("/agents/wallet/deposit", json=body, headers=KEY) for _ in range(3)]
+    assert [each.json().get("cents") for each in responses] == [None, "5", "5"]
