@@ -76,6 +76,7 @@ nav:
       - guides/team.md
       - guides/approvals.md
       - guides/turns.md
+      - guides/idempotency.md
       - guides/gateways.md
       - guides/gateway-clients.md
       - guides/users.md
