@@ -30,6 +30,7 @@ from .._node_state import nodes
 from ._agent_runner import AgentRunner
 from ._agent_statistics import StatisticsSources
 from ._duplicate_agent_detection import left_behind
+from ._exclusive_runner import ExclusiveRunner
 from ._handover_runner import HandoverRunner
 from ._singleton_runner import SingletonRunner
 from ._start_order import StartOrder
@@ -147,7 +148,7 @@ class AgentRegistry:
         self._check_approvals(name, agent)
         cell = self._new_runner(agent, name, supervision)
         node.bus.shared(HistoryWriter).hosting(True)
-        if not is_singleton(agent) and (other := left_behind(nodes, node, name, agent)):
+        if not isinstance(cell, ExclusiveRunner) and (other := left_behind(nodes, node, name, agent)):
             node.log.warning(
                 f"an earlier version of agent {name!r} is still running in this program, and answers, too",
                 on=other,

@@ -1,0 +1,5 @@
+"""All rows."""
+
+from . import checkpoint_rows
+
+ROWS = (*checkpoint_rows.ROWS,)
