@@ -40,6 +40,9 @@ from ._model import (
     Why,
 )
 
+ROUNDING_S = 0.01
+"""The difference that converting a stored deadline to the monotonic clock can make."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ApprovalsConfig:
@@ -131,6 +134,8 @@ class PendingApprovals:
             return []
         if isinstance(event, Gone):
             call = self._pending.get(event.id)
+            if call is not None and call.of_turn and call.until_s <= now + ROUNDING_S:  # Its turn noticed that first.
+                return [self._decide(call, Outcome.EXPIRED, "nobody answered in time")]
             return [self._decide(call, Outcome.WITHDRAWN, event.why)] if call is not None else []
         due: dict[str, Call] = {}
         while (until_s := self.next_deadline()) is not None and until_s <= now:

@@ -22,6 +22,7 @@ from dataclasses import replace
 from itertools import count, islice
 from weakref import WeakValueDictionary
 
+from ..._concurrency._tasks import wait_for_event
 from ...agents._handler_context import Context
 from ...approvals import Question, TurnCall, Undecided
 from ...errors import AgentBusError, Busy, Conflict, Refused
@@ -78,6 +79,7 @@ class TurnApprovals:
         self._of_turn: dict[str, list[str]] = {}  # storage keys, by the key of their turn's end notice
         self._ended: OrderedDict[str, bool] = OrderedDict()  # whether a turn has failed, by the same key
         self._due: dict[str, str] = {}  # storage keys for `_follow_up`, each with the reason of a withdrawal, if any
+        self._failed: dict[str, str] = {}  # the same after a failure, so that an absent agent delays no other
         self._has_work = asyncio.Event()
 
     # -- the turn's side ---------------------------------------------------------------------------------------------
@@ -233,20 +235,27 @@ class TurnApprovals:
 
     async def follow_up(self) -> None:
         """Wake the turns of decided calls, and delete the calls of ended turns, until cancelled."""
-        while await self._has_work.wait():
-            batch = [(place, self._due.pop(place)) for place in list(islice(self._due, AT_ONCE))]
+        retry_at = 0.0
+        while True:
+            self._has_work.clear()
+            await self._follow_up_some(self._due)
+            if self._failed and self._ctx.now() >= retry_at and not await self._follow_up_some(self._failed):
+                retry_at = self._ctx.now() + RETRY_S
             if not self._due:
-                self._has_work.clear()
-            if batch and not any(await asyncio.gather(*(self._try_follow_up(*each) for each in batch))):
-                await asyncio.sleep(RETRY_S)
+                await wait_for_event(self._has_work, max(0.01, retry_at - self._ctx.now()) if self._failed else None)
 
-    async def _try_follow_up(self, place: str, withdrawn: str) -> bool:
-        try:
-            await self._follow_up(place, withdrawn)
-        except AgentBusError as error:
-            self._schedule(place, withdrawn)
-            return isinstance(error, Conflict)
-        return True
+    async def _follow_up_some(self, queue: dict[str, str]) -> bool:
+        """Return whether any call of the queue's next batch has succeeded."""
+
+        async def attempt(place: str, withdrawn: str) -> bool:
+            try:
+                await self._follow_up(place, withdrawn)
+            except AgentBusError:
+                self._failed[place] = withdrawn or self._failed.get(place, "")
+                return False
+            return True
+
+        return any(await asyncio.gather(*(attempt(key, queue.pop(key)) for key in list(islice(queue, AT_ONCE)))))
 
     async def _follow_up(self, place: str, withdrawn: str) -> None:
         bucket = await self._store.opened()
