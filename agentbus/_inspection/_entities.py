@@ -14,6 +14,7 @@ from google.protobuf.message import DecodeError
 from .._support._subjects import Subjects
 from ..entities._codec import EntityCopy, EntityPartition, EntityTypes
 from ..entities._model import PARTITIONS, TYPES_KEY, bucket_name, record_key
+from ..entities._releases._entries import KEPT, is_event, type_of
 from ..errors import Unauthorized
 from ..observability._counters import EntityStatistics
 from ..transports._interface import StoredMessage
@@ -133,5 +134,5 @@ def _settled(record: EntityPartition) -> int:
 
 def _filters(realm: str, types: Iterable[str]) -> tuple[str, ...]:
     """Return the subjects of the recorded events. Topics are ignored, because a consumer's filters must not overlap."""
-    names = {each.partition(":")[0].partition("#")[0] for each in types if not each.startswith("reminder:")}
+    names = {type_of(each) for each in types if is_event(each.removeprefix(KEPT))}
     return tuple(pattern for name in sorted(names) for pattern in Subjects(realm).durables(name))

@@ -44,7 +44,7 @@ DUE = Struct(">d")
 
 def encode_entry(entry: KeyEntry) -> bytes:
     """Serialize the state and the reminders of a key."""
-    wire = EntityEntry(state=entry.state)
+    wire = EntityEntry(state=entry.state, version=entry.version)
     for due_s, name, frame in entry.reminders:
         wire.reminders.add(due_s=due_s, name=name, frame=frame)
     return wire.SerializeToString()
@@ -53,7 +53,9 @@ def encode_entry(entry: KeyEntry) -> bytes:
 def decode_entry(value: bytes) -> KeyEntry:
     """Parse the result of `encode_entry`. Raises `DecodeError`."""
     wire = EntityEntry.FromString(value)
-    return KeyEntry(wire.state, tuple(Reminder(each.due_s, each.name, each.frame) for each in wire.reminders))
+    return KeyEntry(
+        wire.state, tuple(Reminder(each.due_s, each.name, each.frame) for each in wire.reminders), version=wire.version
+    )
 
 
 def encode_receipts(receipts: Iterable[Receipt]) -> bytes:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ast
 import inspect
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Collection, Coroutine, Mapping
 from dataclasses import replace
 from textwrap import dedent
 from typing import Any, ClassVar, TypeVar, cast
@@ -24,6 +24,7 @@ from ..runtime._durable._durable_consumer import OPERATOR
 from ._codec import DeleteEntityKey, EntityKeyDeleted, EntityTypes, RemoveEntityType
 from ._context import EntityContext, reminder_key, rolling_back
 from ._model import ABSENT
+from ._releases._options import check_options
 from ._runner import EntityRunner
 
 A = TypeVar("A")
@@ -87,11 +88,26 @@ class Entity(Agent):
             bucket. With identities, the realm sets the size.
         keep_receipts_s: How long a key recognizes a repeated request or event by its id, from a second to a year. The
             default is a day. See docs/guides/entity-receipts.md.
+        state_version: Raise it to convert the stored states with `upgrade_state`. Releases with a lower version cannot
+            run afterwards. See docs/guides/state-upgrades.md.
+        retired_fields: The fields that you have removed from the state, such as ``("card", "address.street")``. A path
+            leads through lists and maps by their names. A key loses these values when one of its handlers next
+            succeeds. Keep the names here until you raise `state_version`.
+        former_keys: Allows a change of ``@on(key=...)``, as in ``{Purchase: "email"}``. Each value is the earlier field
+            or function, or a tuple of them. All keys switch at one event, and no state moves. Functions are compared
+            on a made-up event, so a change goes unnoticed if they fail on that event or agree on it.
+        start_from: Where the entity starts in the log when it runs for the first time: ``"oldest"``, ``"new"``, or the
+            durable name of a stopped agent whose position it continues from. By default, it starts at the oldest event,
+            but refuses to start if it would repeat the work of an agent or entity that it replaces.
     """
 
     state: ClassVar[type[Message]]
     max_bytes: ClassVar[int] = ENTITY_BYTES
     keep_receipts_s: ClassVar[float] = 86400.0
+    state_version: ClassVar[int] = 1
+    retired_fields: ClassVar[Collection[str]] = ()
+    former_keys: ClassVar[Mapping[type[Message], Any]] = {}
+    start_from: ClassVar[str | None] = None
     __agentbus_runner__ = EntityRunner
     __agentbus_no_failover__ = "all copies of an entity share its keys"
 
@@ -111,6 +127,7 @@ class Entity(Agent):
             raise DefinitionError(
                 f"{cls.__qualname__}.keep_receipts_s is invalid. Use a number of seconds between 1 and a year."
             )
+        check_options(cls)
         if hasattr(cls, "state"):
             cls.state = cast("Any", _StateType(cls.state))
         if hasattr(cls, "__agentbus_checkpoints__"):
@@ -120,6 +137,18 @@ class Entity(Agent):
         if len(set(reminders)) < len(reminders):
             raise DefinitionError(f"{cls.__qualname__} has two @reminder methods for one type. Give each its own type.")
         cls.behaviors = replace(cls.behaviors, on=events, rpc=tuple(_adapted(cls, spec) for spec in cls.behaviors.rpc))
+
+    def upgrade_state(self, state: bytes, version: int) -> Message | bytes:
+        """Convert a key's serialized state from any older `state_version`, and return the new state or its bytes.
+
+        A key is converted when it is used, so keep this method in later releases. It may run several times for a key,
+        and does not run for an empty state. The result must have no fields that the state's class lacks.
+
+        Before a new version is recorded, up to 128 keys are converted on trial, and an error prevents the start. After
+        a later error, the key stays unchanged, its events and reminders wait, and its requests raise `SchemaMismatch`.
+        Only a backup undoes a conversion that returns wrong values.
+        """
+        raise NotImplementedError
 
     @rpc(DeleteEntityKey, EntityKeyDeleted, key="key")
     async def _delete_entity_key(self, _: DeleteEntityKey, ctx: EntityContext[Any]) -> EntityKeyDeleted:
@@ -132,7 +161,7 @@ class Entity(Agent):
     async def _remove_entity_type(self, request: RemoveEntityType, ctx: Context) -> EntityTypes:
         _require_operator(ctx)
         runner = cast("EntityRunner", ctx._host)  # pyright: ignore[reportPrivateUsage]
-        return await runner.service.remove_type(request.type)
+        return await runner.service.remove_type(request)
 
 
 @usage_example("@reminder(MessageType)")

@@ -16,7 +16,7 @@ from ._model import NO_KEY, Reminder
 from ._replays import ReplayPages
 from ._retries import AttemptRunner
 from ._store import EntityStore
-from ._workers import KeyedEventWorker
+from ._workers import KeyedEventWorker, RemovedMethod
 
 
 class EventHandling:
@@ -62,6 +62,9 @@ class EventHandling:
             workers[0].counters.received += 1
             workers[0].malformed(str(error))
             await self._letters.give_up(lane, event, workers[0], error)
+        elif isinstance(workers[0], RemovedMethod):
+            reason = "this release has no method for the event. Retry the letter when a release handles it again."
+            await self._letters.give_up(lane, event, workers[0], SchemaMismatch(reason))
         else:
             assert event.inbound is not None
             await self._attempts.run(lane, event, workers, event.inbound)

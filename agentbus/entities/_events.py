@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import cache
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 from google.protobuf.message import DecodeError
 
-from .._support._subjects import type_name
+from .._support._subjects import type_name, type_token
 from ..agents._agent_and_node_views import AgentView
 from ..errors import ContentFailed, PayloadTooLarge, SchemaMismatch, Unauthorized
 from ..messaging._durable._dead_letters import REST_TYPE, RETURNED
@@ -24,8 +24,9 @@ from ..messaging._sites._site_streams import ContentPending
 from ..runtime._durable._durable_consumer import OPERATOR, ReturnedJob
 from ..transports._interface import Headers, Job, Opened, StoredMessage
 from ..transports._stream_specs import MESSAGE_ID
-from ._model import NO_KEY
-from ._workers import KeyedEventWorker
+from ._model import MAX_KEY_BYTES, NO_KEY
+from ._targets import EventTarget, EventTargets
+from ._workers import KeyedEventWorker, RemovedMethod, reminder_consumer
 
 KEY_HEADER = "Agentbus-Entity-Key"
 OTHER_KEYS_HEADER = "Agentbus-Entity-Other-Keys"
@@ -90,24 +91,16 @@ class LogEvent:
 class EventDecoder:
     """Decodes the events of one entity class.
 
-    Attributes:
-        filters: The subjects to follow. They cover whole types, because filters must not overlap.
+    `EventTargets` describes the attributes.
     """
 
-    def __init__(self, host: AgentView, streams: DurableStreams, workers: Sequence[KeyedEventWorker]) -> None:
+    def __init__(self, host: AgentView, streams: DurableStreams, targets: EventTargets) -> None:
         self._bus = host.port.bus
+        self._name = host.name
         self._streams = streams
-        self._by_type: dict[str, list[KeyedEventWorker]] = {}
-        for worker in workers:
-            if not worker.is_reminder:
-                self._by_type.setdefault(full_name(worker.spec.type), []).append(worker)
-        self.has_events = bool(self._by_type)
-        self._by_consumer = {worker.consumer: worker for worker in workers}
-        subjects = self._bus.subjects
-        self.filters = [
-            *subjects.durables(RETURNED, "*"),
-            *(one for kind in self._by_type for one in subjects.durables(kind)),
-        ]
+        self._targets = targets
+        self.has_events = targets.has_events
+        self.filters = targets.filters
 
     async def decode(self, stored: StoredMessage) -> LogEvent:
         """Decode a message. Raises an `AgentBusError` if a part of it cannot be fetched now."""
@@ -116,10 +109,12 @@ class EventDecoder:
             headers = {**(headers or {}), MESSAGE_ID: stored.message_id}
         job = CommittedJob(stored.subject, stored.body, headers, stored.sequence, stored.time_s)
         event = LogEvent(stored, stored.sequence, stored.time_s, EVENT_BYTES + 2 * len(stored.body), job)
-        kind = type_name(stored.subject.split(".", 3)[2])
-        returned = self._by_consumer.get(stored.subject.rpartition(".")[2]) if kind == RETURNED else None
-        workers = [returned] if returned else self._workers_of(kind, stored.subject)
-        if not workers:
+        kind = _type_in(stored.subject)
+        returned = (
+            self._targets.owner_of_letter(stored.subject.rpartition(".")[2], stored) if kind == RETURNED else None
+        )
+        targets = [] if returned else self._targets.of_event(kind, stored.subject, stored)
+        if not targets and not returned:
             return event
         try:
             inbound = self._open(event, kind)
@@ -128,8 +123,12 @@ class EventDecoder:
                 event.page = replays().page_name(inbound.opened, stored.subject)
             if returned:
                 event.returned = True
-                kind = full_name(returned.spec.type)
                 event.job = await self._unwrap(event, inbound)
+                kind = (
+                    _type_in(event.job.subject)
+                    if isinstance(returned, RemovedMethod)
+                    else full_name(returned.spec.type)
+                )
                 inbound = self._open(event, kind)
             if inbound.frame.type == LARGE_TYPE and self._bus.arrivals is not None:
                 inbound = await self._bus.arrivals.stored(inbound, kind)
@@ -139,18 +138,33 @@ class EventDecoder:
             raise
         except (SchemaMismatch, ContentFailed, PayloadTooLarge, DecodeError) as error:
             event.error = event.error or error
-            event.targets = {NO_KEY: workers}
+            if not isinstance(returned, RemovedMethod) or KEY_HEADER in (event.job.headers or {}):
+                event.targets = {NO_KEY: [returned] if returned else [each.worker for each in targets]}
             return event
         event.inbound = inbound
-        if returned and not returned.is_reminder:  # The handlers with the same key were rolled back together.
-            workers = self._workers_of(kind, inbound.subject) or workers
-        _find_keys(event, inbound, workers)
         if returned:
-            _select_returned_key(event)
+            self._route_letter(event, inbound, returned)
+        else:
+            _find_keys(event, inbound, targets)
         return event
 
-    def _workers_of(self, kind: str, subject: str) -> list[KeyedEventWorker]:
-        return [worker for worker in self._by_type.get(kind, ()) if worker.accepts(subject)]
+    def _route_letter(self, event: LogEvent, inbound: Inbound, worker: KeyedEventWorker) -> None:
+        # The handlers with the same key were rolled back together, so they run again together.
+        targets = (
+            [] if worker.is_reminder else self._targets.of_event(inbound.frame.type, inbound.subject, event.stored)
+        )
+        if targets:
+            worker = targets[0].worker
+        if not isinstance(worker, RemovedMethod):
+            _find_keys(event, inbound, targets or [EventTarget(worker, worker.key_of)])
+            _select_returned_key(event)
+            return
+        # Retrying has dropped the letter, so it must be stored again. A letter without a key is an ordinary agent's.
+        key = (event.job.headers or {}).get(KEY_HEADER)
+        own = f"{self._name}--{type_token(inbound.frame.type)}", reminder_consumer(self._name, inbound.frame.type)
+        if key is not None and worker.consumer in own:
+            usable = key != _quoted(NO_KEY) and len(unquote(key).encode()) <= MAX_KEY_BYTES
+            event.targets = {unquote(key) if usable else NO_KEY: [worker]}
 
     def _open(self, event: LogEvent, kind: str) -> Inbound:
         try:
@@ -177,10 +191,15 @@ class EventDecoder:
         return ReturnedJob(event.job, letter, rest.body)
 
 
-def _find_keys(event: LogEvent, inbound: Inbound, workers: Sequence[KeyedEventWorker]) -> None:
-    for worker in workers:
+def _type_in(subject: str) -> str:
+    tokens = subject.split(".", 3)
+    return type_name(tokens[2]) if len(tokens) > 2 else ""
+
+
+def _find_keys(event: LogEvent, inbound: Inbound, targets: Sequence[EventTarget]) -> None:
+    for worker, key_of in targets:
         try:
-            key = worker.key_of(inbound)
+            key = key_of(inbound)
         except (SchemaMismatch, Unauthorized) as error:
             key = NO_KEY
             event.key_error = error

@@ -31,7 +31,8 @@ class PacedFollower:
     def __init__(self, transport: Transport, stream: str, filters: Sequence[str]) -> None:
         self._transport = transport
         self._stream = stream
-        self._filters = filters
+        self._filters = filters  # Their owner may change them.
+        self._followed = tuple(filters)
         self._time = asyncio.get_running_loop().time
         self._buffer: deque[StoredMessage] = deque()
         self._following: Consumption | None = None
@@ -46,6 +47,9 @@ class PacedFollower:
 
     async def read(self, after: int, limit: int) -> list[StoredMessage]:
         """Return the next messages after a sequence number, or none after a wait. Raises as `Transport.follow` does."""
+        if self._followed != tuple(self._filters):
+            self._followed = tuple(self._filters)
+            self.close()
         if after < self._start or after > self._end + SKIP_MESSAGES or self._stalled(after):
             self.close()
         while self._buffer and self._buffer[0].sequence <= after:
@@ -56,7 +60,7 @@ class PacedFollower:
             self._generation += 1
             receive = partial(self._receive, self._generation)
             self._following = await self._transport.follow(
-                self._stream, self._filters, receive, after=self._end, timeout_s=FOLLOW_S
+                self._stream, self._followed, receive, after=self._end, timeout_s=FOLLOW_S
             )
         if self._buffer:
             self._stall_s = STALL_S
@@ -64,7 +68,7 @@ class PacedFollower:
         else:
             await wait_for_event(self.wake, STALL_S)
         self.wake.clear()
-        return list(islice(self._buffer, limit))
+        return list(islice(self._buffer, limit)) if self._followed == tuple(self._filters) else []
 
     def _stalled(self, after: int) -> bool:
         if max(after, self._end) >= self.expected or self._buffer:

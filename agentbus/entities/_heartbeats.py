@@ -13,10 +13,11 @@ from .._support._storage_defaults import FORGOTTEN_S
 from ..errors import StorageFull
 from ..messaging._bus import Bus
 from ..storage import Put
-from ._codec import EntityCopy, EntityTypes
+from ._codec import EntityCopy
 from ._follower import PacedFollower
 from ._model import TYPES_KEY
 from ._placement import HEARTBEAT_S, CopyView, RunningCopy
+from ._releases._entries import ALL_KEPT
 from ._store import EntityStore
 from ._types import RecordedTypes
 
@@ -36,6 +37,7 @@ class CopyHeartbeats:
         self._reader = PacedFollower(store.transport, store.bucket.name, filters)
         self._own = EntityCopy(node=bus.name, epoch=bus.epoch, keeps_receipts=True)
         self._urgent = asyncio.Event()
+        self._stopped = False
         self._after = 0
 
     def announce(self, eligible: bool, partitions: Iterable[int]) -> None:
@@ -46,6 +48,7 @@ class CopyHeartbeats:
             eligible=eligible,
             partitions=sorted(partitions),
             keeps_receipts=True,
+            types=[ALL_KEPT] if self._stopped else self._types.handled,
         )
         if own != self._own:
             self._own = own
@@ -63,7 +66,13 @@ class CopyHeartbeats:
             raise self._store.note_full() from None
         if self._reader.expected <= read:  # The bucket was restored or recreated.
             self._after = 0
-            self._types.registered = False
+            self._types.bucket_replaced()
+
+    async def send_last(self) -> None:
+        """Report that this copy has stopped handling its types, so that they can be removed at once."""
+        self._stopped = True
+        self.announce(False, ())
+        await self.send()
 
     async def keep_sending(self) -> None:
         """Write a heartbeat each second."""
@@ -79,15 +88,19 @@ class CopyHeartbeats:
                 for message in await self._store.persist(lambda: self._reader.read(self._after, 64)):
                     self._after = message.sequence
                     with suppress(DecodeError):
-                        self._receive(message.subject, message.body)
+                        self._receive(message.subject, message.body, message.sequence)
                 self._changed()
 
-    def _receive(self, subject: str, body: bytes) -> None:
+    def _receive(self, subject: str, body: bytes, revision: int) -> None:
         if subject.endswith(TYPES_KEY):
-            self._types.recorded = EntityTypes.FromString(body).types
+            self._types.receive(body, revision)
         elif body:
             copy = EntityCopy.FromString(body)
             now = self._bus.loop.time()
             if not copy.keeps_receipts:
                 self._view.note_older_copy(now)
-            self._view.heartbeat(RunningCopy(copy.node, copy.epoch, copy.eligible, frozenset(copy.partitions), now))
+            self._view.heartbeat(
+                RunningCopy(
+                    copy.node, copy.epoch, copy.eligible, frozenset(copy.partitions), now, types=tuple(copy.types)
+                )
+            )

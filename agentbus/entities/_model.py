@@ -44,6 +44,8 @@ class KeyEntry(NamedTuple):
 
     state: bytes = b""
     reminders: tuple[Reminder, ...] = ()
+    version: int = 0
+    """See `EntityEntry.version`. An empty state has none."""
 
     @property
     def due_s(self) -> float:

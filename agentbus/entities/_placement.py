@@ -33,6 +33,7 @@ class RunningCopy:
     received_s: float
     missed: int = 0
     failed_probes: int = 0
+    types: tuple[str, ...] = ()
 
 
 class CopyView:

@@ -113,6 +113,11 @@ class RequestRouter:
         for request in waiting:
             self._route(request)
 
+    @property
+    def has_local_request(self) -> bool:
+        """Whether a request from this copy's own node is waiting for a holder."""
+        return any(each.inbound.frame.epoch == self._bus.epoch for each in self._waiting)
+
     def take_back(self, partition: Partition) -> None:
         """Withdraw the requests that have not started from a partition that is no longer active."""
         queued = [request for lane in partition.lanes.values() for request in lane.requests]

@@ -77,7 +77,7 @@ class EntityRunner(AgentRunner):
         keyed = [spec for spec in (*self.behaviors.on, *self.behaviors.rpc) if spec.key]
         if all(spec.type is DeleteEntityKey for spec in keyed):
             raise DefinitionError(f'the entity {kind.__qualname__} has no keys. Add key="FIELD" to its @on or @rpc.')
-        self._service = EntityService(self, self._node.streams, kind.state, self._willing, kind.keep_receipts_s)
+        self._service = EntityService(self, self._node.streams, self._willing, kind.keep_receipts_s)
         try:
             await self._service.start(kind.max_bytes, self._service_failed)
         except Unauthorized as error:
@@ -95,6 +95,9 @@ class EntityRunner(AgentRunner):
             if spec.key not in (None, reminder_key) and spec.type not in live:
                 self._warn_of_live_events(spec)
         await super()._subscribe()
+
+    async def node_started(self) -> None:
+        await self.service.activate()
 
     def _warn_of_live_events(self, spec: OnSpec) -> None:
         """Log once if a publisher has forgotten ``durable=True``."""

@@ -184,6 +184,12 @@ class EntityStore:
         subjects = [f"{self._marker_prefix}{number}" for number in partitions]
         return (await read_current(self.transport, self._marker_stream, subjects)).messages
 
+    async def entities_in_log(self) -> list[str]:
+        """Return the names of the entities that have markers."""
+        pattern = self._marker_prefix.rsplit(".", 2)[0] + ".*.*"
+        subjects = await self.transport.subjects(self._marker_stream, pattern)
+        return sorted({each.split(".")[-2].removeprefix(bucket_name("")) for each in subjects})
+
     async def send(self, events: Sequence[OutgoingEvent], markers: Mapping[int, tuple[bytes, int]]) -> list[int]:
         """Store events and markers atomically, and return the sequence numbers of the markers.
 

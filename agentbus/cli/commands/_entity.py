@@ -3,6 +3,7 @@
 See docs/guides/operating-entities.md. 'show' prints the last committed state as JSON, and needs no --import.
 
 'rm' and 'rm-type' send requests to a running copy. A later event creates a deleted key again.
+'rm-type' refuses while a copy handles the type. If events of the type are waiting, it needs --keep or --discard.
 
 With identities, use an operator's identity. With sites, connect to the entity's home site. Put '--' before a key that
 starts with a dash.
@@ -20,11 +21,12 @@ from google.protobuf.message import Message
 
 from agentbus._inspection._broker_observer import TIMEOUT_S
 from agentbus._inspection._cluster_state import list_streams
-from agentbus._inspection._entities import Entities
+from agentbus._inspection._entities import STALE_S, Entities
 from agentbus._support._subjects import check_name
 from agentbus._text._terminal_escaping import listed_name
 from agentbus.entities._codec import (
     DeleteEntityKey,
+    EntityCopy,
     EntityKeyDeleted,
     EntityPartition,
     EntityTypes,
@@ -43,9 +45,12 @@ from agentbus.entities._model import (
     partition_of,
     record_key,
 )
+from agentbus.entities._releases._removal import TypeRemoval
 from agentbus.errors import AgentNotFound, DeadlineExceeded, NoResponders, Refused, SchemaMismatch, Unauthorized
 from agentbus.runtime._node import Node
 from agentbus.storage import Bucket
+from agentbus.storage._declarations import decode_history
+from agentbus.transports._current_reads import read_current
 from agentbus.transports._domains import DomainTransport
 
 from .._broker_connection import a_node, linked
@@ -92,6 +97,10 @@ def _add_deletion(parser: ArgumentParser) -> None:
 def _add_type(parser: ArgumentParser) -> None:
     _add_entity(parser)
     parser.add_argument("type", metavar="TYPE", help="a recorded type, as shown by 'ls'")
+    events = parser.add_mutually_exclusive_group()
+    text = "turn the type's waiting and later events into dead letters, until a release handles them again"
+    events.add_argument("--keep", action="store_true", help=text)
+    events.add_argument("--discard", action="store_true", help="skip the type's events, even those that are waiting")
 
 
 @asynccontextmanager
@@ -185,6 +194,10 @@ async def _show(arguments: Namespace) -> None:
         known.add_set(types.files, f"the description of {types.state}")
     reminders = [_reminder(known, each) for each in entry.reminders]
     shown = {"key": key, **_decoded(known, "state", types.state, entry.state), "reminders": reminders}
+    version = entry.version or types.first_version
+    if entry.state and any(version < last.version for last in decode_history(types.history)[-1:]):
+        shown.pop("state", None)  # The recorded type describes only converted states.
+        shown |= {"fields": fields_of(entry.state), "state_version": version}
     if unfinished is not None:
         shown["unfinished"] = unfinished
     if arguments.json:
@@ -234,12 +247,43 @@ async def _delete(arguments: Namespace) -> None:
         line(f"Deleted {listed_name(key)}.")
 
 
+async def _check_for_older_copies(arguments: Namespace, request: RemoveEntityType) -> None:
+    """Make the checks that a copy with an older version of agentbus would omit, if such a copy may get the request."""
+    async with _opened(arguments) as (node, bucket):
+        keys = [TYPES_KEY, *map(record_key, range(PARTITIONS)), *await bucket.keys("copy.*")]
+        name = f"{node.subjects.realm}_{bucket_name(arguments.entity)}"
+        state, (recorded, *found) = await read_current(
+            node.transport, f"KV_{name}", [f"$KV.{name}.{key}" for key in keys]
+        )
+        types = EntityTypes.FromString(recorded.body if recorded else b"")
+        removal = TypeRemoval(arguments.entity, node.subjects, request)
+        removal.entries(types)
+        heartbeats = (
+            each for each in found[PARTITIONS:] if each and each.body and state.time_s - each.time_s < STALE_S
+        )
+        copies = [EntityCopy.FromString(each.body) for each in heartbeats]
+        if not (older := sorted(each.node for each in copies if not each.types)):
+            return
+        removal.check_copies(types, copies)
+        if request.keep_type:
+            raise Refused(
+                f"the copies on {', '.join(older)} run a version of agentbus that cannot keep events. Run their code "
+                f"with this version of agentbus, and try again {STALE_S:g} s after they have stopped."
+            )
+        partitions = [EntityPartition.FromString(each.body) for each in found[:PARTITIONS] if each]
+        await removal.check_events(node.transport, node.streams.log, types, partitions, ())
+
+
 async def _remove_type(arguments: Namespace) -> None:
-    left = await _request(arguments, RemoveEntityType(type=arguments.type), EntityTypes, TIMEOUT_S)
+    request = RemoveEntityType(type=arguments.type, discard=arguments.discard)
+    if arguments.keep:
+        request = RemoveEntityType(keep_type=arguments.type)
+    await _check_for_older_copies(arguments, request)
+    left = await _request(arguments, request, EntityTypes, TIMEOUT_S)
     if arguments.json:
         record({"entity": arguments.entity, "removed": arguments.type, "types": list(left.types)})
     else:
-        line(f"Removed {arguments.type}.")
+        line(f"Removed {arguments.type}.{' Its events become dead letters.' * arguments.keep}")
 
 
 SUBCOMMANDS = {

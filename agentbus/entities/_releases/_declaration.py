@@ -1,0 +1,188 @@
+"""Compares an entity class with the record in its bucket, and adds the class to that record. Does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+
+from google.protobuf.message import Message
+
+from ..._support._subjects import ALL
+from ...declared._type_description_replies import described
+from ...messaging._encoding._serialization import full_name
+from ...storage._declarations import (
+    Declaration,
+    History,
+    Reader,
+    Refusal,
+    compare,
+    decode_history,
+    encode_history,
+    with_started,
+)
+from ...wire.v1.entities_pb2 import EntityField, EntityMethod, EntityTypes
+from .._model import missing_types
+from ._cutovers import predecessors
+from ._entries import ALL_KEPT, KEPT, KEYS, REMINDER, STATE, is_fence, type_of
+from ._fields import described_fields, differences, digest_of, fields_of, merged
+from ._keys import KeyFunction, key_name, keys_differ
+
+LISTED_FIELDS = 5
+
+
+@dataclass(frozen=True, kw_only=True)
+class EntityRelease:
+    """What one release declares. `Entity` describes the options.
+
+    Attributes:
+        upgrade: The method `upgrade_state`, if the class has one.
+        former_fields, former_functions: The two kinds of `former_keys`, as pairs of a type's name and a field's name,
+            and by a type's name and the function's `key_digest`.
+    """
+
+    state: type[Message]
+    reminders: Sequence[type[Message]]
+    methods: Sequence[EntityMethod]
+    version: int
+    upgrade: Callable[[bytes, int], object] | None
+    retired_fields: tuple[str, ...]
+    former_fields: frozenset[tuple[str, str]]
+    former_functions: Mapping[tuple[str, bytes], KeyFunction]
+    start_from: str
+
+    @cached_property
+    def entries(self) -> list[str]:
+        """The entries of the events and reminders."""
+        return sorted(
+            {*(each.entry for each in self.methods), *(REMINDER + full_name(each) for each in self.reminders)}
+        )
+
+    @cached_property
+    def _fields(self) -> list[EntityField]:
+        return fields_of(self.state.DESCRIPTOR)
+
+    @cached_property
+    def _declaration(self) -> Declaration:
+        return _declaration(self.version, self.entries, self._fields)
+
+    def first_version(self, record: EntityTypes) -> int:
+        """Return the version of the states that are stored without one."""
+        # A class without a converter may have used `state_version` for its own purposes before it had a history.
+        return record.first_version or (1 if record.state and self.upgrade else self.version)
+
+    def _history(self, record: EntityTypes) -> History:
+        if record.history or not record.state:
+            return decode_history(record.history)
+        return (_declaration(self.first_version(record), record.types, described_fields(record.files, record.state)),)
+
+    def converts(self, record: EntityTypes) -> bool:
+        """Return whether this release raises the recorded version."""
+        return any(last.version < self.version for last in self._history(record)[-1:])
+
+    def changes(self, record: EntityTypes) -> bool:
+        """Return whether recording this release would affect other releases."""
+        if not record.state:
+            return False
+        retires = any(each.path in self.retired_fields and not each.retired for each in record.fields)
+        adds = any(each not in record.types for each in self.handled(record) if each != ALL_KEPT)
+        return retires or adds or self._declaration not in self._history(record)
+
+    def handled(self, record: EntityTypes) -> list[str]:
+        """Return the entries of a copy that has passed the comparison with a record, including the fences."""
+        fences = {each for each in record.types if each.startswith((STATE, KEYS))}
+        if self.version > self.first_version(record):
+            fences.add(f"{STATE}{self.version}")
+        if any(self._changed_keys(record.methods)):
+            fences.add(f"{KEYS}{sum(each.startswith(KEYS) for each in fences) + 2}")
+        return sorted({*self.entries, *fences, ALL_KEPT})
+
+    # -- comparing -------------------------------------------------------------------------------------------------
+
+    def refusal(self, record: EntityTypes, settled: int) -> Refusal | None:
+        """Return why this release must not use the stored state, or None. `settled` is a `settled_position`."""
+        if refusal := compare(self._history(record), self._declaration, upgrades=bool(self.upgrade)).refusal:
+            return refusal
+        if self.version > (first := self.first_version(record)) and not self.upgrade:
+            return Refusal(f"unused keys may still have a state of version {first}", "Keep the method upgrade_state.")
+        if found := [refusal for field, refusal in self._differences(record) if not field.inherited]:
+            return Refusal(
+                ", and ".join(each.cause for each in found[:LISTED_FIELDS]),
+                f"{found[0].remedy} To convert the stored states instead, write `state_version = {self.version + 1}` "
+                "and upgrade_state(self, state, version).",
+            )
+        return next(self._key_refusals(record, settled), None)
+
+    def warnings(self, record: EntityTypes) -> list[Refusal]:
+        """Return the differences from fields that were stored without a history, which may be a rollback."""
+        return [refusal for field, refusal in self._differences(record) if field.inherited]
+
+    def stored_fields(self, record: EntityTypes) -> list[EntityField]:
+        """Return the fields that a state of this release's version may contain."""
+        if self.converts(record):
+            return []
+        known = {tuple(each.numbers) for each in record.fields}
+        inherited = [each for each in described_fields(record.files, record.state) if tuple(each.numbers) not in known]
+        for field in inherited:
+            field.inherited = True
+        return [*record.fields, *inherited]
+
+    def _differences(self, record: EntityTypes) -> Iterable[tuple[EntityField, Refusal]]:
+        if self._declaration in self._history(record):  # a restart or a rollback
+            return ()
+        return differences(self.stored_fields(record), self.state.DESCRIPTOR, self.retired_fields)
+
+    def _changed_keys(self, earlier: Sequence[EntityMethod]) -> Iterator[tuple[EntityMethod, EntityMethod]]:
+        """Yield the earlier methods whose events have another key in this release, each with its successor."""
+        for reader in dict.fromkeys(_reader(each.entry) for each in self.methods):
+            current = [each for each in self.methods if _reader(each.entry).overlaps(reader)]
+            rivals = [each for each in earlier if _reader(each.entry).overlaps(reader)]
+            for index, old in predecessors(rivals, current).items():
+                if keys_differ(old, current[index]):
+                    yield old, current[index]
+
+    def _key_refusals(self, record: EntityTypes, settled: int) -> Iterator[Refusal]:
+        changes = list(self._changed_keys(record.methods))
+        for methods in record.active_methods, *(each.methods for each in record.cutovers if each.sequence > settled):
+            # Events from before a cutover may still wait. A field can be read without the class, but not a function.
+            changes += [pair for pair in self._changed_keys(methods) if not pair[0].key_path]
+        for old, new in changes:
+            kind = type_of(old.entry)
+            if (kind, key_name(old)) not in self.former_fields and (kind, old.key_digest) not in self.former_functions:
+                former = repr(key_name(old)) if old.key_path else "THE_EARLIER_FUNCTION"
+                yield Refusal(
+                    f"the method {new.name} has another key= for {kind} than the recorded release",
+                    f"Restore key={former}, or write `former_keys = {{{kind.rpartition('.')[2]}: {former}}}` in the "
+                    "class. Later events then use the new key, and the existing states stay under their old keys.",
+                )
+
+    # -- recording -------------------------------------------------------------------------------------------------
+
+    def add_to(self, record: EntityTypes) -> None:
+        """Record that this release has started. It must handle all recorded types, and have no `refusal`."""
+        history = self._history(record)
+        rollback = self._declaration in history
+        fields = merged(self.stored_fields(record), self._fields, self.retired_fields, rollback=rollback)
+        kept = [each for each in record.methods if each.kept and missing_types([each.entry], self.entries)]
+        changed = EntityTypes(
+            types=sorted({*self.handled(record), *(KEPT + each.entry for each in kept)} - {ALL_KEPT}),
+            state=full_name(self.state),
+            files=described((), [self.state, *self.reminders]).files.SerializeToString(),
+            history=encode_history(with_started(history, self._declaration)),
+            first_version=self.first_version(record),
+            fields=fields,
+            methods=[*self.methods, *kept],
+        )
+        for name in "types", "fields", "methods":
+            record.ClearField(name)
+        record.MergeFrom(changed)
+
+
+def _reader(entry: str) -> Reader:
+    _, has_topic, topic = entry.partition(":")
+    return Reader(entry) if entry.startswith(REMINDER) else Reader(type_of(entry), topic if has_topic else ALL)
+
+
+def _declaration(version: int, entries: Iterable[str], fields: Sequence[EntityField]) -> Declaration:
+    readers = tuple(_reader(each) for each in sorted(entries) if not is_fence(each))
+    return Declaration(kind="entity", version=version, readers=readers, fields=digest_of(fields))

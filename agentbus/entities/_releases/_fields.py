@@ -1,0 +1,171 @@
+"""Compares the fields that stored states may contain with the state's class. Does no I/O.
+
+A key that is never used keeps its bytes, so the record accumulates the fields of all releases of one `state_version`.
+Fields are matched by their numbers, as protobuf does. The names of message types therefore do not matter.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Collection, Iterator, Sequence
+from hashlib import blake2b
+from itertools import islice
+from typing import Any
+
+from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorSet
+from google.protobuf.descriptor_pool import DescriptorPool
+from google.protobuf.message import DecodeError
+
+from ...declared._descriptor_compatibility import is_repeated, map_fields
+from ...declared._message_base_class import declared
+from ...storage._declarations import Refusal
+from ...wire.v1.entities_pb2 import EntityField
+
+MAX_FIELDS = 2000
+"""Only this many fields are recorded, beginning with the least nested ones."""
+_WIDER = {
+    "bool": ("int32", "uint32", "int64", "uint64", "enum"),
+    "enum": ("int32", "int64"),
+    "int32": ("int64", "enum"),
+    "int64": ("enum",),
+    "uint32": ("int64", "uint64"),
+    "sint32": ("sint64",),
+    "string": ("bytes",),
+}
+"""The other types as which protobuf reads the values of a type."""
+_REPEATED = "repeated "
+
+
+def fields_of(message: Any) -> list[EntityField]:
+    """Return the fields of a message's descriptor, each after the field that contains it."""
+    return list(islice(_walk(message), MAX_FIELDS))
+
+
+def _walk(root: Any) -> Iterator[EntityField]:
+    waiting: deque[tuple[EntityField, tuple[Any, ...]]] = deque([(EntityField(), (root,))])
+    while waiting:
+        parent, messages = waiting.popleft()
+        for field in sorted(messages[-1].fields, key=lambda each: each.number):
+            # The key and the value of a map have no names of their own in `retired_fields`.
+            path = parent.path if parent.type == "map" else f"{parent.path}.{field.name}".lstrip(".")
+            found = EntityField(numbers=[*parent.numbers, field.number], path=path, type=_type_name(field))
+            if field.containing_oneof is not None:
+                found.oneof = field.containing_oneof.name
+            if field.enum_type is not None:
+                found.members.update({each.name: each.number for each in field.enum_type.values})
+            yield found
+            if field.message_type is not None and field.message_type not in messages:
+                waiting.append((found, (*messages, field.message_type)))
+
+
+def _type_name(field: Any) -> str:
+    if map_fields(field):
+        return "map"
+    name = FieldDescriptorProto.Type.Name(field.type).removeprefix("TYPE_").lower()
+    return _REPEATED + name if is_repeated(field) else name
+
+
+def described_fields(files: bytes, state: str) -> list[EntityField]:
+    """Return the fields of a type in a serialized `FileDescriptorSet`, or none if the set does not describe it."""
+    pool: Any = DescriptorPool()
+    try:
+        for file in FileDescriptorSet.FromString(files).file:
+            pool.Add(file)
+        return fields_of(pool.FindMessageTypeByName(state))
+    except (DecodeError, KeyError, TypeError):
+        return []
+
+
+def digest_of(fields: Sequence[EntityField]) -> bytes:
+    """Return a digest that does not depend on the implementation of protobuf."""
+    facts = [(list(each.numbers), each.path, each.type, each.oneof, sorted(each.members.items())) for each in fields]
+    return blake2b(repr(facts).encode(), digest_size=16).digest()
+
+
+def container_of(root: Any, stored: EntityField) -> Any:
+    """Return the descriptor of the message that would contain a stored field, or None if that message is gone."""
+    for number in stored.numbers[:-1]:
+        root = getattr(root.fields_by_number.get(number), "message_type", None)
+        if root is None:
+            break
+    return root
+
+
+def differences(
+    stored: Sequence[EntityField], root: Any, retired: Collection[str]
+) -> Iterator[tuple[EntityField, Refusal]]:
+    """Yield each stored field whose values the message `root` would lose or misread."""
+    for old in stored:
+        if (message := container_of(root, old)) is None:  # The enclosing field accounts for this one.
+            continue
+        new = message.fields_by_number.get(old.numbers[-1])
+        namesake = message.fields_by_name.get(old.path.rpartition(".")[2])
+        if namesake is not None and namesake is not new and not message.GetOptions().map_entry:
+            cause = f"the field {old.path!r} has the number {namesake.number} instead of {old.numbers[-1]}"
+            yield old, Refusal(cause, "Restore its number.")
+        elif new is not None:
+            if refusal := _misread(old, new, root) or _shared_oneof(old, new, stored):
+                yield old, refusal
+        elif old.path not in retired:
+            yield old, _removed(old, retired)
+
+
+def _removed(old: EntityField, retired: Collection[str]) -> Refusal:
+    return Refusal(
+        f"the state lacks the stored field {old.path!r}",
+        f"If you have renamed it, keep its number with `field(number={old.numbers[-1]})` or in the .proto file. To "
+        f"delete its values, write `retired_fields = {(*retired, old.path)!r}` in the class.",
+    )
+
+
+def _misread(old: EntityField, new: Any, root: Any) -> Refusal | None:
+    if old.retired:
+        cause = f"the field {new.name!r} would receive the remaining values of the retired field {old.path!r}"
+        return Refusal(cause, "Give the new field another name and number.")
+    if not _is_readable(old.type, _type_name(new), converts=root.full_name in declared()):
+        return Refusal(f"the field {old.path!r} has changed from {old.type} to {_type_name(new)}", "Restore its type.")
+    for member in new.enum_type.values if new.enum_type else ():
+        if (before := old.members.get(member.name, member.number)) != member.number:
+            cause = f"{member.name} in the field {old.path!r} has the value {member.number} instead of {before}"
+            return Refusal(cause, "Restore the values of the enum, and give new members unused values.")
+    return None
+
+
+def _is_readable(old: str, new: str, *, converts: bool) -> bool:
+    if converts and (old, new) == ("int64", "double"):  # A declared class converts single numbers while it parses.
+        return True
+    if old.startswith(_REPEATED) and not new.startswith(_REPEATED):
+        return False
+    element = old.removeprefix(_REPEATED)
+    return new.removeprefix(_REPEATED) in (element, *_WIDER.get(element, ()))
+
+
+def _shared_oneof(old: EntityField, new: Any, stored: Sequence[EntityField]) -> Refusal | None:
+    if new.containing_oneof is None:
+        return None
+    rivals = [[*old.numbers[:-1], each.number] for each in new.containing_oneof.fields if each is not new]
+    for other in stored if rivals else ():
+        if list(other.numbers) in rivals and not (old.oneof and old.oneof == other.oneof):
+            cause = f"a oneof would keep only one of the stored fields {old.path!r} and {other.path!r}"
+            return Refusal(cause, "Move them out of the oneof.")
+    return None
+
+
+def merged(
+    stored: Sequence[EntityField], current: Sequence[EntityField], retired: Collection[str], *, rollback: bool
+) -> list[EntityField]:
+    """Return the fields to record. A rollback keeps the wider types, because their values are still stored."""
+    result = {tuple(each.numbers): EntityField.FromString(each.SerializeToString()) for each in stored}
+    for field in result.values():
+        field.retired = field.retired or field.path in retired
+    for new in current:
+        field = result.setdefault(tuple(new.numbers), EntityField())
+        if not rollback or field.inherited or not field.type:
+            field.numbers[:] = new.numbers
+            field.type = new.type
+            field.oneof = new.oneof
+        field.members.update(new.members)
+        field.path = new.path
+        field.retired = False
+        field.inherited = False
+    return list(result.values())[:MAX_FIELDS]

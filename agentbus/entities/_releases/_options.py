@@ -1,0 +1,77 @@
+"""Reads and checks the options with which an entity class describes its changes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from inspect import iscoroutinefunction
+from typing import Any, cast
+
+from google.protobuf.message import Message
+
+from ...agents._agent_and_node_views import AgentView
+from ...errors import DefinitionError
+from ...messaging._encoding._serialization import full_name, is_message_type
+from .._workers import KeyedEventWorker
+from ._declaration import EntityRelease
+from ._fields import fields_of
+from ._keys import KeyFunction, describe_key
+
+MAX_VERSION = 2**32 - 1
+
+
+def _has_converter(cls: Any) -> bool:
+    """Return whether the class overrides the `upgrade_state` of `Entity`."""
+    return sum("upgrade_state" in vars(each) for each in cls.__mro__) > 1
+
+
+def _has_version(cls: Any) -> bool:
+    return type(cls.state_version) is int and 0 < cls.state_version <= MAX_VERSION
+
+
+def check_options(cls: Any) -> None:
+    """Raise `DefinitionError` for an invalid option."""
+    for problem in _problems(cls):
+        raise DefinitionError(f"{cls.__qualname__}.{problem}")
+
+
+def _problems(cls: Any) -> Iterator[str]:
+    if _has_converter(cls) and not _has_version(cls):
+        yield "state_version is invalid. Use a whole number from 1 upwards."
+    if cls.state_version != 1 and iscoroutinefunction(cls.upgrade_state):
+        yield "upgrade_state cannot wait for anything. Write `def` instead of `async def`."
+    retired: Any = cls.retired_fields
+    if type(retired) not in (tuple, list, set, frozenset) or not all(isinstance(each, str) for each in retired):
+        yield 'retired_fields must list the names of fields. Write `retired_fields = ("card",)`.'
+    for field in fields_of(cls.state.DESCRIPTOR) if retired and hasattr(cls, "state") else ():
+        if field.path in retired:
+            yield f"retired_fields lists {field.path!r}, which the state still has. Remove that field from the state."
+    if not isinstance(cls.former_keys, Mapping) or not all(
+        is_message_type(kind) and (isinstance(key, str) or callable(key)) for kind, key in _former_keys(cls)
+    ):
+        yield 'former_keys must map event classes to keys. Write `former_keys = {Purchase: "email"}`.'
+
+
+def _former_keys(cls: Any) -> Iterator[tuple[type[Message], str | KeyFunction]]:
+    for kind, keys in cls.former_keys.items():
+        for key in cast("Sequence[Any]", keys) if isinstance(keys, tuple | list) else [keys]:
+            yield kind, key
+
+
+def release_of(host: AgentView, workers: Sequence[KeyedEventWorker]) -> EntityRelease:
+    """Return the declaration of a hosted `Entity`."""
+    agent: Any = host.agent
+    cls = agent.__class__
+    former = list(_former_keys(cls))
+    return EntityRelease(
+        state=cls.state,
+        reminders=[each.spec.type for each in workers if each.is_reminder],
+        methods=[each.method for each in workers if not each.is_reminder],
+        version=cls.state_version if _has_version(cls) else 1,
+        upgrade=agent.upgrade_state if _has_converter(cls) else None,
+        retired_fields=tuple(sorted(cls.retired_fields)),
+        former_fields=frozenset((full_name(kind), key) for kind, key in former if isinstance(key, str) and key),
+        former_functions={
+            (full_name(kind), describe_key(kind, key).key_digest): key for kind, key in former if callable(key)
+        },
+        start_from=cls.start_from if isinstance(cls.start_from, str) else "",
+    )
