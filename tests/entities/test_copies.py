@@ -193,6 +193,8 @@ async def test_a_rollback_needs_the_type_removed_and_keeps_unknown_fields(sim, c
             else:
                 ctx.state = Lines(lines=[text])
 
+    await sim.node("first", agents=[Journal()])
+    await sim.stop("first")
     new = await sim.node("new", agents={"journal": Newer()})
     await new.publish(Extra(key="k"), durable=True)
     assert await lines(new, "k") == ["1"]
@@ -426,6 +428,8 @@ async def test_a_new_release_may_reorder_the_methods_of_a_type(sim, before, afte
 async def test_a_dead_letter_never_returns_to_a_key_that_has_handled_it(sim, fixed_keys, expected):
     def release(keys, broken):
         class Transfer(Journal):
+            former_keys = {Note: ("key", "text")}
+
             @on(Note, key=keys[0])
             @on(Note, key=keys[1])
             async def note(self, _, ctx):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from agentbus import AgentBusError, Message, on, rpc
+from agentbus import Message, on, rpc
 from agentbus.entities import Entity, reminder
 from agentbus.entities._codec import EntityTypes, RemoveEntityType
 from agentbus.errors import ConfigurationError
@@ -62,6 +62,7 @@ async def test_an_old_copy_that_returns_skips_no_new_event(sim, before, after, e
     else:
         await sim.node("returned", agents=release(before))
     await sim.sleep(15)
+    await sim.stop("old" if end == "freeze" else "returned")
     (removed,) = status(new).missing_types
     await new.request(RemoveEntityType(type=removed), EntityTypes, to="journal")
     await sim.sleep(1)
@@ -124,6 +125,5 @@ async def test_a_changed_field_of_the_state_is_named(sim):
     class Changed(type(release(EU)["journal"])):
         state = Counted
 
-    new = await sim.node("new", agents={"journal": Changed()})
-    with pytest.raises(AgentBusError, match=r"stored state of key 'k' .*\blines\b"):
-        await lines(new, "k")
+    with pytest.raises(ConfigurationError, match="'lines' has changed from repeated string to double"):
+        await sim.node("new", agents={"journal": Changed()})

@@ -13,7 +13,7 @@ _names = count()
 
 def message(**fields):
     """Declare a message class under an unused name."""
-    body = {"__annotations__": fields, "__module__": __name__}
+    body = {"__annotations__": fields, "__module__": __name__, "__qualname__": "State"}
     return type(Message)(f"State{next(_names)}", (Message,), body, package="releases")
 
 
