@@ -11,6 +11,7 @@ from agentbus.entities import Entity
 from agentbus.errors import Busy, DefinitionError, HandlerFailed, PayloadTooLarge, Refused, Unauthorized
 from agentbus.storage._key_value_bucket import attach_bucket
 from agentbus.users import NO_USER
+from tests.security.realm.conftest import worlds  # noqa: F401
 
 from .journal import Cancel, Journal, Lines, Note, Noted, Read, lines, published, simulated
 
@@ -142,6 +143,7 @@ async def test_large_reply_is_stored_or_fails_only_an_explicit_id(sim):
     assert await count(with_request_id(web, "f"), size=700_000) == 5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", [1, 40])
 @simulated
 async def test_full_room_refuses_only_new_explicit_ids_until_receipts_expire(sim, keys):
@@ -227,3 +229,16 @@ async def test_messages_without_ids_and_events_between_entities_leave_no_receipt
 def test_invalid_retention_is_refused(seconds):
     with pytest.raises(DefinitionError, match="keep_receipts_s"):
         type("Wrong", (Counter,), {"keep_receipts_s": seconds})
+
+
+@pytest.mark.slow
+async def test_receipts_with_identities_cover_large_requests_and_keep_publishers_apart(worlds):  # noqa: F811
+    world = worlds(entities=("journal",))
+    large = Read(key="k", text=" " * 2_000_000 + "0")
+    async with world.enroller(), world.node("web") as web, world.node("other") as other:
+        for sender in (web, other):
+            async with world.node("a", {"journal": Counter()}, names=("journal",)):
+                assert (await sender.request(large, Lines, to="journal", id="a", timeout_s=60)).lines[0] == "1"
+                await count(web, "deleted", timeout_s=60)
+                await sender.publish(Cancel(key="deleted"), durable=True, id="a")
+                assert await count(web, "deleted", timeout_s=60) == 1

@@ -6,7 +6,9 @@ import pytest
 
 from agentbus import Agent, rpc
 from agentbus._lowlevel import with_request_id
-from agentbus.errors import HandlerFailed
+from agentbus.entities._codec import EntityCopy
+from agentbus.errors import DeadlineExceeded, HandlerFailed
+from agentbus.storage._key_value_bucket import attach_bucket
 
 from .journal import Journal, Lines, Read, lines, simulated
 
@@ -102,3 +104,36 @@ async def test_ordinary_agent_receives_no_resends(sim):
     assert sum(sim.running(name).statistics().agents["journal"].behaviors["read"].received for name in "ab") == len(
         KEYS
     )
+
+
+@simulated
+async def test_resend_is_refused_if_the_lost_reply_had_no_receipt_even_by_the_next_holder(sim):
+    class Verbose(Slow):
+        @rpc(Read, Lines, key="key")
+        async def read(self, read, ctx):
+            if read.text:
+                await self.write(read.text, ctx)
+            return Lines(lines=["x" * 600_000]) if read.text and len(ctx.state.lines) == 1 else ctx.state
+
+    await sim.node("a", agents={"journal": Verbose()})
+    web = await sim.node("web")
+    writing = asyncio.create_task(lines(with_request_id(web, "once"), "k", "x", timeout_s=15))
+    await sim.sleep(0.01)
+    sim.partition({"web"}, {"a"})
+    await sim.sleep(0.5)
+    sim.pause("a")
+    await sim.node("b", agents={"journal": Verbose()})
+    with pytest.raises(DeadlineExceeded):
+        await writing
+    sim.crash("a")
+    assert await lines(web, "k") == ["x"]
+
+
+@simulated
+async def test_optional_id_is_not_resent_past_a_copy_that_would_forward_it_without_the_id(sim):
+    web = await two_copies(sim)
+    sim.pause("a")
+    bucket = await attach_bucket(web.transport, web.subjects.realm, "entity-journal")
+    await bucket.put("copy.1", EntityCopy(node="older", epoch=1).SerializeToString())
+    await sim.sleep(6)
+    assert {type(each) for each in await write_all(web, required=False)} == {Lines, DeadlineExceeded}

@@ -22,6 +22,7 @@ COMMITTED = Promise("entities.md", "A reply is sent after the commit.")
 SEES_EVENTS = Promise("entities.md", "A request sees every event whose `publish` had returned before the request was")
 INTERRUPTED = Promise("entities.md", "is interrupted by a stop or a quarantine is rolled back, and fails with `Busy`")
 SAME_KEY = Promise("entities.md", "`ctx.idempotency_key`, which is the same in every attempt")
+ONCE = Promise("entity-receipts.md", "A request with an id takes effect once, and a repetition gets the first reply")
 REMINDERS_S = {1: 0.1, 2: 3.0, 4: 10.0}
 """The delay of an event's reminder, by the variant of its call."""
 
@@ -84,6 +85,7 @@ class Entities(Application):
         self.idempotency_keys = {}
         self.replies = []  # the key, the events that were published before the request, and the reply
         self.rejected = []
+        self.identified = {}  # the replies to each call that has an id, by its number
 
     def agent_class(self):
         return type("Accounts", (Accounts,), {})  # Each run sets its own supervision.
@@ -118,6 +120,9 @@ class Entities(Application):
         if call.variant == 0:  # The request arrives while the entity is still reading these events.
             await self.publish_burst(call.key, 12)
         earlier = [name for name in self.published if self.key_of(name) == call.key]
+        if call.id % 2:
+            await self.send_with_id(call)
+            return
         try:
             self.replies.append((call.key, earlier, await self.request(call)))
         except (Busy, NoResponders):
@@ -125,6 +130,38 @@ class Entities(Application):
         except DeadlineExceeded as error:
             had_time = call.timeout_s >= 20 and not any(c.takes_s or c.hangs_s or c.failures for c in self.calls)
             INTERRUPTED.check(not had_time or UNKNOWN_OUTCOME.applies(not self.only_stops), call, error)
+
+    async def send_with_id(self, call):
+        """Send a request three times, whatever becomes of it."""
+        replies = self.identified.setdefault(call.id, [])
+        for _ in range(3):
+            with suppress(AgentBusError):
+                ask = Ask(id=call.id, key=call.key)
+                reply = await self.web.request(ask, Lines, to="agent", timeout_s=call.timeout_s, id=str(call.id))
+                replies.append(list(reply.lines))
+                self.replies.append((call.key, [], replies[-1]))
+
+    async def publish(self, call):
+        if call.id % 2:
+            await super().publish(call)
+        else:
+            await self.publish_with_id(call)
+            self.published.append(f"Post {call.id}")
+
+    async def publish_with_id(self, call):
+        await self.web.publish(Post(id=call.id, key=call.key), topic=str(call.id), durable=True, id=str(call.id))
+
+    async def check_repetitions(self):
+        """Repeat the messages with ids after the faults, and beyond the broker's window."""
+        before = [await self.request(Call(key=key)) for key in KEYS]
+        self.sim.forget_message_ids()
+        for call in self.calls:
+            if replies := self.identified.get(call.id):
+                await self.send_with_id(call)
+                ONCE.check(all(each == replies[0] for each in replies), replies)
+            elif call.id % 2 == 0 and any(f"Post {call.id}" in lines for lines in before):
+                await self.publish_with_id(call)
+        ONCE.check([await self.request(Call(key=key)) for key in KEYS] == before, before)
 
     def key_of(self, name):
         call = self.call_of(name)
@@ -142,6 +179,7 @@ class Entities(Application):
             for _, earlier, reply in (each for each in self.replies if each[0] == key):
                 COMMITTED.check(lines[: len(reply)] == reply, reply, lines)
                 SEES_EVENTS.check_once(reply, [name for name in earlier if name in events])
+        await self.check_repetitions()
 
     def check_events(self, lines, events):
         """Compare the state of one key with its events in the log."""

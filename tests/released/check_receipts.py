@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import shutil
 import sys
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -32,7 +33,7 @@ asyncio.run(main())
 
 @asynccontextmanager
 async def released_copy(folder, url):
-    (folder / "journal.py").write_text(Path(journal.__file__).read_text())
+    shutil.copy(journal.__file__, folder)
     environment = {**os.environ, "PYTHONPATH": str(Path(os.environ["AGENTBUS_RELEASED"], "f4ffef15"))}
     pipe = asyncio.subprocess.PIPE
     process = await asyncio.create_subprocess_exec(

@@ -1,10 +1,10 @@
 """Middleware, and the ids of received and published events."""
 
 from agentbus.errors import Busy
-from agentbus.middleware import deadline, retry
+from agentbus.middleware import deadline, dedupe, retry
 from tests.entities.journal import simulated
 
-from .shop import Invoice, Order, Shop, invoice_ids, raising, sleeping
+from .shop import Invoice, Order, Shop, calls_in_state, invoice_ids, raising, sleeping
 
 
 @simulated
@@ -88,3 +88,35 @@ async def test_id_of_a_publisher_drops_its_duplicate(sim, kind):
         await client.publish(Order(key="0"), durable=True, id=chosen)
     await sim.sleep(5)
     assert len(shop.calls) == len({call.message_id for call in shop.calls}) == 2
+
+
+@simulated
+async def test_id_of_a_handler_drops_the_equal_event_of_another_handler(sim, kind):
+    ids = await invoice_ids(sim)
+    shop = Shop(kind, lambda order, ctx: ctx.publish(Invoice(), durable=True, id=str(order.number)))
+    client = await shop.start(sim, 0)
+    for number in (1, 1, 2):
+        await client.publish(Order(key="0", number=number), durable=True)
+    await sim.sleep(5)
+    assert (len(shop.done), len(ids)) == (3, 2)
+
+
+@simulated
+async def test_dedupe_drops_a_known_id_beyond_the_window_but_lets_a_failure_be_retried(sim, kind):
+    shop = Shop(kind, raising(Busy, times=1), middleware=(dedupe(),))
+    client = await shop.start(sim, 0)
+    for number, chosen in enumerate("aab"):
+        await client.publish(Order(key="0", number=number), durable=True, id=chosen)
+        await sim.sleep(5)
+        sim.forget_message_ids()
+    assert shop.done == [0, 2]
+
+
+@simulated
+async def test_repetition_beyond_the_window_is_skipped_only_by_an_entity(sim, kind):
+    client = await Shop(kind, sleeping(0)).start(sim, 0)
+    for _ in range(2):
+        await client.publish(Order(key="0"), durable=True, id="a")
+        await sim.sleep(2)
+        sim.forget_message_ids()
+    assert await calls_in_state(client) == (1 if kind == "entity" else 2)
