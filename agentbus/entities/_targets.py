@@ -49,6 +49,7 @@ class EventTargets:
         self._by_consumer = {each.consumer: each for each in workers}
         self._removed: dict[str, RemovedMethod] = {}
         self._cutovers: list[EntityCutover] = []
+        self._last_cutover = 0
         self._kept: list[EntityMethod] = []
         self.has_events = bool(self._by_type)
         self.filters: list[str] = []
@@ -57,6 +58,7 @@ class EventTargets:
     def follow(self, record: EntityTypes) -> None:
         """Adopt a new record."""
         self._cutovers = list(record.cutovers)
+        self._last_cutover = max((each.sequence for each in record.cutovers), default=0)
         self._kept = [each for each in record.methods if each.kept]
         kinds = dict.fromkeys([*self._by_type, *(type_of(each.entry) for each in self._kept)])
         self.filters[:] = [
@@ -70,7 +72,7 @@ class EventTargets:
     def of_event(self, kind: str, subject: str, stored: StoredMessage) -> list[EventTarget]:
         """Return the targets of an event that is stored in a message of the log."""
         targets = [each for each in self._by_type.get(kind, ()) if each.worker.accepts(subject)]
-        cutover = self._cutover(stored) if self._cutovers else None
+        cutover = self._cutover(stored) if stored.sequence <= self._last_cutover else None
         if cutover is None and targets:
             return targets
         methods = [

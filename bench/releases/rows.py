@@ -1,5 +1,5 @@
 """All rows."""
 
-from . import checkpoint_rows
+from . import checkpoint_rows, entity_rows
 
-ROWS = (*checkpoint_rows.ROWS,)
+ROWS = (*checkpoint_rows.ROWS, *entity_rows.ROWS)

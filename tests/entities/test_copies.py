@@ -428,7 +428,7 @@ async def test_a_new_release_may_reorder_the_methods_of_a_type(sim, before, afte
 async def test_a_dead_letter_never_returns_to_a_key_that_has_handled_it(sim, fixed_keys, expected):
     def release(keys, broken):
         class Transfer(Journal):
-            former_keys = {Note: ("key", "text")}
+            former_keys = {Note: ("key", "text")}  # noqa: RUF012
 
             @on(Note, key=keys[0])
             @on(Note, key=keys[1])

@@ -17,9 +17,9 @@ from ._keys import keys_differ
 
 _SAME_METHOD: tuple[Callable[[EntityMethod, EntityMethod], bool], ...] = (
     lambda old, new: old.name == new.name and not keys_differ(old, new),
+    lambda old, new: old.name == new.name,
     lambda old, new: old.entry == new.entry and not keys_differ(old, new),
     lambda old, new: not keys_differ(old, new),
-    lambda old, new: old.name == new.name,
     lambda old, new: True,
 )
 """The signs that a method succeeds another one, strongest first."""
@@ -61,7 +61,9 @@ def cut_over(record: EntityTypes, partitions: Sequence[EntityPartition], time_s:
         entries = dict.fromkeys([*filter(is_event, last.types), *(each.entry for each in known.values() if each.kept)])
         methods = [known.get(entry, EntityMethod(entry=entry)) for entry in entries]
         record.cutovers.add(sequence=last.position, time_s=time_s, methods=methods)
-    for passed in [each for each in record.cutovers if each.sequence <= settled]:
+    for passed in [
+        each for each in record.cutovers[:-1] if each.sequence <= settled
+    ]:  # A starting node reads the last.
         record.cutovers.remove(passed)
     del record.active_methods[:]
     record.active_methods.extend(record.methods)

@@ -115,7 +115,11 @@ class EntityRelease:
 
     def warnings(self, record: EntityTypes) -> list[Refusal]:
         """Return the differences from fields that were stored without a history, which may be a rollback."""
-        return [refusal for field, refusal in self._differences(record) if field.inherited]
+        found = [refusal for field, refusal in self._differences(record) if field.inherited]
+        if record.state and not record.history and self.first_version(record) > 1:
+            cause = f"the class has no upgrade_state, so the stored states count as version {self.version}"
+            found.append(Refusal(cause, "To convert them, write upgrade_state, and raise state_version again."))
+        return found
 
     def stored_fields(self, record: EntityTypes) -> list[EntityField]:
         """Return the fields that a state of this release's version may contain."""

@@ -7,7 +7,7 @@ class must choose. The choice is recorded as cutovers, before which the methods 
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
 from hashlib import blake2b
 from typing import NamedTuple, cast
@@ -25,6 +25,7 @@ from ...runtime._singletons._stream_position import StreamPosition
 from ...storage._declarations import Refusal
 from ...storage._pending_write import REFUSALS
 from ...storage.checkpoints._codec import Head, read_head
+from ...storage.checkpoints._succession import history_of
 from ...storage.leases._leader_election import BUCKET
 from ...transports._current_reads import read_current
 from ...transports._interface import Inspecting
@@ -84,7 +85,14 @@ class EarlierReaders:
     # -- ordinary agents and singletons ----------------------------------------------------------------------------
 
     async def _replaced_agent(self) -> Refusal | None:
-        name = self._host.name
+        head = await self._checkpoint()
+        readers = history_of(head)[-1].readers if head else ()
+        for name in dict.fromkeys([*(each.durable for each in readers if each.durable), self._host.name]):
+            if refusal := await self._replaced_name(name):
+                return refusal
+        return None
+
+    async def _replaced_name(self, name: str) -> Refusal | None:
         behaviors = self._host.behaviors.on
         own = {full_name(each.type) for each in behaviors if not each.key and each.durable in (name, "{agent}")}
         for kind, position in (await self._positions(name)).items():
@@ -137,7 +145,8 @@ class EarlierReaders:
 
     async def _positions(self, durable: str, suffix: str = "") -> dict[str, _EarlierPosition]:
         """Return the position of a durable name for each type that has one."""
-        saved = await self._checkpointed_positions()
+        head = await self._checkpoint()
+        saved: Mapping[str, StreamPosition] = head.progress.positions if head and head.progress else {}
         found: dict[str, _EarlierPosition] = {}
         for kind in self._types:
             consumer = f"{durable}--{type_token(kind)}{suffix}"
@@ -155,14 +164,13 @@ class EarlierReaders:
                 found[kind] = _EarlierPosition(settled, at.reached, at.unsettled, running)
         return found
 
-    async def _checkpointed_positions(self) -> dict[str, StreamPosition]:
-        """Return the positions of a singleton that had the entity's name."""
+    async def _checkpoint(self) -> Head | None:
+        """Return the head of the newest checkpoint of an agent that had the entity's name."""
         heads: list[Head] = []
         for slot in range(2):
             with suppress(CheckpointInvalid):
                 heads.append(read_head(await self._value(BUCKET, f"{self._host.name}.{slot}"), ""))
-        newest = max(heads, key=lambda each: each.number, default=None)
-        return dict(newest.progress.positions) if newest and newest.progress else {}
+        return max(heads, key=lambda each: each.number, default=None)
 
     # -- other entities --------------------------------------------------------------------------------------------
 
@@ -183,7 +191,7 @@ class EarlierReaders:
     async def _entities_with_same_state(self) -> AsyncIterator[tuple[str, list[str], int]]:
         """Yield the name, the subjects and the position of each such entity."""
         if self._records.enabled:
-            with suppress(*REFUSALS):
+            with suppress(*REFUSALS, Unauthorized):
                 for each in await self._records.names("state"):
                     if (name := each.removeprefix(self._state_prefix)) != each:
                         filters, settled = await self._records.read("entity", name)
@@ -202,7 +210,7 @@ class EarlierReaders:
         name = f"{self._subjects.realm}_{bucket}"
         try:
             stored = await self._store.transport.last(f"KV_{name}", f"$KV.{name}.{key}")
-        except (*REFUSALS, NoStream):
+        except (*REFUSALS, NoStream, Unauthorized):
             return b""
         return stored.body if stored else b""
 

@@ -1,13 +1,19 @@
 """A new entity that replaces an earlier reader of its events."""
 
+from functools import partial
+
 import pytest
 
 from agentbus import Agent, on
 from agentbus.errors import ConfigurationError
+from agentbus.messaging._durable._reader_records import ReaderRecords
 from agentbus.storage import CheckpointedAgent
+from agentbus.testing import RealmCluster
+from bench._harness.machine_fleet import eventually
+from bench._harness.realm_servers import World
 from tests.entities.journal import simulated
 
-from .shop import BOUGHT, PAID, Bought, Paid, handled, message, release, retry_letters, send
+from .shop import BOUGHT, PAID, Bought, Paid, handled, message, release, retry_letters, send, stored
 
 BOTH = {"buy": BOUGHT, "pay": PAID}
 
@@ -101,3 +107,32 @@ async def test_a_renamed_entity_is_refused_but_other_new_entities_are_not(sim):
     node = await sim.node("together", agents={"first": release()["shop"]} | release())
     await sim.sleep(1)
     assert await handled(node, "buy") == [0] * 4
+
+
+@simulated
+async def test_a_singleton_with_another_durable_name_is_found(sim):
+    class Shipping(Single):
+        @on(Bought, durable="shipping")
+        async def handle(self, event, ctx):
+            pass
+
+    await send(await sim.node("old", agents={"shop": Shipping()}), Bought, [0])
+    await sim.sleep(1)
+    await sim.stop("old")
+    with pytest.raises(ConfigurationError, match='start_from = "shipping"'):
+        await sim.node("new", agents=release())
+
+
+@pytest.mark.slow
+async def test_a_renamed_entity_is_refused_with_identities(tmp_path):
+    world = World(tmp_path, entities=["shop", "store"])
+    async with RealmCluster(world.realm), world.enroller():
+        async with world.node("old", release(), names=["shop"]) as old:
+            await send(old, Bought, [0])
+            await stored(old, "k0")
+            end = (await old.transport.stream_state(old.streams.log)).last
+            read = partial(old.bus.shared(ReaderRecords).read, "entity", "shop")
+            await eventually(read, lambda record: max(record.settled.values(), default=0) >= end)
+        with pytest.raises(ConfigurationError, match="the stopped entity 'shop'"):
+            async with world.node("new", {"store": release()["shop"]}, names=["store"]):
+                pass

@@ -2,7 +2,7 @@
 
 import pytest
 
-from agentbus import on
+from agentbus import Agent, on, on_start
 from agentbus.errors import ConfigurationError, Refused
 from tests.entities.journal import simulated
 
@@ -143,3 +143,29 @@ async def test_a_type_that_an_idle_copy_handles_cannot_be_removed(sim):
     for _ in range(4):  # Either copy may receive the request.
         with pytest.raises(Refused, match="on pays still handle"):
             await remove(node, type="releases.Paid", discard=True)
+
+
+@simulated
+async def test_two_methods_that_swap_their_keys_are_refused(sim):
+    by_customer = on(Bought, key="customer")
+    await sim.node("old", agents=release({"debit": BOUGHT, "credit": by_customer}))
+    with pytest.raises(ConfigurationError, match="former_keys"):
+        await sim.node("new", agents=release({"debit": by_customer, "credit": BOUGHT}))
+
+
+@pytest.mark.parametrize("running", [True, False])
+@simulated
+async def test_an_event_of_a_new_type_from_a_start_hook_is_not_lost(sim, running):
+    class Publisher(Agent):
+        @on_start
+        async def pay(self, ctx):
+            await send(ctx, Paid, [0])
+            await sim.sleep(2)
+
+    await sim.node("old", agents=release())
+    if not running:
+        await sim.stop("old")
+    new = await sim.node("new", agents=release(BOTH) | {"publisher": Publisher()})
+    assert await retry_letters(new) == running
+    await sim.sleep(1)
+    assert await handled(new, "pay") == [0]

@@ -1,0 +1,188 @@
+"""The rows of entities."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any
+
+from agentbus import Agent, Context, Message, Node, field, on, on_start, rpc
+from agentbus.entities import Entity, EntityContext
+from agentbus.storage import Checkpoints, open_bucket
+from agentbus.wire.v1.entities_pb2 import EntityTypes, RemoveEntityType
+
+from .checkpoint_rows import release_of
+from .table import (
+    AGENT,
+    TOPIC,
+    Add,
+    Entry,
+    Extra,
+    Extras,
+    FailsToStart,
+    Numbers,
+    Operate,
+    Read,
+    Refused,
+    Replace,
+    Roll,
+    Row,
+    Step,
+    there_and_back,
+)
+
+ENTRY = "bench.releases.Entry"
+EXTRA = "bench.releases.Extra"
+
+
+class Noted(Message, package="bench.releases"):
+    numbers: list[int]
+    note: str
+
+
+class Renamed(Message, package="bench.releases"):
+    values: list[int]
+
+
+class RenamedWithNumber(Message, package="bench.releases"):
+    values: list[int] = field(number=Numbers.DESCRIPTOR.fields[0].number)
+
+
+class Floats(Message, package="bench.releases"):
+    numbers: list[float]
+
+
+class Moved(Message, package="bench.moved"):
+    numbers: list[int]
+
+
+def numbers_in(state: Any) -> Any:
+    return getattr(state, state.DESCRIPTOR.fields[0].name)
+
+
+class Book(Entity):
+    state = Numbers
+
+    @rpc(Add, Numbers, key="key")
+    async def add(self, add: Add, ctx: EntityContext[Any]) -> Numbers:
+        numbers_in(ctx.state).append(add.number)
+        if isinstance(ctx.state, Noted):
+            ctx.state.note = "added"
+        return Numbers()
+
+    @rpc(Read, Numbers, key="key")
+    async def read(self, read: Read, ctx: EntityContext[Any]) -> Numbers:
+        return Numbers(numbers=[int(each) for each in numbers_in(ctx.state)])
+
+
+class Successor(Book):
+    """Replaces a singleton, and includes the lists of its last checkpoint in the replies."""
+
+    @on_start
+    async def load(self, ctx: Context) -> None:
+        saved = await Checkpoints(await open_bucket(ctx, "checkpoints")).load(AGENT)
+        self.earlier: dict[str, list[int]] = json.loads(saved.state)["v1"] if saved else {}
+
+    @rpc(Read, Numbers, key="key")
+    async def read(self, read: Read, ctx: EntityContext[Any]) -> Numbers:
+        return Numbers(numbers=[*self.earlier.get(read.key, ()), *ctx.state.numbers])
+
+
+def handler(event: type[Entry | Extra] = Entry, key: Any = "key", **options: Any) -> partial[object]:
+    """Return a keyed `@on` method for `release`, which gives the method its name."""
+    return partial(_method, on(event, key=key, **options))
+
+
+def _method(decorator: Callable[[Any], object], name: str) -> object:
+    async def method(self: Book, entry: Entry | Extra, ctx: EntityContext[Any]) -> None:
+        numbers_in(ctx.state).append(entry.number)
+
+    method.__name__ = name
+    return decorator(method)
+
+
+def release(base: type[Book] = Book, name: str = "Release", **members: Any) -> type[Agent]:
+    """Return a subclass whose method `enter` handles `Entry`, unless `members` replaces it."""
+    members = {"enter": handler(), **members}
+    return type(
+        name, (base,), members | {each: members[each](each) for each in members if type(members[each]) is partial}
+    )
+
+
+def versioned(version: int, **members: Any) -> type[Agent]:
+    """Even versions store floats, and odd versions integers, so a missing or repeated conversion shows."""
+    kinds: tuple[Any, Any] = Floats, Numbers
+
+    def upgrade_state(self: Book, state: bytes, stored: int) -> Any:
+        return kinds[version % 2](numbers=[int(each) for each in kinds[stored % 2].FromString(state).numbers])
+
+    return release(state=kinds[version % 2], state_version=version, upgrade_state=upgrade_state, **members)
+
+
+def keep(entry: str) -> Step:
+    """Return the step ``agentbus entity rm-type book ENTRY --keep``."""
+    return Operate(lambda node: node.request(RemoveEntityType(keep_type=entry), EntityTypes, to=AGENT))
+
+
+async def _retry_letters(node: Node) -> None:
+    for letter in await node.dead_letters.ls():
+        await node.dead_letters.retry(letter.number)
+
+
+def _listed() -> Iterator[tuple[str, type[Agent], tuple[Step, ...]]]:
+    first = release()
+    noted = release(state=Noted)
+    yield "Add a field", first, there_and_back(first, noted)
+    steps = there_and_back(first, release(state=RenamedWithNumber))
+    yield "Rename a field", first, (Refused(release(state=Renamed), "field(number="), *steps)
+    steps = there_and_back(noted, release(retired_fields=("note",)))
+    yield "Remove a field", noted, (Refused(first, "retired_fields"), *steps)
+    steps = Refused(release(state=Floats), "state_version = 2"), FailsToStart(versioned(2)), Roll(versioned(2))
+    steps += Refused(first, "state_version = 3"), Roll(versioned(3)), Roll(versioned(4))
+    yield "Change a field's type or meaning", first, steps
+
+    extended = release(extra=handler(Extra))
+    without_and_with = Extras(), Roll(first), keep(EXTRA), Roll(extended), Operate(_retry_letters)
+    yield "Add a method or a reminder", first, (FailsToStart(extended), Roll(extended), *without_and_with)
+    yield "Remove a method", extended, without_and_with * 2
+    one = release(enter=handler(topic=TOPIC))
+    every = release(enter=handler(topic="*"))
+    widen = Replace(every), keep(f"{ENTRY}:{TOPIC}")
+    steps = Refused(every, "Stop all copies"), *widen, Replace(one), keep(f"{ENTRY}:*"), *widen
+    yield "Replace a topic or event type", one, steps
+
+    other = handler(key="other_key")
+    steps = there_and_back(release(former_keys={Entry: "other_key"}), release(enter=other, former_keys={Entry: "key"}))
+    yield "Change `key=`", first, (Refused(release(enter=other), "former_keys"), *steps)
+    yield "Rename an entity's class", first, there_and_back(first, release(name="Ledger"))
+
+
+def _unlisted() -> Iterator[tuple[str, tuple[Step, ...]]]:
+    def computed(entry: Entry) -> str:
+        return entry.other_key.lower()
+
+    def refactored(entry: Entry) -> str:
+        return f"{entry.key}"
+
+    first = release()
+    yield "Rename a method", there_and_back(first, release(enter=None, record=handler()))
+    yield "Move the state to another package", there_and_back(first, release(state=Moved))
+    yield "Find the same key with a function", there_and_back(first, release(enter=handler(key=refactored)))
+    split = release(enter=handler(topic=TOPIC), abroad=handler(topic="us"))
+    yield "Split a method by topic", (Roll(split), keep(ENTRY), Roll(first))
+    both = versioned(4, enter=handler(key=computed), former_keys={Entry: "key"})
+    steps = Roll(both), Refused(versioned(5), "former_keys"), Roll(versioned(5, former_keys={Entry: computed}))
+    yield "Skip versions and compute another key", steps
+
+
+ROWS = (
+    *(Row(change, "entity", first, steps) for change, first, steps in _listed()),
+    Row(
+        "An agent or singleton becomes an entity",
+        "singleton",
+        release_of("singleton"),
+        (Refused(release(Successor), "start_from"), Replace(release(Successor, start_from=AGENT))),
+    ),
+    *(Row(change, "entity", release(), steps, listed=False) for change, steps in _unlisted()),
+)
