@@ -9,7 +9,7 @@ from typing import Any
 
 from agentbus import Agent, Context, Message, Node, field, on, on_start, rpc
 from agentbus.entities import Entity, EntityContext
-from agentbus.storage import Checkpoints, open_bucket
+from agentbus.storage import Bucket, Checkpoints
 from agentbus.wire.v1.entities_pb2 import EntityTypes, RemoveEntityType
 
 from .checkpoint_rows import release_of
@@ -81,7 +81,7 @@ class Successor(Book):
 
     @on_start
     async def load(self, ctx: Context) -> None:
-        saved = await Checkpoints(await open_bucket(ctx, "checkpoints")).load(AGENT)
+        saved = await Checkpoints(await Bucket.open(ctx, "checkpoints")).load(AGENT)
         self.earlier: dict[str, list[int]] = json.loads(saved.state)["v1"] if saved else {}
 
     @rpc(Read, Numbers, key="key")
