@@ -30,7 +30,9 @@ from agentbus.observability._log_setup import configure as configure_logs
 from .._harness.processes import ROOT
 from ..failover.parts import Part, run_parts
 from .exact import exact, without_marker
+from .id_rates import id_rates
 from .rates import against_baseline, against_restate, request_time, with_identities
+from .resent import frozen, resent
 from .restate_server import INSTALL
 from .scale import growth, idle, takeover
 from .simulation import simulation
@@ -39,6 +41,9 @@ PARTS = {
     "exact": "a shop in three processes, with kills and freezes inside commits",
     "no-marker": "the same shop with the marker patched out, which the audit must detect",
     "simulation": "the shop in the simulation, with seeded faults",
+    "resent": "requests with ids through faults, each sent until it is answered",
+    "frozen": "requests with ids while one of two copies is frozen",
+    "ids": "rates with and without ids, and against an earlier commit",
     "rate": "events a second on one server, against nats-py",
     "cluster": "events a second on three servers, against nats-py",
     "signed": "events a second on three servers, with and without identities",
@@ -66,8 +71,9 @@ def arguments(argv: Sequence[str] | None) -> argparse.Namespace:
     add("--ordinary", action="store_true", help="feed 'rate' and 'cluster' with ordinary publishes instead of batches")
     add("--check", action="store_true", help="exit with status 1 if a figure misses its limit")
     add("--json", action="store_true", help="print JSON")
-    add("--orders", type=int, default=20_000, help="orders in 'exact' and 'no-marker' (default: %(default)s)")
-    add("--faults", type=int, default=30, help="faults in 'exact' and 'no-marker' (default: %(default)s)")
+    add("--orders", type=int, default=20_000, help="orders, or requests in 'resent' (default: %(default)s)")
+    add("--faults", type=int, default=30, help="faults in 'exact', 'no-marker', 'resent' (default: %(default)s)")
+    add("--commit", default="f4ffef15", help="the earlier commit in 'ids' (default: %(default)s)")
     add("--seeds", type=int, default=200, help="number of seeds in 'simulation' (default: %(default)s)")
     add("--first-seed", type=int, default=0, metavar="SEED", help="the first of these seeds (default: %(default)s)")
     add("--keys", type=int, default=10_000, help="keys; ten times as many in 'takeover' and 'growth' (default: 10000)")
@@ -92,6 +98,9 @@ def main(argv: Sequence[str] | None = None) -> int:
         "exact": partial(exact, **shop),
         "no-marker": partial(without_marker, **shop),
         "simulation": partial(simulation, seeds=range(asked.first_seed, asked.first_seed + asked.seeds)),
+        "resent": partial(resent, requests=asked.orders, faults=asked.faults),
+        "frozen": frozen,
+        "ids": partial(id_rates, commit=asked.commit, keys=keys, rounds=rounds),
         "rate": partial(against_baseline, servers=1, batched=not asked.ordinary, keys=keys, rounds=rounds),
         "cluster": partial(against_baseline, servers=3, batched=not asked.ordinary, keys=keys, rounds=rounds),
         "signed": partial(with_identities, keys=keys, rounds=rounds),

@@ -20,7 +20,7 @@ from agentbus.security import Identity
 from agentbus.transports._stream_specs import Append
 from agentbus.wire.v1.frame_pb2 import Frame
 
-from .._harness.processes import Child, child
+from .._harness.processes import ROOT, Child, child
 from .._sides.memory_use import resident_bytes
 from ..child import Channel
 from ..failover.fleet import PATIENCE_S, Fleet, Setup, fleet
@@ -101,10 +101,10 @@ async def status(host: Child, *, handled: int = 0, memory: bool = False) -> dict
 
 
 @asynccontextmanager
-async def copy(place: Fleet, name: str) -> AsyncGenerator[Child]:
+async def copy(place: Fleet, name: str, source: Path = ROOT) -> AsyncGenerator[Child]:
     """Run one copy of the entity class in its own process."""
     options = {"url": place.server.url, "name": name, "identity": place.identity(name)}
-    async with child(f"{__name__}:serve", options, deadline_s=LIFETIME_S) as host:
+    async with child(f"{__name__}:serve", options, deadline_s=LIFETIME_S, packages=source) as host:
         await host.expect("ready")
         yield host
         await host.kill()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -23,6 +23,7 @@ from .shop import PAY_WITHIN_S
 
 NODES = ("a", "b", "c")
 SETUP = Setup(entities=("orders", "accounts"), log=StreamLimits(duplicate_window_s=1.0))
+TRAPS = tuple(itertools.product((AFTER, BETWEEN), (SIGKILL, SIGSTOP)))
 FREEZE_S = 8.0
 """Longer than a takeover, so the process wakes up as a former holder."""
 SPAN_S = 8.0
@@ -35,11 +36,12 @@ class Faults:
     def __init__(self, shops: Fleet, folder: Path, options: list[str]) -> None:
         self._shops, self._folder, self._options = shops, folder, options
         self._victims = itertools.cycle(NODES)
+        self._servers = itertools.cycle(shops.server.running)
         self.inside_commits = 0
 
-    def plan(self) -> list[Callable[[], Awaitable[None]]]:
+    def plan(self, traps: Sequence[tuple[str, Signals]] = TRAPS) -> list[Callable[[], Awaitable[None]]]:
         return [
-            *(partial(self._trap, point, signal) for point in (AFTER, BETWEEN) for signal in (SIGKILL, SIGSTOP)),
+            *(partial(self._trap, point, signal) for point, signal in traps),
             partial(self._signal, SIGTERM),
             partial(self._trap, BEFORE, SIGSTOP),
             partial(self._signal, SIGKILL),
@@ -79,9 +81,10 @@ class Faults:
             await self._start(name)
 
     async def _restart_broker(self) -> None:
-        self._shops.server.kill(0)
+        server = next(self._servers)
+        self._shops.server.kill(server)
         await asyncio.sleep(1.0)
-        await self._shops.server.restart(0)
+        await self._shops.server.restart(server)
 
 
 async def _send(customers: Customers, orders: range, tasks: asyncio.TaskGroup) -> None:

@@ -1,4 +1,4 @@
-"""One process of the shop, which can kill or freeze itself inside a commit.
+"""One process of the shop or the counters, which can kill or freeze itself inside a commit.
 
 A signal from outside would rarely arrive between the two steps of a commit. The benchmark therefore creates a trap
 file, whose name contains a point of the commit and a signal. At that point, the process deletes the file and signals
@@ -17,10 +17,14 @@ from agentbus.entities import _commits
 from agentbus.entities._store import EntityStore
 from agentbus.security import Identity
 
+from .counter import Counters
 from .shop import Accounts, Orders
 
 BEFORE, BETWEEN, AFTER = "before", "between", "after"
 """The points of a commit, relative to its two steps: writing the states, and sending the events."""
+STORED = "stored"
+"""The point after the states were written, and before the replies are sent, even in a commit without events."""
+COUNTERS = "--counters"
 WITHOUT_MARKER = "--without-marker"
 
 
@@ -39,7 +43,9 @@ def _install_traps(prefix: Path) -> None:
 
     async def trapped_write(self: EntityStore, changes: Any) -> Any:
         reach(BEFORE)
-        return await write(self, changes)
+        result = await write(self, changes)
+        reach(STORED)
+        return result
 
     async def trapped_send(self: EntityStore, events: Any, markers: Any) -> Any:
         if events:
@@ -60,6 +66,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("traps", type=Path, help="the prefix of this process's trap files")
     parser.add_argument(WITHOUT_MARKER, action="store_true")
+    parser.add_argument(COUNTERS, action="store_true")
     for option in ("--url", "--node-name", "--identity"):
         parser.add_argument(option)
     asked = parser.parse_args()
@@ -67,7 +74,8 @@ def main() -> None:
     if asked.without_marker:
         _commits.was_sent = _never_sent
     identity = Identity.load(asked.identity) if asked.identity else None
-    run(Orders(), Accounts(), url=asked.url, name=asked.node_name, identity=identity)
+    agents = [Counters()] if asked.counters else [Orders(), Accounts()]
+    run(*agents, url=asked.url, name=asked.node_name, identity=identity)
 
 
 if __name__ == "__main__":

@@ -31,7 +31,7 @@ async def _fill(client: EntityClient, keys: int, remind_after_s: float = 0.0) ->
         await client.add_all(range(first, min(first + _STEP, keys)), remind_after_s)
 
 
-async def _until_shared(*hosts: Child) -> None:
+async def until_shared(*hosts: Child) -> None:
     """Wait until the copies have divided all partitions among themselves, and no partition moves."""
     previous = None
     for _ in range(int(PATIENCE_S / 2)):
@@ -89,7 +89,7 @@ async def takeover(folder: Path, *, keys: int, rounds: int) -> list[Figure]:
         victim = client.host
         for number in range(rounds):
             survivor = await stack.enter_async_context(copy(client.place, f"copy-{number}"))
-            await _until_shared(victim, survivor)
+            await until_shared(victim, survivor)
             await _set_pending_reminders(client, sleepers)
             killed_s = time.perf_counter()
             await victim.kill()
@@ -138,7 +138,7 @@ async def idle(folder: Path, *, keys: int, duration_s: float) -> list[Figure]:
 
     async with entities(folder, batched=True) as client, await nats.connect(client.place.server.url) as observer:  # pyright: ignore[reportUnknownMemberType]
         await _fill(client, keys, remind_after_s=86400)
-        await _until_shared(client.host)
+        await until_shared(client.host)
         for stream in await observer.jsm().streams_info():  # pyright: ignore[reportUnknownMemberType]
             for subject in stream.config.subjects or ():
                 await observer.subscribe(subject, cb=count)  # pyright: ignore[reportUnknownMemberType]

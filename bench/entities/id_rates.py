@@ -1,0 +1,83 @@
+"""Measures what ids cost, on three servers with identities.
+
+This checkout and an earlier commit each have their own servers, one copy of the entity class, and one sender. The two
+sides of each comparison take turns in short rounds, and the first round is not counted.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import AsyncGenerator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from .._harness.processes import Child, child
+from ..failover.figure import Figure
+from ..failover.fleet import Setup, fleet, source_of
+from . import sender
+from .contender import LIFETIME_S, for_each
+from .counter import NAME, EntityClient, Publisher, copy, status
+from .rates import alternating, compared
+
+
+class _Version:
+    """The sender and the entity of one version of agentbus."""
+
+    def __init__(self, client: EntityClient, sending: Child) -> None:
+        self._client = client
+        self._sending = sending
+        self._events = 0
+        self._added_to_first_key = 0
+
+    async def rate(self, workload: str, count: int, keys: int) -> float:
+        """Return the messages a second, from the first message to the last commit."""
+        started_s = time.perf_counter()
+        self._sending.tell(workload=workload, count=count, keys=keys)
+        await self._sending.expect("sent")
+        if workload in (sender.EVENTS, sender.RELAYED_EVENTS):
+            self._events += count
+            await for_each((await status(self._client.host, handled=self._events))["last_keys"], self._client.read)
+        self._added_to_first_key += count // keys
+        return round(count / (time.perf_counter() - started_s))
+
+    async def is_wrong(self) -> bool:
+        return await self._client.read(0) != self._added_to_first_key
+
+
+@asynccontextmanager
+async def _version(folder: Path, commit: str | None) -> AsyncGenerator[_Version]:
+    source = source_of(commit, folder)
+    setup = Setup(servers=3, entities=(NAME,), agents=("relay",))
+    async with fleet(folder, identities=True, setup=setup) as place, copy(place, "a", source) as host:
+        options = {"identity": place.identity("b")}
+        async with child(f"{sender.__name__}:serve", options, deadline_s=LIFETIME_S, packages=source) as sending:
+            await sending.expect("ready")
+            yield _Version(EntityClient(place, host, Publisher(place, batched=False)), sending)
+            await sending.kill()
+
+
+async def id_rates(folder: Path, *, commit: str, keys: int, rounds: int) -> list[Figure]:
+    count = keys // 2
+    async with _version(folder, None) as current, _version(folder, commit) as earlier:
+
+        def versions(workload: str) -> dict[str, tuple[_Version, str]]:
+            return {"this checkout": (current, workload), commit: (earlier, workload)}
+
+        ids = {"with ids": (current, sender.REQUESTS_WITH_IDS), "without ids": (current, sender.REQUESTS)}
+        comparisons = [
+            ("requests without ids", versions(sender.REQUESTS), count, 0.95),
+            ("events without ids", versions(sender.EVENTS), count, 0.95),
+            ("events from a durable handler", versions(sender.RELAYED_EVENTS), count, 0.8),
+            (f"requests to {count:,} keys", ids, count, 0.75),
+            ("requests to one key", ids, 1, 0.6),
+        ]
+        figures: list[Figure] = []
+        for title, sides, used_keys, limit in comparisons:
+            rates = {name: list[float]() for name in sides}
+            for number, name in alternating([*sides], 1 + rounds):
+                version, workload = sides[name]
+                rate = await version.rate(workload, count, used_keys)
+                if number:
+                    rates[name].append(rate)
+            figures += compared(title, "a second", rates, at_least=limit)
+        return [*figures, Figure("wrong counts", await current.is_wrong() + await earlier.is_wrong(), at_most=0)]
