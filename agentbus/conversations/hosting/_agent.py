@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
@@ -14,7 +13,7 @@ from inspect import isawaitable
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, ClassVar, get_args
 
-from ..._lowlevel import full_name, set_default_name
+from ..._lowlevel import set_default_name
 from ..._lowlevel.decorators import set_definition
 from ..._support._subjects import check_name
 from ..._support._validation import shown
@@ -32,11 +31,10 @@ from .._wire_messages import Ask, Part, answer_of
 from ..budgets import Budget, Price
 from ..sessions import Overflow, SessionFull
 from ..sessions._open_and_list import LIMIT, session_for
-from ..tools import Toolbox, toolbox
-from ..tools._codec import FindTools
 from ..tools._remote_tools import AgentTool, ToolQuery, find_from_node, parse_query
 from ..tools._toolbox import named
-from ._calls import TurnCosts
+from ._calls import TurnCosts, is_truncated
+from ._found_tools import ToolSearch
 from ._history import NativeHistory
 from ._pauses import recover_pause
 from ._turn import Adapter, HostedTurn, streamed
@@ -58,9 +56,6 @@ OPTIONS = {
     "langgraph": ("to_input", "to_answer", "stream_nodes", "own_checkpointer", "approve_interrupts"),
 }
 """The arguments of `Hosted` that belong to one framework."""
-
-SEARCH_AGAIN_S = 5.0
-"""Seconds after which the end of a turn repeats the search for tools."""
 
 
 def _joined(parts: Sequence[Part]) -> Part:
@@ -175,8 +170,8 @@ class Hosted(Agent):
         self._approval = "" if approval is None else check_name(approval, "approval")
         self._overflow: Overflow = overflow
         self._caps: dict[str, int] = {}
-        self._searches = _searches(tools)
-        if self._searches and self._adapter.framework == "LangGraph":
+        searches = _searches(tools)
+        if searches and self._adapter.framework == "LangGraph":
             raise DefinitionError(
                 "Hosted: the tools of a LangGraph graph are fixed when it is built. Leave out tools=, and build the "
                 f"graph with `await langchain_tools({next(iter(tools), '')!r})`"
@@ -196,8 +191,7 @@ class Hosted(Agent):
         self.price = price
         self.longest = longest or 0
         self._deps = deps
-        self._found: tuple[object, Toolbox] = (None, Toolbox({}))
-        self._searched_s = 0.0
+        self._tool_search = ToolSearch(searches)
 
     @rpc(Ask, Part, join=_joined)
     async def chat(self, ask: Ask, ctx: Context) -> AsyncIterator[Part]:
@@ -219,8 +213,8 @@ class Hosted(Agent):
             history = NativeHistory(opened, self._adapter.framework, self.session_limit, self._adapter._format)
             await history.check_room()
             costs = TurnCosts(self.budget, self.price, self.longest, self._caps)
-            turn = HostedTurn(opened, history, costs, await self._toolbox(ctx))
-            if turn.durable:  # a resumed turn needs the tools that its recorded answers call
+            turn = HostedTurn(opened, history, costs, await self._tool_search.toolbox(ctx))
+            if turn.durable:  # Earlier releases record only these definitions.
                 offers = await ctx.step("find tools", lambda: [_definition(each) for each in turn.tools])
                 turn.tools = [ToolDefinition(**each) for each in offers]
             turn.streams, turn.options = self.streams, self.run_options
@@ -237,6 +231,11 @@ class Hosted(Agent):
                     async for part in parts:
                         sent.append(part.text)
                         yield part
+            except AgentBusError as error:
+                if is_truncated(error):
+                    await turn._close()  # counts the call that has failed
+                    yield Part(tokens=costs.tokens, input_tokens=costs.input_tokens)
+                raise
             finally:
                 history.end("".join(sent), turn._output)  # A client sends a cut-off answer back too.
                 await turn._close()
@@ -245,19 +244,7 @@ class Hosted(Agent):
                     await opened.attachments.remove(unused)
         differs = turn.durable or turn._output != "".join(sent)  # an earlier process may have sent text too
         yield Part(tokens=costs.tokens, input_tokens=costs.input_tokens, output=turn._output if differs else None)
-        # The peers do not show that an agent has missed a search, or that it was replaced on its node.
-        if self._searches and asyncio.get_running_loop().time() >= self._searched_s + SEARCH_AGAIN_S:
-            with suppress(AgentBusError):
-                await self._toolbox(ctx, again=True)
-
-    async def _toolbox(self, ctx: Context, *, again: bool = False) -> Toolbox:
-        """Search for the tools. A search takes 50 ms, so its result is reused while the same agents offer tools."""
-        if self._searches:
-            peers = frozenset(peer.id for peer in ctx.peers.alive() if full_name(FindTools) in peer.answers)
-            if again or not peers or peers != self._found[0] or not self._found[1].offers:
-                self._searched_s = asyncio.get_running_loop().time()
-                self._found = peers, await toolbox(ctx, self._searches)
-        return self._found[1]
+        await self._tool_search.refresh(ctx)
 
 
 def _definition(tool: ToolDefinition) -> dict[str, Any]:

@@ -48,6 +48,11 @@ class TurnCosts:
     input_tokens: int = 0
     failures: list[BaseException] = field(default_factory=list[BaseException])
 
+    def add(self, usage: Usage) -> None:
+        """Count the tokens of a call."""
+        self.input_tokens += usage.asked
+        self.tokens += usage.asked + usage.answered
+
     def model_error(self, error: BaseException) -> ModelFailed | None:
         """Return the agentbus error for a framework's error if a model call has raised it."""
         if isinstance(error, AgentBusError) or not any(each in self.failures for each in causes(error)):
@@ -174,12 +179,12 @@ class ModelCall(FrameworkCall):
                     stopped = not isinstance(error, Exception)
                     was_read = stopped or meter.chunks or any(isinstance(each, TimeoutError) for each in causes(error))
                     spending.used(meter.usage or (meter.estimate() if was_read else Usage(0, 0)))
+                    costs.add(meter.usage or (meter.estimate() if is_truncated(error) else Usage(0, 0)))
                     raise
                 spending.used(meter.usage or meter.bound())
                 if meter.usage is not None:
                     facts["tokens"] = f"{meter.usage.asked} + {meter.usage.answered}"
-                    costs.input_tokens += meter.usage.asked
-                    costs.tokens += meter.usage.asked + meter.usage.answered
+                    costs.add(meter.usage)
 
 
 class ToolCall(FrameworkCall):
@@ -213,6 +218,12 @@ class ToolCall(FrameworkCall):
             with tool_call(ctx, name):
                 yield
             facts["result"] = SECRET if self._secret else cut(str(self.result))
+
+
+def is_truncated(error: BaseException) -> bool:
+    """Return whether an error ends an answer that chat clients receive as a success, together with its usage."""
+    kinds = (ENDINGS.get(type(each).__name__, type(each)) for each in causes(error))
+    return any(issubclass(kind, AnswerCutOff | AnswerFiltered) for kind in kinds)
 
 
 def cut_off(longest: int) -> AnswerCutOff:

@@ -25,6 +25,7 @@ from ..tools._function_tool import Tool
 from ._langchain_callbacks import REMOTE
 from ._langchain_messages import FORMAT
 from ._langgraph_run import GraphRun, HostedGraph
+from ._langgraph_tools import record_tool_calls
 from ._turn import CURRENT, Adapter, HostedTurn
 
 
@@ -83,7 +84,7 @@ class LangGraphAdapter(Adapter):
         )
 
     async def run(self, turn: HostedTurn) -> None:
-        turn._output = await turn.step("run the graph", lambda: GraphRun(self._hosted, turn).answer(), again="\n\n")
+        turn._output = await turn.step("run the graph", lambda: GraphRun(self._hosted, turn).answer())
 
 
 def _known_nodes(given: Iterable[str] | None, names: set[str]) -> frozenset[str] | None:
@@ -146,4 +147,5 @@ def as_langchain_tool(name: str, tool: Tool) -> BaseTool:
     )
 
 
+record_tool_calls()
 ADAPTER = LangGraphAdapter

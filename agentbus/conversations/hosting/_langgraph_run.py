@@ -4,9 +4,11 @@
 The session's progress records how the previous run has stopped:
 
 * ``paused``: the id of the checkpoint at which the graph waits for its caller or for the approvers;
-* ``turn`` and ``start``: a durable turn and its first checkpoint, so that another process can continue it;
+* ``turn``, ``start`` and ``durable``: a durable turn, its first checkpoint, and its `_TurnStart`, so that another
+  process or a reopened turn can continue it;
+* ``shown``: the id of the interrupt that the caller has received;
 * ``approved``: whether that pause lies between an approval and its call, so that only one branch may resume it;
-* ``replay``: the model answers of the nodes that run again after an approval;
+* ``replay`` and ``interrupts``: the records of the nodes that may run again (see `NodeRecorder`);
 * ``ran`` and ``answer``: what the next turn adds to the messages before its question.
 
 Whether an interrupt needs a signature is always read from the interrupt itself, so no `Ask` can resume it.
@@ -21,10 +23,11 @@ answer if the output contains its letters and digits, and if it has at least 20 
 
 from __future__ import annotations
 
+import asyncio
 import json
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import aclosing, suppress
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, replace
 from functools import partial
 from inspect import isawaitable
 from typing import Any, cast
@@ -35,10 +38,9 @@ from langchain_core.tools import BaseTool
 from langgraph.channels import LastValue
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.types import Command, StateSnapshot
-from pydantic_core import to_jsonable_python
 
-from ..._lowlevel.storage import step_scope
-from ...errors import AnswerCutOff, Refused
+from ..._lowlevel.storage import working
+from ...errors import AnswerCutOff
 from .._chat_types import Said
 from .._wire_messages import Ask
 from ..sessions import SessionFull
@@ -47,13 +49,27 @@ from ..tools._result_formatting import whole_text_of
 from ._langchain_callbacks import CallTracker
 from ._langchain_messages import FORMAT, closing, in_form_of, is_json, open_calls
 from ._langgraph_checkpointer import SessionCheckpointer, messages_in
-from ._langgraph_replay import NodeAnswerRecorder
+from ._langgraph_nodes import ChainTracker, NodeRecorder
+from ._langgraph_snapshots import (
+    calls_at_breakpoints,
+    id_of,
+    is_open,
+    plain,
+    requested_calls,
+    response_to,
+    step_of,
+    steps_of,
+    values_of,
+)
 from ._langgraph_store import SharedStore
 from ._pauses import UNDECIDED, PausedCall, decide, stored_pause
 from ._turn import HostedTurn
 
 OUTPUT = "structured_response"
 """The key under which LangChain's agents return structured output."""
+
+BREAKPOINT = "breakpoint"
+"""Stands for the id of an interrupt if the graph has paused at a breakpoint."""
 
 CHANCE_LETTERS = 20
 """The length from which a text does not occur in another text by chance."""
@@ -73,6 +89,28 @@ class HostedGraph:
     stream_nodes: frozenset[str] | None
     own_checkpointer: bool
     approve_interrupts: bool
+
+
+@dataclass(slots=True)
+class _TurnStart:
+    """What a durable turn needs in order to continue its run.
+
+    Attributes:
+        turn: The id of the turn. An earlier release may have run other turns since then.
+        event: The id of the turn's first event.
+        step: LangGraph's number of the last step before the turn.
+        answers: The id of the interrupt that the turn's question answers, or an empty string.
+        resumes: Whether the turn continues the paused run of an earlier turn.
+        tokens, input_tokens: The usage so far.
+    """
+
+    turn: str
+    event: str
+    step: int
+    answers: str = ""
+    resumes: bool = False
+    tokens: int = 0
+    input_tokens: int = 0
 
 
 class GraphRun:
@@ -96,7 +134,9 @@ class GraphRun:
             self._saver = SessionCheckpointer(self._history, hosted.serializer, fields, self._after_write)
             changes["checkpointer"] = self._saver
         turn.history(self._saver.load if self._saver else lambda messages, state: None)
-        self._recorder = NodeAnswerRecorder(self._history.progress.get("replay", {}))
+        self._recorder = NodeRecorder(turn, hosted.serializer, self._store_records, approves=hosted.approve_interrupts)
+        self._start: _TurnStart | None = None  # set in a durable turn, as soon as the run belongs to it
+        self._storing = asyncio.Lock()
         self._graph = graph.copy(changes)
         self._options = {"context": turn.deps, **turn.options}
         self._config = self._configuration(self._options.pop("config", None))
@@ -108,7 +148,7 @@ class GraphRun:
         config: Any = (
             given if "configurable" in given else {"configurable": {} if self._graph.context_schema else given}
         )
-        handlers = self._calls.handlers() + ([self._recorder] if self._hosted.approve_interrupts else [])
+        handlers = [*self._calls.handlers(), ChainTracker()]
         ours: Any = {"configurable": {"thread_id": self._turn.session}, "callbacks": handlers}
         return merge_configs(own, config, ours)
 
@@ -116,11 +156,10 @@ class GraphRun:
         """Run the graph until it ends or asks its caller, and return the final output."""
         before = await self._state()
         try:
-            # A process that continues the turn skips finished nodes, and must not replay the steps of those nodes.
-            with step_scope(f"run the graph from {_id_of(before)}"):
-                state = await self._run(before)
+            state = await self._run(before)
+            self._note(shown=state.interrupts[0].id if state.interrupts else "")
             output = await self._output(state)
-            self._note(paused=_id_of(state) if state.next else "", answer=output if _is_open(state) else "")
+            self._note(paused=id_of(state) if state.next else "", answer=output if is_open(state) else "")
             is_pending = bool(open_calls(messages_in(state.values))) or not self._calls.ran
             self._note(approved=bool(state.next) and (self._has_acted or self._holds_approval) and is_pending)
             last = [each.text for each in messages_in(state.values)[-1:] if each.type == "ai"]
@@ -132,45 +171,85 @@ class GraphRun:
         for text, error in self._calls.cut:
             if _is_made_from(output, text):
                 raise error
-        is_structured = not self._hosted.to_answer and not state.next and _values(state).get(OUTPUT) is not None
+        is_structured = not self._hosted.to_answer and not state.next and values_of(state).get(OUTPUT) is not None
         was_streamed = is_json(self._sent) if is_structured else output in self._sent
-        await self._turn._finish(output, was_streamed=was_streamed, separator="\n\n" if self._sent else "")
+        await self._turn._finish(output, was_streamed=was_streamed, separator=await self._separator())
         return output
 
     async def _run(self, state: StateSnapshot) -> StateSnapshot:
-        progress, me, at = self._history.progress, self._turn.ctx.message_id, _id_of(state)
-        is_paused = progress.get("paused") == at and self._waits(state)
-        repeats = await stored_pause(self._turn) is not None
-        if is_paused and progress.get("approved"):
-            chat = self._history.session._chat
-            is_paused = self._holds_approval = not (chat.is_fork if chat else self._history.session._found.writer)
-        if self._turn.durable and progress.get("turn") == me and (progress["start"] != at or not is_paused):
-            given = await self._takeover(state)
-        elif is_paused and not await self._paused_calls(state):
-            given = await self._reply(state)
-        elif is_paused and repeats:
-            given = await self._approved(state)
-        else:
-            given = await self._question(state)
-        progress.pop("pause", None)
-        if self._turn.durable and progress.get("turn") != me:
-            progress |= {"turn": me, "start": at}
-            await (self._history.store_progress() if self._saver is None else self._store())
-        elif self._holds_approval:  # even after a crash, the chat's tree must show that the pause was resumed
-            await self._store()
+        self._start = self._earlier_start(state)
+        self._recorder.first_step = self._start.step if self._start else step_of(state)
+        given = await (self._takeover(state, self._start) if self._start else self._begin(state))
         while True:
-            await self._stream(given)
+            self._history.progress.pop("pause", None)
+            with self._recorder.recording():
+                await self._stream(given)
+                await self._recorder.settle()
             state = await self._state()
-            self._recorder.retain([task.id for task in state.tasks])
+            if not (state.next or state.interrupts):
+                self._recorder.clear()
             if not (self._waits(state) and await self._paused_calls(state)):
                 return state
             given = await self._approved(state)
 
-    async def _takeover(self, state: StateSnapshot) -> Any:
-        """Return the input that continues this durable turn after its process has died."""
-        if self._history.progress["start"] == _id_of(state) and not self._history.progress.get("paused"):
+    async def _begin(self, state: StateSnapshot) -> Any:
+        """Return the first input of this turn."""
+        turn, progress = self._turn, self._history.progress
+        is_paused = self._is_paused(state)
+        repeats = await stored_pause(turn) is not None
+        if is_paused and progress.get("approved"):
+            chat = self._history.session._chat
+            is_paused = self._holds_approval = not (chat.is_fork if chat else self._history.session._found.writer)
+        replies = is_paused and not await self._paused_calls(state)
+        if turn.durable:
+            answers = self._shown(state) if replies else ""
+            self._start = _TurnStart(turn.ctx.message_id, turn._first_event, step_of(state), answers)
+            self._start.resumes = replies or (is_paused and repeats)
+            progress |= {"turn": turn.ctx.message_id, "start": id_of(state)}
+        if replies:
+            given = await self._reply(state)
+        else:
+            given = await (self._approved(state) if is_paused and repeats else self._question(state))
+        progress.pop("pause", None)
+        if turn.durable or self._holds_approval:  # Even after a crash, a chat's tree must show the resumed pause.
+            await self._store()
+        return given
+
+    def _earlier_start(self, state: StateSnapshot) -> _TurnStart | None:
+        """Return the start of this durable turn if another process, or the turn that it reopens, has begun the run."""
+        turn, progress = self._turn, self._history.progress
+        if not turn.durable:
+            return None
+        if (stored := progress.get("durable")) and stored["turn"] == progress.get("turn"):
+            return _TurnStart(**stored) if stored["event"] == turn._first_event else None
+        is_own = progress.get("turn") == turn.ctx.message_id  # An earlier release has begun the run.
+        if is_own and (progress["start"] != id_of(state) or not self._is_paused(state)):
+            return _TurnStart(turn.ctx.message_id, turn._first_event, step_of(state))
+        return None
+
+    async def _takeover(self, state: StateSnapshot, start: _TurnStart) -> Any:
+        """Return the input that continues this durable turn."""
+        progress = self._history.progress
+        self._turn._costs.tokens = start.tokens
+        self._turn._costs.input_tokens = start.input_tokens
+        self._has_acted = True  # A failure must not discard the earlier progress.
+        is_at_start = progress["start"] == id_of(state)
+        if is_at_start and not start.resumes:
             return await self._question(state)
+        # Parallel interrupts share a checkpoint, so only the id shows whether the answer has been delivered.
+        if is_at_start and start.answers in ([each.id for each in state.interrupts] or [BREAKPOINT]):
+            return await self._reply(state)
+        if progress.get("durable", {}).get("turn") != start.turn:  # The keys depend on the first step.
+            await self._store()
         return await self._approved(state) if self._waits(state) and await self._paused_calls(state) else None
+
+    def _is_paused(self, state: StateSnapshot) -> bool:
+        return self._history.progress.get("paused") == id_of(state) and self._waits(state)
+
+    def _shown(self, state: StateSnapshot) -> str:
+        """Return the id of the interrupt that the caller has received."""
+        ids, shown = [each.id for each in state.interrupts], self._history.progress.get("shown", "")
+        return shown if shown in ids else next(iter(ids), BREAKPOINT)
 
     async def _state(self) -> StateSnapshot:
         return await self._graph.aget_state(self._config)
@@ -186,13 +265,13 @@ class GraphRun:
             return cast("Any", given)
         earlier = in_form_of(cast("Any", given["messages"]), earlier)
         if isinstance(self._graph.channels.get("messages"), LastValue):  # without a reducer, the input replaces all
-            earlier = [*(_values(state).get("messages") or ()), *earlier]
+            earlier = [*(values_of(state).get("messages") or ()), *earlier]
         return cast("Any", {**given, "messages": [*earlier, *given["messages"]]})
 
     async def _question(self, state: StateSnapshot) -> Any:
         """Start a new run. LangGraph discards the unfinished step of an earlier run, so its calls get results here."""
         progress = self._history.progress
-        self._recorder.retain(())
+        self._recorder.clear()
         if state.tasks:  # without the writes of that step
             state = await self._graph.aget_state(state.config)
         missing = UNDECIDED if progress.pop("paused", "") else NO_RESULT
@@ -201,7 +280,7 @@ class GraphRun:
         if unseen and unseen[0].type == "ai":  # the client's part of a stopped answer closes a turn that is open
             earlier, unseen = (earlier[:-1], unseen) if earlier else (earlier, unseen[1:])
         earlier += unseen
-        if earlier and all(isinstance(each, str) for each in _values(state).get("messages") or [None]):
+        if earlier and all(isinstance(each, str) for each in values_of(state).get("messages") or [None]):
             earlier = []  # a list of strings has no roles, and needs no repair
         pinned = [] if self._saver else [FORMAT.plain(each) for each in self._history.pinned]
         return await self._input(state, [*earlier, *pinned])
@@ -211,7 +290,8 @@ class GraphRun:
         if not state.interrupts:
             update = await self._input(state, [])
             return Command(update=update) if update else None
-        first, text = state.interrupts[0], self._turn.text
+        first = next(each for each in state.interrupts if each.id == self._shown(state))
+        text = self._turn.text
         has_type = first.response_schema not in (None, str) and first.response_schema != {"type": "string"}
         return Command(resume={first.id: json.loads(text) if has_type and is_json(text) else text})
 
@@ -224,26 +304,31 @@ class GraphRun:
     async def _paused_calls(self, state: StateSnapshot) -> dict[str, list[PausedCall]]:
         """Return the calls that need a signature, by the id of their interrupt. A breakpoint has the empty id."""
         everything = self._hosted.approve_interrupts
-        calls = list(_open_calls(await self._graph.aget_state(self._config, subgraphs=True)))
+        calls = list(calls_at_breakpoints(await self._graph.aget_state(self._config, subgraphs=True)))
         if not state.interrupts:
             return {"": calls or [(name, {}) for name in state.next]} if calls or everything else {}
-        found = {each.id: _requested_calls(each.value) for each in state.interrupts}
+        found = {each.id: requested_calls(each.value) for each in state.interrupts}
         for task in state.tasks if everything else ():
             for each in task.interrupts:
                 if each.id in found and not found[each.id]:
-                    value = _plain(each.value)
+                    value = plain(each.value)
                     found[each.id] = [(task.name, value if isinstance(value, dict) else {"question": value})]
         return {key: each for key, each in (found | {"": calls}).items() if each}
 
     async def _approved(self, state: StateSnapshot) -> Any:
         """Wait for the approvers, and return the input that resumes the graph with their decisions."""
         paused = await self._paused_calls(state)
-        self._note(paused=_id_of(state))
+        self._note(paused=id_of(state))
         calls = [call for each in paused.values() for call in each]
-        reasons = iter(await decide(self._turn, calls, {}, self._store))
+        keys = dict(self._recorder.interrupts)
+        if "" in paused:
+            whole = await self._graph.aget_state(self._config, subgraphs=True)
+            keys[""] = str(steps_of(whole, self._recorder.first_step))
+        places = [f"{keys.get(key, key)} {number}" for key, each in paused.items() for number in range(len(each))]
+        reasons = iter(await decide(self._turn, calls, {}, self._store, places))
         self._has_acted = True
         values = {each.id: each.value for each in state.interrupts}
-        resume = {key: _response(values.get(key), [next(reasons) for _ in each]) for key, each in paused.items()}
+        resume = {key: response_to(values.get(key), [next(reasons) for _ in each]) for key, each in paused.items()}
         resume.pop("", None)
         return Command(resume=resume) if resume else None
 
@@ -277,11 +362,20 @@ class GraphRun:
             if (text.starts_paragraph or was_broken) and self._sent[-1:].strip():
                 unsent = f"\n\n{unsent}"
             text.starts_paragraph, was_broken = False, not text.is_complete
+            if unsent and not self._sent:
+                await self._turn.say(await self._separator())
             self._sent += unsent
             await self._turn.say(unsent)
             if not (text.is_complete or everything):
                 return
             del waiting[key]
+
+    async def _separator(self) -> str:
+        """Return a blank line if this turn has sent text, also before a takeover. Call it before sending text."""
+        ctx, first = self._turn.ctx, list[bool]()
+        if not self._sent:
+            await ctx.step(f"send text in {ctx.message_id}", first.append, True)
+        return "" if first else "\n\n"
 
     def _is_streamed(self, metadata: Mapping[str, Any]) -> bool:
         path = [each.partition(":")[0] for each in metadata.get("langgraph_checkpoint_ns", "").split("|")]
@@ -293,13 +387,13 @@ class GraphRun:
 
     async def _output(self, state: StateSnapshot) -> str:
         if state.interrupts:
-            return whole_text_of(_plain(state.interrupts[0].value))
+            return whole_text_of(plain(state.interrupts[0].value))
         if state.next:
             return f"The graph has paused before {', '.join(state.next)}. Send a message to continue."
         if self._hosted.to_answer:
             answer = await _called(self._hosted.to_answer, state.values)
             return str(answer.text) if isinstance(answer, AIMessage) else whole_text_of(answer)
-        if (output := _values(state).get(OUTPUT)) is not None:
+        if (output := values_of(state).get(OUTPUT)) is not None:
             return whole_text_of(output)
         return "".join(str(each.text) for each in messages_in(state.values)[-1:] if each.type != "human")
 
@@ -318,13 +412,25 @@ class GraphRun:
         if self._calls.ran and not finished:
             messages = messages_in((await self._graph.aget_state((await self._state()).config)).values)
             known = {getattr(each, "tool_call_id", "") for each in messages}
-            ran = {key: _plain(call) for key, call in list(self._calls.ran.items()) if key not in known}
-        self._note(ran=ran, replay=dict(self._recorder.stored))
-        await (self._saver.store(without=[OUTPUT] * finished) if self._saver else self._history.store_progress())
+            ran = {key: plain(call) for key, call in list(self._calls.ran.items()) if key not in known}
+        self._note(ran=ran)
+        await self._write(without=[OUTPUT] * finished)
+
+    async def _write(self, without: Collection[str] = ()) -> None:
+        async with self._storing:
+            self._note(replay=self._recorder.records(), interrupts=dict(self._recorder.interrupts))
+            if self._start:
+                costs = self._turn._costs
+                self._note(durable=asdict(replace(self._start, tokens=costs.tokens, input_tokens=costs.input_tokens)))
+            await (self._saver.store(without=without) if self._saver else self._history.store_progress())
+
+    async def _store_records(self) -> None:
+        with working(self._turn.ctx), suppress(SessionFull):
+            await self._write()
 
     async def _after_write(self) -> None:
         if self._turn.durable or self._has_acted or self._calls.ran:
-            with suppress(SessionFull):  # a step may briefly hold a large value twice
+            with working(self._turn.ctx), suppress(SessionFull):  # a step may briefly hold a large value twice
                 await self._store()
 
     async def _store_failure(self, before: StateSnapshot, error: BaseException) -> None:
@@ -355,62 +461,10 @@ class _Text:
     is_complete: bool = False
 
 
-def _requested_calls(value: Any) -> list[PausedCall]:
-    """Return the calls in an interrupt of LangChain's approval middleware, in either of its two forms."""
-    match value:
-        case {"action_requests": [*actions], "review_configs": _}:
-            return [(each["name"], _plain(each["args"])) for each in actions]
-        case {"type": "tool_approval", "name": str(name), "args": arguments}:
-            return [(name, _plain(arguments))]
-        case _:
-            return []
-
-
-def _response(value: Any, reasons: list[str]) -> Any:
-    """Return the value that resumes an interrupt. Raises `Refused` if the graph has no known way to handle a denial."""
-    decisions = [{"type": "reject", "message": reason} if reason else {"type": "approve"} for reason in reasons]
-    if not (calls := _requested_calls(value)):
-        if any(reasons):  # the graph may ignore the value of its interrupt
-            raise Refused(next(filter(None, reasons)))
-        return True
-    allowed = {each["action_name"]: each["allowed_decisions"] for each in value.get("review_configs", ())}
-    for (name, _), reason in zip(calls, reasons, strict=True):
-        if reason and "reject" not in allowed.get(name, value.get("allowed_decisions", ["reject"])):
-            raise Refused(reason)
-    return {"decisions": decisions} if "action_requests" in value else decisions[0]
-
-
-def _open_calls(state: StateSnapshot) -> Iterator[PausedCall]:
-    """Yield the tool calls that wait at a breakpoint of a graph or its subgraphs, in any field of their states."""
-    for value in _values(state).values() if state.next and not state.interrupts else ():
-        messages = messages_in({"messages": [value] if isinstance(value, AIMessage) else value})
-        yield from ((call["name"], _plain(call["args"])) for call in open_calls(messages))
-    for task in state.tasks:
-        if isinstance(task.state, StateSnapshot):
-            yield from _open_calls(task.state)
-
-
 def _is_made_from(output: str, text: str) -> bool:
     """Return whether the output contains a model's text, perhaps tidied. A short text may occur in it by chance."""
     whole, part = ("".join(filter(str.isalnum, each.casefold())) for each in (output, text))
     return part in whole and len(part) >= min(len(whole) / 2, CHANCE_LETTERS)
-
-
-def _is_open(state: StateSnapshot) -> bool:
-    """Return whether a finished run has left no answer among the messages."""
-    return not state.next and any(each.type != "ai" for each in messages_in(state.values)[-1:])
-
-
-def _id_of(state: StateSnapshot) -> str:
-    return state.config.get("configurable", {}).get("checkpoint_id") or ""
-
-
-def _values(state: StateSnapshot) -> Mapping[str, Any]:
-    return cast("Any", state.values) if isinstance(state.values, Mapping) else {}
-
-
-def _plain(value: object) -> Any:
-    return to_jsonable_python(value, fallback=str, bytes_mode="base64")
 
 
 async def _called(function: Callable[[Any], Any], argument: object) -> Any:

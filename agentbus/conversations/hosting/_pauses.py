@@ -29,6 +29,7 @@ from ..sessions._supplied_history import chat_digest
 from ..tools._tool_call_approval import ApprovalRule, wait_for
 from ._history import progress_in
 from ._turn import HostedTurn
+from ._work_scopes import next_scope
 
 UNDECIDED = "No result: the turn ended before this call was approved and had finished."
 
@@ -70,6 +71,7 @@ async def decide(
     calls: Sequence[PausedCall],
     data: dict[str, Any],
     store: Callable[[], Awaitable[None]] | None,
+    places: Sequence[str] = (),
 ) -> list[str]:
     """Wait for the approvers. Return an empty string for each approved call, and the reason for each other call.
 
@@ -78,6 +80,7 @@ async def decide(
         calls: The calls that wait.
         data: The JSON values from which the adapter can continue the run.
         store: Stores the history together with its progress. It is None if the journal of a durable turn has the run.
+        places: Identifies each call within a durable turn that has a `store`, because such a turn skips earlier pauses.
 
     Raises:
         ConfigurationError: The agent has no approvers.
@@ -88,18 +91,15 @@ async def decide(
             'Hosted(..., approval="NAME"), and add an Approvals agent to the node'
         )
     if store is None:
-        try:
-            reasons = [await turn.step(f"approve {call[0]}", partial(_decision, turn, call)) for call in calls]
-        except BaseException as error:
-            await turn._after_failure(error, partial(_withdraw, turn.ctx, [turn.ctx.message_id]))
-            raise
+        reasons = [await turn.step(f"approve {call[0]}", partial(_decision, turn, call)) for call in calls]
         if turn._history.session._outdated is None:
             await turn._history.store_progress()  # fails if the session has been deleted
         return reasons
     caller = (turn.ctx.origin, *turn.ctx.user) if turn.ctx.user else turn.ctx.origin
     history, asked = turn._history, sha256(ascii((caller, list(calls))).encode()).hexdigest()
     earlier = history.progress.get("pause", {})
-    decided: dict[str, str] = earlier["decided"] if earlier.get("calls") == asked else {}
+    is_own = not turn.durable or turn.ctx.message_id in earlier.get("asks", ())  # An approval ends with a durable turn.
+    decided: dict[str, str] = earlier["decided"] if is_own and earlier.get("calls") == asked else {}
     asks = [*earlier.get("asks", ()), turn.ctx.message_id][-REMEMBERED_ASKS:]
     pause = {"question": _digest(turn), "chat": chat_digest(turn._ask, "").hex(), "asks": asks}
     in_tree = history.session._chat is not None
@@ -107,15 +107,16 @@ async def decide(
     await store()
 
     async def wait(number: int) -> None:
-        decided[str(number)] = await _decision(turn, calls[number])
-        if len(decided) < len(calls):  # the desk gives each answer only once
+        with next_scope(places[number] if places else "pause", calls[number]).entered():
+            decided[str(number)] = await turn.ctx.step("approve", _decision, turn, calls[number])
+        if len(decided) < len(calls) and not turn.durable:  # the desk gives each answer only once
             await history.store_progress()
 
     async with OwnedTasks() as tasks:
         undecided = [number for number in range(len(calls)) if str(number) not in decided]
         await asyncio.gather(*(tasks.spawn(wait(number), "approval", expected=Exception) for number in undecided))
     reasons = [decided.pop(str(number)) for number in range(len(calls))]
-    # After a crash during the calls, they need new approvals. The write fails if the session has been deleted.
+    # Without a journal, the calls need new approvals after a crash. The write fails if the session has been deleted.
     await history.store_progress()
     del history.progress["pause"]
     return reasons
@@ -123,7 +124,8 @@ async def decide(
 
 async def _decision(turn: HostedTurn, call: PausedCall) -> str:
     try:
-        await turn._reporting_waits(wait_for(ApprovalRule(turn._approval), *call, turn.ctx), _digest(turn))
+        with next_scope("approve", call).entered():
+            await turn._reporting_waits(wait_for(ApprovalRule(turn._approval), *call, turn.ctx), _digest(turn))
     except (Refused, DeadlineExceeded, PayloadTooLarge, ValueError) as error:
         return f"{call[0]} was not called: {clip(error_text(error), 2000)}"
     return ""

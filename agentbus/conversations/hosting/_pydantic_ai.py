@@ -8,7 +8,6 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, ClassVar, get_args
 
-from pydantic import TypeAdapter
 from pydantic_ai import (
     DeferredToolRequests,
     DeferredToolResults,
@@ -21,20 +20,21 @@ from pydantic_ai import (
 from pydantic_ai import messages as native
 from pydantic_ai.agent import AbstractAgent
 from pydantic_ai.capabilities import ReinjectSystemPrompt
-from pydantic_ai.exceptions import ApprovalRequired, ModelRetry, ToolFailed
 from pydantic_ai.models import ModelRequestContext
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 
+from ..._lowlevel import call_scope
 from ...errors import BudgetExceeded, ConfigurationError, Refused
 from .._chat_types import Said, ToolDefinition
 from ..sessions._history_trimming import NO_RESULT
 from ..tools._result_formatting import whole_text_of
 from ._pauses import UNDECIDED, decide, stored_pause
+from ._pydantic_inner import record_inner_runs
 from ._pydantic_messages import FORMAT, MESSAGES, Messages, closed, prompt_of, without_system_prompt
-from ._pydantic_model import AnsweringModel, Charging
+from ._pydantic_model import AnsweringModel, TurnCapability
+from ._pydantic_steps import recorded_result
 from ._turn import Adapter, HostedTurn
-
-RESULT = TypeAdapter[Any](native.ToolReturn)
+from ._work_scopes import next_scope
 
 
 class PydanticAdapter(Adapter):
@@ -51,6 +51,8 @@ class PydanticAdapter(Adapter):
         is_text = _is_text(turn.options.get("output_type", self._agent.output_type))
         bus = _BusCapability(turn, streams=turn.streams and is_text)
         messages = turn.history(lambda messages, _: MESSAGES.validate_json(whole_text_of(messages)))
+        if turn._history.progress.pop("failed", None) == turn._first_event:
+            messages = _before_question(messages)  # The journal of this reopened turn has the rest.
         messages = without_system_prompt(messages) if turn._history.pinned else messages
         options: dict[str, Any] = {"infer_name": False, "deps": turn.deps, **turn.options}
         # The system prompt is dropped with the first turn.
@@ -79,6 +81,10 @@ class PydanticAdapter(Adapter):
         sent = (result.response.text or "") if bus.streams else ""
         was_streamed = "".join(sent.split()).endswith("".join(output.split()))  # a validator may have changed the text
         await turn._finish(output, was_streamed=was_streamed, separator="\n\n" if sent else "")
+
+
+def _before_question(messages: Messages) -> Messages:
+    return messages[: max((at for at, each in enumerate(messages) if FORMAT.view(each).role == "user"), default=0)]
 
 
 def _is_text(kind: Any) -> bool:
@@ -116,7 +122,7 @@ def _tool(turn: HostedTurn, offer: ToolDefinition) -> Tool[Any]:
 
 
 @dataclass
-class _BusCapability(Charging):
+class _BusCapability(TurnCapability):
     streams: bool
     started: list[str] = field(default_factory=list[str])
     models: list[AnsweringModel] = field(default_factory=list[AnsweringModel])
@@ -137,6 +143,8 @@ class _BusCapability(Charging):
         """Store the run so far if it has called a tool, or if the user may want the rest of an answer."""
         text = self.models[0].cut_text if self.models else ""
         if messages and (self.started or text):
+            if self.turn.durable:
+                self.turn._history.progress["failed"] = self.turn._first_event
             await self.turn._history.store(FORMAT.stored(closed(messages, NO_RESULT, text)))
 
 
@@ -157,29 +165,16 @@ class _RecordedTools(WrapperToolset[Any]):
     async def call_tool(
         self, name: str, tool_args: dict[str, Any], ctx: RunContext[Any], tool: ToolsetTool[Any]
     ) -> Any:
-        results: list[Any] = []
+        turn = self.turn
         self.on_start(name)
 
-        async def call() -> tuple[str, str]:
-            try:
-                results.append(await self._recorded(name, tool_args, ctx, tool))
-            except (ModelRetry, ToolFailed) as error:
-                return "retry" if isinstance(error, ModelRetry) else "failed", error.message
-            except ApprovalRequired:
-                if not self.turn.durable:
-                    raise
-                return "approval", ""
-            if not self.turn.durable:
-                return "result", ""
-            is_whole = type(results[0]) is native.ToolReturn
-            return "result", RESULT.dump_json(results[0] if is_whole else native.ToolReturn(results[0])).decode()
+        async def call() -> Any:
+            # In a durable turn, the step identifies the call, and the tool's own steps must keep their names.
+            in_step = partial(call_scope, turn.ctx, "", "", repeatable=True)
+            with in_step() if turn.durable else next_scope(name, tool_args).entered():
+                return await self._recorded(name, tool_args, ctx, tool)
 
-        kind, text = await self.turn.step(f"call {name} {ctx.tool_call_id}", call)
-        if kind == "approval":
-            raise ApprovalRequired
-        if kind != "result":
-            raise ModelRetry(text) if kind == "retry" else ToolFailed(text)
-        return results[0] if results else RESULT.validate_json(text)
+        return await recorded_result(turn, partial(turn.step, f"call {name} {ctx.tool_call_id}"), call)
 
     async def _recorded(
         self, name: str, arguments: dict[str, Any], ctx: RunContext[Any], tool: ToolsetTool[Any]
@@ -196,4 +191,5 @@ class _RecordedTools(WrapperToolset[Any]):
         return call.result
 
 
+record_inner_runs()
 ADAPTER = PydanticAdapter

@@ -1,9 +1,5 @@
 # pyright: reportPrivateUsage=false
-"""Charges, fits and streams the model requests of Pydantic AI.
-
-Pydantic AI has no hook that reaches an agent which a tool runs. `Agent.iter`, through which every run starts, is
-therefore wrapped. The wrapper does nothing outside of a hosted turn.
-"""
+"""Charges, fits and streams the model requests of Pydantic AI."""
 
 from __future__ import annotations
 
@@ -11,13 +7,13 @@ import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
-from functools import wraps
+from functools import partial
 from typing import Any
 
-from pydantic_ai import Agent, RunContext
+from pydantic_ai import RunContext
 from pydantic_ai import messages as native
 from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering
-from pydantic_ai.models import CompletedStreamedResponse, Model, ModelRequestContext, ModelRequestParameters
+from pydantic_ai.models import CompletedStreamedResponse, Model, ModelRequestParameters
 from pydantic_ai.models.wrapper import WrapperModel
 from pydantic_ai.settings import ModelSettings
 
@@ -25,23 +21,19 @@ from ...errors import AnswerCutOff
 from .._chat_types import Said, bytes_of
 from ._calls import NO_FINISH, ModelCall
 from ._pydantic_messages import FORMAT, MESSAGES, Messages, merged, separated
+from ._pydantic_steps import recorded_answer
 from ._request_fitting import RequestFitter
-from ._turn import CURRENT, HostedTurn
+from ._turn import HostedTurn
 
 
 @dataclass
-class Charging(AbstractCapability[Any]):
-    """Charges the model requests of a run to the budgets of a turn."""
+class TurnCapability(AbstractCapability[Any]):
+    """Wraps the model and the tools of one run within a hosted turn."""
 
     turn: HostedTurn
 
     def get_ordering(self) -> CapabilityOrdering:
         return CapabilityOrdering(position="innermost")
-
-    async def prepare_model_request(
-        self, ctx: RunContext[Any], request_context: ModelRequestContext
-    ) -> ModelRequestContext:
-        return replace(request_context, model=ChargedModel(request_context.model, self.turn))
 
 
 class ChargedModel(WrapperModel):
@@ -135,32 +127,16 @@ class AnsweringModel(ChargedModel):
         model_settings: ModelSettings | None,
         model_request_parameters: ModelRequestParameters,
     ) -> native.ModelResponse:
-        outcomes: list[native.ModelResponse | Exception] = []
-        charged = super().request
-        self._turn._paragraphs.start()
+        def step(work: Any) -> Any:
+            self._turn._paragraphs.start()
+            return self._turn.step("ask the model", work, again="\n\n")
 
-        async def ask() -> str | None:
-            try:
-                response = await charged(messages, model_settings, model_request_parameters)
-            except Exception as error:
-                if isinstance(error, AnswerCutOff):
-                    self.cut_text = "".join(self._chunks)
-                outcomes.append(error)
-                return None
-            outcomes.append(response)
-            return MESSAGES.dump_json([response]).decode()
-
-        # A replay skips the failed attempts, because it cannot restore their exceptions for the framework's retries.
-        while (stored := await self._turn.step("ask the model", ask, again="\n\n")) is None and not outcomes:
-            pass
-        outcome = outcomes[0] if outcomes else MESSAGES.validate_json(str(stored))[0]
-        if isinstance(outcome, Exception):
-            raise outcome
-        assert isinstance(outcome, native.ModelResponse)
-        if not outcomes:
-            self._turn._costs.tokens += outcome.usage.total_tokens
-            self._turn._costs.input_tokens += outcome.usage.input_tokens
-        return outcome
+        ask = partial(super().request, messages, model_settings, model_request_parameters)
+        try:
+            return await recorded_answer(self._turn, step, ask)
+        except AnswerCutOff:
+            self.cut_text = "".join(self._chunks)
+            raise
 
     async def _ask(self, text: str) -> str:
         question = [FORMAT.plain(Said("user", text))]
@@ -209,17 +185,3 @@ class AnsweringModel(ChargedModel):
         self._chunks.append(text)
         if self._streams:
             await self._turn.say(text)
-
-
-def _charge_inner_runs(start: Any) -> Any:
-    @wraps(start)
-    def charged(*args: Any, **kwargs: Any) -> Any:
-        turn, capabilities = CURRENT.get(), list[Any](kwargs.get("capabilities") or ())
-        if turn and turn._charges_inner_runs and not any(isinstance(each, Charging) for each in capabilities):
-            kwargs["capabilities"] = [*capabilities, Charging(turn)]
-        return start(*args, **kwargs)
-
-    return charged
-
-
-Agent.iter = _charge_inner_runs(Agent.iter)  # pyright: ignore[reportUnknownMemberType]

@@ -21,6 +21,7 @@ from typing import Any, ClassVar, TypeVar
 
 from ..._concurrency._abandoned_tasks import let_go
 from ..._concurrency._tasks import cancel_and_wait, spawn
+from ..._lowlevel import call_scope
 from ..._lowlevel.storage import TurnContext
 from ..._text._strings import clip
 from ...approvals import asks_for, question_of
@@ -40,7 +41,9 @@ from ..tools._tool_call_approval import discreet, lasting, together, wait_for
 from ..tools._tool_spec import ToolSpec
 from ._calls import FrameworkCall, ModelCall, ToolCall, TurnCosts
 from ._history import MessageFormat, NativeHistory, StoredMessage, encodings
+from ._large_results import packed, unpacked
 from ._request_fitting import TurnFitting
+from ._work_scopes import SCOPE, WorkScope, next_scope
 
 T = TypeVar("T")
 
@@ -98,6 +101,7 @@ class HostedTurn:
         self.tools: Sequence[ToolDefinition] = box.offers
         self.streams = True
         self.options: Mapping[str, Any] = {}
+        self._first_event = self.ctx.first_event_id if isinstance(self.ctx, TurnContext) else ""
         self._ask = Ask()
         self._approval = ""
         self._store_limit = 0
@@ -173,12 +177,13 @@ class HostedTurn:
         A resumed durable turn replays the stored result and chunks instead. `name` and `again` work as in
         `step_in_pieces`.
         """
-        if not self.durable:
+        ctx = self.ctx
+        if not isinstance(ctx, TurnContext):
             return await work()
         results: list[Any] = []
 
         async def run() -> None:
-            results.append(await work())
+            results.extend(await packed(ctx, await work()))
 
         async def recorded() -> AsyncGenerator[Any, None]:
             async with aclosing(streamed(run)) as parts:
@@ -195,7 +200,7 @@ class HostedTurn:
                         await self._send(Part(text=piece) if isinstance(piece, str) else Part(**piece))
         except HandlerFailed as error:
             raise error.__cause__ or error from None  # the framework needs its own exception
-        return results[0]
+        return await unpacked(ctx, results)
 
     def begin(self, key: object, call: ModelCall | ToolCall) -> Future[None]:
         """Enter a `model_call` or `tool_call` under a hashable `key`, from a framework's callback in any thread.
@@ -219,6 +224,8 @@ class HostedTurn:
     async def _run(self, adapter: Adapter) -> None:
         CURRENT.set(self)
         GATE.set(self._gate)
+        with call_scope(self.ctx, "hosted turn", "", read_only=True) as root:  # A handler may run several turns.
+            SCOPE.set(WorkScope(self.ctx, self._loop, root.key))
         self._charges_inner_runs = adapter._format is not None  # any other adapter charges its calls itself
         while True:
             try:
@@ -285,10 +292,15 @@ class HostedTurn:
         self._check_running()
         return asyncio.run_coroutine_threadsafe(tracked(), self._loop)
 
+    async def _on_loop(self, work: Callable[[], Awaitable[T]]) -> T:
+        """Await `work` in the node's event loop, from any event loop."""
+        return await (work() if self._in_loop() else asyncio.wrap_future(self._submit(work)))
+
     async def _call(self, box: Toolbox, name: str, arguments: str | Mapping[str, Any]) -> str:
         await self._send(Part(tool=name))
         written = arguments if isinstance(arguments, str) else json.dumps(arguments)
-        return await self._reporting_waits(box.call(Call("", name, written), self.ctx))
+        with next_scope(name, written).entered():
+            return await self._reporting_waits(box.call(Call("", name, written), self.ctx))
 
     async def _reporting_waits(self, work: Coroutine[Any, Any, Any], scope: str = "") -> Any:
         """Await `work`. An approval that it requests counts for a repeated call with the same session and `scope`."""
@@ -308,7 +320,8 @@ class HostedTurn:
 
         async def approve() -> str | None:
             try:
-                return await self._reporting_waits(wait_for(rule, name, arguments, self.ctx))
+                with next_scope(f"approve {name}", arguments).entered():
+                    return await self._reporting_waits(wait_for(rule, name, arguments, self.ctx))
             except (AgentBusError, ValueError) as error:
                 text = f"{name} was not called: {clip(error_text(error), 2000)}"
                 if answers:

@@ -3,18 +3,20 @@
 import asyncio
 import threading
 from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
 from itertools import count
 
 import pytest
 from langchain_core.language_models import FakeListChatModel, FakeListLLM
-from langchain_core.messages import AIMessage
+from langchain_core.messages import AIMessage, ToolMessage
 from langchain_core.output_parsers import StrOutputParser
 from langchain_core.runnables import RunnableLambda
 from langchain_core.tools import StructuredTool
 from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.func import task
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
-from langgraph.types import RetryPolicy, interrupt
+from langgraph.types import Command, RetryPolicy, interrupt
 from pydantic import BaseModel
 
 from agentbus import Node
@@ -185,7 +187,7 @@ async def test_approval_of_one_tool_call_does_not_resume_another(node, form):
         """Pays. The other call is the first to reach its interrupt after each approval."""
         run = len(seen)
         if amount != DRAFTS[run % 2]:
-            reached[run].wait(30)
+            reached[run].wait(0 if any(sent.values()) else 30)  # A finished call does not run again.
         try:
             interrupt(amount)
         finally:
@@ -314,3 +316,68 @@ async def test_retries_of_a_node_replay_only_the_approved_attempt(node, model):
     await host(node, graph.add_edge(START, "write").compile())
     await converse(node)
     assert drafts == ["20 euros", *["900 euros"] * 3]
+
+
+def in_pool(model):
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(model.invoke, "draft").result().text
+
+
+def without_checkpointer(model):
+    def inner(state):
+        return {"messages": [model.invoke("draft")]}
+
+    return chain(inner, checkpointer=False).invoke({"messages": []}, durability="exit")["messages"][-1].text
+
+
+def generated(model):
+    return model.generate([[AIMessage("draft")]]).generations[0][0].text
+
+
+@pytest.mark.filterwarnings("ignore:`durability` has no effect")
+@pytest.mark.parametrize("form", [generated, in_pool, without_checkpointer])
+async def test_changed_draft_of_an_unrecorded_call_needs_a_new_approval(node, form):
+    model, seen, sent = FakeListChatModel(responses=[DRAFTS[0], DRAFTS[1], DRAFTS[1]]), [], []
+
+    def write(state):
+        interrupt(draft := form(model))
+        sent.append(draft)
+
+    await host(node, chain(write))
+    await converse(node, seen=seen)
+    assert (seen, sent) == (DRAFTS[:2], DRAFTS[1:2])
+
+
+@pytest.mark.parametrize("durable", [False, True])
+@pytest.mark.parametrize("form", ["async", "blocking", "command", "task", "by hand"])
+async def test_approved_tool_call_is_not_repeated_with_its_node(node, form, durable):
+    paid, seen = [], []
+
+    def pay(amount: str):
+        """Pays."""
+        interrupt(amount)
+        paid.append(amount)
+        return Command(update={"messages": [ToolMessage(amount, tool_call_id=amount)]}) if form == "command" else amount
+
+    async def pay_slowly(amount: str):
+        result = await task(pay)(amount) if form == "task" else pay(amount)
+        for _ in range(200):  # Another call interrupts the node meanwhile.
+            await asyncio.sleep(0)
+        return result
+
+    def plan(state):
+        calls = [{"name": "pay", "args": {"amount": each}, "id": each} for each in DRAFTS[:3]]
+        return {"messages": [AIMessage("", tool_calls=calls)]}
+
+    def by_hand(state):
+        return {"messages": [ToolMessage(tool.invoke(each), tool_call_id=each) for each in DRAFTS[:3]]}
+
+    def report(state):
+        return answer(str([each.text for each in state["messages"] if each.type == "tool"]))
+
+    tool = StructuredTool.from_function(pay, None if form == "blocking" else pay_slowly)
+    await host(
+        node, chain(plan, ("tools", by_hand if form == "by hand" else ToolNode([tool])), report), durable=durable
+    )
+    assert await converse(node, seen=seen) == str(DRAFTS[:3])
+    assert sorted(paid) == sorted(seen) == sorted(DRAFTS[:3])

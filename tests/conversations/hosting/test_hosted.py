@@ -34,7 +34,7 @@ from agentbus.conversations import (
     list_sessions,
     tool,
 )
-from agentbus.conversations.hosting import _agent
+from agentbus.conversations.hosting import _found_tools
 from agentbus.conversations.sessions import read_session, session
 from agentbus.errors import AgentBusError, BudgetExceeded, DefinitionError, NoResponders
 from agentbus.security.approvals import Approvals
@@ -433,7 +433,7 @@ async def test_the_tools_of_a_replaced_agent_are_found(world, monkeypatch):
             """Browses."""
             return "shelves"
 
-    monkeypatch.setattr(_agent, "SEARCH_AGAIN_S", 0)
+    monkeypatch.setattr(_found_tools, "SEARCH_AGAIN_S", 0)
     async with world.hosting("pydantic-ai", tools=["shop"]):
         await say(world.node, "hi")
         await world.node.remove("shop")

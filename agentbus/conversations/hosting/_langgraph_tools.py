@@ -1,0 +1,174 @@
+# pyright: reportPrivateUsage=false, reportUnknownMemberType=false
+"""Gives each tool call of a graph its key, and skips the finished calls when their node runs again.
+
+A call is identified by its node, its tool, its arguments and its number among equal calls. The model's call id would
+not do, because a model that LangChain does not know chooses another id each time.
+
+The hook ``wrap_tool_call`` must be set when a graph is built, and misses the tools that a node calls itself. The public
+methods ``run`` and ``arun`` of tools are therefore wrapped. The wrappers do nothing outside a hosted graph.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from base64 import b64decode, b64encode
+from collections.abc import Generator
+from concurrent.futures import Future, wait
+from contextlib import contextmanager, suppress
+from functools import partial, wraps
+from typing import Any, cast
+
+from langchain_core.messages import ToolMessage
+from langchain_core.tools import BaseTool
+from langgraph.errors import GraphInterrupt
+from langgraph.types import Command
+
+from ...errors import AgentBusError
+from ._langgraph_attempt import CALLER, GraphCaller
+from ._langgraph_nodes import RECORDER, NodeRecorder
+from ._work_scopes import SCOPE, fingerprint
+
+SAVE_S = 1.0
+"""Seconds that a thread waits until a model's answer is stored. Its node may be blocking the event loop."""
+
+
+class _GraphToolCall:
+    """One attempt at a tool call."""
+
+    def __init__(self, recorder: NodeRecorder, outer: GraphCaller, tool: BaseTool, given: Any, call_id: str) -> None:
+        self._recorder = recorder
+        self._outer = outer
+        self._attempt = outer.attempt
+        self._id = call_id
+        self._request = f"{tool.name} {fingerprint(_arguments(tool, given))}"
+        self._name = outer.failed.pop((call_id, self._request), "") or SCOPE.get().numbered(self._request)
+        self._caller = GraphCaller(outer.attempt, f"{outer.path}{self._name}/")
+
+    def run(self, call: Any) -> Any:
+        if self._caller.path in self._attempt.results:
+            return self._replay()
+        turn = self._recorder.turn
+        with self._running(None):
+            if self._must_save_answers():
+                wait([turn._submit(self._recorder.save)], 0 if turn._in_loop() else SAVE_S)
+            result = call()
+            if self._record(result) and turn.durable and not turn._ended:
+                turn._submit(self._save_result)
+            return result
+
+    async def arun(self, call: Any) -> Any:
+        if self._caller.path in self._attempt.results:
+            return self._replay()
+        turn = self._recorder.turn
+        with self._running(asyncio.current_task() if turn._in_loop() else None):
+            if self._must_save_answers():
+                await turn._on_loop(self._recorder.save)
+            result = await call()
+            if self._record(result) and turn.durable:
+                await turn._on_loop(self._save_result)
+            return result
+
+    @contextmanager
+    def _running(self, task: asyncio.Task[Any] | None) -> Generator[None]:
+        attempt, path, ended = self._attempt, self._caller.path, Future[None]()
+        ended.set_running_or_notify_cancel()
+        self._recorder.open_calls[ended] = task
+        attempt.tool_calls.update(filter(None, [self._id]))
+        attempt.concurrent |= len(attempt.tool_calls) > 1 or not all(map(path.startswith, list(attempt.running)))
+        attempt.running.add(path)
+        before = CALLER.set(self._caller)
+        try:
+            if attempt.interruption:  # The node has ended, and its next run will make this call.
+                raise GraphInterrupt
+            with SCOPE.get().child(self._name).entered():
+                yield
+            attempt.running.discard(path)
+        except GraphInterrupt as error:
+            attempt.raised_by.setdefault(error, path)
+            raise
+        except Exception:
+            attempt.running.discard(path)
+            self._outer.failed[self._id, self._request] = self._name
+            raise
+        finally:
+            CALLER.reset(before)
+            del self._recorder.open_calls[ended]
+            ended.set_result(None)
+
+    def _must_save_answers(self) -> bool:
+        """The answer that has caused a call must survive a crash, or the next process could make another call."""
+        return self._recorder.turn.durable and self._attempt.has_new_answers
+
+    async def _save_result(self) -> None:
+        with suppress(AgentBusError):  # The tool has succeeded. The graph's next checkpoint reports the outage.
+            await self._recorder.save()
+
+    def _record(self, result: Any) -> bool:
+        """Record a result, and return whether that was possible. Otherwise, the call is repeated under its key."""
+        if any(each.startswith(self._caller.path) for each in list(self._attempt.starts_tasks)):
+            return False
+        serializer = self._recorder.serializer
+        with suppress(TypeError, ValueError):
+            kind, data = serializer.dumps_typed(result)
+            if self._id or serializer.loads_typed((kind, data)) == result:
+                self._attempt.finish_call(self._caller, [self._id, kind, b64encode(data).decode()])
+                return True
+        return False
+
+    def _replay(self) -> Any:
+        self._attempt.responses.skip(self._caller.path)
+        earlier_id, kind, data = self._attempt.results[self._caller.path]
+        result = self._recorder.serializer.loads_typed((kind, b64decode(data)))
+        _readdress(result, earlier_id, self._id)
+        return result
+
+
+def _arguments(tool: BaseTool, given: Any) -> Any:
+    """Leave out the arguments that LangGraph injects, such as its runtime."""
+    if not isinstance(given, dict) or isinstance(tool.args_schema, dict):
+        return cast("Any", given)
+    declared = tool.args
+    return {name: value for name, value in cast("dict[str, Any]", given).items() if name in declared}
+
+
+def _readdress(result: Any, earlier_id: str, call_id: str) -> None:
+    match result:
+        case ToolMessage() if result.tool_call_id == earlier_id:
+            result.tool_call_id = call_id
+        case Command():
+            _readdress(result.update, earlier_id, call_id)
+        case dict():
+            _readdress([*cast("Any", result).values()], earlier_id, call_id)
+        case list():
+            for each in cast("list[Any]", result):
+                _readdress(each, earlier_id, call_id)
+        case _:
+            pass
+
+
+def _call_of(tool: BaseTool, given: Any, call_id: str | None) -> _GraphToolCall | None:
+    recorder, outer = RECORDER.get(), CALLER.get()
+    if recorder is None or outer is None or recorder.turn._ended:
+        return None
+    return _GraphToolCall(recorder, outer, tool, given, call_id or "")
+
+
+def record_tool_calls() -> None:
+    """Wrap the methods of all tools."""
+    kind: Any = BaseTool
+    run, arun = kind.run, kind.arun
+
+    @wraps(run)
+    def blocking(self: BaseTool, tool_input: Any, *args: Any, **options: Any) -> Any:
+        work = partial(run, self, tool_input, *args, **options)
+        call = _call_of(self, tool_input, options.get("tool_call_id"))
+        return call.run(work) if call else work()
+
+    @wraps(arun)
+    async def awaiting(self: BaseTool, tool_input: Any, *args: Any, **options: Any) -> Any:
+        work = partial(arun, self, tool_input, *args, **options)
+        call = _call_of(self, tool_input, options.get("tool_call_id"))
+        return await (call.arun(work) if call else work())
+
+    kind.run = blocking
+    kind.arun = awaiting
