@@ -11,6 +11,7 @@ import secrets
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from contextvars import ContextVar
+from functools import partial
 from typing import Any, NoReturn
 
 import anyio
@@ -89,17 +90,24 @@ class _McpEndpoint:
         _http_caller.set(caller_of(request))
         app: ASGIApp = self._serve
         if HEADER in request.headers:
-            receive = replay_body(body := await request.body(), receive)
+            body = await request.body()
+            app = await self._respond(body)
             match _parse(body):
                 case types.JSONRPCRequest(method="tools/call", params={"name": str(name)}):
                     if tool := await self._handlers.find(name):
-                        app = await idempotent(self._frontend, request, tool.agent, self._respond, json_rpc=True)
+                        respond = partial(self._respond, body)
+                        app = await idempotent(self._frontend, request, tool.agent, respond, json_rpc=True)
                 case _:
                     pass
         await app(scope, receive, send)
 
-    async def _respond(self) -> ASGIApp:
-        return self._serve
+    async def _respond(self, body: bytes) -> ASGIApp:
+        """The body is replayed only here, because a waiting repetition reads all input to notice a disconnect."""
+
+        async def serve(scope: Scope, receive: Receive, send: Send) -> None:
+            await self._serve(scope, replay_body(body, receive), send)
+
+        return serve
 
     async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
         request = Request(scope, receive)
