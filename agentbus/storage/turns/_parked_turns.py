@@ -44,6 +44,8 @@ REDELIVERY_S = 3600.0
 """The longest delay of a parked event. It lets earlier releases, which send no wake-ups, continue the turn."""
 MAX_RESIDENT = 32
 """The most turns of a behavior that wait in their handlers in one process, even if it has many more slots."""
+CROWD = 1024
+"""With this many waiting turns in the realm, all are parked, because a handler keeps renewing its leases."""
 CHECK_S = 5.0
 """Seconds between two checks for lost wake-ups and dropped events, while any turn waits."""
 REPEATED_WAKE_UPS = 64
@@ -151,7 +153,9 @@ class ParkedTurns:
 
     def may_stay(self, turn: str, job: Job) -> bool:
         """Return whether a turn may wait in its handler. It must do so on a transport that cannot wake it."""
-        if len(self._resident) < min(MAX_RESIDENT, self._worker.spec.concurrency // 2):
+        if len(self._known) >= CROWD:
+            self._resident.discard(turn)
+        elif len(self._resident) < min(MAX_RESIDENT, self._worker.spec.concurrency // 2):
             self._resident.add(turn)
         return turn in self._resident or not (address_of(job) and isinstance(self._bus.transport, Redelivering))
 
