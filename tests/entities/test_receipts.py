@@ -133,14 +133,18 @@ async def test_idempotency_key_follows_the_id_across_nodes_and_subjects(sim):
 
 
 @simulated
-async def test_large_reply_is_stored_or_fails_only_an_explicit_id(sim):
-    web = await start(sim, Counter())
+async def test_large_reply_is_stored_or_fails_only_the_repetition_of_an_explicit_id(sim):
+    class Roomy(Counter):
+        max_bytes = -1  # No check of the room separates the replies, so they wait for the same commit.
+
+    web = await start(sim, Roomy())
     for _ in range(2):
-        assert await asyncio.gather(*(count(web, size=500_000, id=name) for name in "abcd")) == [1, 2, 3, 4]
+        assert await asyncio.gather(*(count(web, size=500_000, id=name) for name in "12345678")) == [*range(1, 9)]
         await crash(sim)
-    with pytest.raises(PayloadTooLarge, match="took no effect"):
+    assert await count(web, size=700_000, id="e") == 9
+    with pytest.raises(PayloadTooLarge, match="has taken effect"):
         await count(web, size=700_000, id="e")
-    assert await count(with_request_id(web, "f"), size=700_000) == 5
+    assert await count(with_request_id(web, "f"), size=700_000) == 10
 
 
 @pytest.mark.slow

@@ -121,3 +121,21 @@ async def test_entity_applies_a_request_once_although_the_gateway_has_not_stored
     async with office(agents=["wallet"]) as (site, door), Node(site.url, agents=[Wallet()]):
         responses = [await door.http.post("/agents/wallet/deposit", json=body, headers=KEY) for _ in range(3)]
     assert [each.json().get("cents") for each in responses] == [None, "5", "5"]
+
+
+@pytest.mark.parametrize(("bucket_bytes", "reply_bytes"), [(20 << 10, 1), (64 << 20, 600_000)])
+async def test_entity_without_room_for_the_reply_runs_the_first_attempt_once(bucket_bytes, reply_bytes):
+    calls = []
+
+    class Cramped(Entity):
+        state = Deposit
+        max_bytes = bucket_bytes
+
+        @rpc(Deposit, Deposit, key="account")
+        async def deposit(self, deposit, ctx):
+            calls.append(deposit)
+            return Deposit(account="x" * reply_bytes)
+
+    async with office(agents=["cramped"]) as (site, door), Node(site.url, agents=[Cramped()]):
+        response = await door.http.post("/agents/cramped/deposit", json={"account": "anna"}, headers=KEY)
+    assert (response.status_code, len(calls)) == (200, 1)
