@@ -14,9 +14,10 @@ from math import inf
 
 from ..._concurrency._retry import OutageLog
 from ..._lowlevel import attempt_at, current_call
+from ..._lowlevel.storage import pause_turn
 from ..._support._failure_classification import FailureKind, classify
 from ...agents._handler_context import Context
-from ...errors import Busy
+from ...errors import Busy, DeadlineExceeded, error_text
 
 FIRST_PAUSE_S = 0.5
 LONGEST_PAUSE_S = 10.0
@@ -37,6 +38,12 @@ def interrupts_call(error: BaseException) -> bool:
     return is_durable_call() and classify(error).kind is FailureKind.OUTAGE
 
 
+def raise_if_desk_is_unavailable(tool: str, error: Exception) -> None:
+    """Raise `ToolOutage` if the wait for an approval has ended without a decision or an expiry."""
+    if interrupts_call(error) and not isinstance(error, DeadlineExceeded):
+        raise ToolOutage(f"{tool} cannot be approved at present: {error_text(error)}") from error
+
+
 def waiting_for_agents(ctx: Context, timeout_s: float) -> AbstractContextManager[object]:
     """Let the requests of a tool wait for absent agents. Half of its timeout remains for handling their errors."""
     call = current_call()
@@ -46,7 +53,10 @@ def waiting_for_agents(ctx: Context, timeout_s: float) -> AbstractContextManager
 
 
 async def outlasting_outages(ctx: Context, attempt: Callable[[], Awaitable[str]], patience_s: float) -> str:
-    """Repeat an attempt after each `ToolOutage`. Raise that error when one outage has lasted for `patience_s`."""
+    """Repeat an attempt after each `ToolOutage`. Raise that error when one outage has lasted for `patience_s`.
+
+    That time starts again if the turn is parked or taken over.
+    """
     outage = OutageLog(ctx.log, "a tool call is repeated until an outage ends")
     until_s = inf
     pause_s = FIRST_PAUSE_S
@@ -61,5 +71,6 @@ async def outlasting_outages(ctx: Context, attempt: Callable[[], Awaitable[str]]
         else:
             outage.ended()
             return result
-        await asyncio.sleep(pause_s)
+        # A replay after parking costs more than a short pause.
+        await (asyncio.sleep(pause_s) if pause_s < LONGEST_PAUSE_S else pause_turn(ctx, pause_s))
         pause_s = min(2 * pause_s, LONGEST_PAUSE_S)

@@ -25,6 +25,7 @@ class Accounts(Entity):
 
     @rpc(Credit, Credit, key=lambda _: "bert")
     async def credit(self, credit: Credit, ctx: EntityContext[Credit]) -> Credit:
+        await asyncio.sleep(0.5)
         ctx.state.cents += credit.cents
         return ctx.state
 
@@ -146,6 +147,37 @@ def test_request_of_a_tool_waits_for_an_absent_entity() -> None:
         await sim.sleep(20)
         await sim.node("bank", agents=[Accounts()])
         assert await answer == "refunded"
+
+    Simulation().run(scenario)
+
+
+@pytest.mark.parametrize("is_entity", [False, True])
+def test_request_of_a_tool_whose_reply_is_lost_is_resent_only_to_an_entity(is_entity: bool) -> None:
+    booked: list[int] = []
+
+    class Ledger(Agent):
+        @rpc(Credit, Credit)
+        async def credit(self, credit: Credit, ctx: Context) -> Credit:
+            booked.append(credit.cents)
+            await asyncio.sleep(0.5)
+            return Credit(cents=sum(booked))
+
+    async def scenario(sim: Simulation) -> None:
+        world = World(effect=credit)
+        web = await world.start(sim)
+        await sim.node("bank", agents={"accounts": Accounts() if is_entity else Ledger()})
+        await credit(web, 0)
+        answer = asyncio.create_task(ask(web))
+        await sim.sleep(1.3)
+        sim.partition({"ai"}, {"bank"})
+        await sim.sleep(0.5)
+        assert (len(world.keys), answer.done()) == (1, False)
+        sim.crash("bank")
+        sim.heal()
+        await sim.sleep(10)
+        await sim.restart("bank")
+        assert (await answer).startswith("refunded" if is_entity else "refund failed: DeadlineExceeded")
+        assert await credit(web, 0) == 5
 
     Simulation().run(scenario)
 
