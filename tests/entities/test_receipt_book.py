@@ -6,7 +6,8 @@ from random import Random
 import pytest
 
 from agentbus.entities._codec import ReceiptDirectory, decode_receipts
-from agentbus.entities._model import RECEIPT_WRITES, Receipt
+from agentbus.entities._machine import BatchRoom, Partition
+from agentbus.entities._model import ABSENT, RECEIPT_WRITES, Receipt
 from agentbus.entities._receipt_book import PageLimits, ReceiptBook, directory_key
 
 
@@ -47,3 +48,14 @@ def test_book_finds_each_receipt_for_its_retention_and_reads_nothing_otherwise(s
             elif now_s > at_s + 330:
                 assert pages == []
     assert book.uncommitted_bytes == 0
+
+
+def test_commit_takes_only_the_receipts_that_fit_into_one_page_and_counts_their_writes():
+    partition = Partition(0)
+    lane = partition.lane("k")
+    lane.set_entry(ABSENT)
+    for size in (1000, 400, 400, 400):
+        lane.add_outcome(receipts=[Receipt(bytes(16), reply=bytes(size))])
+    rooms = [BatchRoom(100, 100, outbox_bytes=1000) for _ in range(3)]
+    assert [len(partition.take_outcomes(room)) for room in rooms] == [1, 2, 1]
+    assert {room.writes for room in rooms} == {100 - RECEIPT_WRITES}

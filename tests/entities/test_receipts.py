@@ -135,7 +135,7 @@ async def test_idempotency_key_follows_the_id_across_nodes_and_subjects(sim):
 @simulated
 async def test_large_reply_is_stored_or_fails_only_the_repetition_of_an_explicit_id(sim):
     class Roomy(Counter):
-        max_bytes = -1  # No check of the room separates the replies, so they wait for the same commit.
+        max_bytes = -1
 
     web = await start(sim, Roomy())
     for _ in range(2):
