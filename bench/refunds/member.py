@@ -14,8 +14,6 @@ from .shop import Accounts, Assistant, Bank, Till, desk
 
 FRAMEWORKS = ("model", "pydantic-ai", "langgraph")
 BACK_OFFICE = "back-office"
-DRAIN_S = 0.5
-"""A deployment interrupts tools, because they take longer than this."""
 
 
 def _agents(role: str, bank: Bank, model_url: str, identity: Path) -> list[Agent]:
@@ -46,7 +44,7 @@ def main() -> None:
             calls.write(f"{order} {key}\n")
 
     agents = _agents(asked.role, bank, asked.model_url, asked.identity)
-    run(*agents, desk(asked.approver), identity=Identity.load(asked.identity), drain_s=DRAIN_S)
+    run(*agents, desk(asked.approver), identity=Identity.load(asked.identity))
 
 
 if __name__ == "__main__":

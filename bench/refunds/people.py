@@ -127,7 +127,7 @@ class Customers:
                     except AgentBusError as error:
                         problem = repr(error)
                     refund.retries += 1
-                    await asyncio.sleep(RETRY_S)
+                    await asyncio.sleep(RETRY_S * refund.retries)
         return problem
 
     async def audit(self, bank_calls: Sequence[Sequence[str]]) -> list[Refund]:

@@ -8,6 +8,7 @@ from agentbus._lowlevel import with_request_id
 from agentbus.conversations import Ask as Question
 from agentbus.conversations import Model, Part, tool
 from agentbus.conversations.sessions import read_session
+from agentbus.storage.turns import TurnInterrupted
 from bench.refunds.people import Approver
 from bench.refunds.shop import IDEMPOTENT, desk
 
@@ -119,7 +120,7 @@ class Conversations(Application):
                         answer += part.text
                 break
             except AgentBusError as error:
-                if not error.retryable:
+                if not error.retryable and not isinstance(error, TurnInterrupted):
                     raise
             self.retried.add(call)
             await self.sim.sleep(2.0)
