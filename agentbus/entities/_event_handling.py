@@ -10,6 +10,7 @@ from ..messaging._encoding._inbound_message import Inbound
 from ..messaging._encoding._serialization import decode_frame
 from ..transports._interface import Repeated
 from ._dead_letters import KeyDeadLetters, reminder_job
+from ._dead_reminders import KEPT_HEADER, without_dead_reminder
 from ._events import EventDecoder, LogEvent
 from ._machine import Lane
 from ._model import NO_KEY, Reminder
@@ -32,6 +33,7 @@ class EventHandling:
         letters: KeyDeadLetters,
     ) -> None:
         self._bus = host.port.bus
+        self._log = host.log
         self._store = store
         self._decoder = decoder
         self._pages = pages
@@ -65,9 +67,21 @@ class EventHandling:
         elif isinstance(workers[0], RemovedMethod):
             reason = "this release has no method for the event. Retry the letter when a release handles it again."
             await self._letters.give_up(lane, event, workers[0], SchemaMismatch(reason))
+        elif workers[0].is_reminder and KEPT_HEADER in (event.job.headers or ()):
+            await self._retry_reminder(lane, event, workers[0])
         else:
             assert event.inbound is not None
             await self._attempts.run(lane, event, workers, event.inbound)
+
+    async def _retry_reminder(self, lane: Lane, letter: LogEvent, worker: KeyedEventWorker) -> None:
+        assert letter.inbound is not None
+        start = lane.start_of(letter)
+        entry = without_dead_reminder(start.entry, letter.inbound.frame.stable_id)
+        if entry is None:
+            self._log.warning("a retried reminder is dropped, because it was cancelled or replaced", key=lane.key)
+            self._letters.skip(lane, letter)
+        else:
+            await self._attempts.run(lane, letter, [worker], letter.inbound, start._replace(entry=entry))
 
     async def remind(self, lane: Lane, reminder: Reminder, worker: KeyedEventWorker | None) -> None:
         """Handle the lane's earliest reminder."""

@@ -43,14 +43,20 @@ class PacedFollower:
         self._waiting_s: float | None = None
         self._stall_s = STALL_S  # This doubles, because a subscription may need time to check a gap with other servers.
         self._generation = 0  # A subscription whose start has timed out may still deliver.
+        self._outdated = False
         self.wake = asyncio.Event()
+
+    def restart(self) -> None:
+        """Make the next `read` subscribe again, because the stream may have lost the buffered messages."""
+        self._outdated = True
+        self.wake.set()
 
     async def read(self, after: int, limit: int) -> list[StoredMessage]:
         """Return the next messages after a sequence number, or none after a wait. Raises as `Transport.follow` does."""
         if self._followed != tuple(self._filters):
             self._followed = tuple(self._filters)
             self.close()
-        if after < self._start or after > self._end + SKIP_MESSAGES or self._stalled(after):
+        if self._outdated or after < self._start or after > self._end + SKIP_MESSAGES or self._stalled(after):
             self.close()
         while self._buffer and self._buffer[0].sequence <= after:
             self._bytes -= MESSAGE_BYTES + len(self._buffer.popleft().body)
@@ -68,7 +74,9 @@ class PacedFollower:
         else:
             await wait_for_event(self.wake, STALL_S)
         self.wake.clear()
-        return list(islice(self._buffer, limit)) if self._followed == tuple(self._filters) else []
+        return (
+            list(islice(self._buffer, limit)) if self._followed == tuple(self._filters) and not self._outdated else []
+        )
 
     def _stalled(self, after: int) -> bool:
         if max(after, self._end) >= self.expected or self._buffer:
@@ -99,6 +107,7 @@ class PacedFollower:
         self._pause()
         self._generation += 1
         self._buffer.clear()
+        self._outdated = False
         self._start = 0
         self._end = 0
         self._bytes = 0

@@ -38,6 +38,11 @@ class Reminder(NamedTuple):
     name: str
     frame: bytes
 
+    @property
+    def dead(self) -> bool:
+        """Whether this only stands for a dead letter. See `_dead_reminders`."""
+        return self.due_s == inf
+
 
 class KeyEntry(NamedTuple):
     """The serialized state of a key, and its reminders with the earliest first."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ..messaging._durable._log_witness import LogWitness
 from ..messaging._durable._retry_policy import Attempts
 from ._attempts import AttemptHistory
 from ._codec import EntityOpenKey, EntityPartition
@@ -14,11 +15,16 @@ def encode_record(partition: Partition, holder: EntityPartition) -> bytes:
     wire = EntityPartition(
         position=partition.position, time_s=partition.time_s, commit=partition.commit, restores=partition.restores
     )
+    wire.position_s = partition.position_s
+    wire.oldest, wire.oldest_s = partition.oldest
+    wire.handled_s = partition.handled_s
     wire.MergeFrom(holder)
     if partition.gives_up:
         wire.holder = ""
     for lane, first, attempts in partition.open_keys():
-        added = wire.open.add(key=lane.key, first=first, last=lane.last, crashes=lane.history.crashes)
+        added = wire.open.add(
+            key=lane.key, first=first, last=lane.last, crashes=lane.history.crashes, time_s=lane.recorded_s
+        )
         if lane.unverified:
             added.unverified.extend(sorted(lane.unverified))
         if attempts is not None:
@@ -40,6 +46,9 @@ def decode_record(number: int, wire: EntityPartition, revision: int = 0, *, cras
         position=wire.position,
         checked=wire.position,
         time_s=wire.time_s,
+        position_s=wire.position_s,
+        oldest=LogWitness(wire.oldest, wire.oldest_s),
+        handled_s=wire.handled_s,
         commit=wire.commit,
         outbox=[OutgoingEvent(each.subject, each.frame) for each in wire.outbox],
         restores=tuple(wire.restores),
@@ -47,7 +56,9 @@ def decode_record(number: int, wire: EntityPartition, revision: int = 0, *, cras
         recovering=crashed,
     )
     for each in wire.open:
-        partition.lane(each.key).inherit(each.first, each.last, each.unverified, _history_of(each, crashed=crashed))
+        partition.lane(each.key).inherit(
+            each.first, each.last, each.unverified, _history_of(each, crashed=crashed), each.time_s
+        )
     return partition
 
 

@@ -27,9 +27,10 @@ from ..storage._bucket_stream import BucketStream
 from ..storage._pending_write import REFUSALS, OutcomeUnknown, PendingWrite
 from ..storage._store_access import get_confirmed
 from ..storage.leases._leader_election import open_election_bucket
-from ..transports._current_reads import read_current
+from ..transports._current_reads import CurrentRead, read_current
 from ..transports._interface import Inspecting, SignatureSharing, StoredMessage, Write, makes_streams
 from ..transports._stream_specs import Append
+from ._clock import BrokerClock
 from ._model import TYPES_KEY, OutgoingEvent, bucket_name
 
 T = TypeVar("T")
@@ -61,6 +62,7 @@ class EntityStore:
         self.bucket = BucketStream(self.transport, name, STORAGE_S, partial(secrets.token_hex, 8))
         self._marker_stream = ""
         self._marker_prefix = ""
+        self.clock = BrokerClock(self._bus.loop.time)
         self._outage = OutageLog(host.log, "an entity cannot use its storage")
         self.errors: dict[object, str] = {}
         self.full_s = -inf
@@ -132,6 +134,13 @@ class EntityStore:
             if state.fullest[1] >= 0.8 and self._bus.loop.time() - self._warned_s >= WARN_EVERY_S:
                 self._warned_s = self._bus.loop.time()
                 self._host.log.warning("the bucket of an entity is nearly full", remedy=self.enlarge_command())
+        return found
+
+    async def read_log_end(self, filters: Sequence[str] = ()) -> CurrentRead:
+        """Return the log's state and the last event of each filter, and set `clock`."""
+        asked_s = self._bus.loop.time()
+        found = await read_current(self.transport, self.streams.log, filters)
+        self.clock.observe(found.state.time_s or self._bus.clock_us() / 1e6, asked_s)
         return found
 
     async def write(self, changes: Sequence[Put | Delete]) -> tuple[int, ...]:

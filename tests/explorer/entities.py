@@ -11,7 +11,7 @@ from agentbus.entities import Entity, _entry_cache, _intake, _machine, _schedule
 from agentbus.errors import Busy, DeadlineExceeded, NoResponders
 
 from .application import KEYS, Application, Ask, Call, Hooked, Lines, Post, label
-from .exemptions import TIME_STAYS_AHEAD, UNKNOWN_OUTCOME, UNNOTICED_REWIND
+from .exemptions import UNKNOWN_OUTCOME
 from .promises import Promise
 
 TRANSACTION = Promise("entities.md", "state changes, reminders and durable events take effect together, exactly once")
@@ -191,9 +191,8 @@ class Entities(Application):
         TRANSACTION.check_once(lines, due_s)
         ROLLBACK.check(all(line in due_s or line.startswith("Ask") for line in lines), lines, events)
         ORDER.check([line for line in lines if line in events] == events, lines, events)
-        if not TIME_STAYS_AHEAD.applies(self.clock_jumps):
-            times = [due_s[line] for line in lines if line in due_s]
-            REMINDER_ORDER.check(times == pytest.approx(sorted(times), abs=1e-5), lines, due_s)
+        times = [due_s[line] for line in lines if line in due_s]
+        REMINDER_ORDER.check(times == pytest.approx(sorted(times), abs=1e-5), lines, due_s)
 
     async def rewind(self):
         """The log loses its end in a power failure. New events reuse the sequence numbers, and must be applied."""
@@ -203,11 +202,9 @@ class Entities(Application):
         await self.request(Call())
         self.sim.lose_writes(self.sim.now() - began_s + 1.0, stream="agentbus_default_log")
         await self.sim.restart("broker")
-        if UNNOTICED_REWIND.applies(True):
-            async with self.chaos():
-                pass
-            await self.sim.sleep(30.0)
-        events = await self.publish_burst()
+        events = await self.publish_burst(count=40)
+        async with self.chaos():
+            pass
         TRANSACTION.check_once(await self.request(Call()), events)
 
     async def publish_burst(self, key=KEYS[0], count=20):

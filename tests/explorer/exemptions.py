@@ -22,8 +22,6 @@ class Exemption:
 
 # Known defects.
 
-UNNOTICED_REWIND = Exemption("An entity skips new events if a rewound log regains its length before the next poll.")
-TIME_STAYS_AHEAD = Exemption("After the broker's clock was ahead, an entity runs new reminders too early.")
 RETRIES_FLOOD_SLOW_UPLINK = Exemption("A write is sent again while it is still queued, so writes on a slow line fail.")
 
 # Documented limits.

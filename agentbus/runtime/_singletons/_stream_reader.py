@@ -20,7 +20,9 @@ from ... import _upward as upward
 from ..._concurrency._tasks import cancel
 from ...agents._behavior_specs import OnSpec
 from ...errors import ConfigurationError
+from ...messaging._durable._log_witness import LogWitness
 from ...messaging._durable._restore_marks import restored_end
+from ...messaging._durable._rewinds import LogHistory
 from ...observability._counters import Backlog
 from ...transports._current_reads import next_in_any_replica
 from ...transports._domains import DomainTransport
@@ -32,6 +34,7 @@ MAX_EVENTS, MAX_BYTES = 4096, 64 << 20
 """The limits of the events that are read ahead. The same limits apply to the events that are open."""
 AT_ONCE = 16
 """The number of open events that are read at the same time. Each can be a megabyte in size."""
+_REWOUND = "the durable stream was restored or recreated, so reading continues with newer events"
 
 
 class _Delivery:
@@ -146,20 +149,29 @@ class StreamReader:
             self._log.error("durable events were dropped before they were handled", count=self.lost)
 
     async def _rewound(self, sequence: int, time_s: float) -> tuple[int, float]:
-        """Return the given event, or the stream's end at the time of a restore that has lost that event."""
-        if not time_s or not isinstance(self._transport, DomainTransport):
+        """Return the given event, or the last surviving one if the stream was rewound. `_rewinds` has the rule."""
+        if not time_s or not isinstance(self._transport, Inspecting):
             return sequence, time_s
-        found = await self._message_at(sequence)
-        if found is not None and abs(found.time_s - time_s) <= TIME_TOLERANCE_S:
-            return sequence, time_s
-        layout = await self._transport.stream_layout(self.spec.stream)
-        end = restored_end(layout.metadata, sequence, time_s) if layout else None
-        if end is None:
-            return sequence, time_s
+        witness = LogWitness(sequence, time_s)
+        history = LogHistory(self._transport, self.spec.stream)
+        found = await history.witness_at(sequence)
+        if found.time_s and not witness.is_replaced_by(found):
+            return witness
+        if (end := await self._marked_end(witness)) is not None:
+            self._log.info("the checkpoint is ahead of the restored stream", position=sequence, continues_after=end)
+        elif await history.has_lost(witness) and (end := await history.surviving_end(witness)) is not None:
+            self._log.error(_REWOUND)
+        else:
+            return witness
         self.repetition = Repetition(refused=tuple(each for each in self.repetition.refused if each <= end))
-        self._log.info("the checkpoint is ahead of the restored stream", position=sequence, continues_after=end)
-        found = await self._message_at(end) if end else None
-        return end, found.time_s if found else 0.0
+        return await history.witness_at(end)
+
+    async def _marked_end(self, lost: LogWitness) -> int | None:
+        """Return the stream's end after the ``agentbus restore`` that has lost an event, if one has."""
+        if not isinstance(self._transport, DomainTransport):
+            return None
+        layout = await self._transport.stream_layout(self.spec.stream)
+        return restored_end(layout.metadata, *lost) if layout else None
 
     def stop(self) -> None:
         """See `Consumption.stop`."""
@@ -367,7 +379,7 @@ class StreamReader:
                 return True
             if message.sequence <= sequence:
                 self.repetition = Repetition()
-                self._log.error("the durable stream was restored or recreated, so reading continues with newer events")
+                self._log.error(_REWOUND)
         self._read, self._since_s = (message.sequence, message.time_s), 0.0
         if own:
             self._ahead.append(message)

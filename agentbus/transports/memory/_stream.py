@@ -208,12 +208,14 @@ class MemoryStream:
         self._ids.clear()
 
     def state(self) -> StreamState:
+        last = self._entries.get(self.last_sequence)
         return StreamState(
             messages=len(self._entries),
             size=self._bytes,
             first=self.first_sequence,
             last=self.last_sequence,
             limits=self.spec.limits,
+            last_s=last.stored_s if last else 0.0,
         )
 
     def prune(self, now: float) -> None:

@@ -26,7 +26,7 @@ class EntityReminder(_message.Message):
     def __init__(self, name: _Optional[str] = ..., due_s: _Optional[float] = ..., frame: _Optional[bytes] = ...) -> None: ...
 
 class EntityPartition(_message.Message):
-    __slots__ = ("holder", "position", "time_s", "open", "commit", "outbox", "types", "restores", "epoch")
+    __slots__ = ("holder", "position", "time_s", "open", "commit", "outbox", "types", "restores", "epoch", "position_s", "oldest", "oldest_s", "handled_s")
     HOLDER_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
     TIME_S_FIELD_NUMBER: _ClassVar[int]
@@ -36,6 +36,10 @@ class EntityPartition(_message.Message):
     TYPES_FIELD_NUMBER: _ClassVar[int]
     RESTORES_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
+    POSITION_S_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_S_FIELD_NUMBER: _ClassVar[int]
+    HANDLED_S_FIELD_NUMBER: _ClassVar[int]
     holder: str
     position: int
     time_s: float
@@ -45,10 +49,14 @@ class EntityPartition(_message.Message):
     types: _containers.RepeatedScalarFieldContainer[str]
     restores: _containers.RepeatedScalarFieldContainer[float]
     epoch: int
-    def __init__(self, holder: _Optional[str] = ..., position: _Optional[int] = ..., time_s: _Optional[float] = ..., open: _Optional[_Iterable[_Union[EntityOpenKey, _Mapping]]] = ..., commit: _Optional[int] = ..., outbox: _Optional[_Iterable[_Union[EntityEvent, _Mapping]]] = ..., types: _Optional[_Iterable[str]] = ..., restores: _Optional[_Iterable[float]] = ..., epoch: _Optional[int] = ...) -> None: ...
+    position_s: float
+    oldest: int
+    oldest_s: float
+    handled_s: float
+    def __init__(self, holder: _Optional[str] = ..., position: _Optional[int] = ..., time_s: _Optional[float] = ..., open: _Optional[_Iterable[_Union[EntityOpenKey, _Mapping]]] = ..., commit: _Optional[int] = ..., outbox: _Optional[_Iterable[_Union[EntityEvent, _Mapping]]] = ..., types: _Optional[_Iterable[str]] = ..., restores: _Optional[_Iterable[float]] = ..., epoch: _Optional[int] = ..., position_s: _Optional[float] = ..., oldest: _Optional[int] = ..., oldest_s: _Optional[float] = ..., handled_s: _Optional[float] = ...) -> None: ...
 
 class EntityOpenKey(_message.Message):
-    __slots__ = ("key", "first", "last", "unverified", "attempted", "attempts", "charged", "first_attempt_s", "crashes", "running", "cancelled")
+    __slots__ = ("key", "first", "last", "unverified", "attempted", "attempts", "charged", "first_attempt_s", "crashes", "running", "cancelled", "time_s")
     KEY_FIELD_NUMBER: _ClassVar[int]
     FIRST_FIELD_NUMBER: _ClassVar[int]
     LAST_FIELD_NUMBER: _ClassVar[int]
@@ -60,6 +68,7 @@ class EntityOpenKey(_message.Message):
     CRASHES_FIELD_NUMBER: _ClassVar[int]
     RUNNING_FIELD_NUMBER: _ClassVar[int]
     CANCELLED_FIELD_NUMBER: _ClassVar[int]
+    TIME_S_FIELD_NUMBER: _ClassVar[int]
     key: str
     first: int
     last: int
@@ -71,7 +80,8 @@ class EntityOpenKey(_message.Message):
     crashes: int
     running: bool
     cancelled: bool
-    def __init__(self, key: _Optional[str] = ..., first: _Optional[int] = ..., last: _Optional[int] = ..., unverified: _Optional[_Iterable[int]] = ..., attempted: _Optional[int] = ..., attempts: _Optional[int] = ..., charged: _Optional[int] = ..., first_attempt_s: _Optional[float] = ..., crashes: _Optional[int] = ..., running: bool = ..., cancelled: bool = ...) -> None: ...
+    time_s: float
+    def __init__(self, key: _Optional[str] = ..., first: _Optional[int] = ..., last: _Optional[int] = ..., unverified: _Optional[_Iterable[int]] = ..., attempted: _Optional[int] = ..., attempts: _Optional[int] = ..., charged: _Optional[int] = ..., first_attempt_s: _Optional[float] = ..., crashes: _Optional[int] = ..., running: bool = ..., cancelled: bool = ..., time_s: _Optional[float] = ...) -> None: ...
 
 class EntityEvent(_message.Message):
     __slots__ = ("subject", "frame")

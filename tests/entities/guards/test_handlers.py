@@ -116,7 +116,7 @@ async def test_a_full_mailbox_refuses_a_request(sim, limit):
 
 def test_the_fields_of_a_newer_release_are_stored_once():
     entry = KeyEntry(Noted(key="known", text="unknown").SerializeToString())
-    transaction = Transaction("journal", Ring, (), 1000, "k", entry, None, 0.0)
+    transaction = Transaction("journal", Ring, (), 1000, "k", entry, None, 0.0, 0.0, lambda: 0.0)
     transaction.parsed_state()
     assert transaction.snapshot() == entry
 

@@ -9,6 +9,7 @@ from agentbus.entities import _follower, _machine, _takeover
 from agentbus.entities._follower import PacedFollower
 from agentbus.entities._intake import LogEnd
 from agentbus.errors import StorageFailed
+from agentbus.messaging._durable._log_witness import LogWitness
 from tests.entities.journal import Noted, lines, note, simulated, status
 from tests.rare_moments import HeldCall, lose_at_leader, mark_restore, was_logged
 
@@ -187,7 +188,7 @@ async def test_a_takeover_applies_each_restore_once(sim, monkeypatch):
     mark_restore(monkeypatch, _takeover, node, end=3, backup_s=1.0)
     (partition,) = await load(node, service)
     assert partition.position == 3
-    partition.advance(5, 0.0)
+    partition.advance(LogWitness(5), 0.0)
     await service._committer.take([partition])
     assert [each.position for each in await load(node, service)] == [5]
 
@@ -197,7 +198,7 @@ async def test_a_takeover_applies_each_restore_once(sim, monkeypatch):
 async def test_a_takeover_reads_a_recreated_log_from_its_start(sim, position, age_s):
     node, service = await start(sim)
     oldest = await node.transport.after(node.streams.log, ">", 0)
-    await change_record(service, position=position, time_s=oldest.time_s - age_s)
+    await change_record(service, position=position, position_s=oldest.time_s - age_s, time_s=oldest.time_s - age_s)
     assert [each.position for each in await load(node, service)] == [oldest.sequence - 1]
 
 

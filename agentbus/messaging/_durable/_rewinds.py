@@ -1,0 +1,89 @@
+"""Decides whether a log was rewound, and how much of it has survived.
+
+After a power failure, a restore or a recreation, a log uses some sequence numbers again. A reader that misses this
+skips new events. A reader that wrongly assumes it handles old events twice.
+
+A reader therefore keeps a *witness*: the sequence number and the storage time of the last message that it has passed.
+**The log was rewound if it ends before the witness, or has another message in its place.** Times are compared only for
+equality here, so no wrong clock can feign a rewind. Only after this proof does their order locate the new messages.
+"""
+
+from __future__ import annotations
+
+from ...errors import StorageFailed
+from ...transports._current_reads import lost_by_leader, next_in_any_replica, read_current
+from ...transports._interface import Transport
+from ._log_witness import LogWitness
+from ._restore_marks import TOLERANCE_S
+
+CLOCK_TOLERANCE_S = 2.0
+"""The clocks of servers may differ by this much. A larger step back means that a clock was wrong."""
+MAX_SCANNED = 4096
+"""The number of messages that are searched for such a step."""
+
+
+class LogHistory:
+    """Examines a log once, and caches its reads. All methods raise as `read_current` does."""
+
+    def __init__(self, transport: Transport, stream: str) -> None:
+        self._transport = transport
+        self._stream = stream
+        self._reached = 0  # the log's last sequence number at the latest read
+        self._found: dict[int, LogWitness | None] = {}
+
+    async def first_from(self, sequence: int) -> LogWitness | None:
+        """Return the message with a sequence number, or else the next one that any replica has."""
+        if sequence not in self._found:
+            found = await next_in_any_replica(self._transport, self._stream, max(0, sequence - 1))
+            self._found[sequence] = LogWitness(found.sequence, found.time_s) if found else None
+        return self._found[sequence]
+
+    async def witness_at(self, sequence: int) -> LogWitness:
+        """Return the witness for a reader that continues after a sequence number."""
+        found = await self.first_from(sequence)
+        return found if found is not None and found.sequence == sequence else LogWitness(sequence)
+
+    async def has_lost(self, witness: LogWitness) -> bool:
+        """Return whether the log was rewound past a witness. A message that has expired or was deleted is no proof."""
+        if self._reached < witness.sequence:
+            self._reached = await self._last()
+        last = self._reached
+        if last >= witness.sequence:
+            return witness.is_replaced_by(await self.witness_at(witness.sequence))
+        if await lost_by_leader(self._transport, self._stream, (), last) or await self._last() >= witness.sequence:
+            raise StorageFailed("the log's leader lacked events that this agent has read. Run `agentbus cluster`.")
+        return True
+
+    async def surviving_end(self, lost: LogWitness) -> int | None:
+        """Return the sequence number after which the messages are new, or None if their times do not show it."""
+        if not await self._is_later(lost.sequence, lost):
+            return await self._before_clock_step(lost.sequence)
+        # The search goes back in growing steps, because a wrong clock may have given much older messages later times.
+        new = lost.sequence
+        step = 1
+        while (old := max(0, new - step)) and await self._is_later(old, lost):
+            new = old
+            step *= 2
+        while new - old > 1:
+            middle = (old + new) // 2
+            if await self._is_later(middle, lost):
+                new = middle
+            else:
+                old = middle
+        return old
+
+    async def _is_later(self, sequence: int, lost: LogWitness) -> bool:
+        found = await self.first_from(sequence)
+        return found is None or found.time_s > lost.time_s + TOLERANCE_S
+
+    async def _before_clock_step(self, new: int) -> int | None:
+        """Find the last old message, if the server has returned with a clock that is behind."""
+        for sequence in range(new - 1, max(0, new - MAX_SCANNED), -1):
+            earlier = await self.first_from(sequence)
+            later = await self.first_from(sequence + 1)
+            if earlier and later and earlier.time_s > later.time_s + CLOCK_TOLERANCE_S:
+                return sequence
+        return None
+
+    async def _last(self) -> int:
+        return (await read_current(self._transport, self._stream)).state.last
