@@ -138,7 +138,7 @@ class Gone:
     """The call was withdrawn, and can no longer be decided."""
 
     id: str
-    why: str = "its caller, its agent, or its node, went away"
+    why: str = "its agent, or its node, went away"
 
 
 @dataclass(frozen=True, slots=True)

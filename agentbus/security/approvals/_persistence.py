@@ -48,7 +48,12 @@ AT_ONCE = 64
 
 
 class KnownCall(NamedTuple):
-    """A stored call as the watch has reported it. `notice` is the key of the end notice of its durable turn, if any."""
+    """A stored call as the watch has reported it.
+
+    Attributes:
+        notice: The storage key of the end notice of its durable turn, if any.
+        used_by: The idempotency key of the call if it has ever used an approval, or else an empty string.
+    """
 
     value: bytes
     revision: int
@@ -58,6 +63,7 @@ class KnownCall(NamedTuple):
     until_us: int
     decided: bool
     notice: str
+    used_by: str
 
     def is_open(self, clock_s: float) -> bool:
         """Return whether people may still have to answer the call."""
@@ -98,7 +104,15 @@ class ApprovalStore:
         if not entry.deleted and (kept := decode_kept(entry.value)) is not None:
             notice = end_notice_key(kept.turn.agent, kept.turn.event) if kept.turn.key else ""
             self.known[entry.key] = KnownCall(
-                entry.value, entry.revision, kept.call.id, kept.node, kept.asked_us, kept.until_us, kept.decided, notice
+                entry.value,
+                entry.revision,
+                kept.call.id,
+                kept.node,
+                kept.asked_us,
+                kept.until_us,
+                kept.decided,
+                notice,
+                kept.turn.key if kept.used_answers or kept.call.may_have_run else "",
             )
         return before
 

@@ -77,6 +77,7 @@ class TurnApprovals:
         self._withdraw = withdraw
         self._creating = 0  # calls that count against the limit, and are not listed yet
         self._of_turn: dict[str, list[str]] = {}  # storage keys, by the key of their turn's end notice
+        self._used: dict[str, str] = {}  # the storage keys of used approvals, by idempotency key
         self._ended: OrderedDict[str, bool] = OrderedDict()  # whether a turn has failed, by the same key
         self._due: dict[str, str] = {}  # storage keys for `_follow_up`, each with the reason of a withdrawal, if any
         self._failed: dict[str, str] = {}  # the same after a failure, so that an absent agent delays no other
@@ -133,6 +134,12 @@ class TurnApprovals:
                 return place, revision, kept
             if not revision:
                 break
+        # A reopened turn has a new id. Without a named session, its calls therefore have other storage keys.
+        if (place := self._used.get(call.key)) is not None:
+            revision, value = await read_confirmed(bucket, place)
+            kept = decode_kept(value or b"")
+            if kept is not None and kept.turn.key == call.key and is_about(self._recovery.call_of(kept), question):
+                return place, revision, kept
         return free[0]
 
     async def _create(
@@ -195,6 +202,7 @@ class TurnApprovals:
         now = self._store.known.get(place)
         is_ours = now is not None and now.node == self._ctx.node and now.is_open(self._ctx.clock())
         if before is not None and before.notice:
+            self._used.pop(before.used_by, None)
             self._of_turn[before.notice].remove(place)
             if not self._of_turn[before.notice]:
                 del self._of_turn[before.notice]
@@ -204,6 +212,8 @@ class TurnApprovals:
                 self._recovery.unlist(before.id, unless_decided=True)
         if now is not None and now.notice:
             self._of_turn.setdefault(now.notice, []).append(place)
+            if now.used_by:
+                self._used[now.used_by] = place
             if now.notice in self._ended:
                 self._end(place)
             elif now.decided:  # Every desk follows up, because the one that stored the answer may have died.

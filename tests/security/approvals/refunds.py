@@ -7,9 +7,10 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Any
 
 from agentbus import Agent, AgentBusError, Context, Node, rpc
+from agentbus.approvals import two_of
 from agentbus.conversations import Ask, Model, Part, tool
 from agentbus.security.approvals import Approvals, ApprovalsConfig
-from tests.security.approvals.world import ANNA, say, waiting
+from tests.security.approvals.world import ANNA, MALLORY, say, waiting
 
 DAY_S = 86_400.0
 EFFECTS: list[str] = []
@@ -42,6 +43,11 @@ class Bank(Agent):
         """Credits the account."""
         return await effect(ctx.idempotency_key)
 
+    @tool(approval=two_of("treasurer", "auditor"))
+    async def transfer(self) -> str:
+        """Transfers a large sum."""
+        return await effect("transfer")
+
     @tool
     async def mail(self) -> str:
         """Sends a letter."""
@@ -58,7 +64,7 @@ def assistant(*, remote: bool = False, concurrency: int = 1, durable: bool = Tru
 
         @rpc(Ask, Part, durable=durable, concurrency=concurrency, join=joined)
         async def chat(self, ask: Ask, ctx: Context) -> AsyncIterator[Part]:
-            tools = ctx.tools(agent="bank") if remote else [self.refund, self.credit, self.mail]
+            tools = ctx.tools(agent="bank") if remote else [self.refund, self.credit, self.transfer, self.mail]
             async with ctx.session(ask.session) as session:
                 async for part in self.model.talk(session, ask.text, tools=tools):
                     yield part
@@ -67,7 +73,7 @@ def assistant(*, remote: bool = False, concurrency: int = 1, durable: bool = Tru
 
 
 def desk(wait_s: float = 5 * DAY_S, **limits: Any) -> Approvals:
-    return Approvals([ANNA.public], config=ApprovalsConfig(wait_s=wait_s, **limits))
+    return Approvals([ANNA.public, MALLORY.public], config=ApprovalsConfig(wait_s=wait_s, **limits))
 
 
 async def leave_waiting(node: Node, text: str = "refund", session: str = "bert") -> str:

@@ -18,13 +18,14 @@ from agentbus.cli._main import main
 from agentbus.conversations import tool
 from agentbus.errors import Refused
 from agentbus.security import Enrolment, KeyPair, signed_enrolment
-from agentbus.security.approvals import Approvals, WaitingCall, WaitingReply, WaitingRequest
+from agentbus.security.approvals import Approvals, WaitingCall, WaitingReply, WaitingRequest, _pending_call_conversion
 from agentbus.wire.v1.tools_pb2 import CallTool, ToolResult
 from bench._harness.nats_server import NatsServer
 from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply
 from tests.cli.commands import agentbus, environment
 
+from .refunds import assistant, desk, leave_waiting, outcome
 from .world import ANNA, MALLORY, Recorder, Till, say, waiting
 
 KNOWN = ("--import", "examples.climate.v1.climate_pb2")
@@ -306,3 +307,15 @@ def test_a_missing_extra_is_told(capsys: pytest.CaptureFixture[str], monkeypatch
     monkeypatch.setattr(sys, "meta_path", [SimpleNamespace(find_spec=find), *sys.meta_path])
     assert main(["approve", "ls"]) == 1
     assert 'pip install "agentbus-network[security]"' in capsys.readouterr().err
+
+
+@pytest.mark.slow
+async def test_parked_turns_are_listed_and_woken(where: tuple[str, ...], monkeypatch: pytest.MonkeyPatch) -> None:
+    _, url, _, realm = where
+    monkeypatch.setattr(_pending_call_conversion, "LIST_BYTES", 500)
+    async with Node(url, realm=realm, name="shop", agents=[assistant(), desk()]) as node:
+        turns = [await leave_waiting(node, session=f"c{number}") for number in range(4)]
+        listed = await agentbus("approve", "ls", *where, "--json", "--timeout", "60")
+        assert sorted(call["message_id"] for call in listed.objects) == sorted(turns)
+        await say(node, *(await waiting(node, desks=1))[0], approved=False, desks=1)
+        assert "says no" in await outcome(node, turns[0], 60.0)

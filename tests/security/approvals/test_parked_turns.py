@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from agentbus import Context, DeadlineExceeded, Node, rpc
+from agentbus import AgentBusError, Context, DeadlineExceeded, Node, StorageFailed, rpc
 from agentbus.conversations import Ask, Model, Part
 from agentbus.conversations.tools._codec import FindTools, FoundTools
 from agentbus.messaging._durable import _delivery_attempt_store
@@ -20,6 +20,7 @@ from agentbus.storage.turns import _parked_turns
 from agentbus.testing import Simulation
 from agentbus.transports.memory import MemoryTransport
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
+from tests.security.approvals import refunds
 from tests.security.approvals.refunds import (
     DAY_S,
     EFFECTS,
@@ -33,7 +34,7 @@ from tests.security.approvals.refunds import (
     outcome,
     scripted,
 )
-from tests.security.approvals.world import Recorder, Till, say, waiting
+from tests.security.approvals.world import MALLORY, Recorder, Till, say, waiting
 
 own_and_remote = pytest.mark.parametrize("remote", [False, True], ids=["own tool", "remote tool"])
 
@@ -243,6 +244,54 @@ async def test_default_deadline_pauses(
     await sim.sleep(wait_s)
     await decide_all(node)
     assert (await reply).text == "done"
+
+
+@simulated
+async def test_first_of_two_approvals_survives_a_crash(sim: Simulation) -> None:
+    node = await shop(sim)
+    turn = await leave_waiting(node, "transfer")
+    await decide_all(node)
+    sim.crash("office")
+    await sim.node("new", agents=[assistant(), desk()])
+    await sim.sleep(3.0)
+    (listed,) = await waiting(node)
+    assert (len(listed[1].agreed), EFFECTS) == (1, [])
+    await say(node, *listed, pair=MALLORY)
+    assert await outcome(node, turn) == "done"
+
+
+@simulated
+async def test_answer_that_was_not_stored_can_be_sent_again(sim: Simulation, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def refuse(*_: object, **__: object) -> None:
+        raise StorageFailed("no leader")
+
+    node = await shop(sim)
+    turn = await leave_waiting(node)
+    (listed,) = await waiting(node)
+    with monkeypatch.context() as patch:
+        patch.setattr(Bucket, "update", refuse)
+        assert (await say(node, *listed)).error == "StorageFailed"
+    assert await decide_all(node) == 1
+    assert await outcome(node, turn) == "done"
+
+
+@pytest.mark.parametrize("session", ["", "bert"])
+@simulated
+async def test_reopened_turn_keeps_its_approval(sim: Simulation, session: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def unreachable(_: str) -> str:
+        raise ConnectionRefusedError
+
+    node = await shop(sim, concurrency=8)
+    ask = partial(node.request, Ask(text="credit", session=session), Part, to="assistant", id="7", timeout_s=200)
+    with monkeypatch.context() as patch:
+        patch.setattr(refunds, "effect", unreachable)
+        first = asyncio.create_task(ask())
+        await sim.sleep(1.0)
+        await decide_all(node)
+        with pytest.raises(AgentBusError, match="unavailable"):
+            await first
+    await sim.sleep(1.0)
+    assert (await asyncio.wait_for(ask(), 5.0)).text == "done"
 
 
 class Clerk(Bank):
