@@ -10,9 +10,10 @@ from typing import Any
 
 import pytest
 
-from agentbus import AgentBusError, Context, DeadlineExceeded, Node, StorageFailed, rpc
+from agentbus import AgentBusError, Context, DeadlineExceeded, Node, rpc
 from agentbus.conversations import Ask, Model, Part
 from agentbus.conversations.tools._codec import FindTools, FoundTools
+from agentbus.errors import StorageFailed
 from agentbus.messaging._durable import _delivery_attempt_store
 from agentbus.security.approvals import ApprovalOutcome, WaitingReply, WaitingRequest, _pending_call_conversion
 from agentbus.storage import Bucket
