@@ -51,7 +51,7 @@ class Book(CheckpointedAgent):
         self.lists[add.key].append(add.number)
         if add.save:
             await self.save_checkpoint(ctx)
-        return Numbers()
+        return Numbers(numbers=[])
 
     @rpc(Read, Numbers)
     async def read(self, read: Read, ctx: Context) -> Numbers:
@@ -68,7 +68,7 @@ class EntityBook(Entity):
     @rpc(Add, Numbers, key="key")
     async def add(self, add: Add, ctx: EntityContext[Numbers]) -> Numbers:
         ctx.state.numbers.append(add.number)
-        return Numbers()
+        return Numbers(numbers=[])
 
     @rpc(Read, Numbers, key="key")
     async def read(self, read: Read, ctx: EntityContext[Numbers]) -> Numbers:

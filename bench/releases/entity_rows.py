@@ -69,7 +69,7 @@ class Book(Entity):
         numbers_in(ctx.state).append(add.number)
         if isinstance(ctx.state, Noted):
             ctx.state.note = "added"
-        return Numbers()
+        return Numbers(numbers=[])
 
     @rpc(Read, Numbers, key="key")
     async def read(self, read: Read, ctx: EntityContext[Any]) -> Numbers:

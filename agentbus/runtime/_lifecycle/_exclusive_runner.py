@@ -23,7 +23,7 @@ from ...transports._interface import Subscription
 from .._behaviors._behavior_worker import answer
 from .._singletons._unsaved_events import UnsavedEvents
 from ._agent_runner import AgentRunner
-from ._handover import Handover
+from ._handover import CheckpointHandover
 
 
 class ExclusiveRunner(AgentRunner):
@@ -33,7 +33,7 @@ class ExclusiveRunner(AgentRunner):
 
     def __init__(self, node: NodeView, port: Port, agent: Agent, supervision: Supervision | None = None) -> None:
         super().__init__(node, port, agent, supervision)
-        self._handover = Handover(self, self._handover_status) if has_checkpoints(agent) else None
+        self._handover = CheckpointHandover(self, self._handover_status) if has_checkpoints(agent) else None
         self._standby: Subscription | None = None
         self._node_has_started = False
         self._stop_watching: Callable[[], object] | None = None  # set while a converted checkpoint is held back

@@ -44,7 +44,7 @@ class OtherCopy(Enum):
     SAVING = auto()
 
 
-class Handover:
+class CheckpointHandover:
     """One copy's side of the queries.
 
     Args:

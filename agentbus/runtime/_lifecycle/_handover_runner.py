@@ -15,7 +15,7 @@ from ...messaging._encoding._serialization import HandoverStatus
 from .._behaviors._task_errors import settle
 from ._agent_runner import HOOK_S
 from ._exclusive_runner import ExclusiveRunner
-from ._handover import QUERY_S, Handover
+from ._handover import QUERY_S, CheckpointHandover
 
 
 class HandoverRunner(ExclusiveRunner):
@@ -24,7 +24,7 @@ class HandoverRunner(ExclusiveRunner):
     _handing_over = False
 
     @property
-    def _queries(self) -> Handover:
+    def _queries(self) -> CheckpointHandover:
         assert self._handover is not None
         return self._handover
 
