@@ -101,6 +101,7 @@ class Hosted(Agent):
         longest: As for `Model`. If the server refuses the limit, a lower limit is tried.
         durable: Whether another process continues a turn after a crash. The OpenAI Agents SDK does not support this
             option. In a streaming reply, a repeated answer follows the interrupted answer in a new paragraph.
+            With ``deps=lambda ask, ctx: ctx``, a tool can read `Context.idempotency_key`.
         approval: The name of the approval to request when the framework pauses at a tool call. Without this name, such
             a pause is an error. Each call has its own approval, which covers the tool's name and arguments. The node
             must host `Approvals`.

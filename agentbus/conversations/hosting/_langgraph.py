@@ -21,11 +21,12 @@ from ..._support._validation import shown
 from ...errors import ConfigurationError, DefinitionError
 from .._wire_messages import Ask
 from ..tools import Toolbox
+from ..tools._direct_call_approval import RECORD
 from ..tools._function_tool import Tool
 from ._langchain_callbacks import REMOTE
 from ._langchain_messages import FORMAT
 from ._langgraph_run import GraphRun, HostedGraph
-from ._langgraph_tools import record_tool_calls
+from ._langgraph_tools import graph_call, record_tool_calls
 from ._turn import CURRENT, Adapter, HostedTurn
 
 
@@ -84,6 +85,7 @@ class LangGraphAdapter(Adapter):
         )
 
     async def run(self, turn: HostedTurn) -> None:
+        RECORD.set(graph_call)
         turn._output = await turn.step("run the graph", lambda: GraphRun(self._hosted, turn).answer())
 
 

@@ -99,6 +99,11 @@ class NodeAttempt:
         }
         self.config: Any = {**config, "configurable": task | changes}
 
+    @property
+    def follows_model(self) -> bool:
+        """Whether tool calls that a model has asked for may have begun, so that a retry must make the same calls."""
+        return bool(self.tool_calls or (self.results and any(each.calls_tools for each in self._received)))
+
     def answer_to(self, prompt: str) -> RecordedAnswer:
         """Return the answer to replay, or an empty answer to fill."""
         with self._lock:

@@ -114,7 +114,7 @@ class NodeRecorder:
                     self.interrupts.setdefault(each.id, f"{scope.key} {len(attempt.responses.asked)}")
                 raise
             except Exception:
-                if not attempt.tool_calls:  # A retry may need other answers, unless a model's calls have begun.
+                if not attempt.follows_model:  # A retry may need other answers and results.
                     self._nodes[name] = earlier
                 raise
             else:
@@ -135,7 +135,7 @@ class NodeRecorder:
         try:
             yield
         except Exception as error:
-            if attempt.tool_calls and not isinstance(error, GraphInterrupt):
+            if attempt.follows_model and not isinstance(error, GraphInterrupt):
                 await self._store_plan(attempt)
             raise
         await self._store_plan(attempt)

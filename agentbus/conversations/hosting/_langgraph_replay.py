@@ -70,6 +70,10 @@ class RecordedAnswer:
             self.fields[str(len(self.contents))] = fields
         self.contents.append(content)
 
+    @property
+    def calls_tools(self) -> bool:
+        return any("tool_calls" in each or "tool_call_chunks" in each for each in self.fields.values())
+
     def parts(self) -> Iterator[BaseMessage | str]:
         """Yield copies of the recorded parts."""
         fields: dict[str, Any] = {}

@@ -65,7 +65,8 @@ def step_of(state: StateSnapshot) -> int:
 
 def steps_of(state: StateSnapshot, first: int = 0) -> list[Any]:
     """Return the steps that a graph and its subgraphs have reached."""
-    inner = [(task.path, steps_of(task.state)) for task in state.tasks if isinstance(task.state, StateSnapshot)]
+    tasks: Any = state.tasks
+    inner = [(task.path, steps_of(task.state)) for task in tasks if isinstance(task.state, StateSnapshot)]
     return [step_of(state) - first, *inner]
 
 

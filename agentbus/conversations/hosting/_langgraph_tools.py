@@ -24,6 +24,7 @@ from langgraph.errors import GraphInterrupt
 from langgraph.types import Command
 
 from ...errors import AgentBusError
+from ..tools._direct_call_approval import RecordedCall
 from ._langgraph_attempt import CALLER, GraphCaller
 from ._langgraph_nodes import RECORDER, NodeRecorder
 from ._work_scopes import SCOPE, fingerprint
@@ -35,12 +36,12 @@ SAVE_S = 1.0
 class _GraphToolCall:
     """One attempt at a tool call."""
 
-    def __init__(self, recorder: NodeRecorder, outer: GraphCaller, tool: BaseTool, given: Any, call_id: str) -> None:
+    def __init__(self, recorder: NodeRecorder, outer: GraphCaller, name: str, given: Any, call_id: str) -> None:
         self._recorder = recorder
         self._outer = outer
         self._attempt = outer.attempt
         self._id = call_id
-        self._request = f"{tool.name} {fingerprint(_arguments(tool, given))}"
+        self._request = f"{name} {fingerprint(given)}"
         self._name = outer.failed.pop((call_id, self._request), "") or SCOPE.get().numbered(self._request)
         self._caller = GraphCaller(outer.attempt, f"{outer.path}{self._name}/")
 
@@ -125,10 +126,9 @@ class _GraphToolCall:
 
 def _arguments(tool: BaseTool, given: Any) -> Any:
     """Leave out the arguments that LangGraph injects, such as its runtime."""
-    if not isinstance(given, dict) or isinstance(tool.args_schema, dict):
-        return cast("Any", given)
-    declared = tool.args
-    return {name: value for name, value in cast("dict[str, Any]", given).items() if name in declared}
+    if not isinstance(given, dict):
+        return given
+    return tool._filter_injected_args(cast("dict[str, Any]", given))
 
 
 def _readdress(result: Any, earlier_id: str, call_id: str) -> None:
@@ -146,11 +146,16 @@ def _readdress(result: Any, earlier_id: str, call_id: str) -> None:
             pass
 
 
-def _call_of(tool: BaseTool, given: Any, call_id: str | None) -> _GraphToolCall | None:
+def graph_call(name: str, arguments: Any, call_id: str = "") -> RecordedCall | None:
+    """Return the next call of the running node, or None outside a node of a hosted graph."""
     recorder, outer = RECORDER.get(), CALLER.get()
     if recorder is None or outer is None or recorder.turn._ended:
         return None
-    return _GraphToolCall(recorder, outer, tool, given, call_id or "")
+    return _GraphToolCall(recorder, outer, name, arguments, call_id)
+
+
+def _call_of(tool: BaseTool, given: Any, call_id: str | None) -> RecordedCall | None:
+    return graph_call(tool.name, _arguments(tool, given), call_id or "") if CALLER.get() else None
 
 
 def record_tool_calls() -> None:

@@ -25,7 +25,15 @@ from ..._lowlevel import call_scope
 from ..._lowlevel.storage import TurnContext
 from ..._text._strings import clip
 from ...approvals import asks_for, question_of
-from ...errors import AgentBusError, CheckpointInvalid, ConfigurationError, HandlerFailed, Refused, error_text
+from ...errors import (
+    AgentBusError,
+    CheckpointInvalid,
+    ConfigurationError,
+    DeadlineExceeded,
+    HandlerFailed,
+    Refused,
+    error_text,
+)
 from ...storage.turns import step_in_pieces
 from .._chat_types import AROUND, IMAGE, Call, Image, ToolDefinition, bytes_of
 from .._durable_steps import goes_on
@@ -36,6 +44,7 @@ from ..models._context_overflow_errors import causes, overflow_in
 from ..sessions import Session, SessionFull
 from ..tools import Toolbox
 from ..tools._direct_call_approval import GATE
+from ..tools._outages import interrupts_call
 from ..tools._result_formatting import has_secrets, whole_text_of
 from ..tools._tool_call_approval import discreet, lasting, together, wait_for
 from ..tools._tool_spec import ToolSpec
@@ -318,15 +327,20 @@ class HostedTurn:
         name, answers = tool.offer.name, self._answers_refusal(tool)
         rule = discreet(tool.approval) if has_secrets(tool.offer) else tool.approval
 
-        async def approve() -> str | None:
+        async def refusal() -> str | None:
             try:
-                with next_scope(f"approve {name}", arguments).entered():
-                    return await self._reporting_waits(wait_for(rule, name, arguments, self.ctx))
+                return await self._reporting_waits(wait_for(rule, name, arguments, self.ctx))
             except (AgentBusError, ValueError) as error:
-                text = f"{name} was not called: {clip(error_text(error), 2000)}"
-                if answers:
-                    return text
-                raise Refused(text) from error
+                if interrupts_call(error) and not isinstance(error, DeadlineExceeded):  # which means "nobody answered"
+                    raise
+                return f"{name} was not called: {clip(error_text(error), 2000)}"
+
+        async def approve() -> str | None:
+            with next_scope(f"approve {name}", arguments).entered():
+                text = await self.ctx.step("approve", refusal)
+            if text and not answers:
+                raise Refused(text)
+            return text
 
         if not (blocks and self._in_loop()):
             return self._submit(approve)

@@ -8,8 +8,8 @@ from langchain_core.tools import tool
 from langgraph.graph import END, START, MessagesState, StateGraph
 from langgraph.types import RetryPolicy, Send, interrupt
 
-from agentbus import Node
-from agentbus.conversations import Ask, Fault, Hosted, Part, ScriptedServer
+from agentbus import Agent, Node, rpc
+from agentbus.conversations import Ask, Fault, Hosted, Model, Part, ScriptedServer
 from agentbus.errors import AgentBusError, Busy
 from agentbus.security.approvals import Approvals
 from agentbus.testing import Simulation
@@ -128,3 +128,24 @@ async def test_truncated_answer_reports_its_tokens(framework, finish):
         with pytest.raises(AgentBusError, match="AnswerCutOff" if finish == "length" else "AnswerFiltered"):
             await read()
     assert tokens[-1] >= 100
+
+
+async def test_truncated_answer_of_a_model_reports_its_tokens_too():
+    async with ScriptedServer(lambda messages, tools: iter(["word " * 100, Fault(finish="length")])) as server:
+
+        class Writer(Agent):
+            model = Model("any", url=server.url)
+
+            @rpc(Ask, Part)
+            async def chat(self, ask, ctx):
+                async with ctx.session(ask.session) as session:
+                    async for part in self.model.talk(session, ask.text):
+                        yield part
+
+        async with (
+            Node("memory://", agents=[Writer()]) as node,
+            node.stream(Ask(text="Write."), Part, timeout_s=120) as reply,
+        ):
+            while not (part := await anext(reply)).tokens:
+                pass
+    assert part.tokens - part.input_tokens >= 100

@@ -32,7 +32,16 @@ from tests.security.approvals.world import say as decide
 from .test_graphs import chain
 
 FORMS = ["pydantic own", "pydantic remote", "graph own", "graph remote", "graph interrupt", "loop remote", "loop gated"]
-every_form = pytest.mark.parametrize("form", FORMS)
+QUICK = ["pydantic own", "graph remote", "loop gated"]
+every_form = pytest.mark.parametrize(
+    "form", [pytest.param(each, marks=[] if each in QUICK else pytest.mark.extended) for each in FORMS]
+)
+
+
+@pytest.fixture(autouse=True)
+def without_tracing(monkeypatch):
+    """LangSmith traces a middleware in a thread, which a simulation does not allow."""
+    monkeypatch.setattr("langchain.agents.factory.traceable", lambda **_: lambda function: function)
 
 
 class ScriptedChat(FakeListChatModel):
@@ -118,7 +127,10 @@ class World:
         async def loop(state):
             messages = [await model.ainvoke(state["messages"])]
             if calls := messages[0].tool_calls:
-                messages += await tools[0].abatch(calls)
+                if self.kind == "gated":
+                    messages += [await refund(**each["args"]) for each in calls]
+                else:
+                    messages += await tools[0].abatch(calls)
                 messages.append(await model.ainvoke(messages))
             return {"messages": messages}
 
