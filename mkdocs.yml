@@ -52,6 +52,7 @@ nav:
       - guides/streaming.md
       - guides/events.md
       - guides/entities.md
+      - guides/entity-steps.md
       - guides/entity-receipts.md
       - guides/jobs.md
       - guides/lifecycle.md

@@ -161,6 +161,7 @@ class RpcSpec(Spec):
         durable: whether it starts durable turns, whose readers may pause for any time.
         meter: charges for the requests, if the behavior has a price.
         honors_ids: whether a request with an id takes effect only once. Otherwise, required ids are refused.
+        read_only: whether an entity answers from the key's committed state, without waiting for the key.
     """
 
     reply: MessageType
@@ -174,6 +175,7 @@ class RpcSpec(Spec):
     durable: bool = False
     meter: Meter | None = None
     honors_ids: bool = False
+    read_only: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -228,6 +228,7 @@ def rpc(
     key_scope: KeyScope | None = None,
     unread_s: float | None = UNREAD_S,
     stuck_after_s: float | None = None,
+    read_only: bool = False,
 ) -> Callable[[_RequestMethod[A, Q, C, R]], Rpc[Q, R]]:
     """Marks a method that answers requests: ``async def name(self, request, ctx) -> Reply``.
 
@@ -274,6 +275,9 @@ def rpc(
             applies to durable turns.
         stuck_after_s: as for `on`. By default, a handler is not stuck before the deadline of its request, and a
             streaming reply is never stuck.
+        read_only: in an entity, answer from the key's last committed state, even while the key is blocked. The request
+            does not wait for earlier events, and `ctx.time_s` is the present time. It fails if the handler changes the
+            state or a reminder, or publishes. It has no receipt, so a repeated id reads the state again.
     """
     # A node renews its lease every second, and another node can take a lease that has not been renewed for 12 s.
     # Locking a free key takes three JetStream operations: one read and one write before the handler runs, and one write
@@ -299,6 +303,8 @@ def rpc(
             why = "leave key= out, and use ctx.session" if parts else "this method does not yield"
             raise DefinitionError(f"@rpc at {where}: durable= is for streaming replies: {why}")
         check_key_scope(where, key, key_scope)
+        if read_only and key is None:
+            raise DefinitionError(f'@rpc at {where}: read_only= reads one key of an entity. Add key="FIELD".')
         check_unread(where, unread_s, applies=parts and not durable)
         at_once = (
             concurrency
@@ -329,6 +335,7 @@ def rpc(
             key_scope=key_scope,
             unread_s=None if durable else unread_s,
             durable=bool(durable),
+            read_only=read_only,
             stuck_after_s=check_stuck_after(where, "rpc", stuck_after_s),
         )
         if durable:

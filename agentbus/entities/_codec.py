@@ -16,8 +16,10 @@ from ..wire.v1.entities_pb2 import (
     EntityReminder,
     EntityTypes,
     EntityWaits,
+    EntityWorkSkipped,
     ForwardedRequest,
     RemoveEntityType,
+    SkipEntityWork,
 )
 from ..wire.v1.frame_pb2 import Frame
 from ..wire.v1.receipts_pb2 import ReceiptDirectory, ReceiptPage
@@ -36,6 +38,8 @@ __all__ = [
     "ForwardedRequest",
     "ReceiptDirectory",
     "RemoveEntityType",
+    "SkipEntityWork",
+    "EntityWorkSkipped",
 ]
 
 DUE = Struct(">d")

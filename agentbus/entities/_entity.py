@@ -21,7 +21,7 @@ from ..agents._middleware import Middleware
 from ..errors import DefinitionError, Unauthorized
 from ..messaging._encoding._serialization import is_message_type
 from ..runtime._durable._durable_consumer import OPERATOR
-from ._codec import DeleteEntityKey, EntityKeyDeleted, EntityTypes, RemoveEntityType
+from ._codec import DeleteEntityKey, EntityKeyDeleted, EntityTypes, EntityWorkSkipped, RemoveEntityType, SkipEntityWork
 from ._context import EntityContext, reminder_key, rolling_back
 from ._model import ABSENT
 from ._releases._options import check_options
@@ -60,8 +60,8 @@ class Entity(Agent):
     give the same result in every copy and release. If several methods handle an event, it runs as one transaction for
     each of its keys.
 
-    Any number of copies may run under the same name, and up to 16 share the keys. Scaling further would need the
-    partition in the subject, and several streams.
+    Any number of copies may run under the same name, and up to 16 share the keys. Every copy decodes every event, so
+    further copies help only as far as the handlers cost more than that.
 
     A failing or slow key delays no other key, up to these limits. A method runs for 1,024 keys at once unless it sets
     `concurrency`. A copy pauses reading while one of the 16 partitions has 1,024 unfinished keys, or while its
@@ -156,6 +156,12 @@ class Entity(Agent):
         existed = ctx._transaction.entry != ABSENT  # pyright: ignore[reportPrivateUsage]
         ctx.delete()
         return EntityKeyDeleted(existed=existed)
+
+    @rpc(SkipEntityWork, EntityWorkSkipped, key="key", read_only=True)  # It must not wait for the blocked key.
+    async def _skip_entity_work(self, _: SkipEntityWork, ctx: EntityContext[Any]) -> EntityWorkSkipped:
+        _require_operator(ctx)
+        runner = cast("EntityRunner", ctx._host)  # pyright: ignore[reportPrivateUsage]
+        return await runner.service.scheduler.skipper.skip(ctx.key)
 
     @rpc(RemoveEntityType, EntityTypes)
     async def _remove_entity_type(self, request: RemoveEntityType, ctx: Context) -> EntityTypes:

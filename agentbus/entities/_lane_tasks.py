@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncGenerator, Callable, Coroutine
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -37,18 +38,19 @@ class LaneTasks:
         self._lanes: dict[asyncio.Task[None], Lane] = {}  # the inverse of `running`
         self._delays_s: dict[Lane, float] = {}  # Each becomes a timer when its lane's task ends.
         self._timers: dict[Lane, asyncio.TimerHandle] = {}
+        self._suspended: set[Lane] = set()
         self._healed = WeakKeyDictionary[asyncio.Task[None], bool]()
 
     def is_busy(self, lane: Lane) -> bool:
-        """Return whether a lane is working, or is waiting for a retry."""
-        return lane in self.running or lane in self._timers
+        """Return whether a lane is working, is waiting for a retry, or is suspended."""
+        return lane in self.running or lane in self._timers or lane in self._suspended
 
     def lane_of(self, task: asyncio.Task[None]) -> Lane | None:
         """Return the lane for which a task is working."""
         return self._lanes.get(task)
 
     def start(self, lane: Lane, worker: BehaviorWorker, work: Coroutine[Any, Any, None]) -> None:
-        """Run the next work of a lane that is not busy, as a task of `worker`."""
+        """Run the next work of a lane that has neither a task nor a timer, as a task of `worker`."""
         task = self._loop.create_task(work, name=worker.spec.name, context=worker.contexts.fresh())
         self.running[lane] = task
         self._lanes[task] = lane
@@ -65,6 +67,21 @@ class LaneTasks:
         """Cancel the tasks and the retries of a partition."""
         for lane in partition.lanes.values():
             cancel(self.running.get(lane), self._timers.pop(lane, None))
+
+    @asynccontextmanager
+    async def suspended(self, lane: Lane) -> AsyncGenerator[None]:
+        """End a lane's task and its retry without charging an attempt. Only the block may start the next task."""
+        self._suspended.add(lane)
+        try:
+            if (task := self.running.get(lane)) is not None:
+                self.expect_healing(task, charged=False)
+                task.cancel()
+                await asyncio.wait([task])
+            cancel(self._timers.pop(lane, None))  # This comes second, because the end of the task sets a timer.
+            yield
+        finally:
+            self._suspended.remove(lane)
+            self._ready(lane)
 
     def expect_healing(self, task: asyncio.Task[None], *, charged: bool) -> None:
         """Note that healing is about to cancel a task, and whether that counts as an attempt."""

@@ -26,6 +26,7 @@ from ._intake import LogIntake
 from ._machine import Partition
 from ._model import bucket_name, partition_of
 from ._placement import CopyView
+from ._reads import CommittedReads
 from ._workers import KeyedRequest, KeyedRequestWorker
 
 CLOCK_SKEW_S = 2.0
@@ -48,6 +49,7 @@ class RequestRouter:
         host: AgentView,
         view: CopyView,
         intake: LogIntake,
+        reads: CommittedReads,
         held: Mapping[int, Partition],
         tasks: OwnedTasks,
         refusal: Callable[[], Exception | None],
@@ -56,6 +58,7 @@ class RequestRouter:
         self._bus = host.port.bus
         self._view = view
         self._intake = intake
+        self._reads = reads
         self._held = held
         self._tasks = tasks
         self._refusal = refusal
@@ -94,7 +97,7 @@ class RequestRouter:
         partition = self._held.get(number)
         target = self._view.holder(number) or (self._view.successor() if self.leaving else None)
         if partition is not None and partition.active:
-            self._intake.order(request, partition)
+            self._serve(request, partition)
         elif not request.forwarded and request.inbound.subject.split(".")[1] == "all":  # The holder has it too.
             self._pass_on(request)
         elif target and may_forward and not target.failed_probes and target.missed <= 2:
@@ -102,6 +105,14 @@ class RequestRouter:
         elif (error := self._refusal()) is not None:
             request.worker.counters.dropped += 1
             request.worker.close(request, error)
+        else:
+            self._waiting[request] = None
+
+    def _serve(self, request: KeyedRequest, partition: Partition) -> None:
+        if not request.worker.read_only:
+            self._intake.order(request, partition)
+        elif self._host.running:
+            self._reads.start(request, partition)
         else:
             self._waiting[request] = None
 
@@ -137,19 +148,23 @@ class RequestRouter:
             if left_s < 0 or request.abandoned:
                 self.withdraw(request)
                 request.worker.expire(request)
-            elif left_s < EXPLAIN_S < request.patience_s / 4 and (error := self._blocked(request.key)):
+            elif left_s < EXPLAIN_S < request.patience_s / 4 and (error := self._blocked(request)):
                 self.withdraw(request)
                 request.worker.counters.expired += 1
                 request.worker.close(request, error)
 
-    def _blocked(self, key: str) -> DeadlineExceeded | None:
+    def _blocked(self, request: KeyedRequest) -> DeadlineExceeded | None:
         """Return the error for a request whose key is waiting for a retry."""
+        if request.worker.read_only:
+            return None
+        key = request.key
         partition = self._held.get(partition_of(key))
         if not partition or not (lane := partition.lanes.get(key)) or not lane.history.begun or lane.history.running:
             return None
         return DeadlineExceeded(
             f"the request did not run, because key {key!r} of {self._host.name!r} is blocked by an event or a reminder "
-            f"that has failed {lane.history.begun} times. The log of node {self._host.node!r} shows the error."
+            f"that has failed {lane.history.begun} times. The log of node {self._host.node!r} shows the error, "
+            "and `agentbus entity skip` unblocks the key."
         )
 
     def withdraw(self, request: KeyedRequest) -> None:

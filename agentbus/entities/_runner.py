@@ -17,9 +17,10 @@ from ..runtime._behaviors._running_handlers import RunningHandler
 from ..runtime._lifecycle._agent_runner import AgentRunner
 from ..runtime._lifecycle._dispatcher import WorkKind
 from ..transports._interface import Subscription
-from ._codec import DeleteEntityKey, EntityWaits
+from ._codec import DeleteEntityKey, EntityWaits, SkipEntityWork
 from ._context import reminder_key
 from ._machine import Lane
+from ._reads import refusing_changes
 from ._service import EntityService
 from ._workers import KeyedEventWorker, KeyedRequest, KeyedRequestWorker
 
@@ -50,6 +51,8 @@ class EntityRunner(AgentRunner):
             return super()._worker(spec, handler)
         if isinstance(spec, OnSpec):
             return KeyedEventWorker(self, spec, handler)
+        if spec.read_only and spec.type is not SkipEntityWork:  # Middleware must not fail a skip that has happened.
+            handler = refusing_changes(handler)
         return KeyedRequestWorker(self, spec, handler, self._route)
 
     def _route(self, request: KeyedRequest) -> None:
@@ -75,7 +78,7 @@ class EntityRunner(AgentRunner):
                 f"the entity {kind.__qualname__} has no state. Write `state = YourMessage` in its class."
             )
         keyed = [spec for spec in (*self.behaviors.on, *self.behaviors.rpc) if spec.key]
-        if all(spec.type is DeleteEntityKey for spec in keyed):
+        if all(spec.type in (DeleteEntityKey, SkipEntityWork) for spec in keyed):
             raise DefinitionError(f'the entity {kind.__qualname__} has no keys. Add key="FIELD" to its @on or @rpc.')
         self._service = EntityService(self, self._node.streams, self._willing, kind.keep_receipts_s)
         try:

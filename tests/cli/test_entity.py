@@ -11,7 +11,7 @@ from agentbus.security import Identity
 from agentbus.security._enrolment_renewal import NewcomerEvidence
 from bench._harness.machine_fleet import Fleet, eventually
 from bench._harness.nats_server import NatsServer
-from tests.entities.journal import Journal, note
+from tests.entities.journal import Journal, lines, note, status
 
 from .commands import agentbus
 from .tabs import RefundingTabs, Tabs, balance, charge
@@ -122,3 +122,23 @@ async def test_a_blocked_key_is_listed_and_explained(url):
     assert await records("entity", "keys", "journal", "--unfinished", link) == [{"key": "k"}]
     (shown,) = await records("entity", "show", "journal", "k", link)
     assert shown["unfinished"]["sequence"] == stored.sequence
+
+
+async def test_skip_unblocks_a_key_and_show_lists_its_dead_reminder(url):
+    link = f"--url={url}"
+    async with Node(url, agents=[Journal({"x": OSError, "ring y": OSError})]) as node:
+
+        async def retrying():
+            return status(node).retrying
+
+        stored = await note(node, "k", "x")
+        await note(node, "k", "y", remind_s=0.01)
+        await eventually(retrying, bool)
+        assert f"Event {stored.sequence} of k is a dead" in (await agentbus("entity", "skip", "journal", "k", link)).out
+        await eventually(retrying, bool)
+        (skipped,) = await records("entity", "skip", "journal", "k", link)
+        assert skipped == {"entity": "journal", "key": "k", "sequence": 0, "reminder": "bell"}
+        assert await lines(node, "k", timeout_s=60) == ["y"]
+        assert "has no event or reminder" in await failure("entity", "skip", "journal", "k", link)
+    (shown,) = await records("entity", "show", "journal", "k", link)
+    assert (shown["reminders"], shown["dead_reminders"]) == ([], ["bell"])

@@ -4,7 +4,14 @@ import asyncio
 
 import pytest
 
-from agentbus.entities._codec import DeleteEntityKey, EntityKeyDeleted, EntityTypes, RemoveEntityType
+from agentbus.entities._codec import (
+    DeleteEntityKey,
+    EntityKeyDeleted,
+    EntityTypes,
+    EntityWorkSkipped,
+    RemoveEntityType,
+    SkipEntityWork,
+)
 from agentbus.errors import Unauthorized
 from tests.entities.journal import Journal, Note, lines, note, published, simulated
 from tests.security.guards import guard
@@ -65,6 +72,7 @@ async def test_only_an_operator_administers_an_entity(sim):
     node, _ = [await member(sim, name, Journal()) for name in "ab"]
     await sim.sleep(1)
     requests = [(DeleteEntityKey(key=key), EntityKeyDeleted) for key in "klmnop"]
+    requests += [(SkipEntityWork(key=key), EntityWorkSkipped) for key in "klmnop"]
     for request, reply in (*requests, (RemoveEntityType(type="journal.Note"), EntityTypes)):
         with pytest.raises(Unauthorized, match="operator"):
             await node.request(request, reply, to="journal")

@@ -1,8 +1,9 @@
-"""Inspect the entities of a realm, delete one of their keys, or remove a recorded type.
+"""Inspect the entities of a realm, delete or unblock one of their keys, or remove a recorded type.
 
 See docs/guides/operating-entities.md. 'show' prints the last committed state as JSON, and needs no --import.
 
-'rm' and 'rm-type' send requests to a running copy. A later event creates a deleted key again.
+'rm', 'skip' and 'rm-type' send requests to a running copy. A later event creates a deleted key again.
+'skip' applies to an event or reminder that has failed, or whose handler has run for 5 s. It cancels that handler.
 'rm-type' refuses while a copy handles the type. If events of the type are waiting, it needs --keep or --discard.
 
 With identities, use an operator's identity. With sites, connect to the entity's home site. Put '--' before a key that
@@ -22,6 +23,7 @@ from google.protobuf.message import Message
 from agentbus._inspection._broker_observer import TIMEOUT_S
 from agentbus._inspection._cluster_state import list_streams
 from agentbus._inspection._entities import STALE_S, Entities
+from agentbus._support._storage_defaults import STORAGE_S
 from agentbus._support._subjects import check_name
 from agentbus._text._terminal_escaping import listed_name
 from agentbus.entities._codec import (
@@ -30,7 +32,9 @@ from agentbus.entities._codec import (
     EntityKeyDeleted,
     EntityPartition,
     EntityTypes,
+    EntityWorkSkipped,
     RemoveEntityType,
+    SkipEntityWork,
     decode_entry,
     reminder_message,
 )
@@ -192,12 +196,14 @@ async def _show(arguments: Namespace) -> None:
     )
     if types.files:
         known.add_set(types.files, f"the description of {types.state}")
-    reminders = [_reminder(known, each) for each in entry.reminders]
+    reminders = [_reminder(known, each) for each in entry.reminders if not each.dead]
     shown = {"key": key, **_decoded(known, "state", types.state, entry.state), "reminders": reminders}
     version = entry.version or types.first_version
     if entry.state and any(version < last.version for last in decode_history(types.history)[-1:]):
         shown.pop("state", None)  # The recorded type describes only converted states.
         shown |= {"fields": fields_of(entry.state), "state_version": version}
+    if dead := [each.name for each in entry.reminders if each.dead]:
+        shown["dead_reminders"] = dead
     if unfinished is not None:
         shown["unfinished"] = unfinished
     if arguments.json:
@@ -274,6 +280,16 @@ async def _check_for_older_copies(arguments: Namespace, request: RemoveEntityTyp
         await removal.check_events(node.transport, node.streams.log, types, partitions, ())
 
 
+async def _skip(arguments: Namespace) -> None:
+    key = _key(arguments)
+    skipped = await _request(arguments, SkipEntityWork(key=key), EntityWorkSkipped, STORAGE_S)
+    if arguments.json:
+        record({"entity": arguments.entity, "key": key, "sequence": skipped.sequence, "reminder": skipped.reminder})
+    else:
+        what = f"Event {skipped.sequence}" if skipped.sequence else f"Reminder {listed_name(skipped.reminder)}"
+        line(f"{what} of {listed_name(key)} is a dead letter. `agentbus dead ls` lists it.")
+
+
 async def _remove_type(arguments: Namespace) -> None:
     request = RemoveEntityType(type=arguments.type, discard=arguments.discard)
     if arguments.keep:
@@ -293,5 +309,10 @@ SUBCOMMANDS = {
     "keys": Subcommand(summary="list the keys of an entity", configure=_add_listing, execute=blocking(_keys)),
     "show": Subcommand(summary="print a key's state and reminders", configure=_add_key, execute=blocking(_show)),
     "rm": Subcommand(summary="delete a key's state and reminders", configure=_add_deletion, execute=blocking(_delete)),
+    "skip": Subcommand(
+        summary="make a dead letter of the event or reminder that blocks a key",
+        configure=_add_key,
+        execute=blocking(_skip),
+    ),
     "rm-type": Subcommand(summary="remove a recorded type", configure=_add_type, execute=blocking(_remove_type)),
 }

@@ -49,7 +49,7 @@ MOVABLE = ("BEHAVIORS", "UPTIME", "RESTARTS", "REALM", "NODE", "RATE/S", "HANDLE
 """The order in which columns leave a table that is too wide."""
 BUILT_IN = (*SERVICES, "enroller")
 
-ENTITY_ADMINISTRATION = ("_delete_entity_key", "_remove_entity_type")
+ENTITY_ADMINISTRATION = ("_delete_entity_key", "_remove_entity_type", "_skip_entity_work")
 """The behaviors that every entity has. The table leaves them out."""
 
 

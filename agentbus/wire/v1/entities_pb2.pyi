@@ -253,6 +253,20 @@ class EntityKeyDeleted(_message.Message):
     existed: bool
     def __init__(self, existed: bool = ...) -> None: ...
 
+class SkipEntityWork(_message.Message):
+    __slots__ = ("key",)
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    key: str
+    def __init__(self, key: _Optional[str] = ...) -> None: ...
+
+class EntityWorkSkipped(_message.Message):
+    __slots__ = ("sequence", "reminder")
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    REMINDER_FIELD_NUMBER: _ClassVar[int]
+    sequence: int
+    reminder: str
+    def __init__(self, sequence: _Optional[int] = ..., reminder: _Optional[str] = ...) -> None: ...
+
 class RemoveEntityType(_message.Message):
     __slots__ = ("type", "keep_type", "discard")
     TYPE_FIELD_NUMBER: _ClassVar[int]
