@@ -17,8 +17,8 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from math import ceil
+from collections.abc import Iterable, Mapping, Sequence
+from math import ceil, inf
 from typing import NamedTuple
 
 from ..storage import Put
@@ -49,7 +49,10 @@ def directory_key(partition: int) -> str:
 
 def stored_bytes(receipts: Iterable[Receipt]) -> int:
     """Return the bytes that receipts add to their page and to the index."""
-    return sum(each.size + INDEX_BYTES for each in receipts)
+    total = 0
+    for receipt in receipts:
+        total += receipt.size + INDEX_BYTES
+    return total
 
 
 class PageIndex:
@@ -63,13 +66,15 @@ class PageIndex:
         """Add a receipt of the newest page."""
         self._rows[digest[0]] += digest[:PREFIX_BYTES] + page.to_bytes(INDEX_BYTES - PREFIX_BYTES)
 
-    def pages(self, digest: bytes) -> Iterator[int]:
-        """Yield the pages that may contain a digest."""
+    def pages(self, digest: bytes) -> list[int]:
+        """Return the pages that may contain a digest."""
         row = self._rows.get(digest[0], b"")
+        pages: list[int] = []
         offset = -1
         while (offset := row.find(digest[:PREFIX_BYTES], offset + 1)) >= 0:
             if offset % INDEX_BYTES == 0:
-                yield _page_at(row, offset)
+                pages.append(_page_at(row, offset))
+        return pages
 
     def encode(self, first_page: int) -> bytes:
         """Serialize the entries from a page onwards."""
@@ -113,6 +118,7 @@ class ReceiptBook:
         self._uncommitted: dict[bytes, Receipt] = {}
         self._open_page = b""
         self._open_count = 0
+        self._unexpired_until_s = -inf  # spares most lookups a visit to the directory
         self.gap_s = directory.gap_s
         self.uncommitted_bytes = 0
 
@@ -143,8 +149,12 @@ class ReceiptBook:
 
     def locate(self, digest: bytes, now_s: float) -> Receipt | list[str]:
         """Return an uncommitted receipt, or else the keys of the pages that may contain it."""
-        self._expire(now_s)
-        return self._uncommitted.get(digest) or [self._page_key(page) for page in self._index.pages(digest)]
+        if now_s >= self._unexpired_until_s:
+            self._expire(now_s)
+        if receipt := self._uncommitted.get(digest):
+            return receipt
+        pages = self._index.pages(digest)
+        return [self._page_key(page) for page in pages] if pages else []
 
     def add(self, receipts: Sequence[Receipt], now_s: float) -> None:
         """Make the receipts of an outcome visible to the key's next handlers."""
@@ -225,3 +235,4 @@ class ReceiptBook:
                 self._close_page()
             del blocks[0]
             self._index.drop_before(blocks[0].first_page if blocks else self._directory.open_page)
+        self._unexpired_until_s = blocks[0].expires_s if blocks else -inf

@@ -266,6 +266,8 @@ class Frame:
 
     def cause(self, index: int) -> Cause:
         """Return the cause of the message at `index`; `NO_CAUSE` if it starts a chain."""
+        if not index and self.causes:  # The first message needs no index of the runs.
+            return self.causes[0][0]
         run = bisect_right(self._run_ends or self._index_runs(), index)
         return self.causes[run][0] if run < len(self.causes) else NO_CAUSE
 
