@@ -14,13 +14,14 @@ from math import inf
 
 from ..._concurrency._retry import OutageLog
 from ..._lowlevel import attempt_at, current_call
-from ..._lowlevel.storage import pause_turn
+from ..._lowlevel.storage import TurnContext, pause_turn
 from ..._support._failure_classification import FailureKind, classify
 from ...agents._handler_context import Context
 from ...errors import Busy, DeadlineExceeded, error_text
 
 FIRST_PAUSE_S = 0.5
 LONGEST_PAUSE_S = 10.0
+"""The longest pause of a running turn. A turn that may be parked pauses for a tenth of the outage, if that is more."""
 
 
 class ToolOutage(Busy):
@@ -55,22 +56,33 @@ def waiting_for_agents(ctx: Context, timeout_s: float) -> AbstractContextManager
 async def outlasting_outages(ctx: Context, attempt: Callable[[], Awaitable[str]], patience_s: float) -> str:
     """Repeat an attempt after each `ToolOutage`. Raise that error when one outage has lasted for `patience_s`.
 
-    That time starts again if the turn is parked or taken over.
+    The journal has the time of a long outage, because the turn may be parked during each pause.
     """
     outage = OutageLog(ctx.log, "a tool call is repeated until an outage ends")
-    until_s = inf
-    pause_s = FIRST_PAUSE_S
+    call = current_call()
+    key = "" if call is None else call.key
+    earlier_s = ctx.waited_s(key) if isinstance(ctx, TurnContext) else 0.0
+    began_s = inf
+    pause_s = LONGEST_PAUSE_S if earlier_s else FIRST_PAUSE_S
     while True:
         try:
             result = await attempt()
         except ToolOutage as error:
-            until_s = min(until_s, ctx.now() + patience_s)
-            if ctx.now() >= until_s:
+            began_s = min(began_s, ctx.now() - earlier_s)
+            if (lasted_s := ctx.now() - began_s) >= patience_s:
                 raise
             outage.failed(error)
+        except Exception:  # After a pending approval, the next outage has its own time.
+            if isinstance(ctx, TurnContext):
+                ctx.record_wait(key, 0.0)
+            raise
         else:
             outage.ended()
             return result
-        # A replay after parking costs more than a short pause.
-        await (asyncio.sleep(pause_s) if pause_s < LONGEST_PAUSE_S else pause_turn(ctx, pause_s))
+        if pause_s < LONGEST_PAUSE_S or not isinstance(ctx, TurnContext):  # A replay costs more than a short pause.
+            await asyncio.sleep(pause_s)
+        else:
+            pause_s = max(pause_s, lasted_s / 10)
+            ctx.record_wait(key, lasted_s + pause_s)
+            await pause_turn(ctx, pause_s)
         pause_s = min(2 * pause_s, LONGEST_PAUSE_S)

@@ -225,7 +225,7 @@ async def test_desk_pages_its_calls_and_limits_them(sim: Simulation, monkeypatch
     monkeypatch.setattr(_pending_call_conversion, "LIST_BYTES", 500)
     node = await shop(sim, limits={"stored": 5})
     turns = [await leave_waiting(node, session=f"c{number}") for number in range(5)]
-    assert "ApprovalsConfig.stored" in await answer(node, "refund")
+    assert "ApprovalsConfig.stored" in await asyncio.wait_for(answer(node, "refund"), 120.0)
     pages = [await node.request(WaitingRequest(), WaitingReply)]
     await say(node, pages[0], pages[0].calls[0])  # The later pages must not shift.
     while pages[-1].more:
