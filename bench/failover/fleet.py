@@ -45,9 +45,9 @@ class RunFailed(Exception):
     """A measurement could not be made."""
 
 
-async def until(condition: Callable[[], object]) -> bool:
+async def until(condition: Callable[[], object], patience_s: float | None = None) -> bool:
     """Wait until the condition holds, and return False if the time ran out first."""
-    deadline_s = time.monotonic() + PATIENCE_S
+    deadline_s = time.monotonic() + (patience_s or PATIENCE_S)
     while not condition():
         if time.monotonic() > deadline_s:
             return False
@@ -55,10 +55,10 @@ async def until(condition: Callable[[], object]) -> bool:
     return True
 
 
-async def require(condition: Callable[[], object], what: str) -> None:
+async def require(condition: Callable[[], object], what: str, patience_s: float | None = None) -> None:
     """Like `until`, but raise `RunFailed` if the time runs out."""
-    if not await until(condition):
-        raise RunFailed(f"waited {PATIENCE_S:g} s for {what}")
+    if not await until(condition, patience_s):
+        raise RunFailed(f"waited {patience_s or PATIENCE_S:g} s for {what}")
 
 
 def source_of(commit: str | None, parent: Path) -> Path:
@@ -106,13 +106,13 @@ class Fleet:
         """Return the path of a node's identity file, or None in a realm without identities."""
         return str(self._folder / f"{name}.id") if self._identities else None
 
-    async def start(self, name: str, module: str, *arguments: str) -> None:
+    async def start(self, name: str, module: str, *arguments: str, patience_s: float | None = None) -> None:
         """Run a module as the node with this name, and wait until all its agents run or stand by."""
         starts = len(self.logged(name, STARTED))
         plain = ["--url", self.server.url, "--node-name", name]
         link = ["--identity", identity] if (identity := self.identity(name)) else plain
         self.members[name] = self._launch(name, [sys.executable, "-m", module, *arguments, *link])
-        await require(lambda: len(self.logged(name, STARTED)) > starts, f"the start of node {name}")
+        await require(lambda: len(self.logged(name, STARTED)) > starts, f"the start of node {name}", patience_s)
 
     async def reap(self, name: str) -> None:
         """Wait until a member that has received a signal has exited."""

@@ -138,7 +138,7 @@ class Customers:
             self._refunds[order].repeats += key in keys
             keys.add(key)
         for order, refund in self._refunds.items():
-            account = await insist(partial(self._node.request, Account(order=order), Account, to="accounts"))
+            account = await insist(partial(self._node.request, Account(order=order, credits=0), Account, to="accounts"))
             refund.payments += account.credits
             refund.approvals = self.approver.approvals(order)
         return list(self._refunds.values())

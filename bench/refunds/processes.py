@@ -36,6 +36,12 @@ FAULTS = (
 """Each signal with the nodes that receive it. Without nodes, a server is killed."""
 OUTAGE_S = 20.0
 """The duration of a freeze, and of a server's absence. It is long enough for a takeover."""
+START_S = 300.0
+"""On a busy machine, importing a framework can take minutes."""
+
+
+async def _start(shop: Fleet, arguments: Mapping[str, Sequence[str]]) -> None:
+    await asyncio.gather(*(shop.start(name, MEMBER, *each, patience_s=START_S) for name, each in arguments.items()))
 
 
 async def _cause_fault(shop: Fleet, number: int, arguments: Mapping[str, Sequence[str]]) -> None:
@@ -46,13 +52,13 @@ async def _cause_fault(shop: Fleet, number: int, arguments: Mapping[str, Sequenc
         await shop.server.restart(number % SETUP.servers)
     for name in names:
         shop.members[name].send_signal(signal)
-    for name in names:
-        if signal == SIGSTOP:
-            await asyncio.sleep(OUTAGE_S)
+    if signal == SIGSTOP:
+        await asyncio.sleep(OUTAGE_S)
+        for name in names:
             shop.members[name].send_signal(SIGCONT)
-        else:
-            await shop.reap(name)
-            await shop.start(name, MEMBER, *arguments[name])
+    else:
+        await asyncio.gather(*map(shop.reap, names))
+        await _start(shop, {name: arguments[name] for name in names})
 
 
 async def _next_payment(bank: Path) -> None:
@@ -67,8 +73,7 @@ async def in_processes(folder: Path, *, framework: str, refunds: int, faults: in
         customers = Customers(shop.caller, Random(0))
         shared = str(bank), model.url, customers.approver.pair.public
         arguments = {BACK: (BACK_OFFICE, *shared), FIRST: (framework, *shared), SECOND: (framework, *shared)}
-        for name, each in arguments.items():
-            await shop.start(name, MEMBER, *each)
+        await _start(shop, arguments)
         async with background(customers.approver.run(shop.caller), "approver"):
             async with asyncio.TaskGroup() as tasks:
                 for number in range(faults):
