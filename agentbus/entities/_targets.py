@@ -86,6 +86,12 @@ class EventTargets:
             return []
         worker = self.removed(f"{self._host.name}--{type_token(kind)}")
         if all(each.key_path for each in kept):
+            # A method with the same key continues exactly where that key's dead letters end.
+            successors = [
+                next((one for one in targets if one.worker.method.key_path == each.key_path), None) for each in kept
+            ]
+            if all(successors) and len(set(successors)) == len(targets):
+                return targets
             return [EventTarget(worker, partial(recorded_key, each)) for each in kept]
         return [EventTarget(worker, lambda _: NO_KEY)]  # `TypeRemoval` has checked that no key is ahead of another.
 

@@ -149,7 +149,7 @@ def _listed() -> Iterator[tuple[str, type[Agent], tuple[Step, ...]]]:
     one = release(enter=handler(topic=TOPIC))
     every = release(enter=handler(topic="*"))
     widen = Replace(every), keep(f"{ENTRY}:{TOPIC}")
-    steps = Refused(every, "Stop all copies"), *widen, Replace(one), keep(f"{ENTRY}:*"), *widen
+    steps = *widen, Replace(one), keep(f"{ENTRY}:*"), *widen
     yield "Replace a topic or event type", one, steps
 
     other = handler(key="other_key")

@@ -169,3 +169,15 @@ async def test_an_event_of_a_new_type_from_a_start_hook_is_not_lost(sim, running
     assert await retry_letters(new) == running
     await sim.sleep(1)
     assert await handled(new, "pay") == [0]
+
+
+@simulated
+async def test_kept_events_that_another_pattern_receives_need_no_retry(sim):
+    old = await sim.node("old", agents=release({"buy": on(Bought, key="email", topic="eu")}, stuck=STUCK))
+    await send(old, Bought, range(6), topic="eu")
+    await sim.sleep(1)
+    await sim.stop("old")
+    new = await sim.node("new", agents=release({"buy": on(Bought, key="email", topic="*")}))
+    await remove(new, keep_type="releases.Bought:eu")
+    await sim.sleep(2)
+    assert await handled(new, "buy") == [*range(6)]
