@@ -8,9 +8,12 @@ from struct import Struct
 from ..wire.v1.entities_pb2 import (
     DeleteEntityKey,
     EntityCopy,
+    EntityCutover,
     EntityEntry,
+    EntityField,
     EntityKeyDeleted,
     EntityMarker,
+    EntityMethod,
     EntityOpenKey,
     EntityPartition,
     EntityReminder,
@@ -28,6 +31,9 @@ from ._model import KeyEntry, Receipt, Reminder
 __all__ = [
     "DeleteEntityKey",
     "EntityCopy",
+    "EntityCutover",
+    "EntityField",
+    "EntityMethod",
     "EntityEntry",
     "EntityKeyDeleted",
     "EntityMarker",

@@ -12,7 +12,7 @@ from ..messaging._durable._dead_letters import RETURNED
 from ..messaging._encoding._inbound_message import Inbound
 from ..messaging._encoding._serialization import full_name
 from ..transports._interface import StoredMessage
-from ..wire.v1.entities_pb2 import EntityCutover, EntityMethod, EntityTypes
+from ._codec import EntityCutover, EntityMethod, EntityTypes
 from ._model import NO_KEY
 from ._releases._cutovers import cutover_after, predecessors
 from ._releases._declaration import EntityRelease
@@ -28,6 +28,10 @@ class EventTarget(NamedTuple):
 
     worker: KeyedEventWorker
     key_of: Callable[[Inbound], str]
+
+
+def _no_key(_: Inbound) -> str:
+    return NO_KEY
 
 
 class EventTargets:
@@ -93,7 +97,7 @@ class EventTargets:
             if all(successors) and len(set(successors)) == len(targets):
                 return targets
             return [EventTarget(worker, partial(recorded_key, each)) for each in kept]
-        return [EventTarget(worker, lambda _: NO_KEY)]  # `TypeRemoval` has checked that no key is ahead of another.
+        return [EventTarget(worker, _no_key)]  # `TypeRemoval` has checked that no key is ahead of another.
 
     def _with_key_of(self, earlier: EntityMethod, target: EventTarget) -> EventTarget:
         worker = target.worker

@@ -14,8 +14,7 @@ from ...declared._field_type_changes import without_fields
 from ...errors import SchemaMismatch, error_text
 from ...messaging._encoding._serialization import full_name, serialize
 from ...storage._declarations import Refusal
-from ...wire.v1.entities_pb2 import EntityTypes
-from .._codec import decode_entry
+from .._codec import EntityTypes, decode_entry
 from .._model import MAX_STATE_BYTES, PARTITIONS, KeyEntry, key_of
 from .._store import EntityStore
 from ._declaration import EntityRelease

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
-from ...wire.v1.entities_pb2 import EntityCutover, EntityMethod, EntityPartition, EntityTypes
+from .._codec import EntityCutover, EntityMethod, EntityPartition, EntityTypes
 from .._model import PARTITIONS, missing_types
 from ._entries import is_event
 from ._keys import keys_differ

@@ -21,7 +21,7 @@ from ...storage._declarations import (
     encode_history,
     with_started,
 )
-from ...wire.v1.entities_pb2 import EntityField, EntityMethod, EntityTypes
+from .._codec import EntityField, EntityMethod, EntityTypes
 from .._model import missing_types
 from ._cutovers import predecessors
 from ._entries import ALL_KEPT, KEPT, KEYS, REMINDER, STATE, is_fence, type_of

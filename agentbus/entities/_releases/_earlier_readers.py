@@ -30,7 +30,7 @@ from ...storage.leases._leader_election import BUCKET
 from ...transports._current_reads import read_current
 from ...transports._interface import Inspecting
 from ...transports._stream_specs import DetailedPosition, NoConsumer, NoStream
-from ...wire.v1.entities_pb2 import EntityCutover, EntityPartition, EntityTypes
+from .._codec import EntityCutover, EntityPartition, EntityTypes
 from .._model import TYPES_KEY, bucket_name
 from .._store import EntityStore
 from ._declaration import EntityRelease

@@ -19,7 +19,7 @@ from google.protobuf.message import DecodeError
 from ...declared._descriptor_compatibility import is_repeated, map_fields
 from ...declared._message_base_class import declared
 from ...storage._declarations import Refusal
-from ...wire.v1.entities_pb2 import EntityField
+from .._codec import EntityField
 
 MAX_FIELDS = 2000
 """Only this many fields are recorded, beginning with the least nested ones."""

@@ -23,7 +23,7 @@ from google.protobuf.message_factory import GetMessageClass
 from ...declared._descriptor_compatibility import is_repeated, map_fields
 from ...errors import SchemaMismatch
 from ...messaging._encoding._inbound_message import Inbound
-from ...wire.v1.entities_pb2 import EntityMethod
+from .._codec import EntityMethod
 from .._model import checked_key
 
 KeyFunction = Callable[[Any], object]

@@ -15,7 +15,7 @@ from ...errors import Refused
 from ...messaging._durable._dead_letters import RETURNED
 from ...transports._current_reads import read_current
 from ...transports._interface import Transport
-from ...wire.v1.entities_pb2 import EntityCopy, EntityMethod, EntityPartition, EntityTypes, RemoveEntityType
+from .._codec import EntityCopy, EntityMethod, EntityPartition, EntityTypes, RemoveEntityType
 from .._model import missing_types
 from .._placement import RunningCopy
 from ._cutovers import settled_position
