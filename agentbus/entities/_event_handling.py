@@ -20,7 +20,7 @@ from ._store import EntityStore
 from ._workers import KeyedEventWorker, RemovedMethod
 
 
-class EventHandling:
+class EventScreening:
     """Checks the events and the reminders of one copy. Each method runs as the task of a lane."""
 
     def __init__(
