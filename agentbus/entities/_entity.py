@@ -24,7 +24,7 @@ from ..runtime._durable._durable_consumer import OPERATOR
 from ._codec import DeleteEntityKey, EntityKeyDeleted, EntityTypes, EntityWorkSkipped, RemoveEntityType, SkipEntityWork
 from ._context import EntityContext, reminder_key, rolling_back
 from ._model import ABSENT
-from ._releases._options import check_options
+from ._release_options import check_options
 from ._runner import EntityRunner
 
 A = TypeVar("A")

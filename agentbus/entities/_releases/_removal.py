@@ -21,8 +21,8 @@ from .._placement import RunningCopy
 from ._cutovers import settled_position
 from ._entries import KEPT, KEYS, STATE, is_event, patterns_of, receives, type_of
 
-MAX_READS = 256
-"""After this many events that another method still receives, the remaining events count as waiting."""
+MAX_SUBJECTS = 32
+"""If more topics than this lose their method, all unhandled events of the removed entry count as waiting."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,19 +117,16 @@ class TypeRemoval:
     ) -> float:
         """Return the first sequence number after `settled` that none of the `remaining` entries receives."""
         patterns = list(patterns_of(entry, self.subjects))
-        if not remaining:
+        if remaining:
+            stored = [subject for pattern in patterns for subject in await transport.subjects(log, pattern)]
+            orphaned = [each for each in stored if not any(receives(one, each, self.subjects) for one in remaining)]
+            patterns = orphaned if len(orphaned) <= MAX_SUBJECTS else patterns
+        else:
             patterns += self.subjects.durables(RETURNED, f"{self.entity}--{type_token(type_of(entry))}")
         first = inf
         for pattern, newest in zip(patterns, (await read_current(transport, log, patterns)).messages, strict=True):
-            after = settled
-            reads = 0
-            while newest is not None and after < newest.sequence:
-                event = await transport.after(log, pattern, after) or newest
-                after = event.sequence
-                reads += 1
-                if reads > MAX_READS or not any(receives(each, event.subject, self.subjects) for each in remaining):
-                    first = min(first, after)
-                    break
+            if newest is not None and newest.sequence > settled:
+                first = min(first, (await transport.after(log, pattern, settled) or newest).sequence)
         return first
 
     def apply(self, record: EntityTypes) -> None:

@@ -1,5 +1,7 @@
 """Releases that add or remove methods, or change their keys, while some keys are behind."""
 
+from contextlib import nullcontext
+
 import pytest
 
 from agentbus import Agent, on, on_start
@@ -181,3 +183,16 @@ async def test_kept_events_that_another_pattern_receives_need_no_retry(sim):
     await remove(new, keep_type="releases.Bought:eu")
     await sim.sleep(2)
     assert await handled(new, "buy") == [*range(6)]
+
+
+@pytest.mark.parametrize("topic", ["eu", "us"])
+@simulated
+async def test_only_the_topics_that_lose_their_method_count_as_waiting(sim, topic):
+    await sim.node("old", agents=release())
+    await sim.stop("old")
+    new = await sim.node("new", agents=release({"buy": on(Bought, key="email", topic="eu")}))
+    await send(new, Bought, [0], topic=topic)
+    with pytest.raises(Refused, match="are waiting") if topic == "us" else nullcontext():
+        await remove(new, type="releases.Bought")
+    await sim.sleep(1)
+    assert await handled(new, "buy") == [0] * (topic == "eu")

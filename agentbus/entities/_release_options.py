@@ -8,13 +8,13 @@ from typing import Any, cast
 
 from google.protobuf.message import Message
 
-from ...agents._agent_and_node_views import AgentView
-from ...errors import DefinitionError
-from ...messaging._encoding._serialization import full_name, is_message_type
-from .._workers import KeyedEventWorker
-from ._declaration import EntityRelease
-from ._fields import fields_of
-from ._keys import KeyFunction, describe_key
+from ..agents._agent_and_node_views import AgentView
+from ..errors import DefinitionError
+from ..messaging._encoding._serialization import full_name, is_message_type
+from ._releases._declaration import EntityRelease
+from ._releases._fields import fields_of
+from ._releases._keys import KeyFunction, describe_key
+from ._workers import KeyedEventWorker
 
 MAX_VERSION = 2**32 - 1
 
