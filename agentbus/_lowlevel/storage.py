@@ -20,7 +20,7 @@ from ..storage.leases._name_lease import NameLease
 from ..storage.turns._journal_store import JournalStore
 from ..storage.turns._machine import HeldSession
 from ..storage.turns._parked_turns import wake_turn
-from ..storage.turns._replaying_context import TurnContext, step_path, step_scope
+from ..storage.turns._replaying_context import TurnContext, step_path
 from ..storage.turns._waiting import TurnWaiter, pause_turn, working
 from ..transports._domains import DomainTransport
 from ..transports._interface import last_confirmed, makes_streams
@@ -55,7 +55,6 @@ __all__ = [
     "read_blob",
     "read_confirmed",
     "step_path",
-    "step_scope",
     "unguessable_id",
     "TurnWaiter",
     "pause_turn",

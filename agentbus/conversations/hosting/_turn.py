@@ -29,7 +29,6 @@ from ...errors import (
     AgentBusError,
     CheckpointInvalid,
     ConfigurationError,
-    DeadlineExceeded,
     HandlerFailed,
     Refused,
     error_text,
@@ -44,7 +43,7 @@ from ..models._context_overflow_errors import causes, overflow_in
 from ..sessions import Session, SessionFull
 from ..tools import Toolbox
 from ..tools._direct_call_approval import GATE
-from ..tools._outages import interrupts_call
+from ..tools._outages import raise_if_desk_is_unavailable
 from ..tools._result_formatting import has_secrets, whole_text_of
 from ..tools._tool_call_approval import discreet, lasting, together, wait_for
 from ..tools._tool_spec import ToolSpec
@@ -331,8 +330,7 @@ class HostedTurn:
             try:
                 return await self._reporting_waits(wait_for(rule, name, arguments, self.ctx))
             except (AgentBusError, ValueError) as error:
-                if interrupts_call(error) and not isinstance(error, DeadlineExceeded):  # which means "nobody answered"
-                    raise
+                raise_if_desk_is_unavailable(name, error)
                 return f"{name} was not called: {clip(error_text(error), 2000)}"
 
         async def approve() -> str | None:

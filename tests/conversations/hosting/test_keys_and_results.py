@@ -78,12 +78,13 @@ async def test_node_keeps_its_key_and_its_finished_steps_after_a_retry_and_an_ap
     assert (len(keys), paid) == (1, [7, 8])
 
 
-@pytest.mark.parametrize("form", ["compressible", "random", "inner agent"])
+@pytest.mark.parametrize("form", ["compressible", "random", "inner agent", "graph"])
 def test_large_tool_result_is_replayed_after_a_crash(form):
     statement = Random(1).randbytes(1_100_000).hex() if form == "random" else "ä" * 300_000
     calls, received = [], []
 
     async def fetch(order: str) -> str:
+        """Returns a statement."""
         calls.append(order)
         return statement
 
@@ -94,8 +95,11 @@ def test_large_tool_result_is_replayed_after_a_crash(form):
     async def delegate(order: str) -> str:
         return (await agent_with(fetch, read).run(order)).output
 
+    async def work(state):
+        await read(await tool(fetch).ainvoke("7"))
+
     async def scenario(sim):
-        agent = agent_with(delegate) if form == "inner agent" else agent_with(fetch, read)
+        agent = {"inner agent": agent_with(delegate), "graph": chain(work)}.get(form) or agent_with(fetch, read)
         await sim.node("old", agents=[hosted(agent)])
         asking = asyncio.create_task(say(await sim.node("web"), "7"))
         await sim.until(lambda: received)

@@ -7,7 +7,7 @@ from langchain_core.messages import AIMessage
 from langchain_core.runnables import RunnableLambda
 from langchain_core.tools import tool
 from langgraph.graph import START, MessagesState, StateGraph
-from langgraph.prebuilt import ToolNode
+from langgraph.prebuilt import ToolNode, ToolRuntime
 from langgraph.types import Send, interrupt
 
 from agentbus.conversations import Hosted
@@ -44,7 +44,7 @@ def graph_of(form, ask):
     async def inner(state):
         await ask(state["messages"][0].text)
 
-    async def refund(order: str) -> None:
+    async def refund(order: str, runtime: ToolRuntime) -> None:
         """Refunds."""
         await (chain(inner).ainvoke({"messages": [order]}) if form == "graphs in tools" else ask(order))
 
@@ -109,12 +109,12 @@ def test_takeover_does_not_give_the_answer_to_the_next_interrupt(form, monkeypat
 
 @pytest.mark.parametrize("form", ["node", "runnable", "tool", "parallel tools"])
 def test_question_for_the_caller_may_contain_the_time(form):
-    received = []
+    received, delays = [], {"7": [1, 2, 2], "8": [2, 1, 1]}
 
     async def ask(order: str) -> None:
         """Asks."""
-        await asyncio.sleep(1)
-        received.append(interrupt(f"{order} at {asyncio.get_running_loop().time()}"))
+        await asyncio.sleep(delays[order].pop(0))
+        received.append(f"{order}: " + interrupt(f"{order} at {asyncio.get_running_loop().time()}"))
 
     async def work(state):
         await {"node": ask, "runnable": RunnableLambda(ask).ainvoke, "tool": tool(ask).ainvoke}[form]("7")
@@ -124,4 +124,4 @@ def test_question_for_the_caller_may_contain_the_time(form):
         await converse(await sim.node("host", agents=[Hosted(graph, name="support")]))
 
     Simulation(seed=1).run(scenario)
-    assert sorted(received) == ["about 7", "about 8"][: 1 + (form == "parallel tools")]
+    assert sorted(received) == ["7: about 7", "8: about 8"][: 1 + (form == "parallel tools")]
