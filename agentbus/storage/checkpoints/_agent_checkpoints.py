@@ -12,7 +12,7 @@ from ...runtime._singletons._stream_position import Progress
 from ...transports._interface import StreamLimits
 from .._key_value_bucket import Bucket
 from ._checkpoint_store import Checkpoint, Checkpoints, Upgrade
-from ._codec import Head, Lineage
+from ._codec import Head, ReleaseLineage
 from ._kept_checkpoints import KeptCheckpoints, Saved
 
 
@@ -40,7 +40,7 @@ class AgentCheckpoints(Checkpoints):
         self.other_versions: list[Saved] = []
         self.loaded: Head | None = None
 
-    def set_lineage(self, name: str, lineage: Lineage) -> None:
+    def set_lineage(self, name: str, lineage: ReleaseLineage) -> None:
         """Set the lineage for the next save."""
         self._writers[name].lineage = lineage
 

@@ -27,7 +27,7 @@ from .._key_value_bucket import Bucket
 from .._pending_write import OutcomeUnknown, PendingWrite, Version
 from .._store_access import backend_of
 from .._store_interface import Delete, Put, Store
-from ._codec import NO_LINEAGE, Lineage, read_head, split
+from ._codec import NO_LINEAGE, ReleaseLineage, read_head, split
 from ._kept_checkpoints import KeptCheckpoints, Saved, read_state
 
 Upgrade = Callable[[bytes, int], bytes | None]
@@ -79,7 +79,7 @@ class _CheckpointWriter:
     saved: bool = False
     fenced: bool = False
     progress: Progress | None = None
-    lineage: Lineage = NO_LINEAGE
+    lineage: ReleaseLineage = NO_LINEAGE
     read: list[Saved] = field(default_factory=list[Saved])
     saving: asyncio.Lock = field(default_factory=asyncio.Lock)
 

@@ -31,7 +31,7 @@ from ...runtime._singletons._stream_position import Progress
 from ...runtime._singletons._unsaved_events import PositionedEvents, UnsavedEvents
 from .._declarations import discard_hint
 from ._agent_checkpoints import AgentCheckpoints
-from ._codec import Lineage
+from ._codec import ReleaseLineage
 from ._release import CheckpointRelease
 
 TICK_S = 1.0
@@ -157,12 +157,14 @@ class CheckpointedAgent(Agent):
             )
         self.__track_events(ctx, self.__checkpoints, lineage, moved=moved)
 
-    def __track_events(self, ctx: Context, checkpoints: AgentCheckpoints, lineage: Lineage, *, moved: bool) -> None:
+    def __track_events(
+        self, ctx: Context, checkpoints: AgentCheckpoints, lineage: ReleaseLineage, *, moved: bool
+    ) -> None:
         host = host_of(ctx)
         save = partial(self.save_checkpoint, ctx)
         if is_singleton(self):
             crashes = (checkpoints.progress_of(ctx.me) or Progress()).crashes
-            checkpoints.set_lineage(ctx.me, Lineage(lineage.history))
+            checkpoints.set_lineage(ctx.me, ReleaseLineage(lineage.history))
             self.__unsaved = PositionedEvents(host, save, Progress(crashes, lineage.inherited))
         else:
             checkpoints.set_lineage(ctx.me, lineage)

@@ -20,14 +20,14 @@ HEAD_BYTES = 256
 
 
 @dataclass(frozen=True, slots=True)
-class Lineage:
+class ReleaseLineage:
     """What a checkpoint records about the releases that have saved it. `_succession` explains `inherited`."""
 
     history: History = ()
     inherited: dict[str, StreamPosition] = field(default_factory=dict[str, StreamPosition])
 
 
-NO_LINEAGE = Lineage()
+NO_LINEAGE = ReleaseLineage()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -41,7 +41,7 @@ class Head:
     chunks: int
     state: bytes = b""
     progress: Progress | None = None
-    lineage: Lineage = NO_LINEAGE
+    lineage: ReleaseLineage = NO_LINEAGE
 
 
 def split(
@@ -51,7 +51,7 @@ def split(
     version: int,
     room: int,
     progress: Progress | None = None,
-    lineage: Lineage = NO_LINEAGE,
+    lineage: ReleaseLineage = NO_LINEAGE,
 ) -> tuple[bytes, tuple[bytes, ...]]:
     """Split a state into a head and chunks of at most `room` bytes each."""
     records = wire.CheckpointHead(
@@ -123,7 +123,7 @@ def read_head(value: bytes, what: str) -> Head:
         chunks=head.chunks,
         state=head.state,
         progress=_decode_progress(head.progress) if head.HasField("progress") else None,
-        lineage=Lineage(history, _decode_progress(head.inherited).positions),
+        lineage=ReleaseLineage(history, _decode_progress(head.inherited).positions),
     )
 
 

@@ -15,7 +15,7 @@ from ...transports._interface import StreamLimits
 from .._declarations import History, Refusal, compare, with_started
 from .._key_value_bucket import Bucket, attach_bucket
 from ._checkpoint_store import Checkpoints
-from ._codec import Head, Lineage
+from ._codec import Head, ReleaseLineage
 from ._succession import Succession, declaration_of, history_of, stored_history
 
 if TYPE_CHECKING:
@@ -110,18 +110,18 @@ class CheckpointRelease:
             cause = f"{method} fails for the state of version {version} ({type(error).__name__}: {error_text(error)})"
             raise self._error(Refusal(cause, f"Correct {method}.")) from error
 
-    async def continue_from(self, loaded: Head | None, *, has_state: bool) -> tuple[Lineage, bool]:
+    async def continue_from(self, loaded: Head | None, *, has_state: bool) -> tuple[ReleaseLineage, bool]:
         """Return this release's lineage with all positions, and `Succession.moved`. Raises `ReleaseRefused`."""
         if loaded is None:
             await self._check_for_state_elsewhere()
-            return Lineage((self._declaration,)), False
+            return ReleaseLineage((self._declaration,)), False
         history = history_of(loaded)
         comparison = compare(history, self._declaration, upgrades=True, downgrades=True)  # It is converted already.
         if comparison.refusal is not None and has_state:
             raise self._error(comparison.refusal)
         succession = Succession(self._host, loaded)
         positions = await succession.positions(self._declaration, comparison, has_state=has_state)
-        return Lineage(with_started(history, self._declaration), positions), succession.moved
+        return ReleaseLineage(with_started(history, self._declaration), positions), succession.moved
 
     async def _check_for_state_elsewhere(self) -> None:
         """An agent without a checkpoint must not begin again if its name has a state in another place."""
