@@ -219,7 +219,8 @@ def _adapted(cls: type[Entity], spec: SpecT) -> SpecT:
     if spec.key is None:
         return spec
     if isinstance(spec, RpcSpec):
-        spec = replace(spec, key_scope="realm", honors_ids=True)
+        # A gateway requires ids of a behavior that advertises them, which would make a read wait for a blocked key.
+        spec = replace(spec, key_scope="realm", honors_ids=not spec.read_only)
     concurrency = CONCURRENCY if is_default(spec.concurrency) else spec.concurrency
     return replace(spec, concurrency=concurrency, middleware=(*spec.middleware, rolling_back))
 

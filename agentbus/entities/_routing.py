@@ -109,7 +109,7 @@ class RequestRouter:
             self._waiting[request] = None
 
     def _serve(self, request: KeyedRequest, partition: Partition) -> None:
-        if not request.worker.read_only:
+        if not request.bypasses_lane:
             self._intake.order(request, partition)
         elif self._host.running:
             self._reads.start(request, partition)
@@ -155,7 +155,7 @@ class RequestRouter:
 
     def _blocked(self, request: KeyedRequest) -> DeadlineExceeded | None:
         """Return the error for a request whose key is waiting for a retry."""
-        if request.worker.read_only:
+        if request.bypasses_lane:
             return None
         key = request.key
         partition = self._held.get(partition_of(key))

@@ -86,6 +86,20 @@ async def test_request_that_changed_nothing_or_was_declined_keeps_its_result(sim
 
 
 @simulated
+async def test_read_only_request_keeps_its_reply_only_for_an_explicit_id(sim):
+    class Peeking(Counter):
+        @rpc(Note, Lines, key="key", read_only=True)
+        async def peek(self, _, ctx):
+            return ctx.state
+
+    web = await start(sim, Peeking())
+    for current in "12":
+        await count(web)
+        assert (await web.request(Note(key="k"), Lines, id="a")).lines == ["1"]
+        assert (await with_request_id(web, "b").request(Note(key="k"), Lines)).lines == [current]
+
+
+@simulated
 async def test_id_belongs_to_one_key_one_client_and_one_content(sim):
     web = await start(sim, Counter())
     assert await count(web, id="a") == 1
