@@ -78,6 +78,7 @@ async def test_node_keeps_its_key_and_its_finished_steps_after_a_retry_and_an_ap
     assert (len(keys), paid) == (1, [7, 8])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["compressible", "random", "inner agent", "graph"])
 def test_large_tool_result_is_replayed_after_a_crash(form):
     statement = Random(1).randbytes(1_100_000).hex() if form == "random" else "ä" * 300_000
