@@ -202,9 +202,12 @@ class Entities(Application):
         await self.request(Call())
         self.sim.lose_writes(self.sim.now() - began_s + 1.0, stream="agentbus_default_log")
         await self.sim.restart("broker")
+        await self.sim.sleep(0.01)
+        await self.sim.until(lambda: self.web.transport.connected)
         events = await self.publish_burst(count=40)
         async with self.chaos():
             pass
+        await self.sim.sleep(30.0)  # The nodes reconnect after the last fault.
         TRANSACTION.check_once(await self.request(Call()), events)
 
     async def publish_burst(self, key=KEYS[0], count=20):
