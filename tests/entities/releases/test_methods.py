@@ -1,5 +1,6 @@
 """Releases that add or remove methods, or change their keys, while some keys are behind."""
 
+import asyncio
 from contextlib import nullcontext
 
 import pytest
@@ -7,6 +8,7 @@ import pytest
 from agentbus import Agent, on, on_start
 from agentbus.errors import ConfigurationError, Refused
 from tests.entities.journal import simulated
+from tests.rare_moments import HeldCall
 
 from .shop import BOUGHT, KEYS, PAID, Bought, Paid, handled, keys_used, release, remove, retry_letters, send
 
@@ -196,3 +198,21 @@ async def test_only_the_topics_that_lose_their_method_count_as_waiting(sim, topi
         await remove(new, type="releases.Bought")
     await sim.sleep(1)
     assert await handled(new, "buy") == [0] * (topic == "eu")
+
+
+@simulated
+async def test_a_cutover_fences_the_old_holder_before_its_partitions_are_taken(sim):
+    service = (await sim.node("old", agents=release())).cells["shop"].service
+    await sim.sleep(1)
+    revision = service.held[0].fence.revision
+    sim.freeze("old")
+    node = await sim.node("new")
+    adding = asyncio.create_task(node.add(release(BOTH)["shop"], name="shop"))
+    await sim.sleep(1)
+    successor = node.cells["shop"].service
+    takeover = HeldCall(successor._committer, "take")
+    await takeover.reached()
+    (record,) = await successor._store.read(["partition.0"])
+    assert record.sequence > revision
+    takeover.release()
+    await adding
