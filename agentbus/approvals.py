@@ -170,7 +170,7 @@ class TurnCall:
 
 
 @dataclass(frozen=True, slots=True)
-class Undecided:
+class UndecidedCall:
     """A stored call that people can answer for another `remaining_s` seconds."""
 
     question_id: str
@@ -185,7 +185,7 @@ class KeyedDesk(Protocol):
         """Return how long a call may wait for its approval."""
         ...
 
-    async def _decision(self, question: Question, call: TurnCall) -> Undecided | None:
+    async def _decision(self, question: Question, call: TurnCall) -> UndecidedCall | None:
         """Use the call's approval and return None, or store the call unless it is stored.
 
         Raises the errors of `KeepingDesk.keep_asking`, and those of the storage.

@@ -16,7 +16,7 @@ from ._store_interface import Entry
 RETRY_S = 10.0
 
 
-class KeyFollower:
+class BucketKeyFollower:
     """Watches a pattern in a bucket of the node's site through outages. It never creates the bucket."""
 
     def __init__(self, transport: Transport, realm: str, bucket: str, pattern: str) -> None:

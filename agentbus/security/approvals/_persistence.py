@@ -22,7 +22,7 @@ from ...approvals import Question
 from ...errors import AgentBusError, Conflict, error_text
 from ...messaging._sites._site_placement import site_of
 from ...storage import Bucket, Entry
-from ...storage._key_follower import KeyFollower
+from ...storage._key_follower import BucketKeyFollower
 from ...storage._store_access import get_confirmed
 from ...storage.turns._end_notices import END_NOTICES, end_notice_key
 from ...storage.turns._journal_writer import KEEP_S
@@ -90,8 +90,8 @@ class ApprovalStore:
     def __init__(self, ctx: Context, keep_s: float) -> None:
         self.places: dict[str, str] = {}
         self.known: dict[str, KnownCall] = {}
-        self.calls = KeyFollower(ctx.transport, ctx.realm, BUCKET, f"{ctx.me}.{PLACE}.>")
-        self.end_notices = KeyFollower(ctx.transport, ctx.realm, BUCKET, END_NOTICES)
+        self.calls = BucketKeyFollower(ctx.transport, ctx.realm, BUCKET, f"{ctx.me}.{PLACE}.>")
+        self.end_notices = BucketKeyFollower(ctx.transport, ctx.realm, BUCKET, END_NOTICES)
         self.lock = asyncio.Lock()
         self._ctx = ctx
         self._keep_s = int(keep_s)

@@ -24,7 +24,7 @@ from weakref import WeakValueDictionary
 
 from ..._concurrency._tasks import wait_for_event
 from ...agents._handler_context import Context
-from ...approvals import Question, TurnCall, Undecided
+from ...approvals import Question, TurnCall, UndecidedCall
 from ...errors import AgentBusError, Busy, Conflict, Refused
 from ...storage import Delete, Entry
 from ...storage._bucket_reserve import using_reserve
@@ -85,13 +85,13 @@ class TurnApprovals:
 
     # -- the turn's side ---------------------------------------------------------------------------------------------
 
-    async def decision(self, question: Question, call: TurnCall) -> Undecided | None:
+    async def decision(self, question: Question, call: TurnCall) -> UndecidedCall | None:
         """See `KeyedDesk`."""
         while True:
             with suppress(Conflict):
                 return await self._decision(question, call)
 
-    async def _decision(self, question: Question, call: TurnCall) -> Undecided | None:
+    async def _decision(self, question: Question, call: TurnCall) -> UndecidedCall | None:
         place, revision, kept = await self._find(question, call)
         turn = KeptCall.Turn(key=call.key, agent=call.agent, id=call.turn, event=call.event)
         if kept is None or not is_about(self._recovery.call_of(kept), question):
@@ -117,7 +117,7 @@ class TurnApprovals:
                 self._store.places.pop(kept.call.id, None)
                 self._recovery.unlist(kept.call.id)
                 self._list(place, kept)
-        return None if decided else Undecided(kept.call.id, stored.until_s - self._ctx.now())
+        return None if decided else UndecidedCall(kept.call.id, stored.until_s - self._ctx.now())
 
     async def _find(self, question: Question, call: TurnCall) -> tuple[str, int, KeptCall | None]:
         """Return the storage key, revision and value of a call, or a free key. Equal calls have consecutive keys."""
@@ -144,7 +144,7 @@ class TurnApprovals:
 
     async def _create(
         self, place: str, revision: int, question: Question, turn: KeptCall.Turn, *, may_have_run: bool
-    ) -> Undecided:
+    ) -> UndecidedCall:
         if len(self.places) + self._creating >= self._config.stored:
             raise Busy(
                 f"{self._config.stored} calls of durable turns wait for approval already. Answer some of them, or "
@@ -161,7 +161,7 @@ class TurnApprovals:
             self._creating -= 1
         self._list(place, kept)
         self._ctx.log.info("approval needed", **facts(call), within_s=wait_s)
-        return Undecided(call.about.id, wait_s)
+        return UndecidedCall(call.about.id, wait_s)
 
     async def _write(self, place: str, kept: KeptCall, revision: int) -> None:
         with using_reserve():  # A full bucket gets room when calls are answered.

@@ -32,7 +32,7 @@ from ...runtime._durable._durable_worker import DurableWorker
 from ...transports._interface import ConsumerSpec, Inspecting, Job, Redelivering, Transport, address_of
 from ...transports._stream_specs import DetailedPosition
 from .._bucket_reserve import using_reserve
-from .._key_follower import KeyFollower
+from .._key_follower import BucketKeyFollower
 from .._key_value_bucket import Bucket
 from .._store_access import get_confirmed
 from .._store_interface import Delete, Entry
@@ -112,7 +112,9 @@ class ParkedTurns:
         self._agent = worker.host.name
         self._behavior = worker.spec.name.removeprefix(TURNS_OF)
         self._bucket = self._bus.shared(JournalStore).bucket
-        self._follower = KeyFollower(self._bus.transport, self._bus.subjects.realm, BUCKET, f"{self._agent}.parked.*")
+        self._follower = BucketKeyFollower(
+            self._bus.transport, self._bus.subjects.realm, BUCKET, f"{self._agent}.parked.*"
+        )
         self._tasks = OwnedTasks()
         self._known: dict[str, _KnownWait] = {}  # by key, in the order of the last change
         self._woken: set[int] = set()  # the revisions that were woken and still parked at the last check
