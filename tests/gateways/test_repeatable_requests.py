@@ -79,6 +79,30 @@ async def test_retry_joins_the_turn_after_its_gateway_has_ended(route, end, monk
     assert agent.payments == 1
 
 
+@pytest.mark.parametrize("route", ["chat", "chat stream", "responses", "http stream", "mcp", "a2a"])
+async def test_retry_gets_the_answer_after_the_gateway_has_stopped_waiting_for_its_client(route, monkeypatch):
+    finish = _idempotency._KeyedRequest._finish
+    finished = asyncio.Event()
+
+    async def finish_and_tell(*arguments):
+        await finish(*arguments)
+        finished.set()
+
+    monkeypatch.setattr(_idempotency, "ABSENT_S", 0)
+    monkeypatch.setattr(_idempotency._KeyedRequest, "_finish", finish_and_tell)
+    agent = Refunds()
+    async with office(agents=["refunds"]) as (site, door), Node(site.url, agents=[agent]):
+        call = asyncio.create_task(door.post(route, "7", KEY, agent="refunds"))
+        await agent.paid.wait()
+        while route == "a2a" and not (await tasks_of(door)):
+            pass
+        call.cancel()
+        await finished.wait()
+        agent.go.set()
+        assert "Refunded." in (await door.post(route, "7", KEY, agent="refunds")).text
+    assert agent.payments == 1
+
+
 async def tasks_of(door):
     return (await door.http.get("/a2a/refunds/tasks", headers={"A2A-Version": "1.0"})).json().get("tasks")
 
