@@ -276,8 +276,9 @@ def rpc(
         stuck_after_s: as for `on`. By default, a handler is not stuck before the deadline of its request, and a
             streaming reply is never stuck.
         read_only: in an entity, answer from the key's last committed state, even while the key is blocked. The request
-            does not wait for earlier events, and `ctx.time_s` is the present time. It fails if the handler changes the
-            state or a reminder, or publishes. It has no receipt, so a repeated id reads the state again.
+            does not wait for earlier events, and `ctx.time_s` is the current time. The request fails if the handler
+            changes the state or a reminder, or publishes an event. A request with an explicit `id` waits for its key,
+            and a repetition gets the stored reply.
     """
     # A node renews its lease every second, and another node can take a lease that has not been renewed for 12 s.
     # Locking a free key takes three JetStream operations: one read and one write before the handler runs, and one write

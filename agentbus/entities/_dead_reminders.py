@@ -1,7 +1,8 @@
 """Lets a key cancel a reminder that has become a dead letter. Does no I/O.
 
 The reminder stays in the key's entry, without its message, and is never due. Cancelling it, replacing it and deleting
-the key therefore work as usual, even in copies of earlier versions. A retried letter runs only if it is still there.
+the key therefore work as usual, even in copies of earlier versions. A retried letter runs only if the entry still has
+the reminder.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Saves the events of new types that a node publishes while it starts.
 
-Older copies skip these events, because the release is recorded only after the start. Other publishers are told to wait
+Older copies skip these events, because the release is recorded only after the start. Other publishers can wait
 for the deployment, but an `@on_start` of the same node cannot. Its events therefore become dead letters.
 """
 
@@ -25,7 +25,7 @@ async def bury_early_events(
 ) -> None:
     """Store this node's events of `entries` between two sequence numbers as dead letters."""
     bus = host.port.bus
-    error = SchemaMismatch("an older copy skipped this event while its node was starting. Retry the letter.")
+    error = SchemaMismatch("an older copy skipped this event while its node was starting. Retry the dead letter.")
     jobs: dict[int, tuple[str, CommittedJob]] = {}
     for entry in entries:
         for pattern in patterns_of(entry, bus.subjects):

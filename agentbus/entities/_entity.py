@@ -61,7 +61,7 @@ class Entity(Agent):
     each of its keys.
 
     Any number of copies may run under the same name, and up to 16 share the keys. Every copy decodes every event, so
-    further copies help only as far as the handlers cost more than that.
+    further copies help only if the handlers cost more than the decoding.
 
     A failing or slow key delays no other key, up to these limits. A method runs for 1,024 keys at once unless it sets
     `concurrency`. A copy pauses reading while one of the 16 partitions has 1,024 unfinished keys, or while its
@@ -88,14 +88,14 @@ class Entity(Agent):
             bucket. With identities, the realm sets the size.
         keep_receipts_s: How long a key recognizes a repeated request or event by its id, from a second to a year. The
             default is a day. See docs/guides/entity-receipts.md.
-        state_version: Raise it to convert the stored states with `upgrade_state`. Releases with a lower version cannot
-            run afterwards. See docs/guides/state-upgrades.md.
+        state_version: The version of the state's format. Increase it to convert the stored states with `upgrade_state`.
+            Releases with a lower version cannot run afterwards. See docs/guides/state-upgrades.md.
         retired_fields: The fields that you have removed from the state, such as ``("card", "address.street")``. A path
-            leads through lists and maps by their names. A key loses these values when one of its handlers next
-            succeeds. Keep the names here until you raise `state_version`.
+            names a list or a map without an index. A key loses these values when one of its handlers next succeeds.
+            Keep the names here until you increase `state_version`.
         former_keys: Allows a change of ``@on(key=...)``, as in ``{Purchase: "email"}``. Each value is the earlier field
             or function, or a tuple of them. All keys switch at one event, and no state moves. Functions are compared
-            on a made-up event, so a change goes unnoticed if they fail on that event or agree on it.
+            on a sample event, so a change goes unnoticed if they fail on that event or return the same key.
         start_from: Where the entity starts in the log when it runs for the first time: ``"oldest"``, ``"new"``, or the
             durable name of a stopped agent whose position it continues from. By default, it starts at the oldest event,
             but refuses to start if it would repeat the work of an agent or entity that it replaces.
@@ -125,7 +125,7 @@ class Entity(Agent):
             )
         if type(cls.keep_receipts_s) not in (int, float) or not 1 <= cls.keep_receipts_s <= MAX_RECEIPTS_S:
             raise DefinitionError(
-                f"{cls.__qualname__}.keep_receipts_s is invalid. Use a number of seconds between 1 and a year."
+                f"{cls.__qualname__}.keep_receipts_s is invalid. Use a duration in seconds, from one second to one year."
             )
         check_options(cls)
         if hasattr(cls, "state"):
@@ -144,9 +144,9 @@ class Entity(Agent):
         A key is converted when it is used, so keep this method in later releases. It may run several times for a key,
         and does not run for an empty state. The result must have no fields that the state's class lacks.
 
-        Before a new version is recorded, up to 128 keys are converted on trial, and an error prevents the start. After
-        a later error, the key stays unchanged, its events and reminders wait, and its requests raise `SchemaMismatch`.
-        Only a backup undoes a conversion that returns wrong values.
+        Before a new version is recorded, up to 128 keys are converted in a dry run, and an error prevents the start.
+        After a later error, the key stays unchanged, its events and reminders wait, and its requests raise
+        `SchemaMismatch`. Only a backup undoes a conversion that returns wrong values.
         """
         raise NotImplementedError
 

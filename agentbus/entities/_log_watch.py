@@ -1,8 +1,8 @@
-"""Notices that the log was rewound, or that its clock was set back, while a copy holds partitions.
+"""Detects that the log was rewound, or that its clock was set back, while a copy holds partitions.
 
 Each read of the log is checked before it moves a position. The proof of `_rewinds` takes another read, which would slow
 down every request. A server that loses messages also loses its connections, however. The proof is therefore needed only
-after a reconnect, and once in `CHECK_S` for a log that was replaced on running servers.
+after a reconnect, and every `CHECK_S` seconds for a log that was replaced on running servers.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ class LogWatch:
         latest_s = clock.latest()
         if ahead := [each for each in self._held.values() if max(each.time_s, each.handled_s) > latest_s]:
             self._host.log.warning(
-                "the broker's clock was set back, so the reminders that were set before will run later",
+                "the broker's clock was set back, so existing reminders will run later",
                 by_s=round(max(max(each.time_s, each.handled_s) for each in ahead) - clock.now()),
             )
             for partition in ahead:

@@ -36,9 +36,9 @@ def check_options(cls: Any) -> None:
 
 def _problems(cls: Any) -> Iterator[str]:
     if _has_converter(cls) and not _has_version(cls):
-        yield "state_version is invalid. Use a whole number from 1 upwards."
+        yield "state_version is invalid. Use an integer of at least 1."
     if cls.state_version != 1 and iscoroutinefunction(cls.upgrade_state):
-        yield "upgrade_state cannot wait for anything. Write `def` instead of `async def`."
+        yield "upgrade_state must be synchronous. Write `def` instead of `async def`."
     retired: Any = cls.retired_fields
     if type(retired) not in (tuple, list, set, frozenset) or not all(isinstance(each, str) for each in retired):
         yield 'retired_fields must list the names of fields. Write `retired_fields = ("card",)`.'

@@ -1,4 +1,4 @@
-"""Makes a dead letter of the event or reminder that blocks a key, for ``agentbus entity skip``."""
+"""Turns the event or reminder that blocks a key into a dead letter, for ``agentbus entity skip``."""
 
 from __future__ import annotations
 

@@ -61,7 +61,7 @@ def configure(parser: ArgumentParser) -> None:
         "--id",
         dest="request_id",
         metavar="ID",
-        help="an id by which an entity or a durable turn recognizes a repeated request, and returns its first reply",
+        help="idempotency key; an entity or a durable turn answers a repeated request with the first reply",
     )
     paying = parser.add_argument_group("paying")
     paying.add_argument(
@@ -89,7 +89,7 @@ def execute(arguments: Namespace) -> int:
     if arguments.pay is not None and arguments.any:
         raise UsageError("--pay cannot be combined with --any. Name an agent that 'agentbus hire ls' shows")
     if arguments.request_id == "":
-        raise UsageError("--id is empty. Pass a text that identifies the request, such as payment-7")
+        raise UsageError("--id is empty. Pass a string that identifies the request, such as payment-7")
     if arguments.request_id and arguments.pay is not None:
         raise UsageError("--id cannot be combined with --pay, because each call is paid. Leave out --id")
     if arguments.buyer and arguments.identity is not None:

@@ -310,7 +310,7 @@ SUBCOMMANDS = {
     "show": Subcommand(summary="print a key's state and reminders", configure=_add_key, execute=blocking(_show)),
     "rm": Subcommand(summary="delete a key's state and reminders", configure=_add_deletion, execute=blocking(_delete)),
     "skip": Subcommand(
-        summary="make a dead letter of the event or reminder that blocks a key",
+        summary="turn the event or reminder that blocks a key into a dead letter",
         configure=_add_key,
         execute=blocking(_skip),
     ),

@@ -1,7 +1,8 @@
 """Settles the reservations of processes that have ended without settling them.
 
-Nobody knows how much of such a reservation was spent. Releasing it would let a process that keeps crashing exceed any
-limit, so the whole reservation is charged, as for a cancelled call. `agentbus budget free` refunds that charge.
+The spent part of such a reservation is unknown. Releasing the reservation would let a process that keeps crashing
+exceed any limit, so the whole reservation is charged, as for a cancelled call. `agentbus budget free` refunds that
+charge.
 """
 
 from __future__ import annotations

@@ -45,7 +45,7 @@ async def list_budgets(speaker: Speaker, name: str = "*") -> tuple[BudgetInfo, .
 async def free(speaker: Speaker, name: str) -> tuple[tuple[BudgetInfo, Hold], ...]:
     """Release the reservations that dead processes still hold in the budgets with this name.
 
-    The last 64 such reservations that each account has already charged are refunded. Calls in a process's last second
+    If an account has already charged such reservations, the last 64 are refunded. Calls in a process's last second
     are then not charged.
 
     Returns:

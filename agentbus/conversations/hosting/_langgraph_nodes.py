@@ -1,8 +1,8 @@
 # pyright: reportPrivateUsage=false, reportUnknownMemberType=false
 """Runs each node of a hosted graph in its own `WorkScope`, and keeps the records of the unfinished nodes.
 
-A node's key depends on its name, its step within the turn, and its position within that step. LangGraph's task id would
-not do, because it changes if a reopened turn starts the graph again, and in a subgraph without a checkpointer.
+A node's key depends on its name, its step within the turn, and its position within that step. LangGraph's task id is
+unsuitable, because it changes if a reopened turn starts the graph again, and in a subgraph without a checkpointer.
 
 LangGraph's durability hook is the checkpointer, which sees only finished nodes, and a callback cannot enclose a node.
 The two functions that run a task are therefore wrapped. The wrappers do nothing outside a hosted graph.

@@ -1,8 +1,8 @@
 # pyright: reportPrivateUsage=false, reportUnknownMemberType=false
 """Gives each tool call of a graph its key, and skips the finished calls when their node runs again.
 
-A call is identified by its node, its tool, its arguments and its number among equal calls. The model's call id would
-not do, because a model that LangChain does not know chooses another id each time.
+A call is identified by its node, its tool, its arguments and its number among equal calls. The model's call id is
+unsuitable, because a model that LangChain does not know chooses another id each time.
 
 The hook ``wrap_tool_call`` must be set when a graph is built, and misses the tools that a node calls itself. The public
 methods ``run`` and ``arun`` of tools are therefore wrapped. The wrappers do nothing outside a hosted graph.

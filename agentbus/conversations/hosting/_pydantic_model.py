@@ -1,5 +1,5 @@
 # pyright: reportPrivateUsage=false
-"""Charges, fits and streams the model requests of Pydantic AI."""
+"""Charges Pydantic AI's model requests to a budget, fits them into the context window, and streams the answers."""
 
 from __future__ import annotations
 

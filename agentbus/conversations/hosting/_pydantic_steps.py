@@ -1,5 +1,5 @@
 # pyright: reportPrivateUsage=false
-"""The forms in which a journal stores the model answers and tool results of Pydantic AI."""
+"""The formats in which a journal stores the model answers and tool results of Pydantic AI."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The order of the turns that want one session. Pure."""
+"""Orders the turns that wait for one session. Does no I/O."""
 
 from __future__ import annotations
 

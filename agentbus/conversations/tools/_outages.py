@@ -1,8 +1,8 @@
 """Repeats the tool call of a durable turn during an outage.
 
 An error text would become the call's stored result. The model would then either give up an approved call, or make a new
-call with a new key, although the first call may have taken effect. So the call is repeated under its key. If the outage
-lasts too long, the turn fails, and a retry of the turn's request continues with the same call.
+call with a new key, although the first call may have taken effect. So the call is repeated with the same key. If the
+outage lasts too long, the turn fails, and a retry of the turn's request continues with the same call.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ async def outlasting_outages(ctx: Context, attempt: Callable[[], Awaitable[str]]
 
     The journal has the time of a long outage, because the turn may be parked during each pause.
     """
-    outage = OutageLog(ctx.log, "a tool call is repeated until an outage ends")
+    outage = OutageLog(ctx.log, "a tool is unavailable, so the call is being retried")
     call = current_call()
     key = "" if call is None else call.key
     earlier_s = ctx.waited_s(key) if isinstance(ctx, TurnContext) else 0.0

@@ -1,4 +1,4 @@
-"""Brings a stored state to the running release's version, and deletes its retired fields, when its key is used."""
+"""Converts a stored state to the running release's version, and deletes its retired fields, when its key is used."""
 
 from __future__ import annotations
 

@@ -118,7 +118,7 @@ class EntityRelease:
         found = [refusal for field, refusal in self._differences(record) if field.inherited]
         if record.state and not record.history and self.first_version(record) > 1:
             cause = f"the class has no upgrade_state, so the stored states count as version {self.version}"
-            found.append(Refusal(cause, "To convert them, write upgrade_state, and raise state_version again."))
+            found.append(Refusal(cause, "To convert them, write upgrade_state, and increase state_version again."))
         return found
 
     def stored_fields(self, record: EntityTypes) -> list[EntityField]:
@@ -155,7 +155,7 @@ class EntityRelease:
             if (kind, key_name(old)) not in self.former_fields and (kind, old.key_digest) not in self.former_functions:
                 former = repr(key_name(old)) if old.key_path else "THE_EARLIER_FUNCTION"
                 yield Refusal(
-                    f"the method {new.name} has another key= for {kind} than the recorded release",
+                    f"the method {new.name} has a different key= for {kind} than the recorded release",
                     f"Restore key={former}, or write `former_keys = {{{kind.rpartition('.')[2]}: {former}}}` in the "
                     "class. Later events then use the new key, and the existing states stay under their old keys.",
                 )

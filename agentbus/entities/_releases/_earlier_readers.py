@@ -107,7 +107,7 @@ class EarlierReaders:
     async def _continue(self, durable: str, time_s: float) -> list[EntityCutover] | Refusal:
         positions = await self._positions(durable) if re.fullmatch(r"[\w-]+", durable, re.ASCII) else {}
         if not positions:
-            cause = f"start_from names {durable!r}, which is no durable name of its events"
+            cause = f"start_from names {durable!r}, which is not a durable name for the entity's events"
             return Refusal(cause, f"`agentbus durable ls` lists the names. {_CHOICES}")
         for kind, position in positions.items():
             if position.running:
@@ -184,7 +184,7 @@ class EarlierReaders:
                 return Refusal(
                     f"the stopped entity {name!r} has the same type of state, and has already handled its events",
                     f'If you have renamed the class, keep its states with its old name: `agents={{"{name}": ...}}`. '
-                    f"Otherwise it starts without states. {_CHOICES}",
+                    f"Otherwise, the new entity starts with empty states. {_CHOICES}",
                 )
         return None
 

@@ -1,7 +1,7 @@
 """Describes a method's `key=`, so that another release can recognize it, and can find the same keys.
 
-The source code of a function says little, because refactoring changes it. Two functions instead count as equal if they
-find the same key in a sample event, in which each field has a value of its own.
+Comparing the source code of functions is unreliable, because refactoring changes it. Two functions instead count as
+equal if they find the same key in a sample event, in which each field has a value of its own.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Removes a recorded type without silently discarding its waiting events.
 
-The command runs the checks as well as the copy, because a copy with an older version of agentbus checks nothing.
+Both the command and the copy run the checks, because a copy with an older version of agentbus checks nothing.
 """
 
 from __future__ import annotations

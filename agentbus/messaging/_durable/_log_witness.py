@@ -1,4 +1,4 @@
-"""The value by which a reader recognizes its log. It is apart from `_rewinds`, because state machines store it."""
+"""The value by which a reader recognizes its log. It is separate from `_rewinds`, because state machines store it."""
 
 from __future__ import annotations
 

@@ -1,11 +1,12 @@
 """Decides whether a log was rewound, and how much of it has survived.
 
-After a power failure, a restore or a recreation, a log uses some sequence numbers again. A reader that misses this
-skips new events. A reader that wrongly assumes it handles old events twice.
+After a power failure, a restore or a recreation, a log uses some sequence numbers again. A reader that misses a rewind
+skips new events. A reader that wrongly assumes a rewind handles old events twice.
 
 A reader therefore keeps a *witness*: the sequence number and the storage time of the last message that it has passed.
 **The log was rewound if it ends before the witness, or has another message in its place.** Times are compared only for
-equality here, so no wrong clock can feign a rewind. Only after this proof does their order locate the new messages.
+equality here, so a wrong clock cannot look like a rewind. Once a rewind is proven, the order of the times is used to
+find the new messages.
 """
 
 from __future__ import annotations

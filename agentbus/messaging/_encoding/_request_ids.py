@@ -1,8 +1,8 @@
 """The ids by which a receiver recognizes a repeated request. Does no I/O.
 
-An id travels in the request's `Cause`, so that requests with different ids can share a frame. It has one of two
-strengths. A *required* id is a promise to the caller, so a receiver that cannot honor it refuses the request. An
-*optional* id, such as a gateway's ``Idempotency-Key``, never causes a refusal.
+An id travels in the request's `Cause`, so that requests with different ids can share a frame. There are two kinds of
+id. A *required* id is a promise to the caller, so a receiver that cannot honor it refuses the request. An *optional*
+id, such as a gateway's ``Idempotency-Key``, never causes a refusal.
 
 The receiver adds the scope, because only the receiver can verify the user. These digests are stored, so they must never
 change.

@@ -1,4 +1,4 @@
-"""What singletons and ordinary agents with checkpoints share: one copy works at a time, and callers wait for the next.
+"""The base runner of singletons and checkpointed agents. One copy works at a time, and callers wait for the next.
 
 A release that has converted the checkpoint must not save it before its whole node has started, because the previous
 release could not continue if a later agent failed. Until then, the agent holds back its messages and timers. A later

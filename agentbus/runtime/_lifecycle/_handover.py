@@ -1,7 +1,7 @@
 """The queries with which a starting copy of an agent with checkpoints takes the place of a running copy.
 
 The copy that has loaded the checkpoint answers `HandoverQuery` until its last save has ended. The broker's "no
-responders" therefore tells the new copy that it may load, and later tells the old copy that the new one has failed.
+responders" therefore shows the new copy that it may load, and later shows the old copy that the new copy has failed.
 Both sides poll, so a lost message does no harm. If the other copy does not answer, the checkpoint still fences it.
 """
 

@@ -105,7 +105,7 @@ class CheckpointedAgent(Agent):
         """Convert a state of an older `checkpoint_version`, or return None to drop it with a warning.
 
         In both cases, ``agentbus checkpoint restore`` can recover the unconverted state. The method must have no side
-        effects, because a copy that starts beside a running copy also calls it as a trial.
+        effects, because a copy that starts beside a running copy also calls it in a dry run.
         """
         raise CheckpointInvalid(
             f"it is of version {version}, and {type(self).__name__} has "

@@ -1,4 +1,4 @@
-"""Checks the class of a starting `CheckpointedAgent` against what is stored under its name. Nothing here writes."""
+"""Checks the class of a starting `CheckpointedAgent` against what is stored under its name. It writes nothing."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ class CheckpointRelease:
         if self._follows_singleton and self._declaration.kind != "singleton":
             raise self._error(
                 Refusal(
-                    "the agent is running as a singleton, and the class is not one",
+                    "the agent is running as a singleton, but this class is not a singleton",
                     "Keep `singleton = True`, or stop all copies of the singleton first, including standbys.",
                 )
             )
@@ -131,7 +131,7 @@ class CheckpointRelease:
         # Not every agent may read an entity's bucket, but all may read its markers in the log.
         markers = f"{self._realm}.marker.*.{ENTITY_PREFIX}{name}.*"
         if self._declaration.readers and await self._exists(log) and await self._transport.after(log, markers, 0):
-            cause = "an entity has the state of that name, and a checkpoint cannot continue from it"
+            cause = "an entity has stored state under that name, and a checkpointed agent cannot use that state"
             raise self._error(Refusal(cause, f"Keep the class an Entity. {otherwise}"))
         if self.bucket != SHARED_BUCKET and await self._exists(f"KV_{self._realm}_{SHARED_BUCKET}"):
             shared = await attach_bucket(self._transport, self._realm, SHARED_BUCKET, self.site)

@@ -1,6 +1,6 @@
-"""Continues the periods of a singleton's `@every` methods across its terms.
+"""Continues the periods of a singleton's `@every` methods when its lease gets a new holder.
 
-If each term began its periods again, a singleton that is deployed more often than its period would never tick. The key
+If each holder restarted the periods, a singleton that is deployed more often than its period would never tick. The key
 ``NAME.timers`` beside the lease therefore holds the Unix time at which each current period began, as a JSON object. A
 tick is recorded before it runs, so that a tick that crashes the process does not crash each standby at once.
 """

@@ -20,4 +20,4 @@ async def release_sessions(ctx: Context, turn: str, replay: ReplayState) -> None
             if error.retryable and not isinstance(error, StorageFull):
                 raise
             # The waiting turns also check this turn's journal from time to time.
-            ctx.log.warning("the session of an ended turn is released late", turn=turn, error=str(error))
+            ctx.log.warning("the session of an ended turn will be released late", turn=turn, error=str(error))
