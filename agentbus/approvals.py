@@ -177,12 +177,24 @@ class UndecidedCall:
     remaining_s: float
 
 
+@dataclass(frozen=True, slots=True)
+class SubmittedCall:
+    """The fields of a stored `Question` that a later attempt at the same call may be unable to reproduce."""
+
+    approval: str
+    origin: str
+
+
 @runtime_checkable
 class KeyedDesk(Protocol):
     """An approval desk that wakes a durable turn when its call is decided, so that the turn need not keep running."""
 
     def _longest_wait_s(self) -> float:
         """Return how long a call may wait for its approval."""
+        ...
+
+    async def _submitted(self, key: str, tool: str) -> SubmittedCall | None:
+        """Return the stored call with this idempotency key. Raises `Busy`, and the errors of the storage."""
         ...
 
     async def _decision(self, question: Question, call: TurnCall) -> UndecidedCall | None:

@@ -7,10 +7,10 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from .._concurrency._tasks import wait_for_event
-from ..errors import AgentBusError
+from ..errors import AgentBusError, StorageFailed
 from ..messaging._sites._site_placement import site_of
 from ..transports._interface import Transport
-from ._key_value_bucket import attach_bucket
+from ._key_value_bucket import Bucket, attach_bucket
 from ._store_interface import Entry
 
 RETRY_S = 10.0
@@ -25,20 +25,32 @@ class BucketKeyFollower:
         self._bucket = bucket
         self._pattern = pattern
         self._available = asyncio.Event()
+        self._revision = 0  # of the last entry that `run` has passed on
+        self._advanced = asyncio.Event()
 
     def retry_now(self) -> None:
         """Report that the bucket exists, so that a watch that has failed starts at once."""
         self._available.set()
 
+    async def catch_up(self, bucket: Bucket) -> None:
+        """Wait until `run` has passed on everything that was stored before this call. Raises `StorageFailed`."""
+        target = await bucket._last_revision(self._pattern)  # pyright: ignore[reportPrivateUsage]
+        self.retry_now()
+        while (before := self._revision) < target:
+            self._advanced.clear()
+            await wait_for_event(self._advanced, RETRY_S)
+            if self._revision == before:
+                raise StorageFailed(f"the watch of {self._pattern!r} in bucket {self._bucket} lags. Try again later.")
+
     async def run(self, receive: Callable[[Entry], object]) -> None:
         """Pass on the current entries, and then each change, until cancelled."""
-        after: int | None = None
         while True:
             self._available.clear()
             with suppress(AgentBusError):
                 bucket = await attach_bucket(self._transport, self._realm, self._bucket, site_of(self._transport))
-                async with bucket.watch(self._pattern, after=after) as changes:
+                async with bucket.watch(self._pattern, after=self._revision or None) as changes:
                     async for entry in changes:
-                        after = entry.revision
+                        self._revision = entry.revision
                         receive(entry)
+                        self._advanced.set()
             await wait_for_event(self._available, RETRY_S)

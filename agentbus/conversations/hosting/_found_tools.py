@@ -47,10 +47,11 @@ class ToolSearch:
     async def refresh(self, ctx: Context) -> None:
         """Search again after a turn. The peers do not show that an agent has missed a search, or was replaced."""
         if self._queries and asyncio.get_running_loop().time() >= self._searched_s + SEARCH_AGAIN_S:
-            before = self._box._tools.keys()
+            before = self._box
             with suppress(AgentBusError):  # A durable turn's own search would wait for absent agents.
                 await self._search(Context(Handling(ctx).host) if isinstance(ctx, TurnContext) else ctx)
-            if before - self._box._tools.keys():
+            if before._tools.keys() - self._box._tools.keys():  # The next turn searches for itself.
+                self._box = before
                 self._peers = None
 
     async def _current(self, ctx: Context) -> Toolbox:

@@ -1,8 +1,8 @@
 """Runs the search for other agents' tools as a step of a durable turn.
 
 A replay needs the tools that the model was offered, even while their agent is being restarted. The first search waits
-for such an agent, because an answer without its tools would be stored too. An agent may also have been removed for
-good, so a node waits only once for each absence.
+for such an agent, because an answer without its tools would be stored too. A node waits only once for each
+absence, and then offers the tools that it remembers. So only the turns that call these tools depend on the agent.
 """
 
 from __future__ import annotations
@@ -11,18 +11,20 @@ import asyncio
 from base64 import b64decode, b64encode
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from math import inf
 
 from ..._concurrency._retry import retry
 from ..._lowlevel import Bus, node_local
 from ..._lowlevel.storage import JournalStore, TurnContext
 from ...errors import NotConnected
 from ._codec import FoundTools
+from ._outages import ToolOutage
 
 RETURN_S = 120.0
 """Seconds to wait for an agent whose tools this node has found before."""
 START_S = 30.0
 """Seconds to wait for any other agent that was selected by name."""
+FORGET_S = 86_400.0
+"""Seconds after which an absent agent counts as removed, unless it was selected by name."""
 POLL_S = 1.0
 SEARCHES = 256
 """The number of distinct searches that a node remembers."""
@@ -37,26 +39,36 @@ class _Expectation:
 
     Attributes:
         agent: The agent that was selected by name, if any.
-        owners: The agent of each tool that the last search has found.
-        absent_since_s: The loop time since which an expected agent has not replied.
+        known: The result of the last search.
+        absent_since_s: The loop time since which each expected agent has not replied.
     """
 
     agent: str | None
-    owners: dict[str, str] = field(default_factory=dict[str, str])
-    absent_since_s: float = inf
+    known: Offers = field(default_factory=dict[str, FoundTools])
+    absent_since_s: dict[str, float] = field(default_factory=dict[str, float])
 
-    def accept(self, offers: Offers, now_s: float) -> bool:
-        """Return whether a turn should continue with these replies, and if so, remember them."""
-        owners = {tool.name: agent for agent, found in offers.items() for tool in found.tools}
-        lost = any(name not in owners and agent not in offers for name, agent in self.owners.items())
-        if lost or (self.agent is not None and self.agent not in offers):
-            self.absent_since_s = min(self.absent_since_s, now_s)
-            if now_s < self.absent_since_s + (RETURN_S if lost else START_S):
-                return False
-        else:
-            self.absent_since_s = inf
-        self.owners = owners
-        return True
+    def complete(self, offers: Offers, now_s: float) -> Offers | None:
+        """Add the tools of absent agents to the replies. Return None if the turn should wait. Raises `ToolOutage`."""
+        self.absent_since_s = {agent: self.absent_since_s.get(agent, now_s) for agent in self._absent(offers)}
+        completed = dict(offers)
+        for agent, since_s in self.absent_since_s.items():
+            if now_s < since_s + (RETURN_S if agent in self.known else START_S):
+                return None
+            if agent not in self.known:
+                raise ToolOutage(
+                    f"this turn needs the tools of agent {agent!r}, which does not reply. Start that agent, and send "
+                    "the request again."
+                )
+            if agent == self.agent or now_s < since_s + FORGET_S:
+                completed[agent] = self.known[agent]
+        self.known = completed
+        return completed
+
+    def _absent(self, offers: Offers) -> list[str]:
+        """Return the expected agents that have not replied, except those whose tools have moved to other agents."""
+        names = {tool.name for found in offers.values() for tool in found.tools}
+        missed = [agent for agent, found in self.known.items() if any(tool.name not in names for tool in found.tools)]
+        return [agent for agent in (missed if self.agent is None else [self.agent]) if agent not in offers]
 
 
 class _Expectations(dict[tuple[str, str | None, str], _Expectation]):
@@ -94,6 +106,6 @@ async def _search_patiently(
         del expectations[next(iter(expectations))]
     while True:
         offers = await retry(search, NotConnected, POLL_S, timeout_s=RETURN_S)
-        if expected.accept(offers, ctx.now()):
-            return offers
+        if (completed := expected.complete(offers, ctx.now())) is not None:
+            return completed
         await asyncio.sleep(POLL_S)

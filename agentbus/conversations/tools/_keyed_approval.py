@@ -2,6 +2,9 @@
 
 Each attempt at the call asks the desk, and ends with `ApprovalPending` while nobody has decided. Another agent's tool
 sends that as its reply. The turn makes the next attempt when the desk wakes it.
+
+The turn's journal records that people were asked. Their decision therefore counts even if the tool's next release would
+not ask them, and calls that never needed an approval do not depend on the desk.
 """
 
 from __future__ import annotations
@@ -14,8 +17,8 @@ from typing import TypeVar
 from ..._lowlevel import current_call
 from ..._lowlevel.storage import TurnContext, TurnWaiter
 from ...agents._handler_context import Context
-from ...approvals import AwaitedApproval, KeyedDesk, Question, TurnCall
-from ...errors import Busy, NotConnected, StorageFailed
+from ...approvals import AwaitedApproval, KeyedDesk, Question, SubmittedCall, TurnCall
+from ...errors import Busy, NotConnected, StorageFailed, Unauthorized
 from ._approval_wait_notices import waiting
 from ._codec import CallTool
 
@@ -57,6 +60,38 @@ def turn_call(ctx: Context, describe: Callable[[str], str]) -> TurnCall | None:
     )
 
 
+def was_submitted(ctx: Context) -> bool:
+    """Return whether an earlier attempt at the running call has asked for an approval."""
+    call = current_call()
+    if call is None:
+        return False
+    if isinstance(ctx, TurnContext):
+        return ctx.is_marked(f"submitted {call.key}")
+    served = SERVED_CALL.get()
+    return served is not None and served[0] == call.key and served[1].was_submitted
+
+
+async def _mark_submitted(ctx: TurnContext) -> None:
+    if (call := current_call()) is not None:
+        await ctx.mark(f"submitted {call.key}")
+
+
+async def submitted_call(ctx: Context, desk: KeyedDesk, tool: str) -> SubmittedCall | None:
+    """Return what the desk has stored for the running call. An outage is handled as in `approve_turn_call`."""
+    call = current_call()
+    assert call is not None
+
+    async def attempt() -> SubmittedCall | None:
+        try:
+            return await desk._submitted(call.key, tool)  # pyright: ignore[reportPrivateUsage]
+        except Unauthorized:  # This desk may not store calls.
+            return None
+        except (StorageFailed, NotConnected, Busy) as error:
+            raise ApprovalPending(AwaitedApproval(""), OUTAGE_S) from error
+
+    return await until_decided(ctx, attempt)
+
+
 async def approve_turn_call(ctx: Context, desk: KeyedDesk, question: Question, call: TurnCall) -> None:
     """Return when the call is approved. For another agent's turn, raise `ApprovalPending` instead of waiting."""
     is_stored = False
@@ -75,6 +110,7 @@ async def approve_turn_call(ctx: Context, desk: KeyedDesk, question: Question, c
 
     if isinstance(ctx, TurnContext):
         await ctx.promise_end_notice()
+        await _mark_submitted(ctx)
     await until_decided(ctx, attempt)
 
 
@@ -90,6 +126,7 @@ async def until_decided(ctx: Context, attempt: Callable[[], Awaitable[T]]) -> T:
                 return await attempt()
             except ApprovalPending as pending:
                 if pending.approval.question_id not in reported:
+                    await _mark_submitted(ctx)
                     reported.add(pending.approval.question_id)
                     reports.enter_context(waiting(pending.approval, ctx))
                 retry_s = pending.retry_s

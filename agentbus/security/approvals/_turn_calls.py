@@ -4,6 +4,7 @@ The stored call is the truth, and changes only by compare-and-set::
 
     open -- enough answers --> decided -- the turn asks again --> used (if approved)
     used -- a call that is not repeatable asks again --> open, with a new id
+    not denied -- a new release asks another question --> open, with a new id
     any -- the turn ends --> deleted
 
 A watch keeps the list of pending calls in step with the storage. A decided call wakes its turn, also after a restart.
@@ -24,7 +25,7 @@ from weakref import WeakValueDictionary
 
 from ..._concurrency._tasks import wait_for_event
 from ...agents._handler_context import Context
-from ...approvals import Question, TurnCall, UndecidedCall
+from ...approvals import Question, SubmittedCall, TurnCall, UndecidedCall
 from ...errors import AgentBusError, Busy, Conflict, Refused
 from ...storage import Delete, Entry
 from ...storage._bucket_reserve import using_reserve
@@ -32,11 +33,12 @@ from ...storage._store_access import read_confirmed
 from ...storage.turns._codec import TurnWoken, WakeTurn
 from ...storage.turns._end_notices import FAILED, end_notice_key
 from ...storage.turns._journal_writer import KEEP_S
+from ._call_store import KnownCall
 from ._codec import AnswerRequest, KeptCall, decode_kept
 from ._machine import ApprovalsConfig, PendingApprovals
 from ._model import Call, Decided, Outcome
 from ._pending_call_conversion import call_for, error_of, facts, is_about
-from ._persistence import AT_ONCE, ApprovalRecovery, KnownCall
+from ._persistence import AT_ONCE, ApprovalRecovery
 
 LONGEST_WAIT_S = KEEP_S - 86_400.0
 """A turn must learn of an expiry while its journal still exists."""
@@ -77,13 +79,22 @@ class TurnApprovals:
         self._withdraw = withdraw
         self._creating = 0  # calls that count against the limit, and are not listed yet
         self._of_turn: dict[str, list[str]] = {}  # storage keys, by the key of their turn's end notice
-        self._used: dict[str, str] = {}  # the storage keys of used approvals, by idempotency key
-        self._ended: OrderedDict[str, bool] = OrderedDict()  # whether a turn has failed, by the same key
+        self._of_call: dict[tuple[str, str], str] = {}  # storage keys, by `KnownCall.identity`
+        self._ended: OrderedDict[str, bool] = OrderedDict()  # whether a turn has failed, by its end notice
         self._due: dict[str, str] = {}  # storage keys for `_follow_up`, each with the reason of a withdrawal, if any
         self._failed: dict[str, str] = {}  # the same after a failure, so that an absent agent delays no other
         self._has_work = asyncio.Event()
 
     # -- the turn's side ---------------------------------------------------------------------------------------------
+
+    async def submitted(self, key: str, tool: str) -> SubmittedCall | None:
+        """See `KeyedDesk`."""
+        if (key, tool) not in self._of_call:
+            await self._store.calls.catch_up(await self._store.opened())
+        if (place := self._of_call.get((key, tool))) is None:
+            return None
+        call = KeptCall.FromString(self._store.known[place].value).call
+        return SubmittedCall(call.approval, call.origin)
 
     async def decision(self, question: Question, call: TurnCall) -> UndecidedCall | None:
         """See `KeyedDesk`."""
@@ -94,16 +105,19 @@ class TurnApprovals:
     async def _decision(self, question: Question, call: TurnCall) -> UndecidedCall | None:
         place, revision, kept = await self._find(question, call)
         turn = KeptCall.Turn(key=call.key, agent=call.agent, id=call.turn, event=call.event)
-        if kept is None or not is_about(self._recovery.call_of(kept), question):
+        if kept is None:
             return await self._create(place, revision, question, turn, may_have_run=False)
-        decided = self._recovery.decision_of(kept, kept.used_answers or kept.answers)
-        if kept.used_answers and not (call.repeatable and decided):
-            return await self._create(place, revision, question, turn, may_have_run=True)
         stored = self._recovery.call_of(kept)
+        is_same = is_about(stored, question)
+        decided = self._recovery.decision_of(kept, kept.used_answers or kept.answers)
+        if kept.used_answers and not (call.repeatable and decided and is_same):
+            return await self._create(place, revision, question, turn, may_have_run=True)
         if decided is None and stored.until_s <= self._ctx.now():
             decided = Decided(call=stored, outcome=Outcome.EXPIRED, reason=kept.withdrawn or "nobody answered in time")
         if decided is not None and (error := error_of(decided)):
             raise error
+        if not is_same:  # A denial stands, but an approval covers only what its approver has seen.
+            return await self._create(place, revision, question, turn, may_have_run=stored.may_have_run)
         is_first_use = decided is not None and not kept.used_answers
         if is_first_use:
             kept.used_answers.extend(kept.answers)
@@ -134,11 +148,11 @@ class TurnApprovals:
                 return place, revision, kept
             if not revision:
                 break
-        # A reopened turn has a new id. Without a named session, its calls therefore have other storage keys.
-        if (place := self._used.get(call.key)) is not None:
+        # The prefix changes if a release changes the tool, or if a turn without a named session is reopened.
+        if (place := self._of_call.get((call.key, question.behavior))) is not None:
             revision, value = await read_confirmed(bucket, place)
             kept = decode_kept(value or b"")
-            if kept is not None and kept.turn.key == call.key and is_about(self._recovery.call_of(kept), question):
+            if kept is not None and kept.turn.key == call.key:
                 return place, revision, kept
         return free[0]
 
@@ -202,7 +216,8 @@ class TurnApprovals:
         now = self._store.known.get(place)
         is_ours = now is not None and now.node == self._ctx.node and now.is_open(self._ctx.clock())
         if before is not None and before.notice:
-            self._used.pop(before.used_by, None)
+            if self._of_call.get(before.identity) == place:
+                del self._of_call[before.identity]
             self._of_turn[before.notice].remove(place)
             if not self._of_turn[before.notice]:
                 del self._of_turn[before.notice]
@@ -212,8 +227,7 @@ class TurnApprovals:
                 self._recovery.unlist(before.id, unless_decided=True)
         if now is not None and now.notice:
             self._of_turn.setdefault(now.notice, []).append(place)
-            if now.used_by:
-                self._used[now.used_by] = place
+            self._of_call[now.identity] = place
             if now.notice in self._ended:
                 self._end(place)
             elif now.decided:  # Every desk follows up, because the one that stored the answer may have died.

@@ -16,7 +16,7 @@ from agentbus.conversations import Ask, Hosted, Part, ScriptedServer
 from agentbus.conversations.sessions import delete_session, read_session
 from agentbus.errors import AgentBusError
 from agentbus.security.approvals import Approvals
-from agentbus.security.approvals._persistence import BUCKET, BUCKET_BYTES
+from agentbus.security.approvals._call_store import BUCKET, BUCKET_BYTES
 from agentbus.storage import Bucket
 from agentbus.users import User
 from tests.security.approvals.world import ANNA, waiting

@@ -292,8 +292,48 @@ def test_search_waits_once_for_an_absent_agent(search: str) -> None:
         await sim.restart("store")
         assert await answer == "refunded"
         await sim.stop("store")
+        with pytest.raises(AgentBusError, match="has stopped"):
+            await ask(web, id="7")
+        assert await ask(web, "hello", timeout_s=5) == "hello"
+        await sim.restart("store")
+        assert await ask(web, id="7") == "refunded"
+
+    Simulation().run(scenario)
+
+
+@pytest.mark.parametrize("has_tools", [True, False])
+def test_search_for_an_unknown_absent_agent_fails_the_turn_until_a_retry(has_tools: bool) -> None:
+    async def scenario(sim: Simulation) -> None:
+        assistant, shop = World(remote=True).agents()
+        web = await sim.node("web", agents=[assistant])
+        with pytest.raises(AgentBusError, match="tools of agent 'shop'"):
+            await ask(web, id="7")
+        await sim.node("store", agents={"shop": shop if has_tools else Accounts()})
+        assert await ask(web, id="7") == ("refunded" if has_tools else "hello")
+
+    Simulation().run(scenario)
+
+
+def test_search_forgets_a_removed_agent(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario(sim: Simulation) -> None:
+        web = await World(remote=True, search="refund").start(sim)
+        await ask(web)
+        await sim.stop("store")
         assert await ask(web) == "hello"
-        assert await ask(web, timeout_s=5) == "hello"
+
+    monkeypatch.setattr("agentbus.conversations.tools._durable_search.FORGET_S", 60.0)
+    Simulation().run(scenario)
+
+
+def test_stream_with_an_id_makes_its_call_once() -> None:
+    async def scenario(sim: Simulation) -> None:
+        world = World()
+        web = await world.start(sim)
+        for _ in range(2):
+            async with web.stream(Ask(text="refund"), Part, to="assistant", id="7") as parts:
+                assert "".join([part.text async for part in parts]) == "refunded"
+        assert await ask(web, session="", id="7") == "refunded"
+        assert len(world.keys) == 1
 
     Simulation().run(scenario)
 

@@ -58,8 +58,8 @@ def joined(parts: Sequence[Part]) -> Part:
     return Part(text="".join(part.text for part in parts))
 
 
-def assistant(*, remote: bool = False, concurrency: int = 1, durable: bool = True) -> Agent:
-    class Assistant(Agent if remote else Bank):
+def assistant(*, remote: bool = False, concurrency: int = 1, durable: bool = True, bank: type = Bank) -> Agent:
+    class Assistant(Agent if remote else bank):
         model = Model(scripted)
 
         @rpc(Ask, Part, durable=durable, concurrency=concurrency, join=joined)
