@@ -125,7 +125,7 @@ class Entity(Agent):
             )
         if type(cls.keep_receipts_s) not in (int, float) or not 1 <= cls.keep_receipts_s <= MAX_RECEIPTS_S:
             raise DefinitionError(
-                f"{cls.__qualname__}.keep_receipts_s is invalid. Use a duration in seconds, from one second to one year."
+                f"{cls.__qualname__}.keep_receipts_s is invalid. Use a number of seconds, from one second to one year."
             )
         check_options(cls)
         if hasattr(cls, "state"):

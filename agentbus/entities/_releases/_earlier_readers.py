@@ -107,7 +107,7 @@ class EarlierReaders:
     async def _continue(self, durable: str, time_s: float) -> list[EntityCutover] | Refusal:
         positions = await self._positions(durable) if re.fullmatch(r"[\w-]+", durable, re.ASCII) else {}
         if not positions:
-            cause = f"start_from names {durable!r}, which is not a durable name for the entity's events"
+            cause = f"start_from names {durable!r}, but no durable name of the entity's events matches it"
             return Refusal(cause, f"`agentbus durable ls` lists the names. {_CHOICES}")
         for kind, position in positions.items():
             if position.running:
