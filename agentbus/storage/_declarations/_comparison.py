@@ -90,7 +90,7 @@ def _other_topic(old: Reader, new: Reader) -> Refusal:
 
 def _other_version(stored: int, starting: Declaration) -> Refusal:
     noun = "state" if starting.kind == "entity" else "checkpoint"
-    cause = f"the stored state has version {stored}, but the class has {noun}_version = {starting.version}"
+    cause = f"the stored state is of version {stored}, and the class has {noun}_version = {starting.version}"
     if stored < starting.version:
         return Refusal(cause, f"Write upgrade_{noun}(self, state, version), which returns the state in its new format.")
     if starting.kind == "entity":
