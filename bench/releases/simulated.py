@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
 from contextlib import nullcontext
 
@@ -13,6 +14,7 @@ from .load import Load
 from .table import Row
 
 PAUSE_S = 0.2
+RECOVERY_S = 600.0
 REDELIVERY_S = 35.0
 """Seconds after which the broker has delivered all unacknowledged events again."""
 
@@ -30,11 +32,9 @@ class SimulatedMachines:
         await self._sim.stop(name)
 
     async def recovered(self, name: str) -> None:
-        while (node := self._sim.running(name)) is None or node.not_ready.startswith("the node is"):
-            await self._sim.sleep(0.5)
-        # An old copy that was restarted during the deployment has taken over, because it started last.
-        if any(cell.state == "superseded" for cell in node.cells.values()):
-            await self._sim.restart(name)
+        async with asyncio.timeout(RECOVERY_S):
+            while (node := self._sim.running(name)) is None or node.not_ready:
+                await self._sim.sleep(0.5)
 
 
 async def simulate(row: Row, faults: tuple[str, ...], sim: Simulation) -> None:

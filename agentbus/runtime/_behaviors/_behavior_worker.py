@@ -17,7 +17,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from typing import cast
 
 from google.protobuf.message import DecodeError, Message
@@ -59,6 +59,7 @@ class BehaviorWorker(ABC):
     Attributes:
         tasks: the tasks, each with the request or the frame that it handles.
         gate: while it is set, no handler starts.
+        reserved_for: while it is set, the messages for which it returns False are rejected.
         sampled: see `RunSource`.
         times: the times of the handlers, if the node has a `Monitor`.
         turns: the per-key queue, if the behavior has a `key`.
@@ -77,6 +78,7 @@ class BehaviorWorker(ABC):
         "host",
         "mailbox",
         "records",
+        "reserved_for",
         "sampled",
         "spec",
         "tasks",
@@ -89,6 +91,7 @@ class BehaviorWorker(ABC):
         self.spec = spec
         self.handler = handler
         self.gate: StartGate | None = None
+        self.reserved_for: Callable[[Inbound], bool] | None = None
         self.counters = Counters()
         self.times: TimeHistogram | None = None
         limits = host.port.bus.limits
@@ -161,10 +164,10 @@ class BehaviorWorker(ABC):
 
     def take_in(self, inbound: Inbound) -> None:
         """Puts accepted messages into the mailbox. If it is full, `overflow` decides which are dropped."""
-        if self.host.ended:
+        if self.host.ended or (self.reserved_for is not None and not self.reserved_for(inbound)):
             count = len(inbound.frame.payloads)
             self.counters.received += count
-            self.reject(inbound, range(count), "its agent is gone")
+            self.reject(inbound, range(count), "its agent is gone" if self.host.ended else "its node is starting")
             return
         if self.mailbox.put(inbound):
             self.counters.received += len(inbound.frame.payloads)

@@ -1,46 +1,45 @@
 """The base runner of singletons and checkpointed agents. One copy works at a time, and callers wait for the next.
 
 A release that has converted the checkpoint must not save it before its whole node has started, because the previous
-release could not continue if a later agent failed. Until then, the agent holds back its messages and timers. A later
-agent's start hook may need this agent, though, so a message from its own node ends the wait.
+release could not continue if a later agent failed. Until then, the agent holds back its messages and timers.
+`_start_hook_access` makes the exceptions that the start hooks of later agents need.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 
 from ..._concurrency._tasks import cancel, spawn
 from ...agents._agent import Agent, has_checkpoints
 from ...agents._agent_and_node_views import NodeView
 from ...agents._supervision import Supervision
 from ...errors import AgentStopped, Busy
-from ...messaging._encoding._frames import Frame
 from ...messaging._encoding._inbound_message import Inbound
-from ...messaging._encoding._serialization import STANDBY_TYPE, HandoverStatus, NotStarted, StandbyQuery, full_name
+from ...messaging._encoding._serialization import STANDBY_TYPE, HandoverStatus, NotStarted, StandbyQuery
 from ...messaging._ports._sending_port import Port
 from ...transports._interface import Subscription
 from .._behaviors._behavior_worker import answer
 from .._singletons._unsaved_events import UnsavedEvents
 from ._agent_runner import AgentRunner
 from ._handover import CheckpointHandover
+from ._start_hook_access import StartHookAccess
 
 
 class ExclusiveRunner(AgentRunner):
     """The base of `SingletonRunner` and `HandoverRunner`. The arguments are those of `AgentRunner`."""
 
-    __slots__ = ("_early_save", "_handover", "_node_has_started", "_standby", "_stop_watching")
+    __slots__ = ("_early_save", "_handover", "_hook_access", "_node_has_started", "_standby")
 
     def __init__(self, node: NodeView, port: Port, agent: Agent, supervision: Supervision | None = None) -> None:
         super().__init__(node, port, agent, supervision)
         self._handover = CheckpointHandover(self, self._handover_status) if has_checkpoints(agent) else None
         self._standby: Subscription | None = None
         self._node_has_started = False
-        self._stop_watching: Callable[[], object] | None = None  # set while a converted checkpoint is held back
+        self._hook_access: StartHookAccess | None = None  # set while a converted checkpoint is held back
         self._early_save: asyncio.Task[None] | None = None
 
     def refusal(self, text: str) -> Busy:
-        return super().refusal(text) if self.state == "running" else NotStarted(text)
+        return super().refusal(text) if self.state == "running" and self._hook_access is None else NotStarted(text)
 
     def _handover_status(self, take_over: bool) -> HandoverStatus.State:
         if self.state == "stopping":
@@ -60,12 +59,12 @@ class ExclusiveRunner(AgentRunner):
             await unsaved.begin()
         else:
             self.close_gate("waits for the other agents of its node", exempt="")
-            self._stop_watching = self.port.bus.hand_sealed_to(self._save_if_needed)
+            self._hook_access = StartHookAccess(self, self._save_early)
+            self._offer_to_stand_by(True)
 
-    def _save_if_needed(self, _subject: str, frame: Frame) -> None:
-        if self._early_save is not None or frame.source == self.name:
-            return
-        if any(frame.type == full_name(spec.type) for spec in (*self.behaviors.rpc, *self.behaviors.on)):
+    def _save_early(self) -> None:
+        if self._early_save is None and self._hook_access is not None:
+            self._hook_access.close()
             # After a failure, `node_started` tries again.
             self._early_save = spawn(self._save_converted(), f"{self.name}: save", expected=Exception)
 
@@ -76,15 +75,15 @@ class ExclusiveRunner(AgentRunner):
         self._node_has_started = True
 
     async def _save_converted(self) -> None:
-        if self._stop_watching is not None and self.unsaved is not None and self.state == "running":
-            self._stop_watching()
+        if self._hook_access is not None and self.unsaved is not None and self.state == "running":
+            self._hook_access.close()
             await self.unsaved.begin()
             self._stop_holding_back()
 
     def _stop_holding_back(self) -> None:
-        if self._stop_watching is not None:
-            self._stop_watching()
-            self._stop_watching = None
+        if self._hook_access is not None:
+            self._hook_access.close()
+            self._hook_access = None
             if self.gate is not None:
                 self.gate.open()
 

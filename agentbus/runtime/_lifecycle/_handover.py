@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from enum import Enum, auto
 
 from google.protobuf.message import DecodeError
@@ -31,6 +32,8 @@ GONE_S = 1.0
 """Seconds for which the new copy must be absent before the old copy continues."""
 RECONNECT_S = 10.0
 """Replaces `GONE_S` after a broker outage, because the new copy may reconnect later than the old one."""
+IDLE_POLL_S = 2.0
+"""Seconds between two queries of a superseded copy."""
 
 
 class OtherCopy(Enum):
@@ -129,6 +132,22 @@ class CheckpointHandover:
                 until_s = now() + RECONNECT_S
             elif other is not OtherCopy.ABSENT:
                 until_s = now() + GONE_S
+
+    async def until_abandoned(self) -> None:
+        """Waits until no copy has run for `RECONNECT_S`, and this release may continue from the checkpoint."""
+        while True:
+            with suppress(AgentBusError):
+                abandoned = await self._stays_absent() and await self.release.may_resume()
+                if abandoned and await self._ask() is OtherCopy.ABSENT:
+                    return
+
+    async def _stays_absent(self) -> bool:
+        connections = self._host.connections
+        for _ in range(1 + round(RECONNECT_S / IDLE_POLL_S)):
+            await asyncio.sleep(IDLE_POLL_S)
+            if not self._bus.transport.connected or await self._ask() is not OtherCopy.ABSENT:
+                return False
+        return connections == self._host.connections
 
     async def _ask(self, *, take_over: bool = False) -> OtherCopy:
         """Unlike `Port.request`, this neither waits for a standby nor counts as a failing call."""

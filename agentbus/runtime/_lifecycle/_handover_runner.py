@@ -2,6 +2,9 @@
 
 In a rolling upgrade, the old copy stops and saves before the new copy loads. The old copy then stands by. It becomes
 superseded when the new copy's node has started, and continues from the checkpoint if that start fails.
+
+A superseded copy also continues if no other copy remains. An old copy that restarts during a deployment supersedes the
+new copy, and is then stopped.
 """
 
 from __future__ import annotations
@@ -36,8 +39,12 @@ class HandoverRunner(ExclusiveRunner):
         await super()._bring_up(rebuild=rebuild)
 
     def _run(self) -> None:
-        self._offer_to_stand_by(False)
+        self._offer_to_stand_by(self._hook_access is not None)
         super()._run()
+
+    async def node_started(self) -> None:
+        await super().node_started()
+        self._offer_to_stand_by(False)
 
     def _handover_status(self, take_over: bool) -> HandoverStatus.State:
         leaving = self._handing_over or self.ended or self.state == "stopping"
@@ -53,24 +60,21 @@ class HandoverRunner(ExclusiveRunner):
         self.log.info("a newer copy of this agent is starting, so this copy saves its state and stands by")
         self._offer_to_stand_by(True)
         await settle([restart] if restart else [], HOOK_S)
+        await self._stand_by()
+
+    async def _stand_by(self) -> None:
         while True:
             await self._stop_working()
             if self.ended:  # The last save has found that the new copy did not wait.
-                return None
+                return
             self._become("standby")
             if await self._queries.successor_has_started():
                 self._become("restarting")
                 self.superseded()
-                return None
+                return
             self.log.warning("the newer copy of this agent has not started, so this copy continues")
-            try:
-                return await self._continue()
-            except AgentStopped:
-                self._offer_to_stand_by(False)
-                return None
-            except AgentBusError as error:
-                self.log.warning("this copy could not continue, and will try again", error=error_text(error))
-                self._handing_over = True
+            if await self._continue():
+                return
 
     async def _stop_working(self) -> None:
         """Takes the steps of a graceful stop."""
@@ -93,20 +97,44 @@ class HandoverRunner(ExclusiveRunner):
         with suppress(AgentBusError):
             await self.port.bus.transport.flush(timeout_s=QUERY_S)
 
-    async def _continue(self) -> None:
+    async def _continue(self) -> bool:
+        """Starts a new instance from the checkpoint. Returns False if that needs another attempt."""
         self._handing_over = False
         self._become("starting")
         for worker in self.workers.values():
             worker.reset()
-        await self._bring_up(rebuild=True)
-        await self._subscribe()
-        self._run()
+        try:
+            await self._bring_up(rebuild=True)
+            await self._subscribe()
+        except AgentStopped:
+            self._offer_to_stand_by(False)
+        except AgentBusError as error:
+            self.log.warning("this copy could not continue, and will try again", error=error_text(error))
+            self._handing_over = True
+            return False
+        else:
+            self._run()
+        return True
 
     def superseded(self) -> None:
+        had_ended = self.ended
         super().superseded()
-        if self.ended:
+        if self.ended and not had_ended:
             self._offer_to_stand_by(False)
             self._end_handover()
+            assert self._lifecycle is not None
+            self._lifecycle.add_done_callback(self._instance_ended)
+
+    def _instance_ended(self, _: asyncio.Task[None]) -> None:
+        if self.state == "superseded":
+            self._transition(self._resume_when_abandoned(), "resume")
+
+    async def _resume_when_abandoned(self) -> None:
+        await self._queries.until_abandoned()
+        self.log.warning("the copy that took over from this one is gone, so this copy continues")
+        self._offer_to_stand_by(True)
+        if not await self._continue():
+            await self._stand_by()
 
     async def end(self) -> None:
         try:

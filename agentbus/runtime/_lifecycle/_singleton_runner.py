@@ -106,6 +106,8 @@ class SingletonRunner(ExclusiveRunner):
                 "ctx.caught_up() cannot wait in a hook or in a durable @on method, because the durable events are "
                 "handled only after that method returns. Call it in a request handler."
             )
+        if self._hook_access is not None and self._hook_access.in_use and self.durable_workers:
+            self._save_early()  # No durable event is handled before that save.
         await self._catch_up.wait()
         while not self._lease.confirmed:
             await self._lease.wait_until_confirmed()

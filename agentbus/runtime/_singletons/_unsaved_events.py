@@ -92,6 +92,7 @@ class UnsavedEvents:
         started: whether the start hooks and the subscriptions have succeeded.
         converted: whether the state comes from another `checkpoint_version`, durable name or kind of agent.
         inherited: by consumer, the events that the state contains although that consumer has not delivered them.
+        declarations: those of this release and of the releases that have started before it.
         ownership: checks that no newer copy has taken over, unless the agent is a singleton.
         closed: whether this instance of the agent will not save again.
         next_save_s: the loop time by which the agent should save again.
@@ -108,6 +109,7 @@ class UnsavedEvents:
         self._early: asyncio.Task[None] | None = None
         self.due = self.started = self.converted = self.closed = False
         self.inherited: Mapping[str, StreamPosition] = {}
+        self.declarations: tuple[object, ...] = ()
         self.ownership: OwnershipCheck | None = None
         self.next_save_s, self.save_error = inf, ""
 

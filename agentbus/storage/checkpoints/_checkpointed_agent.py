@@ -125,8 +125,10 @@ class CheckpointedAgent(Agent):
     async def restore_checkpoint(self, ctx: Context) -> None:
         """Restores the newest checkpoint, if there is one. Raises `CheckpointInvalid`, `StorageFailed`."""
         release = CheckpointRelease(host_of(ctx))
+        bucket = await release.open_bucket()
+        await release.check_for_later_entity(bucket)
         self.__checkpoints = AgentCheckpoints(
-            await release.open_bucket(),
+            bucket,
             ctx,
             version=self.checkpoint_version,
             upgrade=self.upgrade_checkpoint,
@@ -170,6 +172,7 @@ class CheckpointedAgent(Agent):
             checkpoints.set_lineage(ctx.me, lineage)
             self.__unsaved = UnsavedEvents(host, save)
             self.__unsaved.inherited = lineage.inherited
+            self.__unsaved.declarations = lineage.history
             self.__unsaved.ownership = OwnershipCheck(
                 ctx.transport, lambda: host.connections, partial(self.__check_ownership, ctx, checkpoints)
             )

@@ -11,8 +11,8 @@ from ...errors import AgentBusError, CheckpointInvalid, StorageFailed, Unauthori
 from ...messaging._durable._durable_streams import log_spec
 from ...messaging._sites._site_placement import site_of
 from ...transports._domains import DomainTransport
-from ...transports._interface import StreamLimits
-from .._declarations import History, Refusal, compare, with_started
+from ...transports._interface import StoredMessage, StreamLimits, last_confirmed
+from .._declarations import History, Refusal, ReleaseRefused, compare, with_started
 from .._key_value_bucket import Bucket, attach_bucket
 from ._checkpoint_store import Checkpoints
 from ._codec import Head, ReleaseLineage
@@ -64,6 +64,18 @@ class CheckpointRelease:
                 self._follows_singleton = bool(history) and history[-1].kind == "singleton"
         return self._follows_singleton
 
+    async def may_resume(self) -> bool:
+        """Return whether a superseded copy may continue. It must not roll a later declaration back on its own."""
+        known = self._host.unsaved.declarations if self._host.unsaved is not None else ()
+        history = await self.history()
+        if not history or history[-1].kind != "checkpointed" or history[-1] not in known:
+            return False
+        try:
+            await self.check_beside_running_copy()
+        except ReleaseRefused:
+            return False
+        return True
+
     async def check_beside_running_copy(self) -> None:
         """Raise `ReleaseRefused` if this release could not take over from the copy that is running."""
         bucket = await self.open_bucket()
@@ -71,6 +83,7 @@ class CheckpointRelease:
         if not history:
             await self._check_for_state_elsewhere()
             return
+        await self.check_for_later_entity(bucket)
         self._follows_singleton = history[-1].kind == "singleton"
         if self._follows_singleton and self._declaration.kind != "singleton":
             raise self._error(
@@ -127,10 +140,7 @@ class CheckpointRelease:
         """An agent without a checkpoint must not begin again if its name has a state in another place."""
         name = self._host.name
         otherwise = "To start with an empty state, and handle the stored events again, give the agent another name."
-        log = log_spec(self._realm, StreamLimits()).name
-        # Not every agent may read an entity's bucket, but all may read its markers in the log.
-        markers = f"{self._realm}.marker.*.{ENTITY_PREFIX}{name}.*"
-        if self._declaration.readers and await self._exists(log) and await self._transport.after(log, markers, 0):
+        if await self._entity_marker():
             cause = "an entity has stored state under that name, and a checkpointed agent cannot use that state"
             raise self._error(Refusal(cause, f"Keep the class an Entity. {otherwise}"))
         if self.bucket != SHARED_BUCKET and await self._exists(f"KV_{self._realm}_{SHARED_BUCKET}"):
@@ -139,6 +149,35 @@ class CheckpointRelease:
                 cause = f"its checkpoint is in the bucket {SHARED_BUCKET!r}, and not in {self.bucket!r}"
                 remedy = "Remove checkpoint_bucket. If the bucket is too small, run `agentbus cluster --max-bytes`."
                 raise self._error(Refusal(cause, f"{remedy} {otherwise}"))
+
+    async def check_for_later_entity(self, bucket: Bucket) -> None:
+        """Raise `ReleaseRefused` if an entity has replaced the agent. Call this before the checkpoint is claimed."""
+        if (marker := await self._entity_marker()) is None:
+            return
+        name = self._host.name
+        version = self._declaration.version
+        history = await stored_history(bucket, name)
+        if not history or history[-1].version != version:
+            return
+        for slot in range(2):
+            head = await last_confirmed(self._transport, bucket.stream, f"$KV.{bucket.name}.{name}.{slot}")
+            if head is not None and head.time_s >= marker.time_s:
+                return
+        raise self._error(
+            Refusal(
+                "an entity of that name has run since the last checkpoint, and the agent would repeat its events",
+                "Keep the class an Entity. To continue from the checkpoint without the entity's states, and handle "
+                f"those events again, stop the entity, set checkpoint_version = {version + 1}, and write an "
+                "upgrade_checkpoint that returns the state unchanged.",
+            )
+        )
+
+    async def _entity_marker(self) -> StoredMessage | None:
+        """Not every agent may read the bucket of an entity with its name, but all may read its markers in the log."""
+        log = log_spec(self._realm, StreamLimits()).name
+        if not self._declaration.readers or not await self._exists(log):
+            return None
+        return await self._transport.last(log, f"{self._realm}.marker.*.{ENTITY_PREFIX}{self._host.name}.*")
 
     async def _exists(self, stream: str) -> bool:
         with suppress(Unauthorized):

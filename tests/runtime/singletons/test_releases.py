@@ -1,6 +1,7 @@
 """A new release of an agent with checkpoints continues exactly, or is refused while the old release keeps serving."""
 
 import asyncio
+from contextlib import nullcontext
 
 import pytest
 
@@ -101,18 +102,111 @@ def test_conversion_is_not_saved_if_a_later_agent_fails_to_start(base):
     Simulation().run(scenario)
 
 
-@both_kinds
-def test_converted_agent_answers_the_start_hook_of_a_later_agent(base):
+def hook(act):
     class Needy(Agent):
         @on_start
         async def ask(self, ctx: Context) -> None:
-            await add_all(ctx, [1])
+            await act(ctx)
 
+    return Needy()
+
+
+class Relay(Agent):
+    @rpc(Fare, Ask)
+    async def relay(self, fare: Fare, ctx: Context) -> Ask:
+        return await ctx.request(fare, Ask, to="till", timeout_s=20)
+
+
+async def pay_and_wait(ctx):
+    await pay(ctx, [1])
+    while not (await booked(ctx)).numbers:  # noqa: ASYNC110
+        await asyncio.sleep(1)
+
+
+@both_kinds
+@pytest.mark.parametrize(
+    "act", [lambda ctx: add_all(ctx, [1]), lambda ctx: ctx.request(Fare(number=1), Ask, to="relay"), pay_and_wait]
+)
+def test_converted_agent_answers_the_start_hook_of_a_later_agent(base, act):
     async def scenario(sim):
         await sim.node("old", agents={"till": base()})
         await sim.stop("old")
-        new = await sim.node("new", agents={"till": version(base, 2)(), "needy": Needy()})
+        new = await sim.node("new", agents={"till": version(base, 2)(), "relay": Relay(), "needy": hook(act)})
         assert ((await booked(new)).numbers, logged(sim, "error")) == ([1], [])
+
+    Simulation().run(scenario)
+
+
+def test_converted_singleton_catches_up_for_a_start_hook():
+    @rpc(Fare, Ask)
+    async def add(self, fare: Fare, ctx: Context) -> Ask:
+        await ctx.caught_up()
+        self.numbers.append(fare.number)
+        return Ask()
+
+    async def scenario(sim):
+        await sim.node("old", agents=[Till()])
+        await sim.stop("old")
+        await pay(await sim.node("web"), [0])
+        agents = {"till": release(Till, 2, bytes, add=add)(), "needy": hook(lambda ctx: add_all(ctx, [1]))}
+        assert (await booked(await sim.node("new", agents=agents))).numbers == [0, 1]
+
+    Simulation().run(scenario)
+
+
+@both_kinds
+@pytest.mark.parametrize("fails", [False, True])
+def test_messages_of_a_start_hook_do_not_save_a_conversion(base, fails):
+    async def act(ctx):
+        await pay(ctx, [10])
+        await add_all(ctx, [11])
+        await asyncio.sleep(6)
+
+    async def scenario(sim):
+        web = await sim.node("web")
+        await sim.node("old", agents={"till": release(PlainTill, 1, fail, add=add)()})
+        adding = asyncio.create_task(add_all(web, range(10)))
+        agents = {"till": version(base, 2)(), "needy": hook(act)} | ({"mailer": Mailer()} if fails else {})
+        with pytest.raises(AgentStopped) if fails else nullcontext():
+            await sim.node("new", agents=agents)
+        await adding
+        reply = await booked(web)
+        assert (reply.node, sorted(reply.numbers)) == (("old", [*range(11)]) if fails else ("new", [*range(12)]))
+
+    Simulation().run(scenario)
+
+
+@pytest.mark.parametrize("new", [PlainTill, renamed(PlainTill, "other"), version(PlainTill, 2)])
+@pytest.mark.parametrize("cut_off", [False, True])
+def test_new_copy_continues_after_a_restarted_old_copy_has_stopped(new, cut_off):
+    async def scenario(sim):
+        await pay(await sim.node("old", agents={"till": version(PlainTill)()}), [0], 1)
+        node = await sim.node("new", agents={"till": new()})
+        await sim.sleep(6)
+        if cut_off:
+            sim.disconnect("new")
+        await sim.restart("old")
+        if cut_off:
+            sim.reconnect("new")
+        await sim.sleep(20)
+        await pay(node, [1], 1)
+        assert state_of(node) == "superseded"
+        await sim.stop("old")
+        await pay(node, [2], 15)
+        assert ((await booked(node)).numbers, node.not_ready) == ([0, 1, 2], "")
+
+    Simulation().run(scenario)
+
+
+@pytest.mark.parametrize("new", [Till, version(PlainTill, 2)])
+def test_superseded_copy_does_not_roll_a_later_release_back(new):
+    async def scenario(sim):
+        old = await sim.node("old", agents={"till": version(PlainTill)()})
+        await sim.node("new", agents={"till": new()})
+        await sim.sleep(1)
+        await sim.stop("new")
+        await sim.sleep(30)
+        assert state_of(old) == "superseded"
 
     Simulation().run(scenario)
 

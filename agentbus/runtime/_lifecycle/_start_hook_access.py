@@ -1,0 +1,83 @@
+"""Lets the start hooks of a node use an agent whose converted checkpoint must not be saved yet.
+
+Their requests and live events are handled in memory. If the start fails, these changes are lost together with the hooks
+that made them. Other callers must not get such an unsaved confirmation, so their requests are returned.
+
+A hook may also wait for work that outlives a failed start: a durable request or event, or the request of an agent that
+has already started. The node could then never start without the save, so the save happens early.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from ..._concurrency._tasks import cancel
+from ...agents._behavior_specs import TURNS_OF, RpcSpec
+from ...messaging._encoding._frames import Frame
+from ...messaging._encoding._inbound_message import Inbound
+from ...messaging._encoding._serialization import full_name
+from .._behaviors._behavior_worker import BehaviorWorker
+from ._agent_view import AgentHost
+from ._start_order import StartOrder
+
+SLOW_START_S = 30.0
+"""If the node has not started this long after a hook's durable event, the hook is assumed to wait for its effect."""
+
+
+class StartHookAccess:
+    """Watches the messages of a starting node for one agent, whose gate is closed.
+
+    Args:
+        save: starts the early save.
+
+    Attributes:
+        in_use: whether a start hook has sent the agent a request.
+    """
+
+    def __init__(self, host: AgentHost, save: Callable[[], None]) -> None:
+        self._host = host
+        self._save = save
+        self._order = host.port.bus.shared(StartOrder)
+        self._sent_types: set[str] = set()  # of the messages that the hooks may have caused
+        self._timer: asyncio.TimerHandle | None = None
+        self._stop_watching = host.port.bus.hand_sealed_to(self._sent)
+        self.in_use = False
+
+    def _sent(self, _subject: str, frame: Frame) -> None:
+        if frame.answers:
+            return
+        from_hook = self._order.is_starting(frame.source)
+        if from_hook or self._order.may_handle(frame.source, self._sent_types):
+            self._sent_types.add(frame.type)
+            for worker in self._host.workers.values():
+                if full_name(worker.spec.type) == frame.type:
+                    self._admit(worker, from_hook=from_hook)
+
+    def _admit(self, worker: BehaviorWorker, *, from_hook: bool) -> None:
+        spec = worker.spec
+        if isinstance(spec, RpcSpec):
+            if not from_hook or f"{TURNS_OF}{spec.name}" in self._host.workers:
+                self._save()
+            elif worker.gate is not None:
+                self.in_use = True
+                worker.reject_waiting("its node is starting")
+                worker.reserved_for = self._is_from_hook
+                worker.gate = None
+        elif spec.durable:
+            self._timer = self._timer or self._host.port.bus.loop.call_later(SLOW_START_S, self._save)
+        else:
+            worker.gate = None
+            worker.resume()
+
+    def _is_from_hook(self, inbound: Inbound) -> bool:
+        return inbound.frame.epoch == self._host.epoch and self._order.is_starting(inbound.frame.source)
+
+    def close(self) -> None:
+        """Stops watching. All requests then wait for the agent's gate."""
+        self._stop_watching()
+        cancel(self._timer)
+        for worker in self._host.workers.values():
+            if worker.reserved_for is not None:
+                worker.reserved_for = None
+                worker.gate = self._host.gate
