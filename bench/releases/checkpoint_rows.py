@@ -179,13 +179,10 @@ def _unlisted(kind: Kind) -> Iterator[Row]:
         ),
         "Give two types one durable name": (apart, release(extra=handler("book", Extra))),
         "Swap two durable names": (apart, release(enter=handler("extra"), extra=handler("book", Extra))),
+        "Merge the handlers of two topics": (by_topic, release(enter=handler("all"))),
     }
     for change, (old, new) in changes.items():
-        steps = (Roll(new),) if hasattr(new, "abroad") else there_and_back(old, new)  # Its rollback is the next row.
-        yield Row(change, kind, old, (Extras(on=old is apart), *steps), listed=False)
-    kept_topics = release(enter=handler("all", topic=TOPIC), abroad=handler("abroad", topic="us"))
-    steps = Refused(release(enter=handler("all")), "Keep one @on for each"), Roll(kept_topics)
-    yield Row("Merge the handlers of two topics", kind, by_topic, steps, listed=False)
+        yield Row(change, kind, old, (Extras(on=old is apart), *there_and_back(old, new)), listed=False)
 
 
 ROWS = (

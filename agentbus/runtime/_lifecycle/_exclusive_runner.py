@@ -8,12 +8,13 @@ release could not continue if a later agent failed. Until then, the agent holds 
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 
 from ..._concurrency._tasks import cancel, spawn
 from ...agents._agent import Agent, has_checkpoints
 from ...agents._agent_and_node_views import NodeView
 from ...agents._supervision import Supervision
-from ...errors import AgentStopped, Busy
+from ...errors import AgentStopped, Busy, Conflict
 from ...messaging._encoding._inbound_message import Inbound
 from ...messaging._encoding._serialization import STANDBY_TYPE, HandoverStatus, NotStarted, StandbyQuery
 from ...messaging._ports._sending_port import Port
@@ -77,7 +78,8 @@ class ExclusiveRunner(AgentRunner):
     async def _save_converted(self) -> None:
         if self._hook_access is not None and self.unsaved is not None and self.state == "running":
             self._hook_access.close()
-            await self.unsaved.begin()
+            with suppress(Conflict):  # A copy that started at the same time has superseded this one.
+                await self.unsaved.begin()
             self._stop_holding_back()
 
     def _stop_holding_back(self) -> None:

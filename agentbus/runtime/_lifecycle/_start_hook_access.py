@@ -3,13 +3,15 @@
 Their requests and live events are handled in memory. If the start fails, these changes are lost together with the hooks
 that made them. Other callers must not get such an unsaved confirmation, so their requests are returned.
 
-A hook may also wait for work that outlives a failed start: a durable request or event, or the request of an agent that
-has already started. The node could then never start without the save, so the save happens early.
+A hook may also wait for the effect of a durable event, which cannot be observed. If the start is slow, those events are
+therefore handled in memory too. They stay unacknowledged, so the previous release receives them after a failed start.
+
+A durable request outlives a failed start, and so does the work of an agent that has already started. If a hook may be
+waiting for either, the node could never start without the save, so the save happens early.
 """
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 
 from ..._concurrency._tasks import cancel
@@ -22,7 +24,7 @@ from ._agent_view import AgentHost
 from ._start_order import StartOrder
 
 SLOW_START_S = 30.0
-"""If the node has not started this long after a hook's durable event, the hook is assumed to wait for its effect."""
+"""Seconds after which the durable events are handled although the node has not started."""
 
 
 class StartHookAccess:
@@ -40,7 +42,7 @@ class StartHookAccess:
         self._save = save
         self._order = host.port.bus.shared(StartOrder)
         self._sent_types: set[str] = set()  # of the messages that the hooks may have caused
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer = host.port.bus.loop.call_later(SLOW_START_S, self._admit_durable_events)
         self._stop_watching = host.port.bus.hand_sealed_to(self._sent)
         self.in_use = False
 
@@ -64,11 +66,18 @@ class StartHookAccess:
                 worker.reject_waiting("its node is starting")
                 worker.reserved_for = self._is_from_hook
                 worker.gate = None
-        elif spec.durable:
-            self._timer = self._timer or self._host.port.bus.loop.call_later(SLOW_START_S, self._save)
-        else:
+        elif not spec.durable:
             worker.gate = None
             worker.resume()
+
+    def _admit_durable_events(self) -> None:
+        if self._host.unsaved is None or not self._host.running:
+            return
+        self._host.unsaved.begin_reading()
+        for worker in self._host.workers.values():
+            if not isinstance(worker.spec, RpcSpec) and not worker.spec.name.startswith(TURNS_OF):
+                worker.gate = None
+                worker.resume()
 
     def _is_from_hook(self, inbound: Inbound) -> bool:
         return inbound.frame.epoch == self._host.epoch and self._order.is_starting(inbound.frame.source)

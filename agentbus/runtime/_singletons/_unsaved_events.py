@@ -106,6 +106,7 @@ class UnsavedEvents:
         self._bytes = self._largest = 0
         self._must_write = False
         self._lock = asyncio.Lock()
+        self._may_save = asyncio.Event()
         self._early: asyncio.Task[None] | None = None
         self.due = self.started = self.converted = self.closed = False
         self.inherited: Mapping[str, StreamPosition] = {}
@@ -116,13 +117,28 @@ class UnsavedEvents:
     async def begin(self) -> None:
         """Complete the agent's start, before its first handler. Raises the errors of `save`."""
         self.started = True
+        self._may_save.set()
         try:
             # A singleton's save fences the previous holder even if that holder has never saved.
             if self.converted or self.progress() is not None:
                 await self.save()
         except BaseException:
             self.started = False
+            self._may_save.clear()
             raise
+        self.begin_reading()
+
+    def begin_reading(self) -> None:
+        """Start to read the durable events, unless the broker delivers them."""
+
+    async def postpones_save(self) -> bool:
+        """Return whether a save must be left to `begin`. A durable handler relies on its save, so it waits instead."""
+        if self.started or not (self.converted or self.closed):
+            return False
+        if self.closed or (running := _HANDLER.get()) is None or running.owner is not self:
+            return True
+        await self._may_save.wait()
+        return False
 
     def outage(self) -> Outage | None:
         """Return for how long a save has been overdue, or None if that is less than `OVERDUE_S`."""
@@ -293,10 +309,10 @@ class PositionedEvents(UnsavedEvents):
         self._groups[group].add(reader)
         return self._groups[group], reader
 
-    async def begin(self) -> None:
-        await super().begin()
-        if self._groups:
-            self._stable_s = self._host.port.bus.loop.time() + STABLE_S
+    def begin_reading(self) -> None:
+        if not self._groups or self._stable_s < inf:
+            return
+        self._stable_s = self._host.port.bus.loop.time() + STABLE_S
         for group in self._groups.values():
             group.begin(self._host.task_failed)
 

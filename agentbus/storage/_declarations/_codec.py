@@ -12,7 +12,7 @@ def encode_history(history: History) -> bytes:
     for each in history:
         readers = stored.declarations.add(kind=each.kind, version=each.version, fields=each.fields).readers
         for reader in each.readers:
-            readers.add(type=reader.type, topic=reader.topic, durable=reader.durable)
+            readers.add(type=reader.type, topic=reader.topic, durable=reader.durable, method=reader.method)
     return stored.SerializeToString(deterministic=True)
 
 
@@ -22,7 +22,7 @@ def decode_history(stored: bytes) -> History:
         Declaration(
             kind=each.kind,
             version=each.version,
-            readers=tuple(Reader(one.type, one.topic, one.durable) for one in each.readers),
+            readers=tuple(Reader(one.type, one.topic, one.durable, one.method) for one in each.readers),
             fields=each.fields,
         )
         for each in DeclarationHistory.FromString(stored).declarations

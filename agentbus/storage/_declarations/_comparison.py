@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import combinations
 
 from ._model import Declaration, History, Reader
 from ._refusal import Refusal
@@ -23,14 +24,14 @@ class Comparison:
     Attributes:
         refusal: Why the release must not start, or None.
         rollback: Whether the declaration has started before, and another one has started since.
-        predecessors: For each reader with a durable name, the reader whose position it continues from, and the last
-            declaration with that reader. A reader without an entry is new.
+        predecessors: For each reader with a durable name, the readers whose positions it continues from, and the last
+            declaration with those readers. A reader without an entry is new.
     """
 
     refusal: Refusal | None = None
     rollback: bool = False
-    predecessors: dict[Reader, tuple[Reader, Declaration]] = field(
-        default_factory=dict[Reader, tuple[Reader, Declaration]]
+    predecessors: dict[Reader, tuple[list[Reader], Declaration]] = field(
+        default_factory=dict[Reader, tuple[list[Reader], Declaration]]
     )
 
 
@@ -41,17 +42,20 @@ def compare(history: History, starting: Declaration, *, upgrades: bool, downgrad
     stored = history[-1].version
     if stored != starting.version and not (upgrades if stored < starting.version else downgrades):
         return Comparison(refusal=_other_version(stored, starting))
-    predecessors: dict[Reader, tuple[Reader, Declaration]] = {}
+    predecessors: dict[Reader, tuple[list[Reader], Declaration]] = {}
+    known = {reader.consumer for each in history for reader in each.readers}
     for index, earlier in reversed(list(enumerate(history))):
-        for new, candidates in _pair(_not_replaced(earlier, history[index + 1 :]), starting).items():
-            if new in predecessors:
-                continue
-            if len({each.durable for each in candidates}) > 1:
-                return Comparison(refusal=_merged(new, candidates))
-            old = candidates[0]
-            if earlier.kind == starting.kind == "checkpointed" and old.consumer == new.consumer and old != new:
-                return Comparison(refusal=_other_topic(old, new))
-            predecessors[new] = old, earlier
+        later = history[index + 1 :]
+        pairs = {
+            new: found
+            for new, found in _pair(_not_replaced(earlier, later), starting).items()
+            if new not in predecessors
+            # A handler that an earlier release has removed returns only under a name that is known.
+            and (not later or new.consumer in known or any(_shares_name(old, new) for old in found))
+        }
+        if refusal := next(_conflicts(pairs, has_consumers=earlier.kind == starting.kind == "checkpointed"), None):
+            return Comparison(refusal=refusal)
+        predecessors |= {new: (found, earlier) for new, found in pairs.items()}
     return Comparison(rollback=starting in history[:-1], predecessors=predecessors)
 
 
@@ -66,19 +70,43 @@ def _pair(earlier: Sequence[Reader], starting: Declaration) -> dict[Reader, list
     pairs: dict[Reader, list[Reader]] = {}
     for is_same in _SAME_HANDLER:
         free = [old for old in earlier if not any(old in taken for taken in pairs.values())]
-        for new in starting.readers:
-            if new.durable and new not in pairs and (found := [old for old in free if is_same(old, new)]):
-                pairs[new] = found
+        unpaired = [new for new in dict.fromkeys(starting.readers) if new.durable and new not in pairs]
+        matches = [(old, new) for new in unpaired for old in free if is_same(old, new)]
+        named = [match for match in matches if _shares_name(*match)]
+        for old, new in matches:
+            outranked = any(
+                (old == other_old and _are_rivals(new, other_new)) or (new == other_new and _are_rivals(old, other_old))
+                for other_old, other_new in named
+            )
+            if (old, new) in named or not outranked:
+                pairs.setdefault(new, []).append(old)
     return pairs
 
 
-def _merged(new: Reader, candidates: list[Reader]) -> Refusal:
-    names = " and ".join(sorted({repr(each.durable) for each in candidates}))
-    return Refusal(
-        f"the durable name {new.durable!r} could continue from {names}, which have separate positions for {new.type}",
-        "Keep one @on for each of the earlier topics, and rename one durable name in each release. A method can have "
-        "several @on decorators.",
-    )
+def _shares_name(old: Reader, new: Reader) -> bool:
+    return old.durable == new.durable or (bool(old.method) and old.method == new.method)
+
+
+def _are_rivals(one: Reader, other: Reader) -> bool:
+    """Return whether two readers of one declaration have separate positions for the same events."""
+    return one.durable != other.durable and one.overlaps(other)
+
+
+def _conflicts(pairs: dict[Reader, list[Reader]], *, has_consumers: bool) -> Iterator[Refusal]:
+    remedy = "Rename one durable name in each release, and add or remove the other handler in a release of its own."
+    for new, found in pairs.items():
+        for one, other in combinations(found, 2):
+            if _are_rivals(one, other):
+                names = f"{one.durable!r} and {other.durable!r}"
+                yield Refusal(f"the durable name {new.durable!r} could continue from both {names}", remedy)
+        for old in found:
+            if has_consumers and old.consumer == new.consumer and old != new:
+                yield _other_topic(old, new)
+    for one, other in combinations(pairs, 2):
+        for old in pairs[one]:
+            if old in pairs[other] and _are_rivals(one, other):
+                names = f"{one.durable!r} and {other.durable!r}"
+                yield Refusal(f"both {names} could be the new name of the durable name {old.durable!r}", remedy)
 
 
 def _other_topic(old: Reader, new: Reader) -> Refusal:

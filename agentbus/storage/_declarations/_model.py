@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ..._support._subjects import ALL, overlap, type_token
 
@@ -17,6 +17,7 @@ class Reader:
     type: str
     topic: str = ALL
     durable: str = ""
+    method: str = field(default="", compare=False)
 
     @property
     def consumer(self) -> str:

@@ -227,8 +227,8 @@ class CheckpointedAgent(Agent):
         the handler's event as done, and the event is not retried even if the handler raises an exception afterwards.
         Each save of a singleton can delay new durable handlers while it waits. A long handler postpones the checkpoint.
 
-        In `@on_start`, a converted state is saved only once the node has started, and the call returns at once.
-        After a failed start, this method does nothing.
+        A converted state is saved only once the node has started. Until then, the call returns at once in `@on_start`
+        and in the requests that a start hook sends. After a failed start, this method does nothing.
 
         Raises:
             Conflict: A later copy has saved, so this agent stops working.
@@ -237,7 +237,7 @@ class CheckpointedAgent(Agent):
         checkpoints, unsaved = self.__checkpoints, self.__unsaved
         if checkpoints is None or unsaved is None:  # the agent has not started
             return
-        if not unsaved.started and (unsaved.converted or unsaved.closed):
+        if await unsaved.postpones_save():
             return
         try:
             async with unsaved.commit() as must_write:

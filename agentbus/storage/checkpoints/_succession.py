@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import replace
 
-from ..._support._subjects import ALL, expand_topic, type_name
+from ..._support._subjects import ALL, expand_topic, matches, type_name
 from ...agents._agent import is_singleton
 from ...agents._agent_and_node_views import AgentView
 from ...agents._behavior_specs import TURNS_OF
@@ -23,13 +23,15 @@ from ...messaging._encoding._serialization import full_name
 from ...runtime._singletons._stream_position import StreamPosition, position_of
 from ...runtime._singletons._stream_reader import ConsumerHasGaps, consumer_position
 from ...transports._interface import ConsumerSpec, StreamLimits
-from .._declarations import Comparison, Declaration, History, Reader, ReleaseRefused, discard_hint
+from .._declarations import Comparison, Declaration, History, Reader, Refusal, ReleaseRefused, discard_hint
 from .._key_value_bucket import Bucket
 from .._store_access import get_confirmed
 from ._codec import Head, read_head
 
 SETTLE_S = 0.25
 """Seconds for the broker to apply the last acknowledgements of the previous copy, which it does not confirm."""
+MAX_BEHIND = 1000
+"""When handlers are merged, this many events of one handler may wait before the position of another handler."""
 
 
 def declaration_of(host: AgentView, version: int) -> Declaration:
@@ -39,6 +41,7 @@ def declaration_of(host: AgentView, version: int) -> Declaration:
             full_name(spec.type),
             expand_topic(spec.topic, node=host.node, agent=host.name),
             spec.durable.replace("{agent}", host.name),
+            spec.name,
         )
         for spec in host.behaviors.on
         if spec.durable and not spec.name.startswith(TURNS_OF)
@@ -106,17 +109,18 @@ class Succession:
         for new in starting.readers:
             count[new.consumer] += 1
             name = new.consumer if count[new.consumer] == 1 else f"{new.consumer}#{count[new.consumer]}"
-            old, earlier = comparison.predecessors.get(new, (None, starting))
-            if old is None or (old.durable != new.durable and not has_state):
+            found, earlier = comparison.predecessors.get(new, ((), starting))
+            replaced = [old for old in dict.fromkeys(found) if has_state or old.durable == new.durable]
+            if not replaced:
                 continue
-            position = position_of(self._saved, old.consumer, self._filters(old))
-            if (old.durable, earlier.kind) != (new.durable, starting.kind):
+            position = self._saved_position(replaced[0])
+            if (replaced, earlier.kind) != ([new], starting.kind):
                 self.moved = True
-                position = await self._move(old, earlier, position or StreamPosition())
+                position = await self._merge([await self._move(old, earlier) for old in replaced], new)
                 # Replay protection remembers events by durable name.
                 position = replace(position, repetition=self._saved.get(name, position).repetition)
                 self._host.log.info(
-                    "a handler continues from its saved position", durable=new.durable, saved_as=old.durable
+                    "a handler continues from its saved position", durable=new.durable, saved_as=replaced[0].durable
                 )
             if position is not None:
                 positions[name] = replace(position, filters=position.filters and self._filters(new))
@@ -125,8 +129,43 @@ class Succession:
     def _filters(self, reader: Reader) -> tuple[str, ...]:
         return self._bus.subjects.durables(reader.type, reader.topic)
 
-    async def _move(self, old: Reader, earlier: Declaration, position: StreamPosition) -> StreamPosition:
-        position = replace(position, filters=self._filters(old))
+    def _saved_position(self, reader: Reader) -> StreamPosition | None:
+        return position_of(self._saved, reader.consumer, self._filters(reader))
+
+    async def _merge(self, positions: list[StreamPosition], new: Reader) -> StreamPosition:
+        """Return the furthest position. The new reader's events that any of the positions lacks are open in it."""
+        furthest = max(positions, key=lambda each: each.after)
+        filters = self._filters(new)
+        unfinished: dict[int, int] = {}
+        for position in positions:
+            behind = dict.fromkeys(await self._events_until(position, furthest.after, new), 1)
+            for sequence, attempt in (position.open | behind).items():
+                if position.filters == filters or not await self._is_outside(sequence, filters):
+                    unfinished[sequence] = attempt
+        return replace(furthest, open=unfinished)
+
+    async def _is_outside(self, sequence: int, filters: tuple[str, ...]) -> bool:
+        event = await self._bus.transport.after(self._stream, ">", sequence - 1)
+        if event is None or event.sequence != sequence:  # The reader reports that the stream has dropped it.
+            return False
+        return not any(matches(pattern, event.subject) for pattern in filters)
+
+    async def _events_until(self, position: StreamPosition, end: int, new: Reader) -> list[int]:
+        transport = self._bus.transport
+        sequences: list[int] = []
+        for pattern in position.filters if position.after < end else ():
+            after = position.after
+            while (event := await transport.after(self._stream, pattern, after)) and event.sequence <= end:
+                after = event.sequence
+                sequences.append(after)
+                if len(sequences) > MAX_BEHIND:
+                    cause = f"{new.durable!r} replaces handlers that are more than {MAX_BEHIND:,} events apart"
+                    remedy = "Run the previous release until it has no backlog, and start this release again."
+                    raise Refusal(cause, remedy).error(self._host.name, transport.url)
+        return sequences
+
+    async def _move(self, old: Reader, earlier: Declaration) -> StreamPosition:
+        position = replace(self._saved_position(old) or StreamPosition(), filters=self._filters(old))
         if earlier.kind == "checkpointed":
             position = await self._with_consumer(old.consumer, position)
         if position.after and not position.time_s:

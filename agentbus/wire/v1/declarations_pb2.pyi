@@ -20,14 +20,16 @@ class DeclarationHistory(_message.Message):
         fields: bytes
         def __init__(self, kind: _Optional[str] = ..., version: _Optional[int] = ..., readers: _Optional[_Iterable[_Union[DeclarationHistory.Reader, _Mapping]]] = ..., fields: _Optional[bytes] = ...) -> None: ...
     class Reader(_message.Message):
-        __slots__ = ("type", "topic", "durable")
+        __slots__ = ("type", "topic", "durable", "method")
         TYPE_FIELD_NUMBER: _ClassVar[int]
         TOPIC_FIELD_NUMBER: _ClassVar[int]
         DURABLE_FIELD_NUMBER: _ClassVar[int]
+        METHOD_FIELD_NUMBER: _ClassVar[int]
         type: str
         topic: str
         durable: str
-        def __init__(self, type: _Optional[str] = ..., topic: _Optional[str] = ..., durable: _Optional[str] = ...) -> None: ...
+        method: str
+        def __init__(self, type: _Optional[str] = ..., topic: _Optional[str] = ..., durable: _Optional[str] = ..., method: _Optional[str] = ...) -> None: ...
     DECLARATIONS_FIELD_NUMBER: _ClassVar[int]
     declarations: _containers.RepeatedCompositeFieldContainer[DeclarationHistory.Declaration]
     def __init__(self, declarations: _Optional[_Iterable[_Union[DeclarationHistory.Declaration, _Mapping]]] = ...) -> None: ...

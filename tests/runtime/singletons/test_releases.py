@@ -358,3 +358,69 @@ def test_timer_of_a_singleton_keeps_its_period_across_deployments(base, ending):
 
     Simulation().run(scenario)
     assert ticks == pytest.approx([20, 40, 60], abs=3)
+
+
+@both_kinds
+@pytest.mark.parametrize("saves", [False, True])
+@pytest.mark.parametrize("fails", [False, True])
+def test_start_hook_can_wait_for_the_durable_events_of_a_converted_agent(base, saves, fails):
+    async def scenario(sim):
+        handled = asyncio.Event()
+
+        @on(Fare, durable="other")
+        async def book(self, fare: Fare, ctx: Context) -> None:
+            self.numbers.append(fare.number)
+            handled.set()
+            if saves:
+                await self.save_checkpoint(ctx)
+
+        web = await sim.node("web")
+        await sim.node("old", agents={"till": base()})
+        await sim.stop("old")
+        await pay(web, range(3))
+        agents = {"till": version(base, 2, book=book)(), "needy": hook(lambda _: handled.wait())}
+        with pytest.raises(AgentStopped, match="a bug") if fails else nullcontext():
+            await sim.node("new", agents=agents | ({"mailer": Mailer()} if fails else {}))
+        await sim.sleep(1)
+        await sim.restart("old" if fails else "new")
+        await sim.sleep(1)
+        assert sorted((await booked(web)).numbers) == [0, 1, 2]
+
+    Simulation().run(scenario)
+
+
+def test_one_of_the_copies_that_convert_at_the_same_time_runs():
+    async def scenario(sim):
+        await pay(await sim.node("old", agents={"till": PlainTill()}), [0], 1)
+        new = version(renamed(PlainTill, "other"), 2)
+        nodes = await asyncio.gather(*(sim.node(name, agents={"till": new()}) for name in "abc"))
+        await pay(nodes[0], [1], 20)
+        assert sorted(map(state_of, nodes)) == ["running", "superseded", "superseded"]
+        assert (await booked(nodes[0])).numbers == [0, 1]
+
+    Simulation().run(scenario)
+
+
+@both_kinds
+def test_split_handler_is_merged_again_although_one_topic_is_behind(base):
+    class Split(base):
+        @on(Fare, durable="home", topic="eu")
+        async def book(self, fare: Fare, ctx: Context) -> None:
+            self.numbers.append(fare.number)
+
+        @on(Fare, durable="abroad", topic="us")
+        async def abroad(self, fare: Fare, ctx: Context) -> None:
+            raise OSError("the bank is down")
+
+    async def scenario(sim):
+        web = await sim.node("web")
+        for index, kind in enumerate([base, Split, base, Split, base]):
+            await sim.node(f"n{index}", agents={"till": kind()})
+            for number, topic in enumerate(["us", "eu"], 2 * index):
+                await web.publish(Fare(number=number), topic=topic, durable=True)
+            await sim.sleep(0.5)
+            numbers = (await booked(web)).numbers
+            await sim.stop(f"n{index}")
+        assert sorted(numbers) == list(range(10))
+
+    Simulation().run(scenario)
