@@ -118,6 +118,8 @@ class LocalBalance:
         """Record the actual cost of a call."""
         if self.terms.unit != "calls":
             self._share.end(most, cost)
+        elif self._share.at_rest:  # The call was settled while it ran, so the node may have forgotten this balance.
+            return
         self._look(now=self._share.used >= self._share.warns_at)
 
     def give_back(self, most: int) -> None:

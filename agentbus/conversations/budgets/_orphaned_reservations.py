@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from ..._concurrency._retry import retry
-from ..._concurrency._tasks import OwnedTasks, cancel_and_wait
+from ..._concurrency._tasks import OwnedTasks, cancel, cancel_and_wait
 from ..._lowlevel import Bus, Port
 from ..._support._storage_defaults import STORAGE_S
 from ...errors import AgentBusError, Conflict
@@ -33,29 +33,33 @@ class OrphanedReservations:
 
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
-        self._watched: set[str] = set()
+        self._watched: dict[str, asyncio.TimerHandle] = {}
         self._tasks = OwnedTasks()
 
     async def aclose(self) -> None:
+        cancel(*self._watched.values())
         await cancel_and_wait(*self._tasks)
 
     def watch(self, port: Port, bucket: Bucket, place: AccountLocation, holds: Sequence[Hold]) -> None:
         """Settle these reservations later if they are still unchanged, and their processes have ended."""
         foreign = [hold for hold in holds if hold.epoch != self._bus.epoch or hold.node != self._bus.node]
-        if foreign and place.key not in self._watched:
-            self._watched.add(place.key)
-            self._tasks.spawn(self._watch(port, bucket, place, foreign), f"reservations of {place.key}")
 
-    async def _watch(self, port: Port, bucket: Bucket, place: AccountLocation, holds: Sequence[Hold]) -> None:
+        def start() -> None:
+            if not self._bus.closed:  # A node that is aborted does not call `aclose`.
+                self._tasks.spawn(self._settle(port, bucket, place, foreign), f"reservations of {place.key}")
+
+        if foreign and place.key not in self._watched:
+            self._watched[place.key] = self._bus.loop.call_later(GRACE_S, start)
+
+    async def _settle(self, port: Port, bucket: Bucket, place: AccountLocation, holds: Sequence[Hold]) -> None:
         try:
-            await asyncio.sleep(GRACE_S)
             ended = await asyncio.gather(*(has_ended(port, hold) for hold in holds))
             orphans = {hold for hold, is_over in zip(holds, ended, strict=True) if is_over}
             if orphans:
                 with suppress(AgentBusError):  # The next use of the account starts another attempt.
                     await retry(lambda: _charge(bucket, place, orphans), Conflict, LOOK_S, timeout_s=STORAGE_S)
         finally:
-            self._watched.discard(place.key)
+            del self._watched[place.key]
 
 
 async def _charge(bucket: Bucket, place: AccountLocation, orphans: set[Hold]) -> None:

@@ -92,3 +92,10 @@ def test_reservation_is_charged_only_while_its_process_is_gone(signed, fault, mo
         assert await totals() == (15, 0)
 
     Simulation().run(scenario)
+
+
+def test_long_call_leaves_no_task_when_its_node_stops():
+    async def scenario(sim):
+        assert await spend((await spender(sim, "a")).ctx, Budget("trip", calls=3), 1, takes_s=5)
+
+    Simulation().run(scenario)

@@ -70,8 +70,9 @@ def test_a_budget_is_never_overspent_and_counts_each_call_once(seed: int) -> Non
         cost = sum(calls.costs.values())
         assert cost <= LIMIT
         for info in await list_budgets(nodes["a"], "b"):
-            assert info.account.spent <= cost <= info.account.spent + info.account.reserved <= LIMIT
-            assert {(hold.node, hold.epoch) for hold in info.account.holds} <= killed
+            orphaned = sum(hold.reserved for hold in info.account.orphans)
+            assert info.account.spent - orphaned <= cost <= info.account.spent + info.account.reserved <= LIMIT
+            assert {(hold.node, hold.epoch) for hold in (*info.account.holds, *info.account.orphans)} <= killed
         left = LIMIT - sum(map(sum, await spent(nodes["a"])))
         assert left <= LIMIT - cost
         ctx = (await spender(sim, "d")).ctx
