@@ -7,10 +7,12 @@ from ..messaging._encoding._budget_references import Payment, PaymentFactory
 from ..messaging._encoding._inbound_message import Inbound
 from ..messaging._encoding._serialization import FAILURE_TYPE, Cause, Frame, LargeMessage, as_error
 from ..messaging._requests._request_call import ON_WAIT, RequestCall
+from ..messaging._requests._resending_call import refuses_id
 from ..messaging._sites._site_streams import ContentPending
 from ._speakers import UserSpeaker
 
 __all__ = [
+    "refuses_id",
     "FAILURE_TYPE",
     "ON_WAIT",
     "Cause",

@@ -101,6 +101,12 @@ class CopyHeartbeats:
                 self._view.note_older_copy(now)
             self._view.heartbeat(
                 RunningCopy(
-                    copy.node, copy.epoch, copy.eligible, frozenset(copy.partitions), now, types=tuple(copy.types)
+                    copy.node,
+                    copy.epoch,
+                    copy.eligible,
+                    frozenset(copy.partitions),
+                    now,
+                    types=tuple(copy.types),
+                    keeps_receipts=copy.keeps_receipts,
                 )
             )

@@ -45,6 +45,10 @@ class LaneTasks:
         """Return whether a lane is working, is waiting for a retry, or is suspended."""
         return lane in self.running or lane in self._timers or lane in self._suspended
 
+    def is_suspended(self, lane: Lane) -> bool:
+        """Return whether `suspended` is ending a lane's work."""
+        return lane in self._suspended
+
     def lane_of(self, task: asyncio.Task[None]) -> Lane | None:
         """Return the lane for which a task is working."""
         return self._lanes.get(task)

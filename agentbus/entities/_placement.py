@@ -34,6 +34,7 @@ class RunningCopy:
     missed: int = 0
     failed_probes: int = 0
     types: tuple[str, ...] = ()
+    keeps_receipts: bool = True
 
 
 class CopyView:

@@ -21,6 +21,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from math import ceil, inf
 from typing import NamedTuple
 
+from ..messaging._durable._rewinds import CLOCK_TOLERANCE_S
 from ..storage import Put
 from ..storage._bucket_reserve import OVERHEAD_BYTES
 from ._codec import ReceiptDirectory, decode_receipts, encode_receipts
@@ -89,10 +90,10 @@ class PageIndex:
             self._rows[first_bytes[start]] += encoded[start * INDEX_BYTES : end * INDEX_BYTES]
             start = end
 
-    def drop_before(self, page: int) -> None:
-        """Remove the entries of older pages."""
+    def drop(self, first_page: int, end_page: int) -> None:
+        """Remove the entries of a range of pages, which excludes `end_page`."""
         for row in self._rows.values():
-            del row[: _offset_of(row, page)]
+            del row[_offset_of(row, first_page) : _offset_of(row, end_page)]
 
 
 def _page_at(row: bytes | bytearray, offset: int) -> int:
@@ -167,7 +168,8 @@ class ReceiptBook:
 
     def changes(self, receipts: Sequence[Receipt], now_s: float, limits: PageLimits) -> list[Put]:
         """Return the writes, at most `RECEIPT_WRITES`, by which a commit stores receipts that have been added."""
-        self._expire(now_s)
+        if now_s >= self._unexpired_until_s:
+            self._expire(now_s)
         directory = self._directory
         before = (len(directory.blocks), directory.open_page, directory.gap_s)
         writes: list[Put] = []
@@ -192,9 +194,11 @@ class ReceiptBook:
 
     def _has_open_block(self, now_s: float, limits: PageLimits) -> bool:
         blocks = self._directory.blocks
+        # A block that lasts longer comes from a clock that was ahead, or from a release with a longer retention.
+        longest_s = limits.keep_s * (1 + BLOCK_SHARE) + CLOCK_TOLERANCE_S
         return (
             bool(blocks)
-            and blocks[-1].expires_s >= now_s + limits.keep_s
+            and limits.keep_s <= blocks[-1].expires_s - now_s <= longest_s
             and blocks[-1].size < limits.block_bytes
             and len(self._unindexed_pages()) < BLOCK_PAGES
         )
@@ -207,6 +211,7 @@ class ReceiptBook:
             writes.append(self._put(self._index_key(blocks[-1]), self._index.encode(blocks[-1].first_page), now_s))
         expires_s = now_s + limits.keep_s * (1 + BLOCK_SHARE)
         blocks.add(first_page=self._directory.open_page, expires_s=expires_s, size=OVERHEAD_BYTES)
+        self._unexpired_until_s = -inf
         return writes
 
     def _append(self, receipts: Sequence[Receipt], now_s: float) -> Put:
@@ -229,10 +234,15 @@ class ReceiptBook:
         self._open_count = 0
 
     def _expire(self, now_s: float) -> None:
+        """Forget the expired blocks, which need not be the oldest."""
         blocks = self._directory.blocks
-        while blocks and blocks[0].expires_s <= now_s:
-            if len(blocks) == 1:
-                self._close_page()
+        for number in reversed(range(len(blocks) - 1)):
+            if blocks[number].expires_s <= now_s:
+                self._index.drop(blocks[number].first_page, blocks[number + 1].first_page)
+                del blocks[number]
+        # The last block must outlast the others, because it marks the pages that have no stored index.
+        if len(blocks) == 1 and blocks[0].expires_s <= now_s:
+            self._close_page()
+            self._index.drop(0, self._directory.open_page)
             del blocks[0]
-            self._index.drop_before(blocks[0].first_page if blocks else self._directory.open_page)
-        self._unexpired_until_s = blocks[0].expires_s if blocks else -inf
+        self._unexpired_until_s = min((each.expires_s for each in blocks if each.expires_s > now_s), default=inf)

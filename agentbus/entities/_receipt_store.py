@@ -40,7 +40,7 @@ class ReceiptStore:
     async def find(self, partition: Partition, digest: bytes) -> Receipt | None:
         """Return a receipt, which may be uncommitted. Only the task of the receipt's key may call this."""
         book = self._books.get(partition) or await self._load(partition)
-        found = book.locate(digest, self.room.time_s())
+        found = book.locate(digest, self._store.clock.now())
         if isinstance(found, Receipt):
             return found
         for key in found:
@@ -75,12 +75,12 @@ class ReceiptStore:
 
     def gap_age_s(self, partition: Partition) -> float:
         """Return the seconds since a request with an id ran without a receipt. It is valid after `find`."""
-        return self.room.time_s() - self._books[partition].gap_s
+        return self._store.clock.now() - self._books[partition].gap_s
 
     def add(self, partition: Partition, receipts: Sequence[Receipt]) -> None:
         """Record the receipts of a new outcome, for which `find` has found nothing."""
         if partition.held:
-            self._books[partition].add(receipts, self.room.time_s())
+            self._books[partition].add(receipts, self._store.clock.now())
 
     def changes(self, outcomes: Iterable[Outcome]) -> list[Put]:
         """Return the writes for the outcomes of a commit."""
@@ -88,7 +88,7 @@ class ReceiptStore:
         return [
             write
             for partition, receipts in _by_partition(outcomes).items()
-            for write in self._books[partition].changes(receipts, self.room.time_s(), limits)
+            for write in self._books[partition].changes(receipts, self._store.clock.now(), limits)
         ]
 
     def committed(self, outcomes: Iterable[Outcome]) -> None:

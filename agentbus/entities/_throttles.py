@@ -6,6 +6,7 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import ExitStack, asynccontextmanager
+from dataclasses import dataclass
 
 from ._machine import Lane
 
@@ -28,27 +29,48 @@ class MethodSlots:
         self.holders: dict[Lane, None] = {}
         self.waiting = OrderedDict[Lane, asyncio.Event]()
 
-    @asynccontextmanager
-    async def hold(self, lane: Lane) -> AsyncGenerator[None]:
-        """Wait for a slot, and keep it until the block ends."""
+    def hold(self, lane: Lane) -> _MethodSlot:
+        """Return a context manager that waits for a slot, and keeps it until the block ends."""
+        return _MethodSlot(self, lane)
+
+    async def acquire(self, lane: Lane) -> None:
+        """Wait for a slot."""
+        if len(self.holders) < self._limit or any(each.deadlocked for each in lane.requests):
+            self.holders[lane] = None
+            return
+        admitted = asyncio.Event()
+        self.waiting[lane] = admitted
         try:
-            if len(self.holders) < self._limit or any(each.deadlocked for each in lane.requests):
-                self.holders[lane] = None
-            else:
-                admitted = asyncio.Event()
-                self.waiting[lane] = admitted
-                await admitted.wait()
-            yield
-        finally:
-            self.waiting.pop(lane, None)
-            self.holders.pop(lane, None)
-            if self.waiting and len(self.holders) < self._limit:
-                self.admit(next(iter(self.waiting)))
+            await admitted.wait()
+        except BaseException:
+            self.release(lane)  # The lane may have been admitted just before its cancellation.
+            raise
+
+    def release(self, lane: Lane) -> None:
+        """Give up a slot, or a place in the queue."""
+        self.waiting.pop(lane, None)
+        self.holders.pop(lane, None)
+        if self.waiting and len(self.holders) < self._limit:
+            self.admit(next(iter(self.waiting)))
 
     def admit(self, lane: Lane) -> None:
         """Give a waiting lane a slot, even beyond the limit."""
         self.holders[lane] = None
         self.waiting.pop(lane).set()
+
+
+@dataclass(slots=True)
+class _MethodSlot:
+    """Every message needs one, so this avoids an asynchronous generator, which the event loop would have to track."""
+
+    slots: MethodSlots
+    lane: Lane
+
+    def __aenter__(self) -> Awaitable[None]:
+        return self.slots.acquire(self.lane)
+
+    async def __aexit__(self, *_: object) -> None:
+        self.slots.release(self.lane)
 
 
 class TimeSlice:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from .._lowlevel import AnswerControl, with_request_id
-from .._lowlevel.frames import UserSpeaker
+from .._lowlevel.frames import UserSpeaker, refuses_id
 from ..agents._streamed_replies import Answer
 from ..conversations import Ask
 from ..conversations.sessions._open_and_list import LIMIT, LONGEST, ONCE_S
@@ -214,8 +214,7 @@ class _RepeatableCall(Call[R]):
         return await anext(self._answer)
 
     def _refuses_id(self, error: AgentBusError) -> bool:
-        """A handler can raise `SchemaMismatch` too. The fallback has an optional id, so it is then a safe retry."""
-        if isinstance(error, SchemaMismatch):
+        if refuses_id(error):
             return not self.turn
         return isinstance(error, Busy) and not self.started
 

@@ -117,7 +117,7 @@ async def test_skip_spares_a_healthy_key(sim, sleep_s):
 
 
 @simulated
-async def test_skip_spares_the_next_event_if_the_handler_finishes_instead(sim):
+async def test_skip_rolls_back_a_handler_that_swallows_the_cancellation(sim):
     class Stubborn(Watched):
         async def write(self, text, ctx):
             with suppress(asyncio.CancelledError):
@@ -128,9 +128,9 @@ async def test_skip_spares_the_next_event_if_the_handler_finishes_instead(sim):
     for text in "xy":
         await note(node, "k", text)
     await sim.sleep(6)
-    with pytest.raises(Refused):
-        await skip(node)
-    assert await lines(node, "k") == ["x", "y"]
+    assert (await skip(node)).sequence
+    assert await lines(node, "k") == ["y"]
+    assert len(await node.dead_letters.ls()) == 1
 
 
 @simulated

@@ -59,3 +59,16 @@ def test_commit_takes_only_the_receipts_that_fit_into_one_page_and_counts_their_
     rooms = [BatchRoom(100, 100, outbox_bytes=1000) for _ in range(3)]
     assert [len(partition.take_outcomes(room)) for room in rooms] == [1, 2, 1]
     assert {room.writes for room in rooms} == {100 - RECEIPT_WRITES}
+
+
+@pytest.mark.parametrize(("first_s", "keep_s"), [(1e6, 30.0), (0.0, 1e6)])
+def test_block_that_lasts_too_long_neither_takes_nor_holds_up_later_receipts(first_s, keep_s):
+    directory = ReceiptDirectory()
+    book = ReceiptBook(0, directory)
+    receipts = [Receipt(bytes([number]) * 16) for number in range(6)]
+    book.changes(receipts[:1], first_s, PageLimits(keep_s, 200, 1500))
+    for number, receipt in enumerate(receipts[1:]):
+        writes = book.changes([receipt], 100.0 * number, PageLimits(30.0, 200, 1500))
+        assert [each.ttl_s for each in writes if ".page." in each.key] == [31]
+    assert [len(book.locate(each.digest, 401.0)) for each in receipts] == [1, 0, 0, 0, 0, 1]
+    assert len(directory.blocks) == 2

@@ -260,3 +260,57 @@ async def test_receipts_with_identities_cover_large_requests_and_keep_publishers
                 await count(web, "deleted", timeout_s=60)
                 await sender.publish(Cancel(key="deleted"), durable=True, id="a")
                 assert await count(web, "deleted", timeout_s=60) == 1
+
+
+@simulated
+async def test_reused_id_publishes_events_with_new_ids(sim):
+    seen = set()
+
+    class Brief(Journal):
+        keep_receipts_s = 2
+
+        @on(Noted, key="key")
+        async def noted(self, _, ctx):
+            seen.add(ctx.message_id)
+
+    web = await start(sim, Brief())
+    for _ in range(2):
+        await lines(web, "k", "x", id="lunch")
+        await sim.sleep(4)
+    assert len(seen) == 2
+
+
+@simulated
+async def test_victim_of_a_deadlock_can_repeat_its_id(sim):
+    class Transfers(Journal):
+        async def write(self, text, ctx):
+            await asyncio.sleep(0.1)
+            await lines(ctx, text)
+            ctx.state.lines.append(text)
+
+    web = await start(sim, Transfers())
+    pairs = ("xy", "yx")
+    results = await asyncio.gather(*(lines(web, *pair, id="t") for pair in pairs), return_exceptions=True)
+    assert Refused in map(type, results)
+    assert [await lines(web, *pair, id="t") for pair in pairs] == [["y"], ["x"]]
+
+
+@simulated
+async def test_retries_do_not_store_their_long_errors(sim):
+    page = "x" * 1900
+    web = await start(sim, Journal({page: Busy}))
+    for _ in range(5):
+        with pytest.raises(Busy, match=page):
+            await lines(web, "k", page, id="retried")
+    assert len(await receipt_entries(web)) == 1
+
+
+@simulated
+async def test_receipt_after_the_correction_of_a_clock_is_kept(sim):
+    web = await start(sim, Counter())
+    await count(web, id="before")
+    asyncio.get_running_loop().epoch_s += 2 * 86400
+    await sim.sleep(3)
+    assert await count(web, id="after") == 2
+    await crash(sim)
+    assert await count(web, id="after") == 2

@@ -137,3 +137,48 @@ async def test_optional_id_is_not_resent_past_a_copy_that_would_forward_it_witho
     await bucket.put("copy.1", EntityCopy(node="older", epoch=1).SerializeToString())
     await sim.sleep(6)
     assert {type(each) for each in await write_all(web, required=False)} == {Lines, DeadlineExceeded}
+
+
+async def stream_all_keys(web, *, required=True, **options):
+    async def read(key):
+        speaker = with_request_id(web, "once", required=required)
+        async with speaker.stream(Read(key=key, text="x"), Lines, to="journal", **options) as answer:
+            return [chunk async for chunk in answer]
+
+    return await asyncio.gather(*map(read, KEYS), return_exceptions=True)
+
+
+@pytest.mark.parametrize(
+    ("frozen_s", "after_s", "options"),
+    [(20, 0, {}), (20, 0.1, {}), (4, 0.1, {}), (20, 0, {"required": False, "timeout_s": 18})],
+)
+@simulated
+async def test_streaming_call_gets_past_a_frozen_copy(sim, frozen_s, after_s, options):
+    web = await two_copies(sim, Slow)
+    writing = asyncio.create_task(stream_all_keys(web, **options))
+    await sim.sleep(after_s)
+    sim.pause("a")
+    await sim.sleep(frozen_s)
+    sim.resume("a")
+    assert await writing == [[Lines(lines=["x"])]] * len(KEYS)
+    await sim.sleep(5)
+    assert [await lines(web, key) for key in KEYS] == [["x"]] * len(KEYS)
+    assert not web.bus.calls.open
+
+
+@simulated
+async def test_streaming_call_without_a_timeout_ends_if_all_copies_are_frozen(sim):
+    web = await two_copies(sim)
+    sim.pause("a")
+    sim.pause("b")
+    assert {type(each) for each in await asyncio.wait_for(stream_all_keys(web), 45)} == {DeadlineExceeded}
+    sim.resume("a")
+    sim.resume("b")
+
+
+@simulated
+async def test_queued_requests_are_not_resent(sim):
+    node = await sim.node("a", agents={"journal": Slow()})
+    web = await sim.node("web")
+    await asyncio.gather(*(lines(web, "k", "x", id=name, timeout_s=30) for name in KEYS))
+    assert node.statistics().agents["journal"].behaviors["read"].received == len(KEYS)

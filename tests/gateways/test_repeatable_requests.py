@@ -9,7 +9,7 @@ from agentbus import Agent, Message, Node, rpc
 from agentbus.agents import _agent_description
 from agentbus.conversations import Ask, Part
 from agentbus.entities import Entity
-from agentbus.errors import Busy, ModelUnavailable, Refused
+from agentbus.errors import Busy, ModelUnavailable, Refused, SchemaMismatch
 from agentbus.gateways import _idempotency
 
 from .desk import office
@@ -163,3 +163,11 @@ async def test_entity_without_room_for_the_reply_runs_the_first_attempt_once(buc
     async with office(agents=["cramped"]) as (site, door), Node(site.url, agents=[Cramped()]):
         response = await door.http.post("/agents/cramped/deposit", json={"account": "anna"}, headers=KEY)
     assert (response.status_code, len(calls)) == (200, 1)
+
+
+async def test_schema_mismatch_of_an_entity_handler_is_not_taken_for_a_refusal_of_the_id():
+    wallet = Wallet()
+    wallet.failures = [SchemaMismatch("the bank's reply cannot be parsed")]
+    async with office(agents=["wallet"]) as (site, door), Node(site.url, agents=[wallet]):
+        response = await door.http.post("/agents/wallet/deposit", json={"account": "anna"}, headers=KEY)
+    assert (response.is_error, wallet.failures) == (True, [])

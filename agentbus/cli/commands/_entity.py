@@ -238,6 +238,9 @@ async def _request(arguments: Namespace, request: Message, reply: type[R], timeo
             raise NoResponders(
                 f"no copy of the entity {arguments.entity!r} is running. Start one, and try again."
             ) from None
+        except SchemaMismatch as error:
+            hint = "If a copy runs an older release of agentbus, upgrade it and try again."
+            raise SchemaMismatch(f"{str(error).rstrip('.')}. {hint}") from None
         except DeadlineExceeded as error:
             hint = "A request that has not started is dropped. `agentbus entity show` shows what a key is waiting for."
             raise DeadlineExceeded(f"{str(error).rstrip('.')}. {hint}") from None

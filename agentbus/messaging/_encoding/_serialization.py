@@ -160,6 +160,11 @@ def is_rejected(failure: bytes) -> bool:
     return Failure.FromString(failure).error_type in (Rejected.__name__, NotStarted.__name__)
 
 
+IN_CYCLE = "__agentbus_in_cycle__"
+ID_ACCEPTED = "__agentbus_id_accepted__"
+"""The attributes of an error that stand for `Failure.in_cycle` and `Failure.id_accepted`."""
+
+
 def to_failure(error: BaseException, room: int = 1 << 20) -> Failure:
     """Convert an error for the wire, as its nearest base class that can be sent, or else as `HandlerFailed`.
 
@@ -185,6 +190,10 @@ def to_failure(error: BaseException, room: int = 1 << 20) -> Failure:
         failure.not_started = True
     if kind == "HandlerFailed" and classify(error).kind is FailureKind.REFUSAL:
         failure.refusal = True
+    if getattr(error, IN_CYCLE, False):
+        failure.in_cycle = True
+    if getattr(error, ID_ACCEPTED, False):
+        failure.id_accepted = True
     return failure
 
 
@@ -204,6 +213,10 @@ def as_error(payload: bytes) -> AgentBusError:
         error.retryable = failure.retryable
     if failure.refusal:
         setattr(error, REMOTE_REFUSAL, True)
+    if failure.id_accepted:
+        setattr(error, ID_ACCEPTED, True)
+    if failure.in_cycle:
+        setattr(error, IN_CYCLE, True)
     if isinstance(error, SchemaMismatch):
         # Older nodes do not set the field, and send only these words.
         error.needs_stream = failure.needs_stream or "ask it by `stream`" in failure.text

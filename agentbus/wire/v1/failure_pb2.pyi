@@ -5,7 +5,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Failure(_message.Message):
-    __slots__ = ("kind", "text", "error_type", "retryable", "needs_stream", "not_started", "refusal")
+    __slots__ = ("kind", "text", "error_type", "retryable", "needs_stream", "not_started", "refusal", "in_cycle", "id_accepted")
     KIND_FIELD_NUMBER: _ClassVar[int]
     TEXT_FIELD_NUMBER: _ClassVar[int]
     ERROR_TYPE_FIELD_NUMBER: _ClassVar[int]
@@ -13,6 +13,8 @@ class Failure(_message.Message):
     NEEDS_STREAM_FIELD_NUMBER: _ClassVar[int]
     NOT_STARTED_FIELD_NUMBER: _ClassVar[int]
     REFUSAL_FIELD_NUMBER: _ClassVar[int]
+    IN_CYCLE_FIELD_NUMBER: _ClassVar[int]
+    ID_ACCEPTED_FIELD_NUMBER: _ClassVar[int]
     kind: str
     text: str
     error_type: str
@@ -20,7 +22,9 @@ class Failure(_message.Message):
     needs_stream: bool
     not_started: bool
     refusal: bool
-    def __init__(self, kind: _Optional[str] = ..., text: _Optional[str] = ..., error_type: _Optional[str] = ..., retryable: bool = ..., needs_stream: bool = ..., not_started: bool = ..., refusal: bool = ...) -> None: ...
+    in_cycle: bool
+    id_accepted: bool
+    def __init__(self, kind: _Optional[str] = ..., text: _Optional[str] = ..., error_type: _Optional[str] = ..., retryable: bool = ..., needs_stream: bool = ..., not_started: bool = ..., refusal: bool = ..., in_cycle: bool = ..., id_accepted: bool = ...) -> None: ...
 
 class AgentFailed(_message.Message):
     __slots__ = ("agent", "node", "behavior", "error_type", "text", "count", "decision")
