@@ -95,7 +95,9 @@ class CheckpointHandover:
         other = OtherCopy.SILENT
         while other is OtherCopy.SILENT and now() < began_s + SILENT_S:
             other = await self._ask()
-        if other not in (OtherCopy.ABSENT, OtherCopy.SILENT):
+        if other is OtherCopy.ABSENT:
+            await self.release.check_for_unsaved_state(self._runs_with)
+        elif other is not OtherCopy.SILENT:
             if other is not OtherCopy.SAVING:
                 await self.release.check_beside_running_copy()
             on_found()
@@ -108,6 +110,9 @@ class CheckpointHandover:
                 other_copy=other.name.lower(),
                 remedy="stop a copy that hangs or runs an earlier version of agentbus before you start the next one",
             )
+
+    async def _runs_with(self, bucket: str) -> bool:
+        return await self._ask(bucket=bucket) in (OtherCopy.RUNNING, OtherCopy.SAVING)
 
     async def successor_has_started(self) -> bool:
         """Waits until the new copy's node has started, or until that copy is gone."""
@@ -149,11 +154,11 @@ class CheckpointHandover:
                 return False
         return connections == self._host.connections
 
-    async def _ask(self, *, take_over: bool = False) -> OtherCopy:
+    async def _ask(self, *, take_over: bool = False, bucket: str = "") -> OtherCopy:
         """Unlike `Port.request`, this neither waits for a standby nor counts as a failing call."""
         bus = self._bus
         port = self._host.port
-        query = HandoverQuery(site=self.release.site, bucket=self.release.bucket, take_over=take_over)
+        query = HandoverQuery(site=self.release.site, bucket=bucket or self.release.bucket, take_over=take_over)
         route = port.route_to(query, HandoverStatus, self._host.name, 0)
         call = RequestCall(bus.loop.create_future(), route.what, QUERY_S, route.to)
         call.begin(bus.deadlines, bus.loop.time() + QUERY_S)

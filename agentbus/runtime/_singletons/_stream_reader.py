@@ -416,8 +416,16 @@ class ConsumerHasGaps(ConfigurationError):
 
 async def consumer_position(transport: Transport, spec: ConsumerSpec) -> int:
     """Return the sequence number up to which a consumer of the broker has handled all events, and no later ones."""
+    position = await consumer_progress(transport, spec, lambda _: False)
+    return position.after
+
+
+async def consumer_progress(
+    transport: Transport, spec: ConsumerSpec, is_handled: Callable[[int], bool]
+) -> StreamPosition:
+    """Return a consumer's position. Raises `ConsumerHasGaps` unless `is_handled` knows all events after a gap."""
     if not isinstance(transport, Inspecting):
-        return 0
+        return StreamPosition()
     try:
         position = await transport.consumer_position(spec.stream, spec.name)
     except NoConsumer:  # A new reader is not owed the events that the stream has already dropped.
@@ -425,21 +433,26 @@ async def consumer_position(transport: Transport, spec: ConsumerSpec) -> int:
         # A damaged leader seems to have dropped events that the other replicas still have.
         if first > 1 and (kept := await next_in_any_replica(transport, spec.stream, 0)) is not None:
             first = min(first, kept.sequence)
-        return max(0, first - 1)
+        return StreamPosition(max(0, first - 1))
     if not isinstance(position, DetailedPosition) or not position.unsettled:
-        return position.reached
-    delivered = 0  # the events from the first unsettled one on
+        return StreamPosition(position.reached)
+    after = position.settled_up_to
+    unfinished: list[int] = []
     for pattern in spec.filters:
         sequence = position.settled_up_to
-        while delivered <= position.unsettled:
+        while len(unfinished) <= position.unsettled:
             message = await transport.after(spec.stream, pattern, sequence)
             if message is None or message.sequence > position.reached:
                 break
-            sequence, delivered = message.sequence, delivered + 1
-    if delivered > position.unsettled:
+            sequence = message.sequence
+            if is_handled(sequence):
+                after = max(after, sequence)
+            else:
+                unfinished.append(sequence)
+    if len(unfinished) > position.unsettled:
         raise ConsumerHasGaps(
             f"the agent cannot continue from the consumer {spec.name!r}, because {position.unsettled} of its events "
-            "are still running or waiting for a retry. Run the previous release until `agentbus ps` shows no retrying "
-            "events, and start this release again."
+            "are still running or waiting for a retry. Run the previous release until `agentbus ps` shows no waiting "
+            "or retrying events, and start this release again."
         )
-    return position.settled_up_to
+    return StreamPosition(after, open={each: 1 for each in unfinished if each < after})

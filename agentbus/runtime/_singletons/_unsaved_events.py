@@ -13,6 +13,7 @@ Each instance of an agent has its own object.
 from __future__ import annotations
 
 import asyncio
+from collections import defaultdict, deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from contextvars import Context, ContextVar
@@ -49,6 +50,8 @@ BLOCKED_REPEAT_S = 60.0
 """The shortest time in seconds between two warnings that the same behavior blocks a save."""
 OVERDUE_S = 30.0
 """Seconds after which a save that has not happened is reported to monitoring."""
+MAX_HANDLED = 1000
+"""The number of handled events that an ordinary agent remembers for each consumer."""
 
 Settle = Callable[[bool], None]
 """Settles an event. The argument says whether a checkpoint contains the event."""
@@ -105,6 +108,8 @@ class UnsavedEvents:
         self._held: list[Settle] = []
         self._bytes = self._largest = 0
         self._must_write = False
+        self._handled = defaultdict[str, deque[int]](lambda: deque(maxlen=MAX_HANDLED))
+        self._with_gaps: set[str] = set()
         self._lock = asyncio.Lock()
         self._may_save = asyncio.Event()
         self._early: asyncio.Task[None] | None = None
@@ -161,7 +166,16 @@ class UnsavedEvents:
         return running.saved
 
     async def _call(self, running: _RunningHandler, handler: Callable[[], Awaitable[object]]) -> None:
-        await handler()
+        try:
+            await handler()
+        except BaseException:
+            self._with_gaps.add(running.consumer)
+            raise
+        self._handled[running.consumer].append(running.job.sequence)
+
+    def handled_around_gaps(self) -> dict[str, list[int]]:
+        """Return the last handled events of each consumer for which a handler has failed or was cancelled."""
+        return {name: list(each) for name, each in self._handled.items() if name in self._with_gaps}
 
     async def _call_and_save(self, running: _RunningHandler, handler: Callable[[], Awaitable[object]]) -> None:
         await handler()

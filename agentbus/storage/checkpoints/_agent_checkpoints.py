@@ -44,6 +44,10 @@ class AgentCheckpoints(Checkpoints):
         """Set the lineage for the next save."""
         self._writers[name].lineage = lineage
 
+    def set_handled(self, name: str, handled: dict[str, list[int]]) -> None:
+        """Set `ReleaseLineage.handled` for the next save."""
+        self.set_lineage(name, replace(self._writers[name].lineage, handled=handled))
+
     def progress_of(self, name: str) -> Progress | None:
         """Return the progress that was last loaded or set."""
         return self._writers[name].progress

@@ -214,6 +214,9 @@ class CheckpointedAgent(Agent):
         if isinstance(self.__unsaved, PositionedEvents) and self.__unsaved.torn:
             ctx.log.warning("a durable handler was cancelled, so the next holder starts from the previous checkpoint")
             return
+        if self.__checkpoints and self.__unsaved and (handled := self.__unsaved.handled_around_gaps()):
+            self.__checkpoints.set_handled(ctx.me, handled)
+            self.__saved = None
         try:
             await self.save_checkpoint(ctx)
         except (StorageFailed, NotConnected, asyncio.CancelledError):

@@ -21,10 +21,11 @@ HEAD_BYTES = 256
 
 @dataclass(frozen=True, slots=True)
 class ReleaseLineage:
-    """What a checkpoint records about the releases that have saved it. `_succession` explains `inherited`."""
+    """What a checkpoint records about the releases that have saved it. `_succession` explains the fields."""
 
     history: History = ()
     inherited: dict[str, StreamPosition] = field(default_factory=dict[str, StreamPosition])
+    handled: dict[str, list[int]] = field(default_factory=dict[str, list[int]])
 
 
 NO_LINEAGE = ReleaseLineage()
@@ -58,6 +59,7 @@ def split(
         progress=None if progress is None else _encode_progress(progress),
         declarations=encode_history(lineage.history),
         inherited=_encode_progress(Progress(0, lineage.inherited)) if lineage.inherited else None,
+        handled={name: wire.CheckpointHead.Sequences(sequences=each) for name, each in lineage.handled.items()},
     )
     small = len(state) + HEAD_BYTES + records.ByteSize() <= room
     chunks = () if small else tuple(state[at : at + room] for at in range(0, len(state), room))
@@ -123,7 +125,11 @@ def read_head(value: bytes, what: str) -> Head:
         chunks=head.chunks,
         state=head.state,
         progress=_decode_progress(head.progress) if head.HasField("progress") else None,
-        lineage=ReleaseLineage(history, _decode_progress(head.inherited).positions),
+        lineage=ReleaseLineage(
+            history,
+            _decode_progress(head.inherited).positions,
+            {name: list(each.sequences) for name, each in head.handled.items()},
+        ),
     )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, cast
 
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from ._checkpointed_agent import CheckpointedAgent
 
 SHARED_BUCKET = "checkpoints"
+_OTHERWISE = "To start with an empty state, and handle the stored events again, give the agent another name."
 
 
 class CheckpointRelease:
@@ -139,16 +141,23 @@ class CheckpointRelease:
     async def _check_for_state_elsewhere(self) -> None:
         """An agent without a checkpoint must not begin again if its name has a state in another place."""
         name = self._host.name
-        otherwise = "To start with an empty state, and handle the stored events again, give the agent another name."
         if await self._entity_marker():
             cause = "an entity has stored state under that name, and a checkpointed agent cannot use that state"
-            raise self._error(Refusal(cause, f"Keep the class an Entity. {otherwise}"))
+            raise self._error(Refusal(cause, f"Keep the class an Entity. {_OTHERWISE}"))
         if self.bucket != SHARED_BUCKET and await self._exists(f"KV_{self._realm}_{SHARED_BUCKET}"):
             shared = await attach_bucket(self._transport, self._realm, SHARED_BUCKET, self.site)
             if await stored_history(shared, name):
-                cause = f"its checkpoint is in the bucket {SHARED_BUCKET!r}, and not in {self.bucket!r}"
-                remedy = "Remove checkpoint_bucket. If the bucket is too small, run `agentbus cluster --max-bytes`."
-                raise self._error(Refusal(cause, f"{remedy} {otherwise}"))
+                raise self._other_bucket()
+
+    async def check_for_unsaved_state(self, runs_with: Callable[[str], Awaitable[bool]]) -> None:
+        """Raise `ReleaseRefused` if a copy `runs_with` the shared bucket. It may not have saved a checkpoint yet."""
+        if self.bucket != SHARED_BUCKET and await runs_with(SHARED_BUCKET) and not await self.history():
+            raise self._other_bucket()
+
+    def _other_bucket(self) -> Exception:
+        cause = f"its checkpoint is in the bucket {SHARED_BUCKET!r}, and not in {self.bucket!r}"
+        remedy = "Remove checkpoint_bucket. If the bucket is too small, run `agentbus cluster --max-bytes`."
+        return self._error(Refusal(cause, f"{remedy} {_OTHERWISE}"))
 
     async def check_for_later_entity(self, bucket: Bucket) -> None:
         """Raise `ReleaseRefused` if an entity has replaced the agent. Call this before the checkpoint is claimed."""

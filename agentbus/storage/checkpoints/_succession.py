@@ -3,6 +3,9 @@
 A singleton has its positions in its checkpoint, and an ordinary agent has them in consumers of the broker. An agent may
 not move a consumer. An ordinary agent therefore stores the positions that it has inherited, and acknowledges the events
 before them without handling them.
+
+The broker reports how many events of a consumer are unfinished, but not which ones. An ordinary agent that stops with
+such events therefore stores the last events that it has handled.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ from ...messaging._durable._dead_letters import RETURNED
 from ...messaging._durable._durable_streams import log_spec
 from ...messaging._encoding._serialization import full_name
 from ...runtime._singletons._stream_position import StreamPosition, position_of
-from ...runtime._singletons._stream_reader import ConsumerHasGaps, consumer_position
+from ...runtime._singletons._stream_reader import ConsumerHasGaps, consumer_progress
 from ...transports._interface import ConsumerSpec, StreamLimits
 from .._declarations import Comparison, Declaration, History, Reader, Refusal, ReleaseRefused, discard_hint
 from .._key_value_bucket import Bucket
@@ -89,6 +92,7 @@ class Succession:
         self._bus = host.port.bus
         self._stream = log_spec(self._bus.subjects.realm, StreamLimits()).name
         self._saved = {**loaded.lineage.inherited, **(loaded.progress.positions if loaded.progress else {})}
+        self._handled = loaded.lineage.handled
         self._kind = history_of(loaded)[-1].kind
         self._settled_s = self._bus.loop.time() + SETTLE_S
         self.moved = False
@@ -186,10 +190,12 @@ class Succession:
         transport = self._bus.transport
         spec = ConsumerSpec(stream=self._stream, name=name, filters=inherited.filters)
         await asyncio.sleep(self._settled_s - self._bus.loop.time())
+        handled = set(self._handled.get(name, ()))
         try:
-            after = await consumer_position(transport, spec)
+            own = await consumer_progress(transport, spec, lambda each: each in handled or inherited.contains(each))
         except ConsumerHasGaps as error:
-            raise ReleaseRefused(f"{error}{discard_hint(transport.url)}") from None
-        if after >= inherited.after:
-            return StreamPosition(after, filters=inherited.filters, repetition=inherited.repetition)
-        return replace(inherited, open={each: attempt for each, attempt in inherited.open.items() if each > after})
+            raise ReleaseRefused(f"{self._host.name}: {error}{discard_hint(transport.url)}") from None
+        if own.after >= inherited.after:
+            return replace(own, filters=inherited.filters, repetition=inherited.repetition)
+        unfinished = {each: attempt for each, attempt in inherited.open.items() if not own.contains(each)}
+        return replace(inherited, open=unfinished)

@@ -6,7 +6,19 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class CheckpointHead(_message.Message):
-    __slots__ = ("format", "number", "version", "length", "digest", "chunks", "state", "progress", "declarations", "inherited")
+    __slots__ = ("format", "number", "version", "length", "digest", "chunks", "state", "progress", "declarations", "inherited", "handled")
+    class HandledEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: CheckpointHead.Sequences
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[CheckpointHead.Sequences, _Mapping]] = ...) -> None: ...
+    class Sequences(_message.Message):
+        __slots__ = ("sequences",)
+        SEQUENCES_FIELD_NUMBER: _ClassVar[int]
+        sequences: _containers.RepeatedScalarFieldContainer[int]
+        def __init__(self, sequences: _Optional[_Iterable[int]] = ...) -> None: ...
     FORMAT_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -17,6 +29,7 @@ class CheckpointHead(_message.Message):
     PROGRESS_FIELD_NUMBER: _ClassVar[int]
     DECLARATIONS_FIELD_NUMBER: _ClassVar[int]
     INHERITED_FIELD_NUMBER: _ClassVar[int]
+    HANDLED_FIELD_NUMBER: _ClassVar[int]
     format: int
     number: int
     version: int
@@ -27,7 +40,8 @@ class CheckpointHead(_message.Message):
     progress: CheckpointProgress
     declarations: bytes
     inherited: CheckpointProgress
-    def __init__(self, format: _Optional[int] = ..., number: _Optional[int] = ..., version: _Optional[int] = ..., length: _Optional[int] = ..., digest: _Optional[bytes] = ..., chunks: _Optional[int] = ..., state: _Optional[bytes] = ..., progress: _Optional[_Union[CheckpointProgress, _Mapping]] = ..., declarations: _Optional[bytes] = ..., inherited: _Optional[_Union[CheckpointProgress, _Mapping]] = ...) -> None: ...
+    handled: _containers.MessageMap[str, CheckpointHead.Sequences]
+    def __init__(self, format: _Optional[int] = ..., number: _Optional[int] = ..., version: _Optional[int] = ..., length: _Optional[int] = ..., digest: _Optional[bytes] = ..., chunks: _Optional[int] = ..., state: _Optional[bytes] = ..., progress: _Optional[_Union[CheckpointProgress, _Mapping]] = ..., declarations: _Optional[bytes] = ..., inherited: _Optional[_Union[CheckpointProgress, _Mapping]] = ..., handled: _Optional[_Mapping[str, CheckpointHead.Sequences]] = ...) -> None: ...
 
 class CheckpointProgress(_message.Message):
     __slots__ = ("crashes", "positions")

@@ -236,8 +236,8 @@ def test_new_singleton_is_refused_while_its_old_consumer_has_a_gap():
 
     async def scenario(sim):
         await pay(await sim.node("old", agents={"till": PlainTill(refuse)}), range(3))
-        await sim.sleep(0.5)
-        await sim.stop("old")
+        await sim.sleep(6)
+        sim.crash("old")
         with pytest.raises(ConfigurationError, match="1 of its events are still running or waiting for a retry"):
             await sim.node("new", agents=[Till()])
 

@@ -6,6 +6,7 @@ from contextlib import nullcontext
 import pytest
 
 from agentbus import Agent, Context, Node, every, lifespan, on, on_start, rpc
+from agentbus.entities import Entity
 from agentbus.errors import AgentStopped, ConfigurationError
 from agentbus.messaging._encoding._serialization import HandoverQuery, HandoverStatus
 from agentbus.runtime._singletons._stream_position import StreamPosition
@@ -422,5 +423,63 @@ def test_split_handler_is_merged_again_although_one_topic_is_behind(base):
             numbers = (await booked(web)).numbers
             await sim.stop(f"n{index}")
         assert sorted(numbers) == list(range(10))
+
+    Simulation().run(scenario)
+
+
+@both_kinds
+@pytest.mark.parametrize("hangs", [False, True])
+def test_rename_continues_with_the_events_that_an_ordinary_copy_has_left_unfinished(base, hangs):
+    class Busy(PlainTill):
+        @on(Fare, durable="busy", concurrency=4)
+        async def book(self, fare: Fare, ctx: Context) -> None:
+            if fare.number % 3 == 1:
+                await asyncio.sleep(1000 if hangs else 0)
+                raise OSError("the bank is down")
+            self.numbers.append(fare.number)
+
+    async def scenario(sim):
+        web = await sim.node("web")
+        for index, kind in enumerate([Busy, base, Busy, base]):
+            await sim.node(f"n{index}", agents={"till": kind()})
+            await pay(web, range(6 * index, 6 * index + 6), 1)
+            numbers = (await booked(web)).numbers
+            await sim.stop(f"n{index}")
+        assert sorted(numbers) == list(range(24))
+
+    Simulation().run(scenario)
+
+
+def test_other_bucket_is_refused_before_the_first_checkpoint():
+    async def scenario(sim):
+        await sim.node("old", agents={"till": PlainTill()})
+        with pytest.raises(ConfigurationError, match="Remove checkpoint_bucket"):
+            await sim.node("new", agents={"till": version(PlainTill, checkpoint_bucket="other")()})
+
+    Simulation().run(scenario)
+
+
+@both_kinds
+def test_agent_returns_after_an_entity_only_with_a_new_version(base):
+    class Tills(Entity):
+        state = Fare
+        start_from = "new"
+
+        @on(Fare, key="number")
+        async def book(self, fare, ctx):
+            ctx.state.number = fare.number
+
+    async def scenario(sim):
+        for number, kind in enumerate([base, Tills]):
+            await pay(await sim.node(f"n{number}", agents={"till": kind()}), [number], 6)
+            await sim.stop(f"n{number}")
+            await sim.sleep(1)
+        for name in "back", "again":
+            with pytest.raises(ConfigurationError, match="checkpoint_version = 2"):
+                await sim.node(name, agents={"till": base()})
+        await sim.node("chosen", agents={"till": version(base, 2)()})
+        node = await sim.restart("chosen")
+        await sim.sleep(1)
+        assert (await booked(node)).numbers == [0, 1]
 
     Simulation().run(scenario)
