@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -53,4 +54,4 @@ async def run_on_cluster(row: Row) -> str:
     return (
         f"{len(load.events)} events, {len(load.requests)} requests, {load.failed_requests} failed requests, "
         f"{len(deployment.repeated)} repeated steps"
-    )
+    ) + "".join(f"\n    {times} times: {error}" for error, times in Counter(deployment.repeated).items())
