@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol, Self, runtime_checkable
 
 from . import _upward as upward
-from .errors import AgentBusError, DefinitionError, error_text
+from .errors import AgentBusError, DefinitionError, Refused, error_text
 from .users import NO_CLAIM, UserClaim
 
 __all__ = ["ApprovalDesk", "KeepingDesk", "Question", "Settle", "two_of"]
@@ -183,6 +183,10 @@ class SubmittedCall:
 
     approval: str
     origin: str
+
+
+class RepetitionRefused(Refused):
+    """An approved call was interrupted and may have taken effect, and nobody has approved a second attempt."""
 
 
 @runtime_checkable

@@ -17,6 +17,7 @@ from ..storage._store_access import (
 from ..storage.leases._holder_liveness import HolderLiveness
 from ..storage.leases._leader_election import LeaderElection, is_renewed, open_election_bucket
 from ..storage.leases._name_lease import NameLease
+from ..storage.turns._awaited_turns import awaiting_turns
 from ..storage.turns._journal_store import JournalStore
 from ..storage.turns._machine import HeldSession
 from ..storage.turns._parked_turns import wake_turn
@@ -60,4 +61,5 @@ __all__ = [
     "pause_turn",
     "wake_turn",
     "working",
+    "awaiting_turns",
 ]

@@ -13,6 +13,7 @@ from agentbus._inspection._approvals import ListedCall
 from agentbus._lowlevel import Handling, TaggedSpeaker, record_activity
 from agentbus._lowlevel.frames import UserSpeaker
 from agentbus.conversations import Ask, Model, Part, tool, user_of
+from agentbus.conversations.budgets import Budget, declare
 from agentbus.conversations.tools import CallTool, ToolResult
 from agentbus.errors import AgentBusError
 from agentbus.ledger import Ed25519, Folder, Kind, Ledger, Record, read_record
@@ -24,6 +25,7 @@ from agentbus.security.approvals import (
     AnswerReply,
     AnswerRequest,
     Approvals,
+    ApprovalsConfig,
     WaitingCall,
     WaitingReply,
     WaitingRequest,
@@ -353,6 +355,36 @@ async def test_approval_covers_the_user_and_outlasts_the_statement(city):
         assert "signed for another user" in await city.approve(listed, user=other)
     assert await city.approve(listed) == ""
     assert (await asking).text == "refunded anna"
+
+
+@pytest.mark.slow
+async def test_durable_turn_keeps_its_user_and_its_budget_through_five_days_of_waiting(city):
+    async def scripted(messages, tools):
+        yield messages[-1]["content"] if messages[-1]["role"] == "tool" else {"name": "pay", "arguments": {}}
+
+    class Clerk(Agent):
+        model = Model(scripted)
+
+        @rpc(Ask, Part, durable=True, concurrency=1)
+        async def chat(self, ask, ctx):
+            async with ctx.session(ask.session) as session:
+                async for part in self.model.talk(session, ask.text, tools=ctx.tools(agent="till")):
+                    yield part
+
+    desk = Approvals([BOSS.public], config=ApprovalsConfig(wait_s=5 * 86400))
+    await city.node("shop", {"till": Till(), "approvals": desk})
+    office = await city.node("office", {"clerk": Clerk()})
+    ctx = await city.context_of(ANNA)
+    await declare(ctx, Budget("trip", calls=5, per="turn"))
+    async with ctx.stream(Ask(text="Pay.", session="chat"), Part, to="clerk", budget="trip") as parts:
+        while not (await anext(parts)).waits_for:
+            pass
+    await office.stop()
+    city.clock.now += 5 * 86400 - 600  # The gateway's enrolment has expired too.
+    assert await city.approve(await city.waiting()) == ""
+    await city.node("annex", {"clerk": Clerk()})
+    async with asyncio.timeout(60), city.hall.follow(parts.id, Part) as reply:
+        assert "".join([part.text async for part in reply]) == "paid anna"
 
 
 def pay(speaker, **fields):

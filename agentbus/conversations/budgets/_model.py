@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from ..._lowlevel.frames import Payment
 
 PLACE = "budgets"
-TURN_S = 86400.0
-"""Seconds for which the account of a turn is stored after its last change."""
+TURN_S = 7 * 86400.0
+"""Seconds for which the account of a turn is stored after its last change. A durable turn can last that long."""
 SESSION_S = 30 * 86400.0
 """Seconds for which the account of a session is stored. The session's history is stored equally long."""
 

@@ -25,8 +25,8 @@ from weakref import WeakValueDictionary
 
 from ..._concurrency._tasks import wait_for_event
 from ...agents._handler_context import Context
-from ...approvals import Question, SubmittedCall, TurnCall, UndecidedCall
-from ...errors import AgentBusError, Busy, Conflict, Refused
+from ...approvals import Question, RepetitionRefused, SubmittedCall, TurnCall, UndecidedCall
+from ...errors import AgentBusError, Busy, Conflict, Refused, error_text
 from ...storage import Delete, Entry
 from ...storage._bucket_reserve import using_reserve
 from ...storage._store_access import read_confirmed
@@ -115,7 +115,7 @@ class TurnApprovals:
         if decided is None and stored.until_s <= self._ctx.now():
             decided = Decided(call=stored, outcome=Outcome.EXPIRED, reason=kept.withdrawn or "nobody answered in time")
         if decided is not None and (error := error_of(decided)):
-            raise error
+            raise RepetitionRefused(error_text(error)) if stored.may_have_run else error
         if not is_same:  # A denial stands, but an approval covers only what its approver has seen.
             return await self._create(place, revision, question, turn, may_have_run=stored.may_have_run)
         is_first_use = decided is not None and not kept.used_answers

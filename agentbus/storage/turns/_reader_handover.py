@@ -12,6 +12,7 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, nullco
 
 from google.protobuf.message import Message
 
+from ..._text._strings import clip
 from ...agents._handler_context import Context, host_of
 from ...errors import Busy
 from ...messaging._encoding._serialization import Signs
@@ -42,13 +43,18 @@ def handing_over(ctx: Context, behavior: str, turn: str) -> AbstractContextManag
 
 @contextmanager
 def reporting_waits(ctx: Context) -> Generator[Callable[[Message], None]]:
-    """Yield a function that takes each chunk. A caller that gets one joined reply learns of approvals by notes."""
+    """Yield a function that takes each chunk. A caller that gets one joined reply learns of waits by notes."""
+    reported = ""
 
     def inspect(part: Message) -> None:
+        nonlocal reported
         if isinstance(ctx, StreamingContext) and isinstance(writer := ctx.speech, JoiningStreamWriter):
             wait.close()
+            request = writer.host.port, writer.inbound, writer.index
+            if isinstance(status := getattr(part, "status", ""), str) and status != reported:
+                reported = status
+                send_note(*request, Signs.Note(status=clip(status, 400)))
             if isinstance(approval := getattr(part, "waits_for", ""), str) and approval:
-                request = writer.host.port, writer.inbound, writer.index
                 send_note(*request, Signs.Note(waits_for=approval, question_id=str(getattr(part, "question_id", ""))))
                 wait.callback(send_note, *request, Signs.Note(waits_for=""))
                 wait.enter_context(deadline_paused(ctx))

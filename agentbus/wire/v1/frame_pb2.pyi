@@ -124,16 +124,20 @@ class LastPart(_message.Message):
 class Signs(_message.Message):
     __slots__ = ("node", "waiting", "begun", "parts", "notes")
     class Note(_message.Message):
-        __slots__ = ("request", "turn", "waits_for", "question_id")
+        __slots__ = ("request", "turn", "waits_for", "status", "awaited_turn", "question_id")
         REQUEST_FIELD_NUMBER: _ClassVar[int]
         TURN_FIELD_NUMBER: _ClassVar[int]
         WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
+        STATUS_FIELD_NUMBER: _ClassVar[int]
+        AWAITED_TURN_FIELD_NUMBER: _ClassVar[int]
         QUESTION_ID_FIELD_NUMBER: _ClassVar[int]
         request: int
         turn: Signs.Turn
         waits_for: str
+        status: str
+        awaited_turn: str
         question_id: str
-        def __init__(self, request: _Optional[int] = ..., turn: _Optional[_Union[Signs.Turn, _Mapping]] = ..., waits_for: _Optional[str] = ..., question_id: _Optional[str] = ...) -> None: ...
+        def __init__(self, request: _Optional[int] = ..., turn: _Optional[_Union[Signs.Turn, _Mapping]] = ..., waits_for: _Optional[str] = ..., status: _Optional[str] = ..., awaited_turn: _Optional[str] = ..., question_id: _Optional[str] = ...) -> None: ...
     class Turn(_message.Message):
         __slots__ = ("id", "behavior", "type", "pending", "repeatable", "detached")
         ID_FIELD_NUMBER: _ClassVar[int]

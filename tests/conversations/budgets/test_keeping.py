@@ -195,7 +195,7 @@ def test_a_payment_ends_when_its_account_may_have_been_forgotten() -> None:
         clock_us=lambda: clock.now * 1e6,
     )
     signer, payment = PaymentSigner(cast("Any", bus)), Payment("b", "owner")
-    for per, days in (("turn", 1), ("agent", 30)):
+    for per, days in (("turn", 7), ("agent", 30)):
         terms = Terms("calls", 1, cast("Any", per))
         signed = signer.signed(payment, terms)
         assert signer.signed(payment, terms) == signed or per == "turn", "the payments of an hour share a reservation"

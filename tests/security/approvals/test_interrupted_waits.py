@@ -1,0 +1,68 @@
+"""What callers, models and approvers learn when a durable turn does not simply get its approval."""
+
+import asyncio
+
+import pytest
+
+from agentbus import Context, DeadlineExceeded
+from agentbus.conversations import Ask, Part, tool
+from tests.security.approvals.refunds import EFFECTS, Bank, assistant, decide_all, desk, leave_waiting, outcome
+from tests.security.approvals.test_parked_turns import own_and_remote, shop, simulated
+from tests.security.approvals.world import waiting
+
+
+@own_and_remote
+@pytest.mark.parametrize("denied", [True, False], ids=["denied", "expired"])
+@simulated
+async def test_model_learns_that_an_unrepeated_call_may_have_run(sim, remote, denied):
+    node = await shop(sim, remote, {"wait_s": 30.0})
+    turn = await leave_waiting(node)
+    await decide_all(node)
+    await sim.until(lambda: EFFECTS)
+    sim.crash("office")
+    await sim.restart("office")
+    await sim.sleep(25.0)
+    if denied:
+        await decide_all(node, approved=False)
+    assert (await outcome(node, turn, 60.0)).startswith("refund was interrupted, and may have taken effect")
+
+
+@pytest.mark.parametrize("concurrency", [1, 8], ids=["parked", "running"])
+@pytest.mark.parametrize("timeout_s", [None, 8.0])
+@simulated
+async def test_timeout_of_a_queued_request_names_the_blocking_turn(sim, concurrency, timeout_s):
+    node = await shop(sim, concurrency=concurrency)
+    turn = await leave_waiting(node)
+    with pytest.raises(DeadlineExceeded, match=f"waiting for turn {turn}"):
+        await node.request(Ask(text="hello", session="bert"), Part, to="assistant", timeout_s=timeout_s)
+
+
+class Delegating(Bank):
+    @tool
+    async def mail(self, ctx: Context) -> str:
+        """Waits for the specialist's refund."""
+        return (await ctx.request(Ask(text="refund"), Part, to="specialist")).text
+
+    @tool
+    async def credit(self, ctx: Context) -> str:
+        """Leaves a credit to the specialist."""
+        async with ctx.stream(Ask(text="credit"), Part, to="specialist") as parts:
+            await anext(parts)
+        return "submitted"
+
+
+@own_and_remote
+@pytest.mark.parametrize("restart", [False, True])
+@simulated
+async def test_cancellation_reaches_only_the_turns_that_a_tool_still_awaits(sim, remote, restart):
+    node = await sim.node("office", agents={"specialist": assistant(), "bank": Delegating(), "approvals": desk()})
+    await sim.node("front", agents=[assistant(remote=remote, bank=Delegating), desk()])
+    turn = await leave_waiting(node, "credit mail")
+    await asyncio.sleep(3.0)
+    assert len(await waiting(node, desks=2)) == 2
+    if restart:
+        sim.crash("front")
+        await sim.restart("front")
+    await node.cancel(turn)
+    await asyncio.sleep(15.0 if restart else 3.0)
+    assert [call.behavior for _, call in await waiting(node, desks=2)] == ["credit"]
