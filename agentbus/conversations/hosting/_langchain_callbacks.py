@@ -4,8 +4,9 @@
 LangChain ignores the errors of asynchronous callbacks in synchronous code, and does not keep handlers in order. So
 whichever handler runs first starts the reservation of a call, and an asynchronous handler waits for it.
 
-A callback cannot change a request. The two methods through which a chat model generates are therefore wrapped, so that
-a history can be shortened. The wrappers do nothing for calls that do not belong to a hosted turn.
+A callback cannot change a request, and ``wrap_model_call`` must be set when a ``create_agent`` is built. The public
+``generate`` starts the callbacks, so each shortened attempt would count as a new call. The two private methods below it
+are therefore wrapped. The wrappers do nothing for calls that do not belong to a hosted turn.
 
 A request cannot be shortened if the graph calls ``model.astream(...)`` itself, or puts its history into one string. If
 the turn has sent nothing yet, it is then repeated with the newer half of the history, without a summary.

@@ -25,7 +25,8 @@ from ..tools._direct_call_approval import RECORD
 from ..tools._function_tool import Tool
 from ._langchain_callbacks import REMOTE
 from ._langchain_messages import FORMAT
-from ._langgraph_run import GraphRun, HostedGraph
+from ._langgraph_options import HostedGraph
+from ._langgraph_run import GraphRun
 from ._langgraph_tools import graph_call, record_tool_calls
 from ._turn import CURRENT, Adapter, HostedTurn
 

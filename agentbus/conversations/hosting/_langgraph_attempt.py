@@ -4,13 +4,16 @@
 LangGraph restarts a node from its first line after an interrupt, a retry or a takeover. The record has the model
 answers, the finished tool calls and the interrupts of the earlier runs. Earlier releases read its keys ``answers``,
 ``asked``, ``concurrent`` and ``tool_calls``.
+
+The node's configuration gets other values for three private ``__pregel_`` keys. LangGraph's `GraphCallbackHandler` only
+observes interrupts, and no hook can choose a response, number a subgraph or refuse a write.
 """
 
 from __future__ import annotations
 
 import sys
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
@@ -20,7 +23,7 @@ from typing import Any
 from langchain_core.runnables import ensure_config
 from langgraph.errors import GraphInterrupt
 
-from ._langgraph_interrupts import ResponseMatcher, digest_of
+from ._langgraph_interrupts import RESUME, ResponseMatcher, digest_of
 from ._langgraph_replay import ANSWERS, UNTRACED, RecordedAnswer
 from ._work_scopes import is_spawned
 
@@ -59,6 +62,7 @@ class NodeAttempt:
         tool_calls: The ids of the tool calls that have started in any run.
         running: The paths of the tool calls that are running or interrupted.
         starts_tasks: The paths of the callers that have started a ``@task``. LangGraph identifies tasks by their order.
+        outages: The outage that has ended the last attempt at each tool call of a durable turn, by path.
         raised_by: The path of the tool call that has raised each `GraphInterrupt`.
         chains: The parent of each unfinished runnable within the node, by run id.
         concurrent: Whether models or tools have overlapped, or several of a model's tool calls have run.
@@ -75,6 +79,7 @@ class NodeAttempt:
         self.tool_calls: set[str] = {*record.get("tool_calls", ())}
         self.running: set[str] = set()
         self.starts_tasks: set[str] = set()
+        self.outages: dict[str, Exception] = {}
         self.raised_by: dict[BaseException, str] = {}
         self.chains: dict[object, object] = {}
         self.concurrent: bool = record.get("concurrent", False)
@@ -94,7 +99,7 @@ class NodeAttempt:
         changes = {
             ANSWERS: self,
             "__pregel_scratchpad": counters,
-            "__pregel_send": self.responses.send,
+            "__pregel_send": self._send,
             "__pregel_call": partial(self._start_task, task.get("__pregel_call")),
         }
         self.config: Any = {**config, "configurable": task | changes}
@@ -102,10 +107,32 @@ class NodeAttempt:
     @property
     def follows_model(self) -> bool:
         """Whether tool calls that a model has asked for may have begun, so that a retry must make the same calls."""
-        return bool(self.tool_calls or (self.results and any(each.calls_tools for each in self._received)))
+        return bool(
+            self.tool_calls or self.outages or (self.results and any(each.calls_tools for each in self._received))
+        )
+
+    def raise_outage(self, path: str = "") -> None:
+        """Raise an outage that the node or this tool call has caught, as ``handle_tool_errors`` does.
+
+        Its text would be stored as the call's result, and a model could then repeat the effect under a new key.
+        """
+        for call, error in list(self.outages.items()):
+            if call.startswith(path):
+                raise error
+
+    def clear_outages(self, path: str) -> None:
+        """Record that a tool call is being retried."""
+        for call in [each for each in list(self.outages) if each.startswith(path)]:
+            self.outages.pop(call, None)
+
+    def _send(self, writes: Sequence[tuple[str, Any]]) -> None:
+        if any(name != RESUME for name, _ in writes):  # LangGraph would store these even if the node then failed.
+            self.raise_outage()
+        self.responses.send(writes)
 
     def answer_to(self, prompt: str) -> RecordedAnswer:
         """Return the answer to replay, or an empty answer to fill."""
+        self.raise_outage(self._caller().path)
         with self._lock:
             answer = self._next_answer(prompt, len(self.responses.used))
         self.has_new_answers |= not answer.contents
@@ -154,7 +181,8 @@ class NodeAttempt:
         """Return the JSON values that the next run needs."""
         with self._lock:
             answers = self._received + (self._unused if self.concurrent or self.interruption is None else [])
-            needs_answers = self._approves or self._compares_values or self.results or self.running
+            has_calls = self.results or self.running or self.tool_calls or self.outages
+            needs_answers = self._approves or self._compares_values or has_calls
             record = {
                 "answers": [asdict(each) for each in answers if needs_answers],
                 "asked": list(self.responses.asked),

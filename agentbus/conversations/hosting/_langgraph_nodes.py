@@ -5,7 +5,8 @@ A node's key depends on its name, its step within the turn, and its position wit
 unsuitable, because it changes if a reopened turn starts the graph again, and in a subgraph without a checkpointer.
 
 LangGraph's durability hook is the checkpointer, which sees only finished nodes, and a callback cannot enclose a node.
-The two functions that run a task are therefore wrapped. The wrappers do nothing outside a hosted graph.
+Wrapping the nodes of the graph's copy would miss each ``@task``, and each graph that a node or a tool invokes. The two
+private functions that run a task are therefore wrapped. The wrappers do nothing outside a hosted graph.
 """
 
 from __future__ import annotations
@@ -102,7 +103,7 @@ class NodeRecorder:
         scope = self._scope(config["metadata"])
         with scope.entered():
             plans = self._plans()
-            earlier = self._record(name) or {"answers": json.loads(zlib.decompress(plans[-1])) if plans else []}
+            earlier = self._record(name) or (json.loads(zlib.decompress(plans[-1])) if plans else dict[str, Any]())
             attempt = NodeAttempt(earlier, config, subgraph_calls, approves=self._approves)
             self._nodes[name] = attempt
             before = CALLER.set(GraphCaller(attempt))
@@ -127,10 +128,10 @@ class NodeRecorder:
 
     @asynccontextmanager
     async def planning(self, attempt: NodeAttempt) -> AsyncGenerator[None]:
-        """Copy a node's model answers to the journal when the node ends.
+        """Copy a node's model answers and tool results to the journal when the node ends.
 
         A reopened turn has to start the graph again if another message has used the session in the meantime. With
-        these answers, it makes the same calls, which then have the same keys.
+        these records, it skips the finished calls, and the other calls have the same keys.
         """
         try:
             yield
@@ -141,10 +142,14 @@ class NodeRecorder:
         await self._store_plan(attempt)
 
     async def _store_plan(self, attempt: NodeAttempt) -> None:
-        if self.turn.durable and self.turn._in_loop() and (plan := attempt.plan()):
+        if not (self.turn.durable and self.turn._in_loop()):
+            return
+        answers = attempt.plan()
+        for plan in ({"answers": answers, "results": dict(attempt.results)}, {"answers": answers}):
             data = zlib.compress(json.dumps(plan).encode())
-            if len(data) <= await step_room(self.turn.ctx):
+            if any(plan.values()) and len(data) <= await step_room(self.turn.ctx):
                 await self.turn.ctx.step(f"plan {len(self._plans())}", bytes, data)
+                return
 
     def _plans(self) -> list[bytes]:
         ctx, plans = self.turn.ctx, list[bytes]()

@@ -9,7 +9,8 @@ the call gets the next unused answer that was given after the same number of int
 another order, and some calls cannot be recorded, so `_langgraph_interrupts` checks their result.
 
 The models' public methods are wrapped, so a replayed call is neither charged nor streamed to the caller. The
-wrappers change nothing for calls outside a hosted graph.
+wrappers change nothing for calls outside a hosted graph. LangChain's hooks cannot replace them: its cache misses
+``stream`` and models with ``cache=False``, and ``wrap_model_call`` reaches only the model of a ``create_agent``.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from langchain_core.messages import BaseMessage, messages_from_dict
 from langchain_core.runnables import ensure_config
 from pydantic_core import to_jsonable_python
 
-from ._langchain_events import with_events
+from ._langchain_events import prompt_value, with_events
 from ._turn import CURRENT
 
 ANSWERS = "__agentbus_answers"
@@ -106,11 +107,11 @@ class UntracedCalls:
 UNTRACED = UntracedCalls()
 
 
-def _answer_for(model: Any, prompt: Any, given: Any) -> RecordedAnswer | None:
+def _answer_for(prompt: Any, given: Any) -> RecordedAnswer | None:
     """Return the record of a model call, or None if the call is not recorded."""
     for config in () if _in_model_call.get() else (ensure_config(), ensure_config(given)):
         if attempt := config.get("configurable", {}).get(ANSWERS):
-            messages = [(each.type, each.content) for each in model._convert_input(prompt).to_messages()]
+            messages = [(each.type, each.content) for each in prompt_value(prompt).to_messages()]
             return attempt.answer_to(sha256(ascii(messages).encode()).hexdigest()[:16])
     _note_unrecorded()
     return None
@@ -147,7 +148,7 @@ def _wrap_invoke(kind: Any) -> None:
 
     @wraps(invoke)
     def blocking(self: Any, input: Any, config: Any = None, **options: Any) -> Any:  # noqa: A002
-        if (answer := _answer_for(self, input, config)) is None:
+        if (answer := _answer_for(input, config)) is None:
             return invoke(self, input, config, **options)
         if answer.contents:
             return next(answer.parts())
@@ -157,7 +158,7 @@ def _wrap_invoke(kind: Any) -> None:
 
     @wraps(ainvoke)
     async def awaiting(self: Any, input: Any, config: Any = None, **options: Any) -> Any:  # noqa: A002
-        if (answer := _answer_for(self, input, config)) is None:
+        if (answer := _answer_for(input, config)) is None:
             return await ainvoke(self, input, config, **options)
         if answer.contents:
             return [each async for each in with_events(answer.parts(), self, input, config)][0]  # noqa: RUF015
@@ -173,7 +174,7 @@ def _wrap_stream(kind: Any, name: str, recorded: Any) -> None:
 
     @wraps(stream)
     def streaming(self: Any, input: Any, config: Any = None, **options: Any) -> Any:  # noqa: A002
-        answer, chunks = _answer_for(self, input, config), stream(self, input, config, **options)
+        answer, chunks = _answer_for(input, config), stream(self, input, config, **options)
         if answer is not None and answer.contents:
             return with_events(answer.parts(), self, input, config) if name == "astream" else answer.parts()
         return chunks if answer is None else recorded(answer, chunks)

@@ -1,5 +1,5 @@
 # pyright: reportPrivateUsage=false, reportUnknownMemberType=false
-"""One turn of a graph: where it starts, what it streams, and what becomes of its interrupts.
+"""One turn of a graph: where it starts, what it stores, and what becomes of its interrupts.
 
 The session's progress records how the previous run has stopped:
 
@@ -9,47 +9,34 @@ The session's progress records how the previous run has stopped:
 * ``shown``: the id of the interrupt that the caller has received;
 * ``approved``: whether that pause lies between an approval and its call, so that only one branch may resume it;
 * ``replay`` and ``interrupts``: the records of the nodes that may run again (see `NodeRecorder`);
+* ``failed``: the id of each failed durable turn's question, by the turn's first event;
 * ``ran`` and ``answer``: what the next turn adds to the messages before its question.
 
 Whether an interrupt needs a signature is always read from the interrupt itself, so no `Ask` can resume it.
-
-A client's history and a summary enter ``messages`` as LangChain's message objects, even if the graph's own items are
-dictionaries. An abandoned tool call gets a result only in ``messages``. A call whose arguments are not valid JSON is
-one of the message's ``invalid_tool_calls``, as it is without streaming.
-
-A truncated text is an error only if it becomes the answer, so a short summary may be truncated. A text counts as the
-answer if the output contains its letters and digits, and if it has at least 20 of them or makes up half of the output.
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
-from collections.abc import Callable, Collection, Mapping
-from contextlib import aclosing, suppress
+from collections.abc import Collection, Mapping
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from functools import partial
-from inspect import isawaitable
 from typing import Any, cast
 
-from langchain_core.messages import AIMessage, AIMessageChunk
 from langchain_core.runnables.config import merge_configs
-from langchain_core.tools import BaseTool
-from langgraph.channels import LastValue
-from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.types import Command, StateSnapshot
 
 from ..._lowlevel.storage import working
 from ...errors import AnswerCutOff
-from .._chat_types import Said
-from .._wire_messages import Ask
 from ..sessions import SessionFull
-from ..sessions._history_trimming import NO_RESULT
-from ..tools._result_formatting import whole_text_of
 from ._langchain_callbacks import CallTracker
-from ._langchain_messages import FORMAT, closing, in_form_of, is_json, open_calls
+from ._langchain_messages import open_calls
 from ._langgraph_checkpointer import SessionCheckpointer, messages_in
+from ._langgraph_input import GraphInput
 from ._langgraph_nodes import ChainTracker, NodeRecorder
+from ._langgraph_options import HostedGraph
+from ._langgraph_output import OUTPUT, GraphOutput
 from ._langgraph_snapshots import (
     calls_at_breakpoints,
     id_of,
@@ -59,36 +46,13 @@ from ._langgraph_snapshots import (
     response_to,
     step_of,
     steps_of,
-    values_of,
 )
 from ._langgraph_store import SharedStore
-from ._pauses import UNDECIDED, PausedCall, decide, stored_pause
+from ._pauses import PausedCall, decide, stored_pause
 from ._turn import HostedTurn
-
-OUTPUT = "structured_response"
-"""The key under which LangChain's agents return structured output."""
 
 BREAKPOINT = "breakpoint"
 """Stands for the id of an interrupt if the graph has paused at a breakpoint."""
-
-CHANCE_LETTERS = 20
-"""The length from which a text does not occur in another text by chance."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class HostedGraph:
-    """A graph, what was read from it once, and the options that `Hosted` describes."""
-
-    graph: Any
-    serializer: JsonPlusSerializer
-    tools: Mapping[str, BaseTool]
-    tool_nodes: frozenset[str]
-    has_breakpoints: bool
-    to_input: Callable[[Ask], Any] | None
-    to_answer: Callable[[Any], Any] | None
-    stream_nodes: frozenset[str] | None
-    own_checkpointer: bool
-    approve_interrupts: bool
 
 
 @dataclass(slots=True)
@@ -122,8 +86,7 @@ class GraphRun:
         self._history = turn._history
         self._calls = CallTracker(turn, hosted.tools)
         self._saver: SessionCheckpointer | None = None
-        self._sent = ""
-        self._sent_ids: set[str | None] = set()
+        self._output = GraphOutput(hosted, turn)
         self._has_acted = False  # whether a call was approved
         self._holds_approval = False  # whether the run continues a call that an earlier turn had approved
         graph = hosted.graph
@@ -138,6 +101,7 @@ class GraphRun:
         self._start: _TurnStart | None = None  # set in a durable turn, as soon as the run belongs to it
         self._storing = asyncio.Lock()
         self._graph = graph.copy(changes)
+        self._input = GraphInput(hosted, turn, self._graph, self._saver)
         self._options = {"context": turn.deps, **turn.options}
         self._config = self._configuration(self._options.pop("config", None))
         turn._answers_refusal = self._calls.is_running
@@ -158,7 +122,7 @@ class GraphRun:
         try:
             state = await self._run(before)
             self._note(shown=state.interrupts[0].id if state.interrupts else "")
-            output = await self._output(state)
+            output = await self._output.text_of(state)
             self._note(paused=id_of(state) if state.next else "", answer=output if is_open(state) else "")
             is_pending = bool(open_calls(messages_in(state.values))) or not self._calls.ran
             self._note(approved=bool(state.next) and (self._has_acted or self._holds_approval) and is_pending)
@@ -168,12 +132,7 @@ class GraphRun:
         except BaseException as error:
             await self._turn._after_failure(error, partial(self._store_failure, before, error))
             raise
-        for text, error in self._calls.cut:
-            if _is_made_from(output, text):
-                raise error
-        is_structured = not self._hosted.to_answer and not state.next and values_of(state).get(OUTPUT) is not None
-        was_streamed = is_json(self._sent) if is_structured else output in self._sent
-        await self._turn._finish(output, was_streamed=was_streamed, separator=await self._separator())
+        await self._output.finish(state, output, self._calls.cut)
         return output
 
     async def _run(self, state: StateSnapshot) -> StateSnapshot:
@@ -207,7 +166,7 @@ class GraphRun:
             self._start.resumes = replies or (is_paused and repeats)
             progress |= {"turn": turn.ctx.message_id, "start": id_of(state)}
         if replies:
-            given = await self._reply(state)
+            given = await self._input.reply(state, self._shown(state))
         else:
             given = await (self._approved(state) if is_paused and repeats else self._question(state))
         progress.pop("pause", None)
@@ -238,7 +197,7 @@ class GraphRun:
             return await self._question(state)
         # Parallel interrupts share a checkpoint, so only the id shows whether the answer has been delivered.
         if is_at_start and start.answers in ([each.id for each in state.interrupts] or [BREAKPOINT]):
-            return await self._reply(state)
+            return await self._input.reply(state, self._shown(state))
         if progress.get("durable", {}).get("turn") != start.turn:  # The keys depend on the first step.
             await self._store()
         return await self._approved(state) if self._waits(state) and await self._paused_calls(state) else None
@@ -254,46 +213,14 @@ class GraphRun:
     async def _state(self) -> StateSnapshot:
         return await self._graph.aget_state(self._config)
 
-    # -- the input -------------------------------------------------------------------------------------------------
-
-    async def _input(self, state: StateSnapshot, earlier: list[Any]) -> Any:
-        """Return the graph's input for the question, after the `earlier` messages."""
-        turn, to_input = self._turn, self._hosted.to_input
-        question = FORMAT.plain(Said("user", turn.text, images=tuple(turn.images)))
-        given: Any = await _called(to_input, turn._ask) if to_input else {"messages": [question]}
-        if not (isinstance(given, dict) and isinstance(cast("Any", given).get("messages"), list)):
-            return cast("Any", given)
-        earlier = in_form_of(cast("Any", given["messages"]), earlier)
-        if isinstance(self._graph.channels.get("messages"), LastValue):  # without a reducer, the input replaces all
-            earlier = [*(values_of(state).get("messages") or ()), *earlier]
-        return cast("Any", {**given, "messages": [*earlier, *given["messages"]]})
-
     async def _question(self, state: StateSnapshot) -> Any:
-        """Start a new run. LangGraph discards the unfinished step of an earlier run, so its calls get results here."""
-        progress = self._history.progress
         self._recorder.clear()
-        if state.tasks:  # without the writes of that step
-            state = await self._graph.aget_state(state.config)
-        missing = UNDECIDED if progress.pop("paused", "") else NO_RESULT
-        earlier = closing(messages_in(state.values), progress.pop("ran", {}), missing, progress.pop("answer", ""))
-        unseen = [FORMAT.plain(each) for each in self._saver.unseen] if self._saver else []
-        if unseen and unseen[0].type == "ai":  # the client's part of a stopped answer closes a turn that is open
-            earlier, unseen = (earlier[:-1], unseen) if earlier else (earlier, unseen[1:])
-        earlier += unseen
-        if earlier and all(isinstance(each, str) for each in values_of(state).get("messages") or [None]):
-            earlier = []  # a list of strings has no roles, and needs no repair
-        pinned = [] if self._saver else [FORMAT.plain(each) for each in self._history.pinned]
-        return await self._input(state, [*earlier, *pinned])
+        return await self._input.question(state)
 
-    async def _reply(self, state: StateSnapshot) -> Any:
-        """Resume the graph with the caller's answer to its question."""
-        if not state.interrupts:
-            update = await self._input(state, [])
-            return Command(update=update) if update else None
-        first = next(each for each in state.interrupts if each.id == self._shown(state))
-        text = self._turn.text
-        has_type = first.response_schema not in (None, str) and first.response_schema != {"type": "string"}
-        return Command(resume={first.id: json.loads(text) if has_type and is_json(text) else text})
+    async def _stream(self, given: Any) -> None:
+        durability = {"durability": "sync"} if self._saver or self._turn.durable else {}
+        options = {**durability, **self._options, "stream_mode": "messages", "subgraphs": True}
+        await self._output.stream(self._graph.astream(given, self._config, **options))
 
     # -- interrupts ------------------------------------------------------------------------------------------------
 
@@ -331,71 +258,6 @@ class GraphRun:
         resume = {key: response_to(values.get(key), [next(reasons) for _ in each]) for key, each in paused.items()}
         resume.pop("", None)
         return Command(resume=resume) if resume else None
-
-    # -- the output ------------------------------------------------------------------------------------------------
-
-    async def _stream(self, given: Any) -> None:
-        """Run the graph, and send the text of one model call at a time."""
-        durability = {"durability": "sync"} if self._saver or self._turn.durable else {}
-        options = {**durability, **self._options, "stream_mode": "messages", "subgraphs": True}
-        waiting: dict[int, _Text] = {}  # each model call has its own metadata
-        earlier = self._sent_ids - {None}
-        async with aclosing(self._graph.astream(given, self._config, **options)) as events:
-            async for _, (message, metadata) in events:
-                if not (isinstance(message, AIMessage) and self._is_streamed(metadata)):
-                    continue
-                if message.id in earlier and not isinstance(message, AIMessageChunk) and message.text in self._sent:
-                    continue  # a resumed node has returned a replayed answer
-                self._sent_ids.add(message.id)
-                if message.text or id(metadata) in waiting:
-                    is_whole = not isinstance(message, AIMessageChunk)
-                    text = waiting.setdefault(id(metadata), _Text(metadata, starts_paragraph=True))
-                    text.unsent += str(message.text)
-                    text.is_complete = is_whole or cast("Any", message).chunk_position == "last"
-                    await self._send(waiting, everything=False)
-        await self._send(waiting, everything=True)
-
-    async def _send(self, waiting: dict[int, _Text], *, everything: bool) -> None:
-        was_broken = False
-        for key, text in list(waiting.items()):
-            unsent, text.unsent = text.unsent, ""
-            if (text.starts_paragraph or was_broken) and self._sent[-1:].strip():
-                unsent = f"\n\n{unsent}"
-            text.starts_paragraph, was_broken = False, not text.is_complete
-            if unsent and not self._sent:
-                await self._turn.say(await self._separator())
-            self._sent += unsent
-            await self._turn.say(unsent)
-            if not (text.is_complete or everything):
-                return
-            del waiting[key]
-
-    async def _separator(self) -> str:
-        """Return a blank line if this turn has sent text, also before a takeover. Call it before sending text."""
-        ctx, first = self._turn.ctx, list[bool]()
-        if not self._sent:
-            await ctx.step(f"send text in {ctx.message_id}", first.append, True)
-        return "" if first else "\n\n"
-
-    def _is_streamed(self, metadata: Mapping[str, Any]) -> bool:
-        path = [each.partition(":")[0] for each in metadata.get("langgraph_checkpoint_ns", "").split("|")]
-        nodes = self._graph.nodes
-        if self._hosted.stream_nodes is not None:
-            return self._turn.streams and not self._hosted.stream_nodes.isdisjoint(path)
-        in_tool = not self._hosted.tool_nodes.isdisjoint(path)
-        return self._turn.streams and not in_tool and "generate_structured_response" not in nodes
-
-    async def _output(self, state: StateSnapshot) -> str:
-        if state.interrupts:
-            return whole_text_of(plain(state.interrupts[0].value))
-        if state.next:
-            return f"The graph has paused before {', '.join(state.next)}. Send a message to continue."
-        if self._hosted.to_answer:
-            answer = await _called(self._hosted.to_answer, state.values)
-            return str(answer.text) if isinstance(answer, AIMessage) else whole_text_of(answer)
-        if (output := values_of(state).get(OUTPUT)) is not None:
-            return whole_text_of(output)
-        return "".join(str(each.text) for each in messages_in(state.values)[-1:] if each.type != "human")
 
     # -- the session -----------------------------------------------------------------------------------------------
 
@@ -442,31 +304,14 @@ class GraphRun:
         has_results = any(
             each.type == "tool" and each.tool_call_id not in earlier for each in cast("Any", messages_in(state.values))
         )
-        text = self._sent if isinstance(error, AnswerCutOff) else ""
-        is_shown = self._history.session._chat and self._sent and not before.next  # the client may keep this turn
+        text = self._output.sent if isinstance(error, AnswerCutOff) else ""
+        is_shown = (
+            self._history.session._chat and self._output.sent and not before.next
+        )  # the client may keep this turn
         if self._has_acted or self._holds_approval or self._calls.ran or has_results or text or is_shown:
             self._note(paused="", answer=text)
+            if self._start and not self._start.resumes and step_of(state) > self._start.step + 1:
+                self._input.note_failure(state)  # The first step has added the question.
             await self._store()
         else:
             await self._history.restore()
-
-
-@dataclass(slots=True)
-class _Text:
-    """The text of one model call that waits to be sent. The metadata is kept, so that its id is not reused."""
-
-    metadata: object
-    starts_paragraph: bool
-    unsent: str = ""
-    is_complete: bool = False
-
-
-def _is_made_from(output: str, text: str) -> bool:
-    """Return whether the output contains a model's text, perhaps tidied. A short text may occur in it by chance."""
-    whole, part = ("".join(filter(str.isalnum, each.casefold())) for each in (output, text))
-    return part in whole and len(part) >= min(len(whole) / 2, CHANCE_LETTERS)
-
-
-async def _called(function: Callable[[Any], Any], argument: object) -> Any:
-    result = function(argument)
-    return await result if isawaitable(result) else result

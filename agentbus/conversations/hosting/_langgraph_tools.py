@@ -23,8 +23,10 @@ from langchain_core.tools import BaseTool
 from langgraph.errors import GraphInterrupt
 from langgraph.types import Command
 
+from ..._support._failure_classification import FailureKind, classify
 from ...errors import AgentBusError
 from ..tools._direct_call_approval import RecordedCall
+from ..tools._outages import ToolOutage
 from ._langgraph_attempt import CALLER, GraphCaller
 from ._langgraph_nodes import RECORDER, NodeRecorder
 from ._work_scopes import SCOPE, fingerprint
@@ -77,6 +79,7 @@ class _GraphToolCall:
         attempt.tool_calls.update(filter(None, [self._id]))
         attempt.concurrent |= len(attempt.tool_calls) > 1 or not all(map(path.startswith, list(attempt.running)))
         attempt.running.add(path)
+        attempt.clear_outages(path)
         before = CALLER.set(self._caller)
         try:
             if attempt.interruption:  # The node has ended, and its next run will make this call.
@@ -87,7 +90,9 @@ class _GraphToolCall:
         except GraphInterrupt as error:
             attempt.raised_by.setdefault(error, path)
             raise
-        except Exception:
+        except Exception as error:
+            if self._is_outage(error):
+                attempt.outages[path] = error
             attempt.running.discard(path)
             self._outer.failed[self._id, self._request] = self._name
             raise
@@ -95,6 +100,11 @@ class _GraphToolCall:
             CALLER.reset(before)
             del self._recorder.open_calls[ended]
             ended.set_result(None)
+
+    def _is_outage(self, error: Exception) -> bool:
+        """Code that calls its own tool without a model may handle any error, for example with a fallback."""
+        is_model_call = bool(self._id) and self._recorder.turn.durable
+        return isinstance(error, ToolOutage) or (is_model_call and classify(error).kind is FailureKind.OUTAGE)
 
     def _must_save_answers(self) -> bool:
         """The answer that has caused a call must survive a crash, or the next process could make another call."""
@@ -106,6 +116,7 @@ class _GraphToolCall:
 
     def _record(self, result: Any) -> bool:
         """Record a result, and return whether that was possible. Otherwise, the call is repeated under its key."""
+        self._attempt.raise_outage(self._caller.path)
         if any(each.startswith(self._caller.path) for each in list(self._attempt.starts_tasks)):
             return False
         serializer = self._recorder.serializer
@@ -128,6 +139,7 @@ def _arguments(tool: BaseTool, given: Any) -> Any:
     """Leave out the arguments that LangGraph injects, such as its runtime."""
     if not isinstance(given, dict):
         return given
+    # The public `tool_call_schema` lacks undeclared arguments, so different calls would look equal.
     return tool._filter_injected_args(cast("dict[str, Any]", given))
 
 

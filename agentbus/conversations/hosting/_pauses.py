@@ -20,13 +20,12 @@ from typing import Any, Protocol, runtime_checkable
 
 from ..._concurrency._tasks import OwnedTasks
 from ..._lowlevel import Handling
-from ..._text._strings import clip
 from ...agents._handler_context import Context
-from ...errors import ConfigurationError, DeadlineExceeded, PayloadTooLarge, Refused, error_text
+from ...errors import ConfigurationError, DeadlineExceeded, PayloadTooLarge, Refused
 from .._wire_messages import Ask
 from ..sessions import Session
 from ..sessions._supplied_history import chat_digest
-from ..tools._tool_call_approval import ApprovalRule, wait_for
+from ..tools._tool_call_approval import ApprovalRule, unapproved_result, wait_for
 from ._history import progress_in
 from ._turn import HostedTurn
 from ._work_scopes import next_scope
@@ -127,7 +126,7 @@ async def _decision(turn: HostedTurn, call: PausedCall) -> str:
         with next_scope("approve", call).entered():
             await turn._reporting_waits(wait_for(ApprovalRule(turn._approval), *call, turn.ctx), _digest(turn))
     except (Refused, DeadlineExceeded, PayloadTooLarge, ValueError) as error:
-        return f"{call[0]} was not called: {clip(error_text(error), 2000)}"
+        return str(unapproved_result(call[0], error))
     return ""
 
 

@@ -28,6 +28,7 @@ from pydantic_ai.models import ModelRequestContext
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 
 from ..._lowlevel import call_scope
+from ..._lowlevel.storage import awaiting_turns
 from ...errors import BudgetExceeded, ConfigurationError, Refused
 from .._chat_types import Said, ToolDefinition
 from ..sessions._history_trimming import NO_RESULT
@@ -39,6 +40,9 @@ from ._pydantic_model import AnsweringModel, TurnCapability
 from ._pydantic_steps import recorded_result
 from ._turn import Adapter, HostedTurn
 from ._work_scopes import next_scope
+
+FAILED_TURN = "agentbus_failed_turn"
+"""The key of a failed durable turn's first event in the metadata of its question."""
 
 
 class PydanticAdapter(Adapter):
@@ -55,8 +59,7 @@ class PydanticAdapter(Adapter):
         is_text = _is_text(turn.options.get("output_type", self._agent.output_type))
         bus = _BusCapability(turn, streams=turn.streams and is_text)
         messages = turn.history(lambda messages, _: MESSAGES.validate_json(whole_text_of(messages)))
-        if turn._history.progress.pop("failed", None) == turn._first_event:
-            messages = _before_question(messages)  # The journal of this reopened turn has the rest.
+        messages = _without_failed_turn(messages, turn._first_event)
         messages = without_system_prompt(messages) if turn._history.pinned else messages
         options: dict[str, Any] = {"infer_name": False, "deps": turn.deps, **turn.options}
         # The system prompt is dropped with the first turn.
@@ -65,7 +68,13 @@ class PydanticAdapter(Adapter):
         messages = messages[: -pause["closing"]] if pause else messages
         while True:
             if pause:
-                prompt, options["deferred_tool_results"] = None, await _approved(turn, messages, pause["calls"])
+                prompt = None
+                try:
+                    options["deferred_tool_results"] = await _approved(turn, messages, pause["calls"])
+                except BaseException as error:
+                    if turn.durable:  # Any other turn has stored its messages with the pause.
+                        await turn._after_failure(error, partial(bus.store_unfinished, messages, UNDECIDED))
+                    raise
             with capture_run_messages() as captured:
                 try:
                     result = await self._agent.run(prompt, message_history=messages, **options)
@@ -87,8 +96,24 @@ class PydanticAdapter(Adapter):
         await turn._finish(output, was_streamed=was_streamed, separator="\n\n" if sent else "")
 
 
-def _before_question(messages: Messages) -> Messages:
-    return messages[: max((at for at, each in enumerate(messages) if FORMAT.view(each).role == "user"), default=0)]
+def _questions(messages: Messages) -> list[int]:
+    return [at for at, each in enumerate(messages) if FORMAT.view(each).role == "user"]
+
+
+def _marked_as_failed(messages: Messages, event: str) -> Messages:
+    marked = list(messages)
+    for at in _questions(messages)[-1:]:
+        marked[at] = replace(marked[at], metadata={**(marked[at].metadata or {}), FAILED_TURN: event})
+    return marked
+
+
+def _without_failed_turn(messages: Messages, event: str) -> Messages:
+    """Remove the messages that a reopened turn rebuilds from its journal. Other turns may have followed them."""
+    for start, message in enumerate(messages):
+        if (message.metadata or {}).get(FAILED_TURN) == event:
+            end = next((at for at in _questions(messages) if at > start), len(messages))
+            return [*messages[:start], *messages[end:]]
+    return messages
 
 
 def _is_text(kind: Any) -> bool:
@@ -143,13 +168,13 @@ class _BusCapability(TurnCapability):
         found = FunctionToolset[Any]([_tool(self.turn, each) for each in self.turn.tools])
         return _RecordedTools(toolset, self.turn, found, self.started.append)
 
-    async def store_unfinished(self, messages: Messages) -> None:
+    async def store_unfinished(self, messages: Messages, missing: str = NO_RESULT) -> None:
         """Store the run so far if it has called a tool, or if the user may want the rest of an answer."""
         text = self.models[0].cut_text if self.models else ""
         if messages and (self.started or text):
             if self.turn.durable:
-                self.turn._history.progress["failed"] = self.turn._first_event
-            await self.turn._history.store(FORMAT.stored(closed(messages, NO_RESULT, text)))
+                messages = _marked_as_failed(messages, self.turn._first_event)
+            await self.turn._history.store(FORMAT.stored(closed(messages, missing, text)))
 
 
 @dataclass
@@ -175,7 +200,7 @@ class _RecordedTools(WrapperToolset[Any]):
         async def call() -> Any:
             # In a durable turn, the step identifies the call, and the tool's own steps must keep their names.
             in_step = partial(call_scope, turn.ctx, "", "", repeatable=True)
-            with in_step() if turn.durable else next_scope(name, tool_args).entered():
+            with in_step() if turn.durable else next_scope(name, tool_args).entered(), awaiting_turns(turn.ctx):
                 return await self._recorded(name, tool_args, ctx, tool)
 
         return await recorded_result(turn, partial(turn.step, f"call {name} {ctx.tool_call_id}"), call)

@@ -45,7 +45,7 @@ from ..tools import Toolbox
 from ..tools._direct_call_approval import GATE
 from ..tools._outages import raise_if_desk_is_unavailable
 from ..tools._result_formatting import has_secrets, whole_text_of
-from ..tools._tool_call_approval import discreet, lasting, together, wait_for
+from ..tools._tool_call_approval import discreet, lasting, together, unapproved_result, wait_for
 from ..tools._tool_spec import ToolSpec
 from ._calls import FrameworkCall, ModelCall, ToolCall, TurnCosts
 from ._history import MessageFormat, NativeHistory, StoredMessage, encodings
@@ -331,7 +331,7 @@ class HostedTurn:
                 return await self._reporting_waits(wait_for(rule, name, arguments, self.ctx))
             except (AgentBusError, ValueError) as error:
                 raise_if_desk_is_unavailable(name, error)
-                return f"{name} was not called: {clip(error_text(error), 2000)}"
+                return str(unapproved_result(name, error))
 
         async def approve() -> str | None:
             with next_scope(f"approve {name}", arguments).entered():

@@ -21,7 +21,7 @@ from typing import cast
 from pydantic_core import to_jsonable_python
 
 from ..._lowlevel import CallKey, attempt_at, current_call
-from ..._lowlevel.storage import TurnContext, step_path
+from ..._lowlevel.storage import TurnContext, awaiting_turns, step_path
 from ...agents._handler_context import Context
 
 SCOPE: ContextVar[WorkScope] = ContextVar("agentbus_hosted_scope")
@@ -69,6 +69,7 @@ class WorkScope:
                 stack.enter_context(work.enter_context(self._ctx.waits.open_work()).entered())
                 stack.enter_context(self._ctx.replaying(self.key))
             stack.enter_context(attempt_at(CallKey.of(self.key, durable=is_durable, repeatable=True)))
+            stack.enter_context(awaiting_turns(self._ctx))
             stack.callback(SCOPE.reset, SCOPE.set(self))
             self._path = step_path()
             yield

@@ -8,11 +8,12 @@ import pydantic_ai
 import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 from langchain.agents import create_agent
-from langchain.agents.middleware import HumanInTheLoopMiddleware
+from langchain.agents.middleware import HumanInTheLoopMiddleware, ToolRetryMiddleware
 from langchain_core.language_models import FakeListChatModel
 from langchain_core.messages import AIMessage
 from langchain_core.outputs import ChatGeneration, ChatResult
 from langchain_core.tools import tool as langchain_tool
+from langgraph.prebuilt import ToolNode
 from langgraph.runtime import get_runtime
 from langgraph.types import interrupt
 from pydantic_ai.messages import ModelResponse, TextPart, ToolCallPart
@@ -26,6 +27,7 @@ from agentbus.errors import AgentBusError, Busy
 from agentbus.security.approvals import Approvals, ApprovalsConfig
 from agentbus.storage.turns._parked_turns import ParkedTurns
 from agentbus.testing import Simulation
+from tests.security.approvals.refunds import leave_waiting
 from tests.security.approvals.world import ANNA, waiting
 from tests.security.approvals.world import say as decide
 
@@ -225,9 +227,12 @@ def test_retry_reopens_a_turn_whose_model_failed_after_the_payment(form, between
         if between == "another message":
             await world.ask("Hello?")
         await world.check(world.ask(session=session, id="order-7"))
-        if between == "nothing":
+        assert len(world.keys) == 1
+        if session:
             said = await read_session(world.web.transport, "default", "support", "anna")
-            assert [each.text for each in said if each.role != "system"] == ["Refund.", "", "refunded", "refunded"]
+            others = ["Hello?", "Hello?"] * (between == "another message")
+            texts = [each.text for each in said if each.role != "system"]
+            assert texts == [*others, "Refund.", "", "refunded", "refunded"]
 
     simulate(form, scenario)
 
@@ -244,3 +249,69 @@ def test_approval_ends_with_its_cancelled_turn(form):
         await world.check(world.ask())
 
     simulate(form, scenario)
+
+
+class ForgivingWorld(World):
+    """The graph catches the errors of its tool, whose first `failures` attempts lose their connection."""
+
+    failures = 0
+
+    def graph(self):
+        @langchain_tool
+        async def refund(order: str) -> str:
+            """Refunds."""
+            self.keys.append(get_runtime().context.idempotency_key)
+            if len(self.keys) <= self.failures:
+                raise ConnectionResetError("the bank is down")
+            return "refunded"
+
+        async def think(state):
+            return {"messages": [await model.ainvoke(state["messages"])]}
+
+        async def act(state):
+            return await ToolNode([refund], handle_tool_errors=True).ainvoke(state)
+
+        async def report(state):
+            return await think(state)
+
+        async def loop(state):
+            return await report(await act(await think(state)))
+
+        model = ScriptedChat(world=self, responses=[], disable_streaming=True)
+        if self.kind == "middleware":
+            return create_agent(model, [refund], middleware=[ToolRetryMiddleware(max_retries=1)])
+        return chain(loop) if self.kind == "loop" else chain(think, act, report)
+
+
+@pytest.mark.parametrize(("kind", "failures"), [("nodes", 1), ("loop", 1), ("middleware", 3)])
+def test_outage_that_a_graph_catches_fails_the_turn_until_a_retry(kind, failures):
+    async def scenario(sim):
+        world = ForgivingWorld(sim, f"graph {kind}")
+        world.failures = failures
+        await world.start()
+        with pytest.raises(AgentBusError, match="the bank is down"):
+            await world.ask(id="7")
+        assert (await world.ask(id="7")).text == "refunded"
+        assert world.keys == world.keys[:1] * (failures + 1)
+
+    Simulation(seed=1).run(scenario)
+
+
+def test_pydantic_turn_that_is_cancelled_during_a_pause_keeps_its_finished_calls():
+    async def model(messages, info):
+        return ModelResponse([ToolCallPart("small", {}), ToolCallPart("large", {})])
+
+    async def pay() -> str:
+        return "paid"
+
+    async def scenario(sim):
+        tools = [pydantic_ai.Tool(pay, name=name, requires_approval=name == "large") for name in ("small", "large")]
+        agent = pydantic_ai.Agent(
+            FunctionModel(model), tools=tools, output_type=[str, pydantic_ai.DeferredToolRequests]
+        )
+        node = await sim.node("shop", agents=[Hosted(agent, name="assistant", durable=True, approval="pay"), desk()])
+        await node.cancel(await leave_waiting(node))
+        await asyncio.sleep(5)
+        assert "paid" in [each.text for each in await read_session(node.transport, "default", "assistant", "bert")]
+
+    Simulation(seed=1).run(scenario)
