@@ -13,7 +13,7 @@ from google.protobuf.message import DecodeError, Message
 
 from ..agents._handler_context import Context
 from ..conversations.tools._codec import ToolApproval
-from ..errors import AgentBusError, ConfigurationError, DeadlineExceeded, revive
+from ..errors import AgentBusError, ConfigurationError, revive
 from ..security import Identity, KeyPair
 from ..security.approvals import (
     AnswerReply,
@@ -28,15 +28,18 @@ from ..users import read_claim
 from ._calls import Caller
 
 TIMEOUT_S = 3.0
+QUICK_S = 0.3
+"""The number of desks is unknown, so a search takes its whole timeout. The first search is therefore short."""
 
 
 @dataclass(frozen=True, slots=True)
 class ApprovalPrompt:
-    """A waiting call, the reply of the node where it waits, and the text that the person sees."""
+    """A waiting call, the reply of the node where it waits, the text that the person sees, and the number of desks."""
 
     desk: WaitingReply
     call: WaitingCall
     text: str
+    desks: int
 
 
 async def find_prompt(caller: Caller, question_id: str) -> ApprovalPrompt | None:
@@ -44,17 +47,22 @@ async def find_prompt(caller: Caller, question_id: str) -> ApprovalPrompt | None
     ctx = caller.client.ctx
     client = caller.client.name
     with suppress(AgentBusError, DecodeError):
-        async with ctx.stream_all(WaitingRequest(id=question_id), WaitingReply, timeout_s=TIMEOUT_S) as desks:
-            async for _, desk in desks:
-                for call in desk.calls:
-                    if (call.id, call.origin, call.payload_size) == (question_id, client, len(call.payload)):
-                        shown = json.dumps(await _arguments(ctx, call), ensure_ascii=False)
-                        text = f"{call.agent}.{call.behavior} needs the approval {call.approval!r} to run with {shown}"
-                        if call.may_have_run:
-                            text = f"This call was interrupted, and may have run. {text}"
-                        user = read_claim(call.user)
-                        return ApprovalPrompt(desk, call, f"{text} for the {user}" if user else text)
+        for timeout_s in (QUICK_S, TIMEOUT_S):
+            # All desks have one name, so `stream_all` would yield only the first reply.
+            desks = await ctx.gather(WaitingRequest(id=question_id), WaitingReply, timeout_s=timeout_s)
+            for desk, call in ((reply.message, each) for reply in desks for each in reply.message.calls):
+                if (call.id, call.origin, call.payload_size) == (question_id, client, len(call.payload)):
+                    return ApprovalPrompt(desk, call, await _describe(ctx, call), len(desks))
     return None
+
+
+async def _describe(ctx: Context, call: WaitingCall) -> str:
+    shown = json.dumps(await _arguments(ctx, call), ensure_ascii=False)
+    text = f"{call.agent}.{call.behavior} needs the approval {call.approval!r} to run with {shown}"
+    if call.may_have_run:
+        text = f"This call was interrupted, and may have run. {text}"
+    user = read_claim(call.user)
+    return f"{text} for the {user}" if user else text
 
 
 async def _arguments(ctx: Context, call: WaitingCall) -> object:
@@ -83,10 +91,9 @@ async def decide(ctx: Context, prompt: ApprovalPrompt, key_file: Path, *, approv
         payload_sha256=sha256(prompt.call.payload).digest(),
     )
     request = AnswerRequest(signed=signed_answer(answer, pair), key=pair.key, enrolment=enrolment)
-    async with ctx.stream_all(request, AnswerReply, timeout_s=TIMEOUT_S) as replies:
-        async for _, reply in replies:
-            if reply.here and reply.node == prompt.desk.node:
-                if reply.error:
-                    raise revive(reply.error, reply.text, "")
-                return
-    raise DeadlineExceeded(f"node {prompt.desk.node!r} has not confirmed the decision. Call the tool again")
+    # Without a confirmation, the decision may still count. An error would make the client repeat an approved call, so
+    # the caller then keeps waiting for the agent's reply.
+    replies = await ctx.gather(request, AnswerReply, timeout_s=TIMEOUT_S, at_most=prompt.desks)
+    for reply in (each.message for each in replies):
+        if reply.here and reply.node == prompt.desk.node and reply.error:
+            raise revive(reply.error, reply.text, "")

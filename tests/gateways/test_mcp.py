@@ -16,6 +16,7 @@ from agentbus.conversations import Ask, Part, tool
 from agentbus.gateways import _responses
 from agentbus.gateways._clients_file import add_client
 from agentbus.security import KeyPair
+from agentbus.security.approvals import Approvals
 from tests.security.approvals.world import say, waiting
 
 from .shop import APPROVER, LEGACY, MODERN, Stall, bearer, events, served
@@ -163,7 +164,8 @@ async def test_client_with_an_approvers_key_is_asked(tmp_path):
         return types.ElicitResult(action=actions.pop(0), content={})
 
     path, _, anna = approver_file(tmp_path)
-    async with served(clients=path) as site, site.mcp(key=anna, elicitation_callback=ask) as client:
+    other_desk = Node("memory://gateway", agents=[Approvals([APPROVER.public])])
+    async with other_desk, served(clients=path) as site, site.mcp(key=anna, elicitation_callback=ask) as client:
         assert text_of(await client.call_tool("order", {"item": "boat"})) == "ordered a boat for anna"
         assert (await client.call_tool("order", {"item": "yacht"})).is_error
         assert text_of(await client.call_tool("ask_shop", {"text": "order"})) == "One moment. ordered a boat for anna"
