@@ -6,7 +6,7 @@ import pytest
 
 from agentbus import Backoff
 from agentbus.errors import Busy
-from agentbus.middleware import dedupe, retry
+from agentbus.middleware import retry
 from tests.entities.journal import simulated
 
 from .shop import KINDS, Invoice, Order, Shop, calls_in_state, invoice_ids, raising, sleeping
@@ -112,7 +112,7 @@ async def events_of_repeated_calls(sim, kind):
 
 
 async def late_duplicate(sim, kind):
-    shop = Shop(kind, sleeping(0), middleware=(dedupe(),))
+    shop = Shop(kind, sleeping(0))
     client = await shop.start(sim, 0)
     for pause_s in (125, 1):
         await client.publish(Order(key="0"), durable=True, id="same")
@@ -131,7 +131,7 @@ ROWS = {
     "The number of crashes after which an event becomes a dead letter is": crashes_until_dead_letter,
     "Two handlers that publish with the same `id=` store": chosen_id,
     "If the `retry` middleware repeats a handler, the handler's events are published": events_of_repeated_calls,
-    "With the `dedupe` middleware, an event with a repeated id is": late_duplicate,
+    "Without the `dedupe` middleware, an event whose id is repeated after two minutes is": late_duplicate,
 }
 
 
