@@ -59,7 +59,7 @@ class ReaderSurvey:
         singletons = await self._singletons.read(await self._readable([f"KV_{self._realm}_{BUCKET}"]))
         positions = list(consumer_and_singleton_positions(consumers, singletons))
         for name in await self._records.names("entity"):
-            filters, settled = await self._records.read("entity", name)
+            filters, settled, _ = await self._records.read("entity", name)
             # The record of a removed entity stays, so it counts only until the log has been replaced once more.
             if settled and state.first - 1 - state.messages <= max(settled.values()) <= state.last:
                 positions.append(ReaderPosition(Reader("entity", name), filters, max(0, min(settled.values()))))

@@ -25,7 +25,7 @@ from .._codec import EntityField, EntityMethod, EntityTypes
 from .._model import missing_types
 from ._cutovers import predecessors
 from ._entries import ALL_KEPT, KEPT, KEYS, REMINDER, STATE, is_fence, type_of
-from ._fields import described_fields, differences, digest_of, fields_of, merged
+from ._fields import described_fields, differences, digest_of, fields_of, merged, narrowed
 from ._keys import KeyFunction, key_name, keys_differ
 
 LISTED_FIELDS = 5
@@ -83,7 +83,7 @@ class EntityRelease:
     def changes(self, record: EntityTypes) -> bool:
         """Return whether recording this release would affect other releases."""
         if not record.state:
-            return False
+            return bool(self.start_from)  # If the node fails to start, the replaced agent continues.
         retires = any(each.path in self.retired_fields and not each.retired for each in record.fields)
         adds = any(each not in record.types for each in self.handled(record) if each != ALL_KEPT)
         return retires or adds or self._declaration not in self._history(record)
@@ -93,9 +93,17 @@ class EntityRelease:
         fences = {each for each in record.types if each.startswith((STATE, KEYS))}
         if self.version > self.first_version(record):
             fences.add(f"{STATE}{self.version}")
+        if self._widens(record):
+            fences.add(f"{STATE}{self.version}.{sum(each.startswith(STATE) for each in fences) + 1}")
         if any(self._changed_keys(record.methods)):
             fences.add(f"{KEYS}{sum(each.startswith(KEYS) for each in fences) + 2}")
         return sorted({*self.entries, *fences, ALL_KEPT})
+
+    def _widens(self, record: EntityTypes) -> bool:
+        """Return whether this release is the first to store values that older copies would truncate."""
+        if self.converts(record) or self._declaration in self._history(record):
+            return False
+        return any(narrowed(self._fields, [each for each in record.fields if not each.inherited]))
 
     # -- comparing -------------------------------------------------------------------------------------------------
 
@@ -133,7 +141,7 @@ class EntityRelease:
 
     def _differences(self, record: EntityTypes) -> Iterable[tuple[EntityField, Refusal]]:
         if self._declaration in self._history(record):  # a restart or a rollback
-            return ()
+            return narrowed(record.fields, self._fields)
         return differences(self.stored_fields(record), self.state.DESCRIPTOR, self.retired_fields)
 
     def _changed_keys(self, earlier: Sequence[EntityMethod]) -> Iterator[tuple[EntityMethod, EntityMethod]]:

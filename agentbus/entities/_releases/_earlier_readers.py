@@ -6,48 +6,33 @@ class must choose. The choice is recorded as cutovers, before which the methods 
 
 from __future__ import annotations
 
-import re
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import suppress
 from hashlib import blake2b
-from typing import NamedTuple, cast
 
 from google.protobuf.message import DecodeError
 
-from ..._support._subjects import type_token
 from ...agents._agent_and_node_views import AgentView
-from ...agents._handler_context import Context
-from ...errors import CheckpointInvalid, DeadlineExceeded, NoResponders, SchemaMismatch, Unauthorized
+from ...errors import Unauthorized
 from ...messaging._durable._reader_records import ReaderRecord, ReaderRecords
-from ...messaging._durable._realm_event_history import HistoryWriter
 from ...messaging._encoding._serialization import full_name
-from ...runtime._singletons._stream_position import StreamPosition
 from ...storage._declarations import Refusal
 from ...storage._pending_write import REFUSALS
-from ...storage.checkpoints._codec import Head, read_head
-from ...storage.checkpoints._succession import history_of
-from ...storage.leases._leader_election import BUCKET
 from ...transports._current_reads import read_current
-from ...transports._interface import Inspecting
-from ...transports._stream_specs import DetailedPosition, NoConsumer, NoStream
-from .._codec import EntityCutover, EntityPartition, EntityTypes
+from .._codec import EntityCutover, EntityMethod, EntityPartition, EntityTypes
 from .._model import TYPES_KEY, bucket_name
 from .._store import EntityStore
 from ._declaration import EntityRelease
+from ._durable_owners import durable_owners
 from ._entries import is_event, patterns_of, type_of
+from ._keys import keys_differ
+from ._lookups import bucket_value, common_patterns, has_events, is_active
+from ._replaced_agents import ReplacedAgents, ReplacedHandler
 
 _CHOICES = (
     'Write `start_from = "new"` to skip all stored events, or `start_from = "oldest"` to handle all of them again.'
 )
-
-
-class _EarlierPosition(NamedTuple):
-    """A reader has finished all events up to `settled`, and all but `unfinished` of those up to `reached`."""
-
-    settled: int
-    reached: int
-    unfinished: int
-    running: bool
+_CATCH_UP = "Run its agent until `agentbus durable ls` shows no waiting events, and then stop it."
 
 
 class EarlierReaders:
@@ -60,12 +45,11 @@ class EarlierReaders:
         self._subjects = host.port.bus.subjects
         self._records = host.port.bus.shared(ReaderRecords)
         self._types = sorted({type_of(each.entry) for each in release.methods})
-        self._state_prefix = blake2b(full_name(release.state).encode(), digest_size=8).hexdigest() + "-"
 
     def announce(self) -> None:
         """Reveal the state's type to a renamed successor, whose identity cannot read this entity's bucket."""
-        if self._types:
-            self._records.note("state", self._state_prefix + self._host.name, ReaderRecord())
+        for prefix, methods in self._methods_by_prefix().items():
+            self._records.note("state", prefix + self._host.name, ReaderRecord(self._patterns(methods)))
 
     async def first_cutovers(self) -> list[EntityCutover] | Refusal:
         """Return the cutovers with which a new entity starts."""
@@ -78,109 +62,94 @@ class EarlierReaders:
             return []
         if choice == "new":
             return [EntityCutover(sequence=log.last, time_s=log.time_s, letters_handled=True)]
-        if choice:
-            return await self._continue(choice, log.time_s)
-        return await self._replaced_agent() or await self._renamed_entity() or []
+        owners = await durable_owners(self._host.port.bus, self._types)
+        agents = ReplacedAgents(self._host, self._store, self._types, owners)
+        handlers = [each for each in await agents.handlers(choice) if self._shared(self._release.methods, each.filters)]
+        if not choice:
+            return await self._replaced_agent(handlers) or await self._renamed_entity() or []
+        if refusal := await self._obstacle(handlers):
+            return refusal
+        await self._warn_of_skipped_events(handlers)
+        return self._cutovers(handlers, await agents.handled_letters(), log.time_s)
+
+    def _patterns(self, methods: Iterable[EntityMethod]) -> list[str]:
+        return sorted({pattern for each in methods for pattern in patterns_of(each.entry, self._subjects)})
+
+    def _shared(self, methods: Iterable[EntityMethod], filters: Sequence[str]) -> list[str]:
+        return common_patterns(self._patterns(methods), filters)
 
     # -- ordinary agents and singletons ----------------------------------------------------------------------------
 
-    async def _replaced_agent(self) -> Refusal | None:
-        head = await self._checkpoint()
-        readers = history_of(head)[-1].readers if head else ()
-        for name in dict.fromkeys([*(each.durable for each in readers if each.durable), self._host.name]):
-            if refusal := await self._replaced_name(name):
-                return refusal
-        return None
-
-    async def _replaced_name(self, name: str) -> Refusal | None:
-        behaviors = self._host.behaviors.on
-        own = {full_name(each.type) for each in behaviors if not each.key and each.durable in (name, "{agent}")}
-        for kind, position in (await self._positions(name)).items():
-            if position.reached and kind not in own:
+    async def _replaced_agent(self, handlers: Sequence[ReplacedHandler]) -> Refusal | None:
+        for handler in handlers:
+            if await has_events(self._store, self._shared(self._release.methods, handler.filters), 0, handler.reached):
                 return Refusal(
-                    f"the durable name {name!r} has already handled events of {kind}",
-                    f'To continue from its position, stop its agents, and write `start_from = "{name}"` in the class. '
-                    + _CHOICES,
+                    f"the durable name {handler.durable!r} has already handled events of {handler.type}",
+                    f'To continue from its position, stop its agents, and write `start_from = "{handler.durable}"` in '
+                    f"the class. {_CHOICES}",
                 )
         return None
 
-    async def _continue(self, durable: str, time_s: float) -> list[EntityCutover] | Refusal:
-        positions = await self._positions(durable) if re.fullmatch(r"[\w-]+", durable, re.ASCII) else {}
-        if not positions:
-            cause = f"start_from names {durable!r}, but no durable name of the entity's events matches it"
+    async def _obstacle(self, handlers: Sequence[ReplacedHandler]) -> Refusal | None:
+        """Return why continuing from these handlers would skip or repeat an event, or None."""
+        choice = self._release.start_from
+        if all(each.durable != choice for each in handlers):
+            cause = f"start_from names {choice!r}, but no durable name of the entity's events matches it"
             return Refusal(cause, f"`agentbus durable ls` lists the names. {_CHOICES}")
-        for kind, position in positions.items():
-            if position.running:
-                return Refusal(f"an agent still reads {kind} as {durable!r}", "Stop all copies of that agent first.")
-            if await self._has_gaps(kind, position):
-                return Refusal(
-                    f"the durable name {durable!r} has left events of {kind} unfinished, but has handled later ones",
-                    "Run its agent until `agentbus durable ls` shows no waiting events, and then stop it.",
+        for each in handlers:
+            if each.running:
+                cause = f"an agent still reads {each.type} as {each.durable!r}"
+                return Refusal(cause, "Stop all copies of that agent first.")
+            if await has_events(self._store, each.filters, each.settled, each.reached, count=each.unfinished + 1):
+                cause = f"the durable name {each.durable!r} has left events of {each.type} unfinished"
+                return Refusal(f"{cause}, but has handled later ones", _CATCH_UP)
+        for method in self._release.methods:
+            start = self._start(method, handlers)
+            for each in handlers:
+                if await has_events(self._store, self._shared([method], each.filters), each.settled, start):
+                    return Refusal(
+                        f"the method {method.name} replaces several handlers, and the durable name {each.durable!r} is "
+                        "behind the others",
+                        f"{_CATCH_UP} If no agent uses that name, delete it with `agentbus durable rm`.",
+                    )
+        return None
+
+    async def _warn_of_skipped_events(self, handlers: Sequence[ReplacedHandler]) -> None:
+        for method in self._release.methods:
+            start = self._start(method, handlers)
+            is_added = not any(self._shared([method], each.filters) for each in handlers)
+            if is_added and await has_events(self._store, self._patterns([method]), 0, start):
+                self._host.log.warning(
+                    "a method replaces no handler of the agent in start_from, so it skips the earlier events",
+                    method=method.name,
+                    up_to=start,
+                    remedy="if it replaces another agent, check `agentbus durable ls` for that agent's waiting events",
                 )
-        starts = {kind: position.settled for kind, position in positions.items()}
-        latest = max(starts.values())  # A type that the agent did not read starts like a new method.
-        letters = max((each.settled for each in (await self._positions(durable, "--returned")).values()), default=0)
+
+    def _start(self, method: EntityMethod, handlers: Sequence[ReplacedHandler]) -> int:
+        """Return the position of a method. If the agent did not read its events, it starts like an added method."""
+        replaced = [each for each in handlers if self._shared([method], each.filters)]
+        return max(each.settled for each in replaced or handlers)
+
+    def _cutovers(self, handlers: Sequence[ReplacedHandler], letters: int, time_s: float) -> list[EntityCutover]:
+        starts = {each.entry: self._start(each, handlers) for each in self._release.methods}
         return [
             EntityCutover(
                 sequence=end,
                 time_s=time_s,
-                methods=[each for each in self._release.methods if starts.get(type_of(each.entry), latest) < end],
+                methods=[each for each in self._release.methods if starts[each.entry] < end],
                 letters_handled=end <= letters,
             )
             for end in sorted({*starts.values(), letters})
         ]
 
-    async def _has_gaps(self, kind: str, position: _EarlierPosition) -> bool:
-        events: set[int] = set()
-        entries = [each.entry for each in self._release.methods if type_of(each.entry) == kind]
-        for pattern in {pattern for entry in entries for pattern in patterns_of(entry, self._subjects)}:
-            after = position.settled
-            while after < position.reached and len(events) <= position.unfinished:
-                event = await self._store.transport.after(self._store.streams.log, pattern, after)
-                if event is None or event.sequence > position.reached:
-                    break
-                after = event.sequence
-                events.add(after)
-        return len(events) > position.unfinished
-
-    async def _positions(self, durable: str, suffix: str = "") -> dict[str, _EarlierPosition]:
-        """Return the position of a durable name for each type that has one."""
-        head = await self._checkpoint()
-        saved: Mapping[str, StreamPosition] = head.progress.positions if head and head.progress else {}
-        found: dict[str, _EarlierPosition] = {}
-        for kind in self._types:
-            consumer = f"{durable}--{type_token(kind)}{suffix}"
-            if (own := saved.get(consumer)) is not None:
-                settled = min(own.open, default=own.after + 1) - 1
-                found[kind] = _EarlierPosition(settled, own.after, len(own.open), await self._runs(self._host.name))
-                continue
-            with suppress(NoConsumer, Unauthorized):
-                at = await cast("Inspecting", self._store.transport).consumer_position(
-                    self._store.streams.log, consumer
-                )
-                at = at if isinstance(at, DetailedPosition) else DetailedPosition(*at)
-                running = at.pulls > 0 or (at.unsettled + at.waiting > 0 and await self._runs(self._host.name))
-                settled = at.settled_up_to if at.unsettled else at.reached
-                found[kind] = _EarlierPosition(settled, at.reached, at.unsettled, running)
-        return found
-
-    async def _checkpoint(self) -> Head | None:
-        """Return the head of the newest checkpoint of an agent that had the entity's name."""
-        heads: list[Head] = []
-        for slot in range(2):
-            with suppress(CheckpointInvalid):
-                heads.append(read_head(await self._value(BUCKET, f"{self._host.name}.{slot}"), ""))
-        return max(heads, key=lambda each: each.number, default=None)
-
     # -- other entities --------------------------------------------------------------------------------------------
 
     async def _renamed_entity(self) -> Refusal | None:
-        neighbors = {self._host.name, *self._host.port.bus.shared(HistoryWriter).agents}
-        for name, patterns, position in [each async for each in self._entities_with_same_state()]:
-            shared = [each for kind in self._types for each in self._subjects.durables(kind) if each in patterns]
-            oldest = [await self._store.transport.after(self._store.streams.log, each, 0) for each in shared]
-            has_read = any(each.sequence <= position for each in oldest if each)
-            if has_read and name not in neighbors and not await self._runs(name):
+        similar = self._similar_in_records() if self._records.enabled else self._similar_in_buckets()
+        for name, shared, position in [each async for each in similar]:
+            has_read = name != self._host.name and await has_events(self._store, shared, 0, position)
+            if has_read and not await is_active(self._host, name):
                 return Refusal(
                     f"the stopped entity {name!r} has the same type of state, and has already handled its events",
                     f'If you have renamed the class, keep its states with its old name: `agents={{"{name}": ...}}`. '
@@ -188,36 +157,32 @@ class EarlierReaders:
                 )
         return None
 
-    async def _entities_with_same_state(self) -> AsyncIterator[tuple[str, list[str], int]]:
-        """Yield the name, the subjects and the position of each such entity."""
-        if self._records.enabled:
-            with suppress(*REFUSALS, Unauthorized):
-                for each in await self._records.names("state"):
-                    if (name := each.removeprefix(self._state_prefix)) != each:
-                        filters, settled = await self._records.read("entity", name)
-                        yield name, list(filters), max(settled.values(), default=0)
-            return
+    async def _similar_in_buckets(self) -> AsyncIterator[tuple[str, list[str], int]]:
+        """Yield each entity with this type of state, the subjects with the same keys, and its position."""
         for name in await self._store.entities_in_log():
             with suppress(DecodeError):
-                record = EntityTypes.FromString(await self._value(bucket_name(name), TYPES_KEY))
-                if record.state == full_name(self._release.state):
-                    kinds = map(type_of, filter(is_event, record.types))
-                    newest = EntityPartition.FromString(await self._value(bucket_name(name), "partition.*"))
-                    yield name, [each for kind in kinds for each in self._subjects.durables(kind)], newest.position
+                record = EntityTypes.FromString(await bucket_value(self._store, bucket_name(name), TYPES_KEY))
+                if record.state != full_name(self._release.state):
+                    continue
+                newest = EntityPartition.FromString(await bucket_value(self._store, bucket_name(name), "partition.*"))
+                for old in record.methods or [EntityMethod(entry=each) for each in record.types if is_event(each)]:
+                    same_key = [each for each in self._release.methods if not keys_differ(old, each)]
+                    yield name, self._shared(same_key, self._patterns([old])), newest.position
 
-    async def _value(self, bucket: str, key: str) -> bytes:
-        """Return a value from a bucket that may be missing or forbidden."""
-        name = f"{self._subjects.realm}_{bucket}"
-        try:
-            stored = await self._store.transport.last(f"KV_{name}", f"$KV.{name}.{key}")
-        except (*REFUSALS, NoStream, Unauthorized):
-            return b""
-        return stored.body if stored else b""
+    async def _similar_in_records(self) -> AsyncIterator[tuple[str, list[str], int]]:
+        """Yield the same as `_similar_in_buckets`, from the records of `announce`."""
+        with suppress(*REFUSALS, Unauthorized):
+            for each in await self._records.names("state"):
+                for prefix, methods in self._methods_by_prefix().items():
+                    if (name := each.removeprefix(prefix)) != each:
+                        filters = (await self._records.read("state", each)).filters
+                        settled = (await self._records.read("entity", name)).settled
+                        yield name, self._shared(methods, filters), max(settled.values(), default=0)
 
-    async def _runs(self, agent: str) -> bool:
-        try:
-            with suppress(DeadlineExceeded, SchemaMismatch):  # The agent is frozen, or is of an older version.
-                await Context(self._host).describe(agent, timeout_s=2.0)
-        except (NoResponders, Unauthorized):
-            return False
-        return True
+    def _methods_by_prefix(self) -> dict[str, list[EntityMethod]]:
+        """Group the methods by a digest of the state's type and their key."""
+        groups: dict[str, list[EntityMethod]] = {}
+        for method in self._release.methods:
+            digest = blake2b(full_name(self._release.state).encode() + method.key_digest, digest_size=8)
+            groups.setdefault(f"{digest.hexdigest()}-", []).append(method)
+        return groups

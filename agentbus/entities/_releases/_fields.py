@@ -33,6 +33,8 @@ _WIDER = {
     "string": ("bytes",),
 }
 """The other types as which protobuf reads the values of a type."""
+_CHECKED = (("double", "int64"), ("bytes", "string"), ("repeated bytes", "repeated string"))
+"""The narrowings in which a value is either read exactly or fails to parse, which leaves its key unchanged."""
 _REPEATED = "repeated "
 
 
@@ -95,6 +97,7 @@ def differences(
     stored: Sequence[EntityField], root: Any, retired: Collection[str]
 ) -> Iterator[tuple[EntityField, Refusal]]:
     """Yield each stored field whose values the message `root` would lose or misread."""
+    missing = sorted({*retired, *(each.path for each in stored if _is_missing(each, root))})
     for old in stored:
         if (message := container_of(root, old)) is None:  # The enclosing field accounts for this one.
             continue
@@ -107,14 +110,32 @@ def differences(
             if refusal := _misread(old, new, root) or _shared_oneof(old, new, stored):
                 yield old, refusal
         elif old.path not in retired:
-            yield old, _removed(old, retired)
+            yield old, _removed(old, missing)
 
 
-def _removed(old: EntityField, retired: Collection[str]) -> Refusal:
+def _is_missing(old: EntityField, root: Any) -> bool:
+    message = container_of(root, old)
+    if message is None:
+        return False
+    return old.numbers[-1] not in message.fields_by_number and old.path.rpartition(".")[2] not in message.fields_by_name
+
+
+def narrowed(written: Sequence[EntityField], reading: Sequence[EntityField]) -> Iterator[tuple[EntityField, Refusal]]:
+    """Yield each field of `written` whose values a release with the fields `reading` would truncate."""
+    types = {tuple(each.numbers): each.type for each in reading}
+    for field in written:
+        other = types.get(tuple(field.numbers), field.type)
+        if not _is_readable(field.type, other, converts=True) and (field.type, other) not in _CHECKED:
+            cause = f"a later release has changed the field {field.path!r} from {other} to {field.type}"
+            yield field, Refusal(cause, "Give the field that type in this release too.")
+
+
+def _removed(old: EntityField, missing: Sequence[str]) -> Refusal:
     return Refusal(
         f"the state lacks the stored field {old.path!r}",
-        f"If you have renamed it, keep its number with `field(number={old.numbers[-1]})` or in the .proto file. To "
-        f"delete its values, write `retired_fields = {(*retired, old.path)!r}` in the class.",
+        f"To keep its values, declare the field again. If you have renamed it, keep its number with "
+        f"`field(number={old.numbers[-1]})` or in the .proto file. To delete the values of all missing fields, write "
+        f"`retired_fields = {tuple(missing)!r}` in the class.",
     )
 
 
@@ -123,7 +144,8 @@ def _misread(old: EntityField, new: Any, root: Any) -> Refusal | None:
         cause = f"the field {new.name!r} would receive the remaining values of the retired field {old.path!r}"
         return Refusal(cause, "Give the new field another name and number.")
     if not _is_readable(old.type, _type_name(new), converts=root.full_name in declared()):
-        return Refusal(f"the field {old.path!r} has changed from {old.type} to {_type_name(new)}", "Restore its type.")
+        part = f"the {new.name} type of the map" if new.containing_type.GetOptions().map_entry else "the field"
+        return Refusal(f"{part} {old.path!r} has changed from {old.type} to {_type_name(new)}", "Restore its type.")
     for member in new.enum_type.values if new.enum_type else ():
         if (before := old.members.get(member.name, member.number)) != member.number:
             cause = f"{member.name} in the field {old.path!r} has the value {member.number} instead of {before}"

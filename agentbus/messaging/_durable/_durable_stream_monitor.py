@@ -24,7 +24,7 @@ from ...transports._stream_specs import StreamLimits
 from ._cleared_positions import ClearedPositions, cleared_position
 from ._durable_streams import DurableStreams, dead_spec, log_spec
 from ._loss_detection import Loss, LossDetector
-from ._reader_records import ReaderRecord, ReaderRecords
+from ._reader_records import ReaderRecords
 from ._retention import EndangeredReader, Reader, RetentionEstimator, RetentionWarnings
 
 LOOK_S = 10.0
@@ -161,7 +161,7 @@ class StreamMonitor:
     async def _look_at(self, state: StreamState, consumer: str) -> None:
         """Report events that the log dropped before a consumer received them."""
         if self._records is not None:
-            self._records.note("consumer", consumer, ReaderRecord())
+            self._records.note_consumer(consumer)
         self.report(consumer, state, await self._readers[consumer][0].check(state))
 
     async def _check_stopped(self) -> None:

@@ -2,8 +2,8 @@
 
 Such a node may neither list consumers nor read the bucket of another node's entity. Readers therefore describe
 themselves in ``{realm}.seen.{node}.reader.{kind}.{name}``, where the newest record of any node counts. The record of a
-consumer only reveals its name. The record of an entity has its subjects and the positions of its partitions. The
-name of a "state" record links an entity to its state's type. The stream's age limit removes old records.
+consumer reveals its name and its agent. The record of an entity has its subjects and the positions of its partitions.
+A "state" record links an entity's subjects to its state's type and a key. The stream's age limit removes old records.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from ...transports._interface import makes_streams
 from ...transports._unguessable_ids import unguessable_id
 from .._bus import Bus
 from ._durable_streams import seen_spec
+from ._realm_event_history import HistoryWriter
 
 WRITE_S = 2.0
 """The shortest time between two writes of a record."""
@@ -36,6 +37,8 @@ class ReaderRecord(NamedTuple):
 
     filters: Sequence[str] = ()
     settled: Mapping[int, int] = {}
+    agent: str = ""
+    """Only the record of a consumer has an agent. Earlier versions never read the body of such a record."""
 
 
 class ReaderRecords:
@@ -61,6 +64,11 @@ class ReaderRecords:
             if self._task is None or self._task.done():
                 self._task = spawn(self._run(), "readers: record", context=Context())
 
+    def note_consumer(self, consumer: str) -> None:
+        """Record a consumer of this node."""
+        agent = self._bus.shared(HistoryWriter).durables.get(consumer.rpartition("--")[0], "")
+        self.note("consumer", consumer, ReaderRecord(agent=agent))
+
     def end(self) -> None:
         """Stop writing in the background."""
         self.enabled = False
@@ -80,9 +88,10 @@ class ReaderRecords:
         """Return the newest record of a reader, or an empty one. Raises `AgentBusError`."""
         if stored := await self._bus.transport.last(self._stream, self._subject("*", kind, name)):
             with suppress(ValueError, TypeError, AttributeError, OverflowError, SubjectError):  # Any member can write.
-                filters, settled = json.loads(stored.body)
+                filters, settled, *rest = json.loads(stored.body)
                 patterns = [check_subject(each, pattern=True) for each in filters]
-                return ReaderRecord(patterns, {int(number): int(each) for number, each in settled.items()})
+                positions = {int(number): int(each) for number, each in settled.items()}
+                return ReaderRecord(patterns, positions, str(rest[0]) if rest else "")
         return ReaderRecord()
 
     def _subject(self, node: str, kind: RecordKind, name: str) -> str:
@@ -103,7 +112,8 @@ class ReaderRecords:
         bus = self._bus
         for key, record in list(self._unwritten.items()):
             of_other_copies = (await self.read(*key) if record.settled else record).settled
-            body = json.dumps([record.filters, {**of_other_copies, **record.settled}]).encode()
+            agent = [record.agent] if record.agent else []
+            body = json.dumps([record.filters, {**of_other_copies, **record.settled}, *agent]).encode()
             subject = self._subject(bus.node, *key)
             await bus.transport.store(subject, body, message_id=unguessable_id(f"{subject}:{bus.clock_us()}"))
             self._written[key] = record, bus.loop.time()

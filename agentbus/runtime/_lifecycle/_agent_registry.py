@@ -237,8 +237,10 @@ class AgentRegistry:
             check_agent(agent, "agents=[...]")
             name = given or self._default_name(agent)
             history.agents.append(name)
-            durables = (spec.durable for spec in definition_of(agent).behaviors.on if spec.durable)
-            history.durables |= {durable.replace("{agent}", str(name)): name for durable in durables}
+            for spec in definition_of(agent).behaviors.on:
+                durable = (spec.durable or "").replace("{agent}", str(name))
+                if durable and not (spec.key and durable in history.durables):  # An entity has no consumer.
+                    history.durables[durable] = name
 
     def _forget(self, name: str) -> None:
         self.cells.pop(name, None)

@@ -40,7 +40,7 @@ def causes(old, new, retired=()):
         (int, bool, "from int64 to bool"),
         (list[int], list[float], "from repeated int64"),
         (list[str], str, "from repeated string to string"),
-        (dict[str, int], dict[int, int], "from string to int64"),
+        (dict[str, int], dict[int, int], "the key type of the map 'value' has changed from string to int64"),
         (dict[str, int], dict[str, str], "from int64 to string"),
         (Card, str, "from message to string"),
         (Card, Name, "'value.card'"),
@@ -52,6 +52,12 @@ def causes(old, new, retired=()):
 def test_a_field_may_change_only_if_its_values_stay_readable(old, new, cause):
     found = causes(message(value=old).DESCRIPTOR, message(value=new).DESCRIPTOR)
     assert [cause in each for each in found] == [True] * bool(cause)
+
+
+def test_the_printed_line_retires_all_missing_fields():
+    old = fields_of(message(a=Card, b=Card, c=Card).DESCRIPTOR)
+    (_, refusal), *_ = differences(old, message(a=Name, b=Name).DESCRIPTOR, ("earlier",))
+    assert "retired_fields = ('a.card', 'b.card', 'c', 'earlier')" in refusal.remedy
 
 
 def generated(*fields):

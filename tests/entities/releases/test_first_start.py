@@ -1,10 +1,11 @@
 """A new entity that replaces an earlier reader of its events."""
 
+import asyncio
 from functools import partial
 
 import pytest
 
-from agentbus import Agent, on
+from agentbus import Agent, AgentBusError, on, on_start
 from agentbus.errors import ConfigurationError
 from agentbus.messaging._durable._reader_records import ReaderRecords
 from agentbus.storage import CheckpointedAgent
@@ -13,7 +14,7 @@ from bench._harness.machine_fleet import eventually
 from bench._harness.realm_servers import World
 from tests.entities.journal import simulated
 
-from .shop import BOUGHT, PAID, Bought, Paid, handled, message, release, retry_letters, send, stored
+from .shop import BOUGHT, PAID, Bought, Broken, Paid, handled, message, release, retry_letters, send, stored
 
 BOTH = {"buy": BOUGHT, "pay": PAID}
 
@@ -123,9 +124,123 @@ async def test_a_singleton_with_another_durable_name_is_found(sim):
         await sim.node("new", agents=release())
 
 
+class Checkpointed(Single):
+    singleton = False
+
+
+class SlowStart(Agent):
+    @on_start
+    async def wait(self, ctx):
+        await asyncio.sleep(3)
+
+
+def agent_with(base, first, second):
+    """Return an agent with two handlers. The second one finishes only the event number 0."""
+
+    class Replaced(base):
+        @first
+        async def handle(self, event, ctx):
+            pass
+
+        @second
+        async def lag(self, event, ctx):
+            if event.number > 0:
+                raise ConnectionError
+
+    return Replaced()
+
+
+@pytest.mark.parametrize(
+    ("base", "name"), [(Agent, "shop"), (Checkpointed, "shop"), (Single, "shop"), (Single, "till")]
+)
+@simulated
+async def test_each_method_continues_from_its_own_durable_name(sim, base, name):
+    web = await sim.node("web")
+    await sim.node("app", agents={name: agent_with(base, on(Bought, durable="a"), on(Paid, durable="b"))})
+    await send(web, Paid, range(3))
+    await send(web, Bought, range(2))
+    await sim.sleep(1)
+    await sim.stop("app")
+    await send(web, Bought, [2])
+    if name == "shop":
+        with pytest.raises(ConfigurationError, match='start_from = "a"'):
+            await sim.node("undecided", agents=release(BOTH))
+    await sim.node("new", agents=release(BOTH, start_from="a"))
+    await sim.sleep(1)
+    assert (await handled(web, "buy"), await handled(web, "pay")) == ([2], [1, 2])
+
+
+@pytest.mark.parametrize(("base", "second"), [(Agent, "b"), (Single, "a")])
+@simulated
+async def test_topics_at_different_positions_need_separate_methods(sim, base, second):
+    agent = agent_with(base, on(Bought, durable="a", topic="eu"), on(Bought, durable=second, topic="us"))
+    await send(old := await sim.node("old", agents={"shop": agent}), Bought, range(2), topic="us")
+    await send(old, Bought, [2], topic="eu")
+    await sim.sleep(1)
+    await sim.stop("old")
+    with pytest.raises(ConfigurationError, match="is behind the others"):
+        await sim.node("merged", agents=release(start_from="a"))
+    methods = {topic: on(Bought, key="email", topic=topic) for topic in ("eu", "us")}
+    new = await sim.node("new", agents=release(methods, start_from="a"))
+    await sim.sleep(1)
+    assert (await handled(new, "eu"), await handled(new, "us")) == ([], [1])
+
+
+@pytest.mark.parametrize("earlier", [Ordinary, Checkpointed, Single])
+@simulated
+async def test_a_failed_first_start_keeps_no_position(sim, earlier):
+    web = await sim.node("web")
+    for number in range(2):
+        await sim.node(f"old-{number}", agents={"shop": earlier()})
+        await sim.sleep(1)
+        await sim.stop(f"old-{number}")
+        await send(web, Bought, [number])
+        with pytest.raises(AgentBusError, match="password"):
+            await sim.node(f"bad-{number}", agents=release(start_from="shop") | {"slow": SlowStart(), "bad": Broken()})
+    first = asyncio.create_task(sim.node("first", agents=release(start_from="shop") | {"slow": SlowStart()}))
+    await sim.sleep(1)
+    await sim.node("second", agents=release(start_from="shop"))
+    await first
+    assert await handled(web, "buy") == [1]
+
+
+@pytest.mark.parametrize("method", [on(Bought, key="email", topic="us"), on(Bought, key="customer", topic="*")])
+@simulated
+async def test_an_entity_with_other_topics_or_keys_replaces_nothing(sim, method):
+    old = await sim.node("old", agents=release({"first": on(Bought, key="email", topic="eu")}))
+    for topic in "us", "eu":
+        await send(old, Bought, [0], topic=topic)
+    await sim.sleep(1)
+    await sim.stop("old")
+    new = await sim.node("new", agents={"other": release({"second": method})["shop"]})
+    await sim.sleep(1)
+    assert 0 in await handled(new, "second")
+
+
+@pytest.mark.parametrize("same_node", [False, True])
+@simulated
+async def test_another_agent_may_keep_the_name_of_the_entity_as_its_durable_name(sim, same_node):
+    others = {"mailer": Ordinary(), "slow": SlowStart()}
+    await send(await sim.node("first", agents={} if same_node else others), Bought, [0])
+    new = await sim.node("new", agents=(others if same_node else {}) | release())
+    await sim.sleep(1)
+    assert await handled(new, "buy") == [0]
+
+
+@simulated
+async def test_a_method_that_replaces_no_handler_is_reported(sim):
+    old = await sim.node("old", agents={"shop": agent_with(Agent, on(Bought, durable="a"), on(Paid))})
+    for kind in Paid, Bought:
+        await send(old, kind, [0])
+    await sim.sleep(1)
+    await sim.stop("old")
+    await sim.node("new", agents=release(BOTH, start_from="a"))
+    assert [each["method"] for each in sim.logs if "replaces no handler" in each["event"]] == ["pay"]
+
+
 @pytest.mark.slow
-async def test_a_renamed_entity_is_refused_with_identities(tmp_path):
-    world = World(tmp_path, entities=["shop", "store"])
+async def test_earlier_readers_are_found_with_identities(tmp_path):
+    world = World(tmp_path, entities=["shop", "store", "till"])
     async with RealmCluster(world.realm), world.enroller():
         async with world.node("old", release(), names=["shop"]) as old:
             await send(old, Bought, [0])
@@ -135,4 +250,13 @@ async def test_a_renamed_entity_is_refused_with_identities(tmp_path):
             await eventually(read, lambda record: max(record.settled.values(), default=0) >= end)
         with pytest.raises(ConfigurationError, match="the stopped entity 'shop'"):
             async with world.node("new", {"store": release()["shop"]}, names=["store"]):
+                pass
+        agent = agent_with(Agent, on(Bought, durable="a"), on(Paid, durable="b"))
+        async with world.node("agent", {"till": agent}, names=["till"]) as node:
+            read = partial(node.transport.consumer_position, node.streams.log, "a--releases-Bought")
+            await eventually(read, lambda position: position.reached and position.filters)
+            read = partial(node.bus.shared(ReaderRecords).read, "consumer", "a--releases-Bought")
+            await eventually(read, lambda record: record.agent)
+        with pytest.raises(ConfigurationError, match='start_from = "a"'):
+            async with world.node("entity", {"till": release()["shop"]}, names=["till"]):
                 pass

@@ -135,3 +135,27 @@ async def test_the_events_of_a_key_that_cannot_be_converted_wait_for_a_fix(sim, 
     await sim.node("fixed", agents=release(once, **IN_MILLS))
     assert Mills.FromString(await stored(old, KEYS[0])).mills == 50
     assert await handled(old, "buy") == [0, 1]
+
+
+@pytest.mark.parametrize(("narrow", "wide", "value"), [(str, list[str], ["a", "b"]), (bool, int, 7)])
+@simulated
+async def test_no_older_copy_truncates_a_widened_field(sim, narrow, wide, value):
+    before = message(value=narrow)
+    state = message(value=wide)(value=value)
+    await sim.node("old", agents=release(state=before))
+    await sim.node("new", agents=release(state=type(state)))
+    second = await sim.node("second", agents=release(state=type(state)))
+    await sim.stop("new")
+    await sim.sleep(3)
+    assert {await stored(second, key, state) for key in KEYS} == {state.SerializeToString()}
+    await sim.stop("old")
+    with pytest.raises(ConfigurationError, match="a later release has changed the field 'value'"):
+        await sim.node("back", agents=release(state=before))
+
+
+@simulated
+async def test_a_rollback_from_float_to_int_reads_whole_numbers(sim):
+    for name, state in ("old", Cents), ("new", message(cents=float)):
+        await stored(await sim.node(name, agents=release(state=state)), "k", state(cents=5))
+        await sim.stop(name)
+    assert Cents.FromString(await stored(await sim.restart("old"), "k")).cents == 5

@@ -1,0 +1,69 @@
+"""The queries with which a new entity examines other readers of its events."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+
+from ..._support._subjects import ALL, overlap
+from ...agents._agent_and_node_views import AgentView
+from ...agents._handler_context import Context
+from ...errors import DeadlineExceeded, NoResponders, SchemaMismatch, Unauthorized
+from ...messaging._durable._realm_event_history import HistoryWriter
+from ...storage._pending_write import REFUSALS
+from ...transports._stream_specs import NoStream
+from .._codec import RemoveEntityType
+from .._store import EntityStore
+
+DESCRIBE_S = 2.0
+
+
+def common_patterns(ones: Iterable[str], others: Collection[str]) -> list[str]:
+    """Return the patterns of the subjects that both groups of patterns match."""
+    return [_intersection(one, other) for one in ones for other in others if overlap(one, other)]
+
+
+def _intersection(one: str, other: str) -> str:
+    first, _, rest = one.partition(".")
+    other_first, _, other_rest = other.partition(".")
+    if ALL in (first, other_first):
+        return other if first == ALL else one
+    token = other_first if first == "*" else first
+    return f"{token}.{_intersection(rest, other_rest)}" if rest else token
+
+
+async def has_events(store: EntityStore, patterns: Iterable[str], after: int, until: int, *, count: int = 1) -> bool:
+    """Return whether the log has at least `count` matching events between two sequence numbers."""
+    found: set[int] = set()
+    for pattern in patterns:
+        sequence = after
+        while sequence < until and len(found) < count:
+            event = await store.transport.after(store.streams.log, pattern, sequence)
+            if event is None or event.sequence > until:
+                break
+            sequence = event.sequence
+            found.add(sequence)
+    return len(found) >= count
+
+
+async def bucket_value(store: EntityStore, bucket: str, key: str) -> bytes:
+    """Return a value from a bucket that may be missing or forbidden."""
+    name = f"{store.streams.subjects.realm}_{bucket}"
+    try:
+        stored = await store.transport.last(f"KV_{name}", f"$KV.{name}.{key}")
+    except (*REFUSALS, NoStream, Unauthorized):
+        return b""
+    return stored.body if stored else b""
+
+
+async def is_active(host: AgentView, agent: str) -> bool:
+    """Return whether an agent runs, or starts on this node. Copies of the starting entity do not count."""
+    if agent != host.name and agent in host.port.bus.shared(HistoryWriter).agents:
+        return True
+    try:
+        with suppress(DeadlineExceeded, SchemaMismatch):  # The agent is frozen, or is of an older version.
+            description = await Context(host).describe(agent, timeout_s=DESCRIBE_S)
+            return agent != host.name or description.behavior_for(RemoveEntityType) is None
+    except (NoResponders, Unauthorized):
+        return False
+    return True
