@@ -6,8 +6,9 @@ from ..messaging._durable._log_witness import LogWitness
 from ..messaging._durable._retry_policy import Attempts
 from ._attempts import AttemptHistory
 from ._codec import EntityOpenKey, EntityPartition
-from ._machine import CommitFence, Partition
+from ._machine import Partition
 from ._model import OutgoingEvent
+from ._partition_header import CommitFence
 
 
 def encode_record(partition: Partition, holder: EntityPartition) -> bytes:

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from agentbus.entities import _context, _dead_letters, _dead_reminders, reminder
+from agentbus.entities import _changes, _dead_letters, _dead_reminders, reminder
 from agentbus.entities._codec import DeleteEntityKey, EntityKeyDeleted
 from agentbus.entities._loading import entry_of
 from agentbus.entities._model import entry_key
@@ -127,7 +127,7 @@ async def test_a_dead_reminder_of_an_earlier_version_is_retried(sim, monkeypatch
 
 @simulated
 async def test_dead_reminders_have_a_limit_of_their_own(sim, monkeypatch):
-    monkeypatch.setattr(_context, "MAX_REMINDERS", 1)
+    monkeypatch.setattr(_changes, "MAX_REMINDERS", 1)
     monkeypatch.setattr(_dead_reminders, "MAX_REMINDERS", 2)
     agent = Scripted(dict.fromkeys("ABC", ValueError), a=then("A"), b=then("B"), c=then("C"))
     node, _ = await start(sim, agent)

@@ -204,13 +204,13 @@ async def test_a_damaged_leader_is_reported_and_hides_no_event_or_key(tmp_path, 
         async def count(self, parcel: Parcel, ctx: EntityContext[Notice]) -> None:
             by_entity.add(parcel.number)
 
-    async def read_late(intake, *arguments, read=LogIntake._read):
+    async def read_late(intake, *arguments, read=LogIntake.read):
         """The leader's report that the log has no parcels must arrive before the parcels do."""
         events = await read(intake, *arguments)
         await until(lambda: intake.end.last)
         return events
 
-    monkeypatch.setattr(LogIntake, "_read", read_late)
+    monkeypatch.setattr(LogIntake, "read", read_late)
     options = {"realm": "shop", "durable": StreamLimits(max_bytes=SMALL_BLOCKS)}
     async with Cluster(3, folder=tmp_path) as cluster, Node(cluster.url_of(0), **options) as node:
         transport = node.transport

@@ -6,7 +6,7 @@ from math import inf
 import pytest
 
 from agentbus import rpc
-from agentbus.entities._context import Transaction
+from agentbus.entities._changes import Transaction
 from agentbus.entities._handover import PartitionState
 from agentbus.entities._model import KeyEntry
 from agentbus.errors import AgentBusError, Busy, ConfigurationError

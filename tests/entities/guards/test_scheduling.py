@@ -72,7 +72,7 @@ async def test_a_refill_leaves_the_lanes_that_wait_for_another_part_of_the_log(s
     behind.spill(1)
     ahead.spill(8)
     service._intake.end = LogEnd(newest=0, last=5)
-    await service._intake._refill(after=3)
+    await service._refiller._refill(after=3)
     assert (behind.resume, ahead.resume) == (1, 8)
 
 

@@ -1,0 +1,89 @@
+"""Explains the condition of one copy to its callers, in its log, and in its statistics."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from ..agents._agent_and_node_views import AgentView
+from ..errors import Busy
+from ..observability._counters import EntityStatistics
+from ._changes import Transaction
+from ._intake import LogIntake
+from ._machine import Partition
+from ._placement import CopyView
+from ._store import EntityStore
+from ._types import RecordedTypes
+
+REFUSED_PAUSE_S = 5.0
+"""Seconds for which a copy takes no partition after the bucket has refused a commit."""
+STALLED_S = 60.0
+OVERDUE_S = 5.0
+_TYPES_REMEDY = (
+    "If the release that you want to keep handles these types, stop this copy and run that release. Otherwise, stop "
+    "the other release and remove the types with `agentbus entity rm-type --keep`. The entries state: and keys: "
+    "cannot be removed."
+)
+
+
+class CopyStatus:
+    """Reads the parts of one copy, and changes none of them."""
+
+    def __init__(
+        self, host: AgentView, store: EntityStore, types: RecordedTypes, view: CopyView, held: Mapping[int, Partition]
+    ) -> None:
+        self._host = host
+        self._now = host.port.bus.loop.time
+        self._store = store
+        self._types = types
+        self._view = view
+        self._held = held
+        self._reported_missing: tuple[str, ...] = ()
+
+    @property
+    def bucket_full(self) -> bool:
+        """Whether the bucket has refused a commit recently."""
+        return self._now() - self._store.full_s < 2 * REFUSED_PAUSE_S
+
+    def refusal(self) -> Exception | None:
+        """Return an error if it is useless for a request to wait for a holder."""
+        if self._now() - self._store.full_s < REFUSED_PAUSE_S:
+            return self._store.full_error()
+        if self._types.missing and self._view.successor() is None:
+            return Busy(
+                f"no running copy of {self._host.name!r} handles {', '.join(self._types.missing)}. {_TYPES_REMEDY}"
+            )
+        return None
+
+    def report_missing_types(self) -> None:
+        """Log each change of the recorded types that this copy lacks."""
+        reported = self._reported_missing
+        self._reported_missing = self._types.missing
+        if self._reported_missing not in (reported, ()):
+            self._host.log.warning(
+                "this copy holds no keys, because it does not handle all types that the entity has recorded",
+                missing=list(self._reported_missing),
+                remedy=_TYPES_REMEDY,
+            )
+
+    def statistics(self, intake: LogIntake, running: Iterable[Transaction], commits: int) -> EntityStatistics:
+        """Return a snapshot of this copy's work."""
+        partitions = self._held.values()
+        late_s = intake.time_s - OVERDUE_S
+        lanes = [lane for each in partitions for lane in each.lanes.values()]
+        unread = max((intake.end.newest - each.position for each in partitions), default=0)
+        spilled = [lane for lane in lanes if lane.resume]
+        behind = max(lane.last for lane in spilled) - min(lane.resume for lane in spilled) + 1 if spilled else 0
+        overdue = {key for each in partitions for key in each.due.due_before(late_s) if key not in each.lanes}
+        return EntityStatistics(
+            partitions=tuple(sorted(self._held)),
+            backlog=sum(len(lane.events) for lane in lanes) + max(0, unread) + behind,
+            retrying=sum(lane.history.has_failed for lane in lanes),
+            overdue_reminders=len(overdue)
+            + sum(lane.entry is not None and lane.entry.due_s < late_s for lane in lanes),
+            stalled_keys=sum(self._now() - each.began_s > STALLED_S for each in running),
+            commits=commits,
+            missing_types=self._types.missing,
+            dropped_events=intake.reports.dropped,
+            bucket_full=self.bucket_full or self._now() - self._store.no_room_s < 2 * REFUSED_PAUSE_S,
+            error=next(iter(self._store.errors.values()), ""),
+        )

@@ -1,0 +1,114 @@
+"""What a partition has apart from its keys: its state, its position in the log, and its last commit. Does no I/O."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from math import inf
+
+from ..messaging._durable._log_witness import LogWitness
+from ._handover import TRANSITIONS, PartitionState, Phase
+from ._model import OutgoingEvent
+
+_TAKEN = Phase(PartitionState.ACTIVE, -inf)
+_SERVING = (PartitionState.ACTIVE, PartitionState.SURPLUS)
+_ENDED = (PartitionState.RELEASED, PartitionState.LOST)
+
+
+@dataclass(slots=True)
+class CommitFence:
+    """What the next commit of a partition expects to replace. Only `Committer` changes it.
+
+    Attributes:
+        record, revision: The last record that this copy has encoded, and the revision of the stored record.
+        marker: The sequence number of the partition's last marker in the log.
+    """
+
+    record: bytes = b""
+    revision: int = 0
+    marker: int = 0
+
+
+@dataclass(slots=True, eq=False)
+class PartitionHeader:
+    """The base of `Partition`. Other modules change its fields only through methods.
+
+    Attributes:
+        position, time_s: The lanes have received all events up to this sequence number and this time.
+        position_s, oldest: The storage time of the message at `position`, and the log's first message. See `_rewinds`.
+        handled_s: The latest time of a committed handler. A new lane starts there, so idle keys need no stored time.
+        commit, outbox, restores: See `EntityPartition`.
+        recovering: Whether the last holder has crashed recently. Keys are then listed in the record before their
+            handlers start, so that an event that kills each holder is found.
+        phase: The state, which `_handover` describes.
+        dirty: Whether the next commit writes the record even without outcomes.
+        checked: The position up to which the log is known to have dropped no unread event.
+    """
+
+    number: int
+    position: int = 0
+    time_s: float = 0.0
+    position_s: float = 0.0
+    oldest: LogWitness = field(default_factory=LogWitness)
+    handled_s: float = 0.0
+    commit: int = 0
+    outbox: list[OutgoingEvent] = field(default_factory=list[OutgoingEvent])
+    restores: tuple[float, ...] = ()
+    fence: CommitFence = field(default_factory=CommitFence)
+    recovering: bool = False
+    phase: Phase = _TAKEN
+    dirty: bool = False
+    checked: int = 0
+
+    def enter(self, state: PartitionState, now: float) -> None:
+        """Change the state."""
+        assert state in TRANSITIONS[self.state], f"{self.state} cannot become {state}"
+        self.phase = Phase(state, now)
+        if state is PartitionState.RELEASING:
+            self.dirty = True
+
+    @property
+    def state(self) -> PartitionState:
+        return self.phase.state
+
+    @property
+    def active(self) -> bool:
+        """Whether the partition reads events and starts handlers."""
+        return self.phase.state in _SERVING
+
+    @property
+    def held(self) -> bool:
+        """Whether the partition still takes part in commits."""
+        return self.phase.state not in _ENDED
+
+    def mark_dirty(self) -> None:
+        """Have the next commit write the record."""
+        self.dirty = True
+
+    def renew(self) -> None:
+        """Have the record written, and end a recovery, because this holder has survived for a while."""
+        self.dirty = True
+        self.recovering = False
+
+    def mark_checked(self, position: int) -> None:
+        """Note that the log has dropped no unread event up to a sequence number."""
+        self.checked = max(self.checked, position)
+
+    def clear_outbox(self) -> None:
+        """Forget the outgoing events, which are in the log. The next record then omits them."""
+        self.outbox = []
+        self.dirty = True
+
+    @property
+    def witness(self) -> LogWitness:
+        return LogWitness(self.position, self.position_s)
+
+    def advance(self, last: LogWitness, time_s: float) -> None:
+        """Record that the lanes have all events up to a message and a time."""
+        if last.sequence > self.position:
+            self.position, self.position_s = last
+        self.time_s = max(self.time_s, time_s)
+
+    def set_witnesses(self, position_s: float, oldest: LogWitness) -> None:
+        """Record what a takeover has found in the log."""
+        self.position_s = position_s
+        self.oldest = oldest
