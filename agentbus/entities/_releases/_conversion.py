@@ -77,7 +77,7 @@ class StateConverter:
         if not isinstance(result, bytes):
             raise TypeError(f"it returned {type(result).__name__} instead of a {full_name(release.state)} or its bytes")
         result = self._without_retired(result)
-        if _has_unknown_fields(release.state.FromString(result)):
+        if has_unknown_fields(release.state.FromString(result)):
             raise ValueError("its result has fields that the state lacks; copy them, or call DiscardUnknownFields()")
         if len(result) > MAX_STATE_BYTES:
             raise ValueError(f"its result exceeds {MAX_STATE_BYTES:,} bytes")
@@ -85,7 +85,7 @@ class StateConverter:
 
     def _without_retired(self, state: bytes) -> bytes:
         with suppress(DecodeError):  # The next step parses the state again, and reports the error.
-            if self._retired and _has_unknown_fields(self._release.state.FromString(state)):
+            if self._retired and has_unknown_fields(self._release.state.FromString(state)):
                 return without_fields(self._release.state.DESCRIPTOR, state, self._retired)
         return state
 
@@ -115,7 +115,7 @@ async def _sample(store: EntityStore, partition: int) -> dict[str, KeyEntry]:
     return entries
 
 
-def _has_unknown_fields(message: Message) -> bool:
+def has_unknown_fields(message: Message) -> bool:
     size = message.ByteSize()
     message.DiscardUnknownFields()
     return len(message.SerializePartialToString()) != size

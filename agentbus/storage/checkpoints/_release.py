@@ -18,6 +18,7 @@ from .._key_value_bucket import Bucket, attach_bucket
 from ._checkpoint_store import Checkpoints
 from ._codec import Head, ReleaseLineage
 from ._succession import Succession, declaration_of, history_of, stored_history
+from ._trial_copy import trial_copy
 
 if TYPE_CHECKING:
     from ._checkpointed_agent import CheckpointedAgent
@@ -119,9 +120,14 @@ class CheckpointRelease:
 
     def _try(self, state: bytes, version: int) -> None:
         method = "upgrade_checkpoint" if version < self._declaration.version else "downgrade_checkpoint"
+        copy, missing = trial_copy(self._agent)
+        if any(hasattr(type(copy), name) for name in missing):  # The copy would use the class's value instead.
+            return
         try:
-            getattr(self._agent, method)(state, version)
+            getattr(copy, method)(state, version)
         except Exception as error:
+            if isinstance(error, AttributeError) and error.obj is copy and hasattr(self._agent, error.name or ""):
+                return
             cause = f"{method} fails for the state of version {version} ({type(error).__name__}: {error_text(error)})"
             raise self._error(Refusal(cause, f"Correct {method}.")) from error
 

@@ -1,6 +1,7 @@
 """A new release of an agent with checkpoints continues exactly, or is refused while the old release keeps serving."""
 
 import asyncio
+import threading
 from contextlib import nullcontext
 
 import pytest
@@ -481,5 +482,48 @@ def test_agent_returns_after_an_entity_only_with_a_new_version(base):
         node = await sim.restart("chosen")
         await sim.sleep(1)
         assert (await booked(node)).numbers == [0, 1]
+
+    Simulation().run(scenario)
+
+
+@both_kinds
+@pytest.mark.parametrize("guard", [nullcontext, threading.Lock])
+def test_trial_conversion_leaves_the_instance_unchanged(base, guard):
+    class New(base):
+        checkpoint_version = 2
+
+        def upgrade_checkpoint(self, state, version):
+            with self.guard:
+                self.numbers.append(7)
+            return self.snapshot().SerializeToString()
+
+    async def scenario(sim):
+        await pay(await sim.node("old", agents={"till": base()}), [0], 6)
+        agent = New()
+        agent.guard = guard()
+        new = await sim.node("new", agents={"till": agent})
+        await sim.stop("old")
+        assert (await booked(new)).numbers == [7]
+
+    Simulation().run(scenario)
+
+
+def test_overdue_timer_waits_for_the_later_agents_of_its_node():
+    replies = []
+
+    class Reporter(Agent):
+        singleton = True
+
+        @every(60.0)
+        async def report(self, ctx: Context) -> None:
+            replies.append(await booked(ctx))
+
+    async def scenario(sim):
+        await sim.node("old", agents=[Reporter()])
+        await sim.stop("old")
+        await sim.sleep(70)
+        await sim.node("new", agents={"reporter": Reporter(), "slow": hook(lambda _: sim.sleep(20)), "till": Till()})
+        await sim.sleep(1)
+        assert len(replies) == 1
 
     Simulation().run(scenario)
