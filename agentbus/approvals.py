@@ -207,3 +207,12 @@ class KeyedDesk(Protocol):
         Raises the errors of `KeepingDesk.keep_asking`, and those of the storage.
         """
         ...
+
+
+class TurnDesk:
+    """Gives tools the methods of a `KeyedDesk`, which are not part of the public interface of its agent."""
+
+    def __init__(self, desk: KeyedDesk) -> None:
+        self.longest_wait_s = desk._longest_wait_s  # pyright: ignore[reportPrivateUsage]
+        self.submitted = desk._submitted  # pyright: ignore[reportPrivateUsage]
+        self.decision = desk._decision  # pyright: ignore[reportPrivateUsage]

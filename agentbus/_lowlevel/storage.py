@@ -22,7 +22,8 @@ from ..storage.turns._journal_store import JournalStore
 from ..storage.turns._machine import HeldSession
 from ..storage.turns._parked_turns import wake_turn
 from ..storage.turns._replaying_context import TurnContext, step_path
-from ..storage.turns._waiting import TurnWaiter, pause_turn, working
+from ..storage.turns._stranded_turns import fail_if_stranded
+from ..storage.turns._waiting import TurnWaiter, is_parking, pause_turn, working
 from ..transports._domains import DomainTransport
 from ..transports._interface import last_confirmed, makes_streams
 from ..transports._unguessable_ids import unguessable_id
@@ -61,5 +62,7 @@ __all__ = [
     "pause_turn",
     "wake_turn",
     "working",
+    "fail_if_stranded",
+    "is_parking",
     "awaiting_turns",
 ]

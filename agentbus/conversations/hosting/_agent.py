@@ -85,7 +85,7 @@ class Hosted(Agent):
     Other agents' tools keep their approvals and time limits, and the model receives the reason for a failure, timeout
     or denial. The list of these tools is refreshed when an agent with tools starts or stops, and after a turn if the
     list is over five seconds old. The agent's own tools take precedence in a name conflict, and keep the framework's
-    time limits and error handling.
+    time limits and error handling, except that a durable graph never passes an outage to its model.
 
     Args:
         agent: A ``pydantic_ai.Agent``, an ``agents.Agent``, a compiled LangGraph graph, or an `Adapter`.

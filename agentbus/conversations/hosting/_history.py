@@ -186,8 +186,12 @@ class NativeHistory:
         ctx = self.session.ctx
         return isinstance(ctx, TurnContext) and any(each.native_turn == ctx.message_id for each in self.session.said)
 
-    async def store(self, messages: Sequence[StoredMessage], state: Any = None, *, strict: bool = False) -> None:
+    async def store(
+        self, messages: Sequence[StoredMessage], state: Any = None, *, strict: bool = False, final: bool = True
+    ) -> None:
         """Replace the history. Unchanged messages keep their identity, so that the session only appends.
+
+        Only a `final` history counts for `is_stored`.
 
         Raises:
             SessionFull: Turns would have to be dropped from a session that refuses this. With `strict`, the latest turn
@@ -205,7 +209,8 @@ class NativeHistory:
         history = await self._within_limit([each if each.pinned else known.get(each.native, each) for each in history])
         if strict and (size := _weight(history)) > self.limit:
             raise self._full(size, "and nothing more can be dropped. Keep less data in the state")
-        history[-1:] = [replace(each, native_turn=self.session.ctx.message_id) for each in history[-1:]]
+        if final:
+            history[-1:] = [replace(each, native_turn=self.session.ctx.message_id) for each in history[-1:]]
         await self.session.replace(history)
 
     async def store_progress(self) -> None:

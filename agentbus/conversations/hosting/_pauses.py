@@ -90,7 +90,11 @@ async def decide(
             'Hosted(..., approval="NAME"), and add an Approvals agent to the node'
         )
     if store is None:
-        reasons = [await turn.step(f"approve {call[0]}", partial(_decision, turn, call)) for call in calls]
+        async with OwnedTasks() as tasks:
+            steps = (turn.step(f"approve {call[0]}", partial(_decision, turn, call)) for call in calls)
+            reasons: list[str] = await asyncio.gather(
+                *(tasks.spawn(step, "approval", expected=Exception) for step in steps)
+            )
         if turn._history.session._outdated is None:
             await turn._history.store_progress()  # fails if the session has been deleted
         return reasons

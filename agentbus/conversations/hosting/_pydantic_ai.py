@@ -8,6 +8,7 @@ not registered in advance, and names and encodes its operations differently from
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, ClassVar, get_args
@@ -28,8 +29,8 @@ from pydantic_ai.models import ModelRequestContext
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 
 from ..._lowlevel import call_scope
-from ..._lowlevel.storage import awaiting_turns
-from ...errors import BudgetExceeded, ConfigurationError, Refused
+from ..._lowlevel.storage import awaiting_turns, is_parking
+from ...errors import AgentBusError, BudgetExceeded, ConfigurationError, Refused
 from .._chat_types import Said, ToolDefinition
 from ..sessions._history_trimming import NO_RESULT
 from ..tools._result_formatting import whole_text_of
@@ -42,7 +43,7 @@ from ._turn import Adapter, HostedTurn
 from ._work_scopes import next_scope
 
 FAILED_TURN = "agentbus_failed_turn"
-"""The key of a failed durable turn's first event in the metadata of its question."""
+"""The key of a failed or parked durable turn's first event in the metadata of its question."""
 
 
 class PydanticAdapter(Adapter):
@@ -73,14 +74,14 @@ class PydanticAdapter(Adapter):
                     options["deferred_tool_results"] = await _approved(turn, messages, pause["calls"])
                 except BaseException as error:
                     if turn.durable:  # Any other turn has stored its messages with the pause.
-                        await turn._after_failure(error, partial(bus.store_unfinished, messages, UNDECIDED))
+                        await bus.store_interrupted(error, messages, UNDECIDED)
                     raise
             with capture_run_messages() as captured:
                 try:
                     result = await self._agent.run(prompt, message_history=messages, **options)
                     pause = _pause_of(result.output)
                 except BaseException as error:
-                    await turn._after_failure(error, partial(bus.store_unfinished, captured))
+                    await bus.store_interrupted(error, captured, NO_RESULT)
                     raise
             messages, options["usage"] = result.all_messages(), result.usage
             if pause is None:
@@ -108,7 +109,7 @@ def _marked_as_failed(messages: Messages, event: str) -> Messages:
 
 
 def _without_failed_turn(messages: Messages, event: str) -> Messages:
-    """Remove the messages that a reopened turn rebuilds from its journal. Other turns may have followed them."""
+    """Remove the messages that a resumed turn rebuilds from its journal. Other turns may have followed them."""
     for start, message in enumerate(messages):
         if (message.metadata or {}).get(FAILED_TURN) == event:
             end = next((at for at in _questions(messages) if at > start), len(messages))
@@ -168,13 +169,27 @@ class _BusCapability(TurnCapability):
         found = FunctionToolset[Any]([_tool(self.turn, each) for each in self.turn.tools])
         return _RecordedTools(toolset, self.turn, found, self.started.append)
 
+    async def store_interrupted(self, error: BaseException, messages: Messages, missing: str) -> None:
+        """Store a run that has ended early. A parked turn may be cancelled without running again, so it counts too.
+
+        A chat's history is compared with the client's messages in each replay, and must stay as the turn found it.
+        """
+        turn = self.turn
+        if is_parking(turn.ctx) and not turn._ask.HasField("history"):
+            with suppress(AgentBusError):
+                await self.store_unfinished(messages, missing)
+        else:
+            await turn._after_failure(error, partial(self.store_unfinished, messages, missing))
+
     async def store_unfinished(self, messages: Messages, missing: str = NO_RESULT) -> None:
         """Store the run so far if it has called a tool, or if the user may want the rest of an answer."""
         text = self.models[0].cut_text if self.models else ""
         if messages and (self.started or text):
             if self.turn.durable:
                 messages = _marked_as_failed(messages, self.turn._first_event)
-            await self.turn._history.store(FORMAT.stored(closed(messages, missing, text)))
+            await self.turn._history.store(
+                FORMAT.stored(closed(messages, missing, text)), final=not is_parking(self.turn.ctx)
+            )
 
 
 @dataclass

@@ -21,7 +21,7 @@ from math import inf
 
 from ..._concurrency._retry import retry
 from ..._lowlevel import node_local
-from ..._lowlevel.storage import JournalStore, TurnContext, TurnWaiter
+from ..._lowlevel.storage import JournalStore, TurnContext, TurnWaiter, fail_if_stranded
 from ...agents._handler_context import Context
 from ...errors import CheckpointInvalid, DeadlineExceeded, NotConnected, StorageFailed, StorageFull
 from ...storage import Bucket
@@ -151,7 +151,7 @@ class _QueuePlace:
         journal = await node_local(ctx, JournalStore).journal(ctx.me, first.id)
         with suppress(CheckpointInvalid):  # Nobody can continue a turn whose journal has begun to expire.
             replay = await journal.read()
-            if replay.event and replay.ended is None:
+            if replay.event and replay.ended is None and not await fail_if_stranded(ctx, first.id):
                 self._checked_s = ctx.now()
                 return False
         return True

@@ -17,7 +17,7 @@ from typing import TypeVar
 from ..._lowlevel import current_call
 from ..._lowlevel.storage import TurnContext, TurnWaiter
 from ...agents._handler_context import Context
-from ...approvals import AwaitedApproval, KeyedDesk, Question, SubmittedCall, TurnCall
+from ...approvals import AwaitedApproval, KeyedDesk, Question, SubmittedCall, TurnCall, TurnDesk
 from ...errors import Busy, NotConnected, StorageFailed, Unauthorized
 from ._approval_wait_notices import waiting
 from ._codec import CallTool
@@ -83,7 +83,7 @@ async def submitted_call(ctx: Context, desk: KeyedDesk, tool: str) -> SubmittedC
 
     async def attempt() -> SubmittedCall | None:
         try:
-            return await desk._submitted(call.key, tool)  # pyright: ignore[reportPrivateUsage]
+            return await TurnDesk(desk).submitted(call.key, tool)
         except Unauthorized:  # This desk may not store calls.
             return None
         except (StorageFailed, NotConnected, Busy) as error:
@@ -99,7 +99,7 @@ async def approve_turn_call(ctx: Context, desk: KeyedDesk, question: Question, c
     async def attempt() -> None:
         nonlocal is_stored
         try:
-            undecided = await desk._decision(question, call)  # pyright: ignore[reportPrivateUsage]
+            undecided = await TurnDesk(desk).decision(question, call)
         except (StorageFailed, NotConnected, Busy) as error:
             if isinstance(error, Busy) and not is_stored:  # The desk may be full.
                 raise

@@ -1,13 +1,13 @@
 """The approvals of durable turns. Each belongs to the key of one call, and nobody waits for it in memory.
 
-The stored call is the truth, and changes only by compare-and-set::
+The stored call is the source of truth, and changes only by compare-and-set::
 
     open -- enough answers --> decided -- the turn asks again --> used (if approved)
     used -- a call that is not repeatable asks again --> open, with a new id
     not denied -- a new release asks another question --> open, with a new id
     any -- the turn ends --> deleted
 
-A watch keeps the list of pending calls in step with the storage. A decided call wakes its turn, also after a restart.
+A watch keeps the list of pending calls in sync with the storage. A decided call wakes its turn, also after a restart.
 
 The calls are stored where earlier releases look for them, so they survive an upgrade or a rollback. These releases
 ignore the key. To them, a used call looks expired and unanswered.
@@ -161,7 +161,7 @@ class TurnApprovals:
     ) -> UndecidedCall:
         if len(self.places) + self._creating >= self._config.stored:
             raise Busy(
-                f"{self._config.stored} calls of durable turns wait for approval already. Answer some of them, or "
+                f"{self._config.stored} calls of durable turns are already waiting for approval. Answer some, or "
                 "raise ApprovalsConfig.stored."
             )
         wait_s = min(self._config.wait_s, LONGEST_WAIT_S)
@@ -188,7 +188,7 @@ class TurnApprovals:
         revision, value = await read_confirmed(await self._store.opened(), place)
         kept = decode_kept(value or b"")
         if kept is None or kept.call.id != call_id or kept.decided or kept.used_answers:
-            raise Refused(f"call {call_id} has been decided or withdrawn meanwhile.")
+            raise Refused(f"call {call_id} has already been decided or withdrawn.")
         kept.ClearField("answers")
         kept.answers.extend(answers)
         kept.decided = decided

@@ -29,7 +29,7 @@ from ...agents._handler_context import Context, host_of
 from ...errors import AgentBusError, Conflict
 from ...messaging._bus import Bus
 from ...runtime._durable._durable_worker import DurableWorker
-from ...transports._interface import ConsumerSpec, Inspecting, Job, Redelivering, Transport, address_of
+from ...transports._interface import ConsumerSpec, Inspecting, Job, Redelivering, address_of
 from ...transports._stream_specs import DetailedPosition
 from .._bucket_reserve import using_reserve
 from .._key_follower import BucketKeyFollower
@@ -69,17 +69,24 @@ async def wake_turn(ctx: Context, turn: str) -> None:
         with suppress(Conflict):
             entry = await get_confirmed(bucket, _key(ctx.me, turn))
             if entry is not None and not _decode(entry).woken:
-                await _send_wake_up(ctx.transport, bucket, entry)
+                await _send_wake_up(host_of(ctx).port.bus, bucket, entry)
             return
 
 
-async def _send_wake_up(transport: Transport, bucket: Bucket, entry: Entry) -> None:
+async def read_wait(bucket: Bucket, agent: str, turn: str) -> WaitingTurn | None:
+    """Return the stored wait of a turn, if any."""
+    entry = await get_confirmed(bucket, _key(agent, turn))
+    return None if entry is None else _decode(entry)
+
+
+async def _send_wake_up(bus: Bus, bucket: Bucket, entry: Entry) -> None:
     wait = _decode(entry)
     wait.woken = True
+    wait.woken_s = bus.clock_us() / 1e6
     with using_reserve():  # A full bucket gets room when turns end.
         await bucket.update(entry.key, wait.SerializeToString(), entry.revision, ttl_s=KEEP_S)
-    if wait.address and isinstance(transport, Redelivering):
-        transport.redeliver(wait.address)
+    if wait.address and isinstance(bus.transport, Redelivering):
+        bus.transport.redeliver(wait.address)
 
 
 def _key(agent: str, turn: str) -> str:
@@ -253,7 +260,7 @@ class ParkedTurns:
         for key, wait in overdue[:REPEATED_WAKE_UPS]:
             if (entry := await self._current(key, wait)) is not None:
                 with suppress(Conflict):
-                    await _send_wake_up(self._bus.transport, await self._bucket(), entry)
+                    await _send_wake_up(self._bus, await self._bucket(), entry)
 
     async def _end_dropped(self) -> None:
         transport = self._bus.transport

@@ -210,6 +210,9 @@ def test_parked_turn_makes_each_of_two_equal_calls_once(form, monkeypatch):
         await world.check(world.ask("Refund twice."), 2)
         assert len(world.keys) == 2
         assert world.runs > 1
+        said = await read_session(world.web.transport, "default", "support", "anna")
+        texts = [each.text for each in said if each.role != "system"]
+        assert (texts.count("Refund twice."), texts[-1]) == (1, "refunded")
 
     monkeypatch.setattr(ParkedTurns, "may_stay", lambda *_: False)
     simulate(form, scenario)
@@ -297,9 +300,12 @@ def test_outage_that_a_graph_catches_fails_the_turn_until_a_retry(kind, failures
     Simulation(seed=1).run(scenario)
 
 
-def test_pydantic_turn_that_is_cancelled_during_a_pause_keeps_its_finished_calls():
+@pytest.mark.parametrize("stays", [True, False], ids=["running", "parked"])
+def test_pydantic_turn_that_is_cancelled_during_a_pause_keeps_its_finished_calls(stays, monkeypatch):
+    monkeypatch.setattr(ParkedTurns, "may_stay", lambda *_: stays)
+
     async def model(messages, info):
-        return ModelResponse([ToolCallPart("small", {}), ToolCallPart("large", {})])
+        return ModelResponse([ToolCallPart("small", {}), ToolCallPart("large", {}), ToolCallPart("large", {})])
 
     async def pay() -> str:
         return "paid"
@@ -310,7 +316,10 @@ def test_pydantic_turn_that_is_cancelled_during_a_pause_keeps_its_finished_calls
             FunctionModel(model), tools=tools, output_type=[str, pydantic_ai.DeferredToolRequests]
         )
         node = await sim.node("shop", agents=[Hosted(agent, name="assistant", durable=True, approval="pay"), desk()])
-        await node.cancel(await leave_waiting(node))
+        turn = await leave_waiting(node)
+        await asyncio.sleep(1)
+        assert len(await waiting(node)) == 2
+        await node.cancel(turn)
         await asyncio.sleep(5)
         assert "paid" in [each.text for each in await read_session(node.transport, "default", "assistant", "bert")]
 

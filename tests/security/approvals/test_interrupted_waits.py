@@ -4,9 +4,10 @@ import asyncio
 
 import pytest
 
-from agentbus import Context, DeadlineExceeded
+from agentbus import Agent, Context, DeadlineExceeded, HandlerFailed, rpc
 from agentbus.conversations import Ask, Part, tool
-from tests.security.approvals.refunds import EFFECTS, Bank, assistant, decide_all, desk, leave_waiting, outcome
+from agentbus.conversations.sessions import read_session
+from tests.security.approvals.refunds import EFFECTS, Bank, answer, assistant, decide_all, desk, leave_waiting, outcome
 from tests.security.approvals.test_parked_turns import own_and_remote, shop, simulated
 from tests.security.approvals.world import waiting
 
@@ -66,3 +67,49 @@ async def test_cancellation_reaches_only_the_turns_that_a_tool_still_awaits(sim,
     await node.cancel(turn)
     await asyncio.sleep(15.0 if restart else 3.0)
     assert [call.behavior for _, call in await waiting(node, desks=2)] == ["credit"]
+
+
+@pytest.mark.parametrize("cancelled", [True, False])
+@simulated
+async def test_session_has_the_finished_call_of_a_parked_turn_once(sim, cancelled):
+    node = await shop(sim)
+    turn = await leave_waiting(node, "refund mail")
+    await sim.sleep(5.0)
+    await (node.cancel(turn) if cancelled else decide_all(node))
+    await answer(node, "hello")
+    said = await read_session(node.transport, "default", "assistant", "bert")
+    results = [each.text[:9] for each in said if each.role == "tool"]
+    assert results == ["done", "No result" if cancelled else "done"]
+    assert [each.text for each in said if each.role == "user"] == ["refund mail", "hello"]
+
+
+@pytest.mark.parametrize(
+    ("concurrency", "durable", "old_runs"), [(1, True, False), (8, False, False), (1, False, True)]
+)
+@simulated
+async def test_turn_whose_method_no_copy_has_frees_its_session(sim, concurrency, durable, old_runs):
+    class Assistant(Agent):
+        @rpc(Part, Part, durable=durable)
+        async def talk(self, request, ctx):
+            async with ctx.session("bert"):
+                yield request
+
+    async def talk():
+        async with node.stream(Part(text="hello"), Part, timeout_s=300) as parts:
+            return [part.text async for part in parts][-1]
+
+    node = await shop(sim, True, concurrency=concurrency)
+    turn = await leave_waiting(node)
+    await sim.sleep(1.0)
+    if not old_runs:
+        await sim.stop("front")
+    await sim.node("new", agents=[Assistant()])
+    talking = asyncio.create_task(talk())
+    await sim.sleep(200.0)
+    assert await decide_all(node) == int(old_runs)
+    assert await talking == "hello"
+    if old_runs:
+        assert await outcome(node, turn) == "done"
+    else:
+        with pytest.raises(HandlerFailed, match="durable method 'chat'"):
+            await outcome(node, turn)
