@@ -158,8 +158,14 @@ class EntityRelease:
         for methods in record.active_methods, *(each.methods for each in record.cutovers if each.sequence > settled):
             # Events from before a cutover may still wait. A field can be read without the class, but not a function.
             changes += [pair for pair in self._changed_keys(methods) if not pair[0].key_path]
+        replaced = {method.key_digest for each in record.cutovers for method in each.methods}
         for old, new in changes:
             kind = type_of(old.entry)
+            # The results of an unchanged function can change, as with `to_dict`. It is then its own former key. If its
+            # results are those of an earlier key, however, a rollback has left `former_keys` outdated.
+            is_own_former = (kind, new.key_digest) in self.former_functions and new.key_digest not in replaced
+            if is_own_former and not old.key_path and not new.key_path:
+                continue
             if (kind, key_name(old)) not in self.former_fields and (kind, old.key_digest) not in self.former_functions:
                 former = repr(key_name(old)) if old.key_path else "THE_EARLIER_FUNCTION"
                 yield Refusal(

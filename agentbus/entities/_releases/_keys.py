@@ -28,6 +28,8 @@ from .._model import checked_key
 
 KeyFunction = Callable[[Any], object]
 SAMPLE_DEPTH = 4
+_UNKNOWN_FIELD = b"\xc0\xa3\x09\x01"
+"""The value 1 under the number 19000, which protobuf reserves."""
 _INTEGERS = (
     FieldDescriptor.CPPTYPE_INT32,
     FieldDescriptor.CPPTYPE_INT64,
@@ -57,9 +59,22 @@ def _digest(kind: type[Message], function: KeyFunction) -> bytes:
     try:
         sample = _sample(kind.DESCRIPTOR, ())
         (key,) = {checked_key(function(sample)) for _ in range(2)}
+        if checked_key(function(_with_unknown_fields(sample))) != key:
+            # The function serializes a message. A new field would change the sample's key, but no stored event's key.
+            key = checked_key(function(kind()))
     except Exception:  # The function needs real values, so it cannot be compared.
         return b""
     return blake2b(key.encode(), digest_size=8).digest()
+
+
+def _with_unknown_fields(sample: Any) -> Message:
+    """Add a field to a sample and to each message inside it."""
+    for field, value in sample.ListFields():
+        if field.message_type is not None:
+            for inner in value if is_repeated(field) else [value]:
+                _with_unknown_fields(inner)
+    sample.MergeFromString(_UNKNOWN_FIELD)
+    return sample
 
 
 def _sample(message: Any, path: tuple[int, ...]) -> Message:

@@ -1,6 +1,7 @@
 """The comparison of a state's fields, and of the functions that find keys."""
 
 from enum import IntEnum
+from hashlib import sha224, sha256
 from operator import attrgetter
 
 import pytest
@@ -106,6 +107,15 @@ def test_key_functions_are_compared_by_their_results(function, name, differs):
     before = describe_key(message(buyer=Name), attrgetter("buyer.name"))
     after = describe_key(message(buyer=Card, tags=list[str], totals=dict[str, int]), function)
     assert (key_name(after), keys_differ(before, after)) == (name, differs)
+
+
+@pytest.mark.parametrize("part", [lambda event: event, attrgetter("buyer")])
+def test_an_added_field_does_not_change_a_key_that_hashes_a_message(part):
+    def described(buyer, digest):
+        return describe_key(message(buyer=buyer), lambda event: digest(part(event).SerializeToString()).hexdigest())
+
+    assert not keys_differ(described(Name, sha256), described(Card, sha256))
+    assert keys_differ(described(Name, sha256), described(Name, sha224))
 
 
 @pytest.mark.parametrize(

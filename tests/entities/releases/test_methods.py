@@ -216,3 +216,23 @@ async def test_a_cutover_fences_the_old_holder_before_its_partitions_are_taken(s
     assert record.sequence > revision
     takeover.release()
     await adding
+
+
+@simulated
+async def test_a_function_whose_results_have_changed_can_be_its_own_former_key(sim):
+    def with_prefix(prefix, *, listed):
+        def key(event):
+            return prefix + event.email
+
+        return release({"buy": on(Bought, key=key)}, former_keys={Bought: key} if listed else {})
+
+    await send(await sim.node("old", agents=with_prefix("a", listed=False)), Bought, [0])
+    await sim.sleep(1)
+    with pytest.raises(ConfigurationError, match="former_keys"):
+        await sim.node("unlisted", agents=with_prefix("b", listed=False))
+    await sim.node("new", agents=with_prefix("b", listed=True))
+    await send(second := await sim.node("second", agents=with_prefix("b", listed=True)), Bought, [1])
+    await sim.sleep(1)
+    assert await keys_used(second, "buy") == [(0, "ak0"), (1, "bk1")]
+    with pytest.raises(ConfigurationError, match="former_keys"):
+        await sim.node("outdated", agents=with_prefix("a", listed=True))
