@@ -51,12 +51,20 @@ def turn_call(ctx: Context, describe: Callable[[str], str]) -> TurnCall | None:
         return None
     if isinstance(ctx, TurnContext):
         agent, turn, event = ctx.me, ctx.message_id, ctx.event_id
+        age_s = ctx.age_s
     elif served is not None and served[0] == call.key and served[1].turn:  # A call within that call has another key.
         agent, turn, event = ctx.sender, served[1].turn, served[1].turn_event
+        age_s = served[1].turn_age_s
     else:
         return None
     return TurnCall(
-        key=call.key, repeatable=call.repeatable, description=describe(turn), agent=agent, turn=turn, event=event
+        key=call.key,
+        repeatable=call.repeatable,
+        description=describe(turn),
+        agent=agent,
+        turn=turn,
+        event=event,
+        age_s=age_s,
     )
 
 

@@ -20,6 +20,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from itertools import count, islice
 from weakref import WeakValueDictionary
 
@@ -41,7 +42,8 @@ from ._pending_call_conversion import call_for, error_of, facts, is_about
 from ._persistence import AT_ONCE, ApprovalRecovery
 
 LONGEST_WAIT_S = KEEP_S - 86_400.0
-"""A turn must learn of an expiry while its journal still exists."""
+"""The age of a turn at which its approvals expire, because it must learn of that while its journal still exists."""
+SHORTEST_WAIT_S = 1.0
 RETRY_S = 2.0
 REMEMBERED_ENDS = 65_536
 ENDED = "its turn has ended"
@@ -105,19 +107,21 @@ class TurnApprovals:
     async def _decision(self, question: Question, call: TurnCall) -> UndecidedCall | None:
         place, revision, kept = await self._find(question, call)
         turn = KeptCall.Turn(key=call.key, agent=call.agent, id=call.turn, event=call.event)
+        wait_s = min(self._config.wait_s, max(SHORTEST_WAIT_S, LONGEST_WAIT_S - call.age_s))
+        create = partial(self._create, place, revision, question, turn, wait_s)
         if kept is None:
-            return await self._create(place, revision, question, turn, may_have_run=False)
+            return await create(may_have_run=False)
         stored = self._recovery.call_of(kept)
         is_same = is_about(stored, question)
         decided = self._recovery.decision_of(kept, kept.used_answers or kept.answers)
         if kept.used_answers and not (call.repeatable and decided and is_same):
-            return await self._create(place, revision, question, turn, may_have_run=True)
+            return await create(may_have_run=True)
         if decided is None and stored.until_s <= self._ctx.now():
             decided = Decided(call=stored, outcome=Outcome.EXPIRED, reason=kept.withdrawn or "nobody answered in time")
         if decided is not None and (error := error_of(decided)):
             raise RepetitionRefused(error_text(error)) if stored.may_have_run else error
         if not is_same:  # A denial stands, but an approval covers only what its approver has seen.
-            return await self._create(place, revision, question, turn, may_have_run=stored.may_have_run)
+            return await create(may_have_run=stored.may_have_run)
         is_first_use = decided is not None and not kept.used_answers
         if is_first_use:
             kept.used_answers.extend(kept.answers)
@@ -157,14 +161,13 @@ class TurnApprovals:
         return free[0]
 
     async def _create(
-        self, place: str, revision: int, question: Question, turn: KeptCall.Turn, *, may_have_run: bool
+        self, place: str, revision: int, question: Question, turn: KeptCall.Turn, wait_s: float, *, may_have_run: bool
     ) -> UndecidedCall:
         if len(self.places) + self._creating >= self._config.stored:
             raise Busy(
                 f"{self._config.stored} calls of durable turns are already waiting for approval. Answer some, or "
                 "raise ApprovalsConfig.stored."
             )
-        wait_s = min(self._config.wait_s, LONGEST_WAIT_S)
         call = replace(call_for(question, self._ctx, self._ctx.now() + wait_s), may_have_run=may_have_run)
         kept = self._recovery.encoded(call, ())
         kept.turn.CopyFrom(turn)
