@@ -213,6 +213,10 @@ class JobView:
         return getattr(self._job, "stored_at", None)
 
     @property
+    def is_retried_letter(self) -> bool:
+        return getattr(self._job, "is_retried_letter", False)
+
+    @property
     def stored_s(self) -> float:
         return storage_time_s(self._job)
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from agentbus import on, rpc
+from agentbus import Agent, on, rpc
 from agentbus._lowlevel import with_request_id
 from agentbus._lowlevel.frames import UserSpeaker
 from agentbus.entities import Entity
@@ -14,6 +14,7 @@ from agentbus.users import NO_USER
 from tests.security.realm.conftest import worlds  # noqa: F401
 
 from .journal import Cancel, Journal, Lines, Note, Noted, Read, lines, published, simulated
+from .test_reminder_rules import retry_letters
 
 
 class Counter(Entity):
@@ -314,3 +315,25 @@ async def test_receipt_after_the_correction_of_a_clock_is_kept(sim):
     assert await count(web, id="after") == 2
     await crash(sim)
     assert await count(web, id="after") == 2
+
+
+@pytest.mark.parametrize(("per_attempt", "is_stable", "times"), [(True, False, 2), (False, False, 1), (True, True, 1)])
+@simulated
+async def test_retried_dead_letter_repeats_only_events_that_can_depend_on_the_attempt(
+    sim, per_attempt, is_stable, times
+):
+    class Reserver(Agent):
+        stable_request_ids = is_stable
+
+        @on(Lines, durable="reserver", max_deliver=1)
+        async def reserve(self, _, ctx):
+            await ctx.publish(Note(key="k", text=str(ctx.delivery.attempt if per_attempt else 1)), durable=True)
+            raise KeyError
+
+    node = await sim.node("a", agents=[Journal(), Reserver()])
+    await node.publish(Lines(), durable=True)
+    await sim.sleep(1)
+    sim.forget_message_ids()
+    await retry_letters(node)
+    await sim.sleep(2)
+    assert await lines(node, "k") == ["1"] * times
