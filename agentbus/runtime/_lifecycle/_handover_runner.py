@@ -44,11 +44,15 @@ class HandoverRunner(ExclusiveRunner):
 
     async def node_started(self) -> None:
         await super().node_started()
-        self._offer_to_stand_by(False)
+        if self.state == "running":
+            self._offer_to_stand_by(False)
 
     def _handover_status(self, take_over: bool) -> HandoverStatus.State:
         leaving = self._handing_over or self.ended or self.state == "stopping"
-        if take_over and self._node_has_started and not leaving:
+        # Two starting nodes may each need an agent of the other one, so a copy does not wait for its own node, unless
+        # it has changes that it cannot save yet.
+        can_save = self.state == "running" and not (self._hook_access is not None and self._hook_access.in_use)
+        if take_over and (self._node_has_started or can_save) and not leaving:
             self._handing_over = True
             restart = self._lifecycle
             cancel(restart)

@@ -527,3 +527,22 @@ def test_overdue_timer_waits_for_the_later_agents_of_its_node():
         assert len(replies) == 1
 
     Simulation().run(scenario)
+
+
+@pytest.mark.parametrize("number", [1, 2])
+def test_nodes_that_start_two_agents_in_opposite_order_do_not_wait_for_each_other(number):
+    def agents(first, second, number):
+        kind = version(PlainTill, number)
+        return {first: kind(), "slow": hook(lambda _: asyncio.sleep(1)), second: kind()}
+
+    async def scenario(sim):
+        old = await sim.node("old", agents=agents("till", "safe", 1))
+        adding = asyncio.create_task(add_all(old, range(10)))
+        await asyncio.gather(
+            sim.node("a", agents=agents("till", "safe", number)), sim.node("b", agents=agents("safe", "till", number))
+        )
+        assert sim.now() < 10
+        await adding
+        assert (await booked(old)).numbers == list(range(10))
+
+    Simulation().run(scenario)
