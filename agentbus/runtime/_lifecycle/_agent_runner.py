@@ -387,8 +387,11 @@ class AgentRunner(AgentHost):
         with suppress(AgentStopped):
             await self._bring_up(rebuild=True)
             if self.unsaved is not None:
-                self.unsaved.started = True
+                self._resume_saving(self.unsaved)
             self._run()
+
+    def _resume_saving(self, unsaved: UnsavedEvents) -> None:
+        unsaved.started = True
 
     async def _end_instance(self) -> None:
         # `@on_stop` is the last call on an instance, so its cancelled handlers must end first.

@@ -55,13 +55,21 @@ class ExclusiveRunner(AgentRunner):
     # -- a converted checkpoint ------------------------------------------------------------------------------------
 
     async def _begin_saving(self, unsaved: UnsavedEvents) -> None:
+        if not self._hold_back_if_converted(unsaved):
+            await unsaved.begin()
+
+    def _resume_saving(self, unsaved: UnsavedEvents) -> None:
+        if not self._hold_back_if_converted(unsaved):
+            super()._resume_saving(unsaved)
+
+    def _hold_back_if_converted(self, unsaved: UnsavedEvents) -> bool:
         # An agent with a gate of its own, such as a voter, is already rebuilding its state from messages.
         if self._node_has_started or not unsaved.converted or self.gate is not None:
-            await unsaved.begin()
-        else:
-            self.close_gate("waits for the other agents of its node", exempt="")
-            self._hook_access = StartHookAccess(self, self._save_early)
-            self._offer_to_stand_by(True)
+            return False
+        self.close_gate("waits for the other agents of its node", exempt="")
+        self._hook_access = StartHookAccess(self, self._save_early)
+        self._offer_to_stand_by(True)
+        return True
 
     def _save_early(self) -> None:
         if self._early_save is None and self._hook_access is not None:

@@ -6,7 +6,7 @@ from contextlib import nullcontext
 
 import pytest
 
-from agentbus import Agent, Context, Node, every, lifespan, on, on_start, rpc
+from agentbus import Agent, Context, Node, Supervision, every, lifespan, on, on_start, rpc
 from agentbus.entities import Entity
 from agentbus.errors import AgentStopped, ConfigurationError
 from agentbus.messaging._encoding._serialization import HandoverQuery, HandoverStatus
@@ -544,5 +544,25 @@ def test_nodes_that_start_two_agents_in_opposite_order_do_not_wait_for_each_othe
         assert sim.now() < 10
         await adding
         assert (await booked(old)).numbers == list(range(10))
+
+    Simulation().run(scenario)
+
+
+@both_kinds
+def test_restart_during_a_failing_start_does_not_save_a_conversion(base):
+    @rpc(Fare, Ask)
+    async def add(self, fare: Fare, ctx: Context) -> Ask:
+        return fail()
+
+    async def act(ctx):
+        await asyncio.gather(add_all(ctx, [1]), asyncio.sleep(2), return_exceptions=True)
+
+    async def scenario(sim):
+        await pay(await sim.node("old", agents={"till": base()}), [0], 1)
+        await sim.stop("old")
+        new = release(base, 2, bytes, add=add, supervision=Supervision(max_restarts=100))
+        with pytest.raises(AgentStopped):
+            await sim.node("new", agents={"till": new(), "needy": hook(act), "mailer": Mailer()})
+        assert (await booked(await sim.restart("old"))).numbers == [0]
 
     Simulation().run(scenario)
