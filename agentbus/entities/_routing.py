@@ -138,8 +138,8 @@ class RequestRouter:
 
     @property
     def has_local_request(self) -> bool:
-        """Whether a request from this copy's own node is waiting for a holder."""
-        return any(each.inbound.frame.epoch == self._bus.epoch for each in self._waiting)
+        """Whether a request that this copy's own node has sent or caused is waiting for a holder."""
+        return any(each.inbound.started_in(self._bus.epoch) for each in self._waiting)
 
     def take_back(self, partition: Partition) -> None:
         """Withdraw the requests that have not started from a partition that is no longer active."""

@@ -45,6 +45,21 @@ class StartHookAccess:
         self._timer = host.port.bus.loop.call_later(SLOW_START_S, self._admit_durable_events)
         self._stop_watching = host.port.bus.hand_sealed_to(self._sent)
         self.in_use = False
+        for worker in host.workers.values():
+            if isinstance(worker.spec, RpcSpec) and worker.gate is not None:
+                worker.reserved_for = self._queue
+
+    def _queue(self, inbound: Inbound) -> bool:
+        """Lets every request wait for the gate."""
+        self._save_if_relayed(inbound)
+        return True
+
+    def _save_if_relayed(self, inbound: Inbound) -> bool:
+        """Saves early if another node has sent a request on behalf of this node, and returns whether that is so."""
+        is_relayed = inbound.frame.epoch != self._host.epoch and inbound.started_in(self._host.epoch)
+        if is_relayed:
+            self._save()
+        return is_relayed
 
     def _sent(self, _subject: str, frame: Frame) -> None:
         if frame.answers:
@@ -80,6 +95,8 @@ class StartHookAccess:
                 worker.resume()
 
     def _is_from_hook(self, inbound: Inbound) -> bool:
+        if self._save_if_relayed(inbound):
+            return True
         return inbound.frame.epoch == self._host.epoch and self._order.is_starting(inbound.frame.source)
 
     def close(self) -> None:
