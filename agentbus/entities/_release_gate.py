@@ -33,11 +33,13 @@ class ReleaseGate:
     def open(self) -> None:
         self.is_open = True
 
-    def open_if_needed(self, *, has_local_request: bool) -> None:
+    def open_if_needed(self, *, has_request: bool, has_local_request: bool) -> None:
         """Open early if no other copy can serve an `@on_start` of this node, which would otherwise wait forever."""
         now = self._now()
         alone = self._view.is_current(now) and self._view.successor() is None
-        if alone and (has_local_request or now - self._created_s >= SLOW_START_S):
+        # Another node's request may come from a start hook too, but it does not justify an irreversible change.
+        is_needed = has_local_request or (has_request and self._types.is_reversible)
+        if alone and (is_needed or now - self._created_s >= SLOW_START_S):
             self.open()
 
     async def refuse_beside_incompatible_copies(self) -> None:

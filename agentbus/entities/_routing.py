@@ -137,6 +137,11 @@ class RequestRouter:
             self._route(request)
 
     @property
+    def has_request(self) -> bool:
+        """Whether any request is waiting for a holder."""
+        return bool(self._waiting)
+
+    @property
     def has_local_request(self) -> bool:
         """Whether a request that this copy's own node has sent or caused is waiting for a holder."""
         return any(each.inbound.started_in(self._bus.epoch) for each in self._waiting)

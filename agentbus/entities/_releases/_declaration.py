@@ -84,9 +84,16 @@ class EntityRelease:
         """Return whether recording this release would affect other releases."""
         if not record.state:
             return bool(self.start_from)  # If the node fails to start, the replaced agent continues.
-        retires = any(each.path in self.retired_fields and not each.retired for each in record.fields)
         adds = any(each not in record.types for each in self.handled(record) if each != ALL_KEPT)
-        return retires or adds or self._declaration not in self._history(record)
+        return self._retires(record) or adds or self._declaration not in self._history(record)
+
+    def is_reversible(self, record: EntityTypes) -> bool:
+        """Return whether the previous release could return unchanged and with all its data, at most after `rm-type`."""
+        fences = [each for each in self.handled(record) if each.startswith((STATE, KEYS))]
+        return bool(record.state) and not self._retires(record) and all(each in record.types for each in fences)
+
+    def _retires(self, record: EntityTypes) -> bool:
+        return any(each.path in self.retired_fields and not each.retired for each in record.fields)
 
     def handled(self, record: EntityTypes) -> list[str]:
         """Return the entries of a copy that has passed the comparison with a record, including the fences."""

@@ -159,3 +159,18 @@ async def test_a_rollback_from_float_to_int_reads_whole_numbers(sim):
         await stored(await sim.node(name, agents=release(state=state)), "k", state(cents=5))
         await sim.stop(name)
     assert Cents.FromString(await stored(await sim.restart("old"), "k")).cents == 5
+
+
+@pytest.mark.parametrize("change", CHANGES)
+@simulated
+async def test_only_a_reversible_release_serves_other_nodes_at_once(sim, change):
+    class Caller(Agent):
+        @on_start
+        async def call(self, ctx):
+            await stored(web, "k")
+
+    web = await sim.node("web")
+    await sim.node("old", agents=release())
+    await sim.stop("old")
+    await sim.node("new", agents=release(**CHANGES[change]) | {"caller": Caller()})
+    assert (sim.now() < 5) == (change == "a method")
