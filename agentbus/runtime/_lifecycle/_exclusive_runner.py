@@ -44,9 +44,9 @@ class ExclusiveRunner(AgentRunner):
 
     def _handover_status(self, take_over: bool) -> HandoverStatus.State:
         if self.state == "stopping":
-            return HandoverStatus.SAVING
+            return HandoverStatus.STATE_SAVING
         has_started = self._node_has_started and self.state == "running"
-        return HandoverStatus.RUNNING if has_started else HandoverStatus.STARTING
+        return HandoverStatus.STATE_RUNNING if has_started else HandoverStatus.STATE_STARTING
 
     def _end_handover(self) -> None:
         if self._handover is not None:

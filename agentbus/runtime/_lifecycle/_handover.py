@@ -82,7 +82,7 @@ class CheckpointHandover:
             except DecodeError:
                 query = HandoverQuery()
             related = from_copy and (query.site, query.bucket) == (self.release.site, self.release.bucket)
-            state = self._status(query.take_over) if related else HandoverStatus.UNRELATED
+            state = self._status(query.take_over) if related else HandoverStatus.STATE_UNSPECIFIED
             answer(self._host, inbound, index, HandoverStatus(state=state))
 
     async def take_over(self, limit_s: float, on_found: Callable[[], None] = lambda: None) -> None:
@@ -178,7 +178,7 @@ class CheckpointHandover:
 
 
 _BY_STATE = {
-    HandoverStatus.STARTING: OtherCopy.STARTING,
-    HandoverStatus.RUNNING: OtherCopy.RUNNING,
-    HandoverStatus.SAVING: OtherCopy.SAVING,
+    HandoverStatus.STATE_STARTING: OtherCopy.STARTING,
+    HandoverStatus.STATE_RUNNING: OtherCopy.RUNNING,
+    HandoverStatus.STATE_SAVING: OtherCopy.SAVING,
 }

@@ -58,7 +58,7 @@ class HandoverRunner(ExclusiveRunner):
             cancel(restart)
             self._become("restarting", draining=self.running)
             self._transition(self._hand_over(restart), "hand over")
-        return HandoverStatus.SAVING if self._handing_over else super()._handover_status(take_over)
+        return HandoverStatus.STATE_SAVING if self._handing_over else super()._handover_status(take_over)
 
     async def _hand_over(self, restart: asyncio.Task[None] | None) -> None:
         self.log.info("a newer copy of this agent is starting, so this copy saves its state and stands by")

@@ -174,7 +174,7 @@ class SingletonRunner(ExclusiveRunner):
     def _handover_status(self, take_over: bool) -> HandoverStatus.State:
         # A holder never hands over, and an earlier holder is fenced without waiting for it.
         if take_over and self.state != "stopping":
-            return HandoverStatus.UNRELATED
+            return HandoverStatus.STATE_UNSPECIFIED
         return super()._handover_status(take_over)
 
     def _ticker(

@@ -48,14 +48,14 @@ class HandoverStatus(_message.Message):
     __slots__ = ("state",)
     class State(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
-        UNRELATED: _ClassVar[HandoverStatus.State]
-        STARTING: _ClassVar[HandoverStatus.State]
-        RUNNING: _ClassVar[HandoverStatus.State]
-        SAVING: _ClassVar[HandoverStatus.State]
-    UNRELATED: HandoverStatus.State
-    STARTING: HandoverStatus.State
-    RUNNING: HandoverStatus.State
-    SAVING: HandoverStatus.State
+        STATE_UNSPECIFIED: _ClassVar[HandoverStatus.State]
+        STATE_STARTING: _ClassVar[HandoverStatus.State]
+        STATE_RUNNING: _ClassVar[HandoverStatus.State]
+        STATE_SAVING: _ClassVar[HandoverStatus.State]
+    STATE_UNSPECIFIED: HandoverStatus.State
+    STATE_STARTING: HandoverStatus.State
+    STATE_RUNNING: HandoverStatus.State
+    STATE_SAVING: HandoverStatus.State
     STATE_FIELD_NUMBER: _ClassVar[int]
     state: HandoverStatus.State
     def __init__(self, state: _Optional[_Union[HandoverStatus.State, str]] = ...) -> None: ...

@@ -304,7 +304,7 @@ def test_handover_is_only_for_a_copy_of_the_agent():
     async def scenario(sim):
         node = await sim.node("a", agents={"till": PlainTill()})
         reply = await node.request(HandoverQuery(bucket="checkpoints", take_over=True), HandoverStatus, to="till")
-        assert (reply.state, state_of(node)) == (HandoverStatus.UNRELATED, "running")
+        assert (reply.state, state_of(node)) == (HandoverStatus.STATE_UNSPECIFIED, "running")
 
     Simulation().run(scenario)
 
