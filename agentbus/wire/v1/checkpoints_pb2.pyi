@@ -7,6 +7,11 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 class CheckpointHead(_message.Message):
     __slots__ = ("format", "number", "version", "length", "digest", "chunks", "state", "progress", "declarations", "inherited", "handled")
+    class Sequences(_message.Message):
+        __slots__ = ("sequences",)
+        SEQUENCES_FIELD_NUMBER: _ClassVar[int]
+        sequences: _containers.RepeatedScalarFieldContainer[int]
+        def __init__(self, sequences: _Optional[_Iterable[int]] = ...) -> None: ...
     class HandledEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -14,11 +19,6 @@ class CheckpointHead(_message.Message):
         key: str
         value: CheckpointHead.Sequences
         def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[CheckpointHead.Sequences, _Mapping]] = ...) -> None: ...
-    class Sequences(_message.Message):
-        __slots__ = ("sequences",)
-        SEQUENCES_FIELD_NUMBER: _ClassVar[int]
-        sequences: _containers.RepeatedScalarFieldContainer[int]
-        def __init__(self, sequences: _Optional[_Iterable[int]] = ...) -> None: ...
     FORMAT_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
