@@ -45,7 +45,8 @@ class GraphInput:
 
     async def _input(self, state: StateSnapshot, earlier: list[Any], removed: Sequence[RemoveMessage] = ()) -> Any:
         """Return the graph's input for the question, after the `earlier` messages."""
-        turn, to_input = self._turn, self._hosted.to_input
+        turn = self._turn
+        to_input = self._hosted.to_input
         question = FORMAT.plain(Said("user", turn.text, images=tuple(turn.images)))
         given: Any = await call_option(to_input, turn._ask) if to_input else {"messages": [question]}
         if not (isinstance(given, dict) and isinstance(cast("Any", given).get("messages"), list)):

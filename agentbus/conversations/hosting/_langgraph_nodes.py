@@ -95,8 +95,10 @@ class NodeRecorder:
     @contextmanager
     def running(self, config: Any, subgraph_calls: Counter[str]) -> Generator[NodeAttempt]:
         """Enclose one run of a node."""
-        name, step = config["metadata"]["langgraph_checkpoint_ns"], config["metadata"]["langgraph_step"]
-        graph, outer = name.rpartition("|")[0], CALLER.get()
+        name = config["metadata"]["langgraph_checkpoint_ns"]
+        step = config["metadata"]["langgraph_step"]
+        graph = name.rpartition("|")[0]
+        outer = CALLER.get()
         for other, (its_graph, its_step) in list(self._finished.items()):
             if its_graph == graph and its_step < step:  # The checkpoint has the node's result.
                 self._forget(other)
@@ -152,13 +154,16 @@ class NodeRecorder:
                 return
 
     def _plans(self) -> list[bytes]:
-        ctx, plans = self.turn.ctx, list[bytes]()
+        ctx = self.turn.ctx
+        plans = list[bytes]()
         while isinstance(ctx, TurnContext) and (plan := ctx.recorded(f"plan {len(plans)}")):
             plans.append(plan)
         return plans
 
     def _scope(self, metadata: Mapping[str, Any]) -> WorkScope:
-        parent, caller, namespace = SCOPE.get(), CALLER.get(), metadata["langgraph_checkpoint_ns"]
+        parent = SCOPE.get()
+        caller = CALLER.get()
+        namespace = metadata["langgraph_checkpoint_ns"]
         step = metadata["langgraph_step"]
         if caller is None or metadata["langgraph_path"][-1] is True:  # A `@task` has the step of its caller.
             step = 0 if caller else step - self.first_step

@@ -67,10 +67,12 @@ class GraphOutput:
     async def _send(self, waiting: dict[int, _Text], *, everything: bool) -> None:
         was_broken = False
         for key, text in list(waiting.items()):
-            unsent, text.unsent = text.unsent, ""
+            unsent = text.unsent
+            text.unsent = ""
             if (text.starts_paragraph or was_broken) and self.sent[-1:].strip():
                 unsent = f"\n\n{unsent}"
-            text.starts_paragraph, was_broken = False, not text.is_complete
+            text.starts_paragraph = False
+            was_broken = not text.is_complete
             if unsent and not self.sent:
                 await self._turn.say(await self._separator())
             self.sent += unsent
@@ -81,7 +83,8 @@ class GraphOutput:
 
     async def _separator(self) -> str:
         """Return a blank line if this turn has sent text, also before a takeover. Call it before sending text."""
-        ctx, first = self._turn.ctx, list[bool]()
+        ctx = self._turn.ctx
+        first = list[bool]()
         if not self.sent:
             await ctx.step(f"send text in {ctx.message_id}", first.append, True)
         return "" if first else "\n\n"

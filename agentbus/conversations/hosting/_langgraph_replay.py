@@ -66,7 +66,8 @@ class RecordedAnswer:
             self.contents.append(part)
             return
         fields = to_jsonable_python(dict(part), fallback=str, bytes_mode="base64")
-        content, fields = fields.pop("content"), {name: value for name, value in fields.items() if value}
+        content = fields.pop("content")
+        fields = {name: value for name, value in fields.items() if value}
         if fields != next(reversed(self.fields.values()), None):
             self.fields[str(len(self.contents))] = fields
         self.contents.append(content)
@@ -86,11 +87,14 @@ class RecordedAnswer:
     @contextmanager
     def calling(self) -> Generator[None]:
         """Enclose the code that calls the model."""
-        token, self.running = _in_model_call.set(True), True
+        token = _in_model_call.set(True)
+        self.running = True
         try:
             yield
         except BaseException:
-            self.contents, self.fields, self.failed = [], {}, True
+            self.contents = []
+            self.fields = {}
+            self.failed = True
             raise
         finally:
             self.running = False
@@ -127,7 +131,8 @@ def _note_unrecorded() -> None:
 
 
 def _wrap_generate(kind: Any) -> None:
-    generate, agenerate = kind.generate, kind.agenerate
+    generate = kind.generate
+    agenerate = kind.agenerate
 
     @wraps(generate)
     def blocking(*args: Any, **options: Any) -> Any:
@@ -144,7 +149,8 @@ def _wrap_generate(kind: Any) -> None:
 
 
 def _wrap_invoke(kind: Any) -> None:
-    invoke, ainvoke = kind.invoke, kind.ainvoke
+    invoke = kind.invoke
+    ainvoke = kind.ainvoke
 
     @wraps(invoke)
     def blocking(self: Any, input: Any, config: Any = None, **options: Any) -> Any:  # noqa: A002
@@ -166,7 +172,8 @@ def _wrap_invoke(kind: Any) -> None:
             answer.add(result := await ainvoke(self, input, config, **options))
         return result
 
-    kind.invoke, kind.ainvoke = blocking, awaiting
+    kind.invoke = blocking
+    kind.ainvoke = awaiting
 
 
 def _wrap_stream(kind: Any, name: str, recorded: Any) -> None:
@@ -174,7 +181,8 @@ def _wrap_stream(kind: Any, name: str, recorded: Any) -> None:
 
     @wraps(stream)
     def streaming(self: Any, input: Any, config: Any = None, **options: Any) -> Any:  # noqa: A002
-        answer, chunks = _answer_for(input, config), stream(self, input, config, **options)
+        answer = _answer_for(input, config)
+        chunks = stream(self, input, config, **options)
         if answer is not None and answer.contents:
             return with_events(answer.parts(), self, input, config) if name == "astream" else answer.parts()
         return chunks if answer is None else recorded(answer, chunks)

@@ -153,7 +153,8 @@ class GraphRun:
 
     async def _begin(self, state: StateSnapshot) -> Any:
         """Return the first input of this turn."""
-        turn, progress = self._turn, self._history.progress
+        turn = self._turn
+        progress = self._history.progress
         is_paused = self._is_paused(state)
         repeats = await stored_pause(turn) is not None
         if is_paused and progress.get("approved"):
@@ -176,7 +177,8 @@ class GraphRun:
 
     def _earlier_start(self, state: StateSnapshot) -> _TurnStart | None:
         """Return the start of this durable turn if another process, or the turn that it reopens, has begun the run."""
-        turn, progress = self._turn, self._history.progress
+        turn = self._turn
+        progress = self._history.progress
         if not turn.durable:
             return None
         if (stored := progress.get("durable")) and stored["turn"] == progress.get("turn"):
@@ -207,7 +209,8 @@ class GraphRun:
 
     def _shown(self, state: StateSnapshot) -> str:
         """Return the id of the interrupt that the caller has received."""
-        ids, shown = [each.id for each in state.interrupts], self._history.progress.get("shown", "")
+        ids = [each.id for each in state.interrupts]
+        shown = self._history.progress.get("shown", "")
         return shown if shown in ids else next(iter(ids), BREAKPOINT)
 
     async def _state(self) -> StateSnapshot:

@@ -73,7 +73,9 @@ class _GraphToolCall:
 
     @contextmanager
     def _running(self, task: asyncio.Task[Any] | None) -> Generator[None]:
-        attempt, path, ended = self._attempt, self._caller.path, Future[None]()
+        attempt = self._attempt
+        path = self._caller.path
+        ended = Future[None]()
         ended.set_running_or_notify_cancel()
         self._recorder.open_calls[ended] = task
         attempt.tool_calls.update(filter(None, [self._id]))
@@ -160,7 +162,8 @@ def _readdress(result: Any, earlier_id: str, call_id: str) -> None:
 
 def graph_call(name: str, arguments: Any, call_id: str = "") -> RecordedCall | None:
     """Return the next call of the running node, or None outside a node of a hosted graph."""
-    recorder, outer = RECORDER.get(), CALLER.get()
+    recorder = RECORDER.get()
+    outer = CALLER.get()
     if recorder is None or outer is None or recorder.turn._ended:
         return None
     return _GraphToolCall(recorder, outer, name, arguments, call_id)
@@ -173,7 +176,8 @@ def _call_of(tool: BaseTool, given: Any, call_id: str | None) -> RecordedCall | 
 def record_tool_calls() -> None:
     """Wrap the methods of all tools."""
     kind: Any = BaseTool
-    run, arun = kind.run, kind.arun
+    run = kind.run
+    arun = kind.arun
 
     @wraps(run)
     def blocking(self: BaseTool, tool_input: Any, *args: Any, **options: Any) -> Any:

@@ -50,10 +50,14 @@ def turn_call(ctx: Context, describe: Callable[[str], str]) -> TurnCall | None:
     if call is None or not call.durable:
         return None
     if isinstance(ctx, TurnContext):
-        agent, turn, event = ctx.me, ctx.message_id, ctx.event_id
+        agent = ctx.me
+        turn = ctx.message_id
+        event = ctx.event_id
         age_s = ctx.age_s
     elif served is not None and served[0] == call.key and served[1].turn:  # A call within that call has another key.
-        agent, turn, event = ctx.sender, served[1].turn, served[1].turn_event
+        agent = ctx.sender
+        turn = served[1].turn
+        event = served[1].turn_event
         age_s = served[1].turn_age_s
     else:
         return None
