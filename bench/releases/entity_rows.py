@@ -179,7 +179,7 @@ def _unlisted() -> Iterator[tuple[str, tuple[Step, ...]]]:
 ROWS = (
     *(Row(change, "entity", first, steps) for change, first, steps in _listed()),
     Row(
-        "An agent or singleton becomes an entity",
+        "Turn an agent or singleton into an entity",
         "singleton",
         release_of("singleton"),
         (Refused(release(Successor), "start_from"), Replace(release(Successor, start_from=AGENT))),

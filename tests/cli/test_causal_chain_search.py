@@ -127,8 +127,8 @@ def test_chain_of_a_message_is_drawn_as_a_tree(folders: Path, capsys: pytest.Cap
         "├─ assistant asks its model",
         "├─ assistant calls borrow, arguments (secret), result (secret)",
         '├─ assistant calls lookup, arguments {"query": "boats"}, result two books on boats',
-        "├─ assistant to library: CallTool (34 bytes, not kept)",
-        "├─ assistant to library: CallTool (53 bytes, not kept)",
+        "├─ assistant to library: CallTool (68 bytes, not kept)",
+        "├─ assistant to library: CallTool (87 bytes, not kept)",
         "├─ assistant asks its model, tokens 120 + 5",
         r'└─ assistant answers desk: "two\nbooks\" <--\n\u001b[31mred", tool "lookup, borrow", '
         "tokens 125, inputTokens 120",

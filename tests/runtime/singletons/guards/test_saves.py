@@ -15,7 +15,7 @@ from tests.entities.journal import simulated
 
 from .log import Log, feed
 
-JOB = SimpleNamespace(body=b"body")
+JOB = SimpleNamespace(body=b"body", sequence=1)
 
 
 class Saver:
