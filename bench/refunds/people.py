@@ -69,7 +69,7 @@ class Approver:
     """Signs each listed call. An answer that no desk has acknowledged is repeated without counting twice."""
 
     def __init__(self) -> None:
-        self.pair = KeyPair.create()
+        self.pair = KeyPair(b"approver".ljust(32))  # A random key would keep a simulation from being replayed.
         self._accepted: defaultdict[str, Counter[str]] = defaultdict(Counter)  # by order, and then by call id
 
     def approvals(self, order: str) -> int:
