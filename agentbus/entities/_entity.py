@@ -148,7 +148,7 @@ class Entity(Agent):
         After a later error, the key stays unchanged, its events and reminders wait, and its requests raise
         `SchemaMismatch`. Only a backup undoes a conversion that returns wrong values.
         """
-        raise NotImplementedError
+        raise NotImplementedError  # This method is called only if a subclass overrides it.
 
     @rpc(DeleteEntityKey, EntityKeyDeleted, key="key")
     async def _delete_entity_key(self, _: DeleteEntityKey, ctx: EntityContext[Any]) -> EntityKeyDeleted:
