@@ -1,0 +1,68 @@
+"""Makes the concurrent steps of a turn return in the same order in every run.
+
+A step is identified by its number among the steps of its name. If concurrent branches of a handler advanced in another
+order during a replay, they would get each other's results and idempotency keys. Steps therefore return one at a time,
+in the order of the journal, and the handler gets time to react to each result.
+
+The order never waits for a step that the handler has not reached, because a replay skips nested steps, and a new
+release may have removed a step.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from heapq import heappop, heappush
+from itertools import count
+
+from ._machine import StepId
+
+SETTLE_ITERATIONS = 12
+"""Iterations of the event loop between two results. Each level of nested tasks needs up to three."""
+
+
+class CompletionOrder:
+    """Decides when each finished step returns to the handler.
+
+    Args:
+        recorded: The steps in the journal, in the order in which they finished.
+    """
+
+    def __init__(self, recorded: Iterable[StepId]) -> None:
+        self._counter = count()
+        self._positions = {step: next(self._counter) for step in recorded}
+        self._waiters: list[tuple[int, int, asyncio.Future[None]]] = []  # a heap by position, and then by arrival
+        self._settling = False
+
+    async def finished(self, step: StepId) -> None:
+        """Wait until a step whose result has just been stored may return."""
+        self._positions[step] = next(self._counter)
+        if self._settling:
+            await self.wait(step)
+        else:
+            self._settle(SETTLE_ITERATIONS)
+
+    async def wait(self, step: StepId) -> None:
+        """Wait until a step with a stored result may return."""
+        waiter = asyncio.get_running_loop().create_future()
+        arrival = next(self._counter)
+        heappush(self._waiters, (self._positions.get(step, arrival), arrival, waiter))
+        if not self._settling:
+            self._settle(SETTLE_ITERATIONS)
+        await waiter
+
+    def _settle(self, iterations: int) -> None:
+        self._settling = True
+        if iterations:
+            asyncio.get_running_loop().call_soon(self._settle, iterations - 1)
+        else:
+            self._release_next()
+
+    def _release_next(self) -> None:
+        while self._waiters:
+            *_, waiter = heappop(self._waiters)
+            if not waiter.cancelled():
+                waiter.set_result(None)
+                self._settle(SETTLE_ITERATIONS)
+                return
+        self._settling = False
