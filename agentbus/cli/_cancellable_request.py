@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from argparse import Namespace
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager, suppress
 
 from google.protobuf.message import Message
@@ -95,22 +95,42 @@ async def parts_of(
     """
     port = node.port
     cause = "" if request_id is None else identified("", chosen_request_id(request_id), required=True)
+    calls: list[StreamingCall] = []
+    has_started = False
 
     def ask(reading: ChunkQueue) -> list[StreamingCall]:
         route = port.route_to(request, reply, agent or None, 0, IN_TIME)
         call = _Request(port, reading, route.what, of=route.to, timeout_s=LONGEST_S)
         port.ask(route, request, call, LONGEST_S, cause)
+        calls.append(call)
         return [call]
 
-    late = DeadlineExceeded(f"no answer {where} within {timeout_s:g} s. Wait longer with --timeout")
+    def late() -> DeadlineExceeded:
+        if (turn := calls[-1].turn) is not None:
+            return _turn_continues(turn.id, timeout_s, has_id=request_id is not None)
+        if has_started:
+            return unfinished(timeout_s)
+        return DeadlineExceeded(f"no answer {where} within {timeout_s:g} s. Wait longer with --timeout")
+
     async with Answer(port, reply, lambda: None, ask) as answer:
         while (part := await _next(answer, timeout_s, late)) is not None:
             yield part
-            late = unfinished(timeout_s)
+            has_started = True
 
 
-async def _next(answer: Answer[Message], timeout_s: float, late: DeadlineExceeded) -> Message | None:
-    """Return the next chunk, or None after the last. Raises `late` on a timeout."""
+def _turn_continues(turn: str, timeout_s: float, *, has_id: bool) -> DeadlineExceeded:
+    if has_id:
+        remedy = "To read its reply, repeat this command with the same --id and a longer --timeout"
+    else:
+        remedy = (
+            "Do not repeat this command, because that can start a second turn. A program can read the reply with "
+            "node.follow. To make future calls safe to repeat, pass --id"
+        )
+    return DeadlineExceeded(f"the durable turn {turn!r} sent nothing for {timeout_s:g} s, but it continues. {remedy}")
+
+
+async def _next(answer: Answer[Message], timeout_s: float, late: Callable[[], DeadlineExceeded]) -> Message | None:
+    """Return the next chunk, or None after the last. Raises `late()` on a timeout."""
     part: Message | None = None
     with suppress(StopAsyncIteration):
         limit = asyncio.timeout(timeout_s)
@@ -119,6 +139,6 @@ async def _next(answer: Answer[Message], timeout_s: float, late: DeadlineExceede
                 part = await anext(answer)
         except TimeoutError:  # This also catches a `DeadlineExceeded` from the reply.
             if limit.expired():
-                raise late from None
+                raise late() from None
             raise
     return part
