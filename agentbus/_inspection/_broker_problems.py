@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from math import inf
 from typing import Protocol
 
+from .._text._strings import abbreviated_list
 from ..messaging._durable._retention import EndangeredReader
 from ._broker_observer import BrokerObserver
 from ._discovery import Service
@@ -93,7 +94,7 @@ def server_problems(broker: BrokerObserver) -> Iterator[Problem]:
             key=MAJORITY,
             title="The cluster has lost its majority",
             count=len(cluster.streams),
-            error=f"Offline: {_listed([str(each) for each in offline])}",
+            error=f"Offline: {abbreviated_list([str(each) for each in offline])}",
             own_remedy="Start the offline servers. If they are running, check their routes and their free disk space.",
             own_for_s=10,
         )
@@ -102,11 +103,13 @@ def server_problems(broker: BrokerObserver) -> Iterator[Problem]:
             key="unavailable/",
             title="Streams are unavailable",
             count=len(leaderless),
-            error=_listed(leaderless),
+            error=abbreviated_list(leaderless),
             causes=tuple(f"server/{server.name}" for server in offline),
         )
     if few := [f"{each.name} has {each.replicas} of {cluster.wanted_replicas}" for each in cluster.underreplicated]:
-        yield Problem(key="replicas/", title="Streams have too few replicas", count=len(few), error=_listed(few))
+        yield Problem(
+            key="replicas/", title="Streams have too few replicas", count=len(few), error=abbreviated_list(few)
+        )
 
 
 def _backlog(durable: DurableStatus, subscribed: bool, now_s: float) -> Iterator[Problem]:
@@ -224,7 +227,3 @@ def expiry_problems(expiries: Iterable[ExpiryDate], now_s: float) -> Iterator[Pr
                 own_remedy=expiry.remedy,
                 causes=(first.get(("expired", expiry.remedy)) or first[kind, expiry.remedy],),
             )
-
-
-def _listed(items: list[str]) -> str:
-    return ", ".join(items[:10]) + f", and {len(items) - 10:,} more" * (len(items) > 10)

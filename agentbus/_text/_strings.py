@@ -3,8 +3,15 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 
 _WORD = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
+
+
+def abbreviated_list(items: Sequence[str], limit: int = 10) -> str:
+    """Join the first `limit` items with commas, and add the number of the other items."""
+    shown = ", ".join(items[:limit])
+    return shown if len(items) <= limit else f"{shown}, and {len(items) - limit:,} more"
 
 
 def clip(text: str, limit: int = 2000) -> str:

@@ -219,6 +219,17 @@ async def test_rotate_names_the_identities_that_it_locks_out(offline):
 
 
 @pytest.mark.slow
+async def test_rotate_names_all_valid_identities_but_only_the_latest_expired_identities(offline):
+    for number in range(12):
+        offline.credentials(f"valid-{number}")
+        pair = KeyPair.create()
+        offline.realm.enroll(pair, Wanted(key=pair.key, node=f"gone-{number}", role="agent"), now() - 600 + number, 60)
+    ended = await agentbus("realm", "rotate", str(offline.realm.folder), "agent", "--no-push", "--cut")
+    assert ended.err.count("valid-") == 12
+    assert "gone-3, gone-2, and 2 more." in ended.err
+
+
+@pytest.mark.slow
 async def test_doctor_lists_the_nodes_that_are_behind(world):
     async with world.enroller():
         world.credentials("stopped", "approver")

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from agentbus._inspection._problem_tracking import Problem, setup_problem
 from agentbus._inspection._queries import CommandConnection
+from agentbus._text._strings import abbreviated_list
 
 from ..._output import note
 from .._realm._key_survey import silent_nodes, survey
@@ -59,8 +60,8 @@ async def key_findings(link: CommandConnection, realm: RealmFolder, timeout_s: f
     absent = {each.key for each in known.complete.members} - current
     if stopped := sorted({each.node for each in behind if each.key in absent}):  # Most of these never return.
         note(
-            f"These stopped nodes have a previous signing key: {', '.join(stopped)}. Unless they start before the next "
-            "rotation, they will need a join token or a new enrolment."
+            f"These stopped nodes have a previous signing key: {abbreviated_list(stopped)}. Unless they start before "
+            "the next rotation, they will need a join token or a new enrolment."
         )
     newest = {keys[0] for keys in public.roles.values()}
     uninformed = {each.node for each in statuses if {*each.trusted} != trusted or each.revocations < len(revoked)}

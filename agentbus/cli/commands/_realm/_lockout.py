@@ -8,6 +8,7 @@ from time import time
 from typing import TYPE_CHECKING
 
 from agentbus._inspection._queries import CommandConnection
+from agentbus._text._strings import abbreviated_list
 from agentbus.errors import ConnectionFailed, Unauthorized
 
 from ..._output import note
@@ -16,9 +17,11 @@ from ._members import members_of
 from ._server_sync import CONNECT_S
 
 if TYPE_CHECKING:
+    from agentbus.security.electorate._model import Member
     from agentbus.security.realm._operator_folder import RealmFolder
 
 SURVEY_S = 2.0
+LISTED_EXPIRED = 10
 _REMEDY = "Restart the nodes that have a join token, and enroll the other nodes again."
 
 
@@ -34,13 +37,22 @@ def warn_of_lockout(realm: RealmFolder, role: str, *, cut: bool, connect: bool) 
         members = [each for each in members if each.node != role]
         since = "" if cut else " from before the previous rotation of this role"
         note(f"warning: this rotation invalidates all join tokens and copies of joiner.id{since}. Replace them.")
-    if nodes := sorted({each.node for each in members if each.issuer in removed or (cut and not each.issuer)}):
-        note(f"warning: this rotation locks out the identities of {', '.join(nodes)}. {_REMEDY}")
-    if nodes := sorted({each.node for each in members if not each.issuer and not cut}):
+    if nodes := _names([each for each in members if each.issuer in removed or (cut and not each.issuer)]):
+        note(f"warning: this rotation locks out the identities of {nodes}. {_REMEDY}")
+    if nodes := _names([each for each in members if not each.issuer and not cut]):
         note(
-            f"warning: this rotation locks out the identities of {', '.join(nodes)}, unless they were issued after the "
+            f"warning: this rotation locks out the identities of {nodes}, unless they were issued after the "
             f"previous rotation. An earlier release has not recorded their signing key. {_REMEDY}"
         )
+
+
+def _names(members: list[Member]) -> str:
+    """List the nodes, but only a few of those whose identities have expired, because each deployment can add some."""
+    now_s = time()
+    valid = {each.node for each in members if each.last_expiry_s > now_s}
+    newest_first = sorted(members, key=lambda each: -each.last_expiry_s)
+    expired = dict.fromkeys(each.node for each in newest_first if each.node not in valid)
+    return abbreviated_list([*sorted(valid), *expired], len(valid) + LISTED_EXPIRED)
 
 
 def warn_of_running_nodes(realm: RealmFolder, role: str, *, cut: bool) -> None:
