@@ -68,6 +68,7 @@ def promtool(*words, text=None):
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.timeout(600)  # promtool evaluates every rule for every minute of every case.
 def test_each_alert_fires_in_trouble_and_only_then(tmp_path):
     assert set(CASES) == {rule["alert"] for rule in yaml.safe_load(ALERTS.read_text())["groups"][0]["rules"]}
     of_realm = [
