@@ -436,9 +436,10 @@ DEFINITIONS = {
     ),
     "entity_types": ProblemDefinition(
         label="Missing type",
-        condition="A copy of an entity has no handler for a type that another release has recorded.",
-        explanation="The copy holds no partition, because it would skip the events or reminders of that type.",
-        remedy="Upgrade the copy. If the type is no longer used, run agentbus entity rm-type ENTITY TYPE.",
+        condition="A copy of an entity lacks a type, state version or key that another release has recorded.",
+        explanation="The copy holds no partition, because it would skip events or reminders, or misread states.",
+        remedy="Replace the copy with the newer release. If it lacks only an event or reminder type that is no longer "
+        "used, run agentbus entity rm-type ENTITY TYPE instead.",
         alert="AgentbusEntityLacksType",
         source="Agents",
         unit="node",

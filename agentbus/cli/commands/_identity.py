@@ -143,7 +143,8 @@ def _wanted_words(parser: ArgumentParser, *, required: bool) -> None:
         action="append",
         default=[],
         metavar="NAME",
-        help="an agent that the node may host; repeatable. '*' allows any agent, and needs 'enroll --realm-dir'",
+        help="an agent that the node may host, or an approval name that an approver may approve; repeatable. "
+        "'*' allows any name, and needs 'enroll --realm-dir'",
     )
     add_heal_names(parser)
     parser.add_argument(
@@ -350,6 +351,8 @@ def _enroll(arguments: Namespace) -> int:
         if arguments.site and arguments.site not in made.realm.sites:
             note(f"warning: the realm has no site {arguments.site!r}, so the identity has the usual validity")
     made.save(arguments.file)
+    if wanted.role == "approver" and not made.enrolled.names:
+        note("warning: this identity has no approval names. Enroll it again with --agent NAME for each approval name.")
     if made_here:
         pending.unlink()
     tell(arguments, {**described(made), "file": str(arguments.file)})

@@ -82,8 +82,8 @@ groups:
         labels: {"severity": "critical"}
         annotations:
           summary: "{{ $labels.agent_class }} on {{ $labels.instance }} lacks a recorded type."
-          description: "The copy holds no partition, because it would skip the events or reminders of that type."
-          remedy: "Upgrade the copy. If the type is no longer used, run agentbus entity rm-type ENTITY TYPE."
+          description: "The copy holds no partition, because it would skip events or reminders, or misread states."
+          remedy: "Replace the copy with the newer release. If it lacks only an event or reminder type that is no longer used, run agentbus entity rm-type ENTITY TYPE instead."
       - alert: AgentbusEntityCannotCommit
         expr: "agentbus_entity_bucket_full > 0"
         labels: {"severity": "critical"}
@@ -377,8 +377,8 @@ groups:
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
-          description: "The copy holds no partition, because it would skip the events or reminders of that type."
-          remedy: "Upgrade the copy. If the type is no longer used, run agentbus entity rm-type ENTITY TYPE."
+          description: "The copy holds no partition, because it would skip events or reminders, or misread states."
+          remedy: "Replace the copy with the newer release. If it lacks only an event or reminder type that is no longer used, run agentbus entity rm-type ENTITY TYPE instead."
       - alert: AgentbusEntityCannotCommit
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"entity_storage\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}

@@ -110,6 +110,11 @@ class Approvers:
             return public
         if not enrolment:
             raise Unauthorized(f"{public} is not an approver on this node, and shows no enrolment")
+        if not self._issuers():
+            raise Unauthorized(
+                f"{public} is not an approver on this node. Add this key to Approvals(approvers=...), or pass issuers= "
+                "to accept enrolled approvers"
+            )
         person = verified_enrolment(enrolment, self._issuers(), realm, now_s)
         if person.key != key:
             raise Unauthorized(f"{public} shows the enrolment of another person, {person.node!r}")

@@ -52,10 +52,20 @@ def expiries_of_people(members: Iterable[Member], revoked: Container[str], folde
     for member in members:
         long_lived = member.role in ("operator", "approver") and member.until_s - member.issued_s > DAY_S
         if long_lived and public_nkey(member.key) not in revoked:
-            options = ("--realm-dir", folder, "--node", member.node, "--role", member.role, "--valid", "365d")
-            enroll = shell_command("agentbus", "identity", "enroll", "FILE", *options)
-            remedy = f"Revoke it if it is no longer needed. Otherwise, replace its file: {enroll}"
+            remedy = f"Revoke it if it is no longer needed. Otherwise, {_replace_identity(member, folder)}"
             yield Expiry(f"The identity of the {member.role} {member.node}", member.until_s, remedy, member.node)
+
+
+def _replace_identity(member: Member, folder: Path | str) -> str:
+    options = ["--realm-dir", folder, "--node", member.node, "--role", member.role, "--valid", "365d"]
+    for name in member.names or ():
+        options += ["--agent", name]
+    if member.gateway:
+        options.append("--gateway")
+    command = shell_command("agentbus", "identity", "enroll", "FILE", *options)
+    if member.names is None:  # Earlier releases did not record the names.
+        return f"replace its file with this command, and add the --agent options of its first enrolment: {command}"
+    return f"replace its file: {command}"
 
 
 def _renew(realm: RealmFolder, then: str) -> str:

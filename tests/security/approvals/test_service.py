@@ -440,6 +440,21 @@ def test_people_of_a_realm_approve_what_their_enrolment_says() -> None:
     run(scenario)
 
 
+def test_a_desk_without_issuers_explains_how_to_accept_an_enrolled_person():
+    async def scenario(sim):
+        await sim.node("shop", agents=[Till(), Approvals([KeyPair.create().public])])
+        client = await sim.node("client")
+        request = asyncio.create_task(client.request(Reading(celsius=5), TargetReply, to="till", timeout_s=60))
+        await sim.sleep(1)
+        ((desk, call),) = await waiting(client)
+        reply = await say(client, desk, call, pair=MALLORY, enrolment=b"any enrolment")
+        assert reply.error == "Unauthorized"
+        assert "pass issuers=" in reply.text
+        request.cancel()
+
+    run(scenario)
+
+
 class Courier(Agent):
     """Bids for jobs, and does none without a yes."""
 

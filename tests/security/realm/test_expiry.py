@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shlex
 import time
 from itertools import pairwise
 from pathlib import Path
@@ -158,3 +159,16 @@ async def test_doctor_reports_a_server_without_client_pings(tmp_path: Path) -> N
     assert [finding["problem"] for finding in findings if finding["kind"] == "server"] == [
         "Server plant-1 lacks client pings, so it sends requests to a lost machine for 360 s."
     ]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("names", [("payments", "refunds"), ("*",), ()])
+async def test_the_remedy_for_an_expiring_approver_keeps_the_approval_names(tmp_path, names):
+    realm, made_s = aged_realm(tmp_path, 1)
+    pair = KeyPair.create()
+    realm.enroll(pair, Wanted(key=pair.key, node="anna", role="approver", names=names), made_s, 20 * DAY_S)
+    (finding,) = (await agentbus("doctor", str(realm.folder), "--json", "--timeout", "0.1")).objects
+    options = shlex.split(finding["remedy"].partition("enroll FILE")[2])
+    ended = await agentbus("identity", "enroll", str(tmp_path / "anna.id"), *options)
+    assert Credentials.load(tmp_path / "anna.id").enrolled.names == names
+    assert ("no approval names" in ended.err) == (not names)

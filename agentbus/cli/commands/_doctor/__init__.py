@@ -120,7 +120,7 @@ async def diagnose(arguments: Namespace) -> int:
             line(f"{_area(problem)}: {printable(problem.description)}")
             line(f"  remedy: {printable(problem.remedy)}")
     if not printed:
-        note(f"The checks found nothing that agentbus {__version__} lacks.")
+        note(f"The checks of agentbus {__version__} found nothing wrong.")
     return 1 if printed else 0
 
 
