@@ -9,7 +9,7 @@ _WORD = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
 
 
 def abbreviated_list(items: Sequence[str], limit: int = 10) -> str:
-    """Join the first `limit` items with commas, and add the number of the other items."""
+    """Join the first `limit` items with commas, and append the number of omitted items."""
     shown = ", ".join(items[:limit])
     return shown if len(items) <= limit else f"{shown}, and {len(items) - limit:,} more"
 

@@ -1,10 +1,10 @@
 """Makes the concurrent steps of a turn return in the same order in every run.
 
-A step is identified by its number among the steps of its name. If concurrent branches of a handler advanced in another
-order during a replay, they would get each other's results and idempotency keys. Steps therefore return one at a time,
-in the order of the journal, and the handler gets time to react to each result.
+A step is identified by its index among the steps with the same name. If concurrent branches of a handler advanced in a
+different order during a replay, they would get each other's results and idempotency keys. Steps therefore return one at
+a time, in journal order, and the handler gets time to react to each result.
 
-The order never waits for a step that the handler has not reached, because a replay skips nested steps, and a new
+A result is never held back for a step that the handler has not reached, because a replay skips nested steps, and a new
 release may have removed a step.
 """
 

@@ -47,7 +47,7 @@ def warn_of_lockout(realm: RealmFolder, role: str, *, cut: bool, connect: bool) 
 
 
 def _names(members: list[Member]) -> str:
-    """List the nodes, but only a few of those whose identities have expired, because each deployment can add some."""
+    """List the node names. Only a few nodes with expired identities are shown, as each deployment can add more."""
     now_s = time()
     valid = {each.node for each in members if each.last_expiry_s > now_s}
     newest_first = sorted(members, key=lambda each: -each.last_expiry_s)
