@@ -89,6 +89,12 @@ class Trial(Simulation):
         *_, (frame, line) = traceback.walk_tb(self.failure.__traceback__)
         return f"{type(self.failure).__name__} at {frame.f_code.co_filename}:{line}"
 
+    @property
+    def replay_line(self) -> str:
+        """The Python expression that repeats this run."""
+        name = getattr(self._scenario, "__name__", "")
+        return f"{self._constructor_call()}.run({name if name.isidentifier() else 'scenario'})"
+
     def check_determinism(self) -> None:
         """Repeat this run, and raise `NotDeterministic` if its events or its outcome differ."""
         again = self.repeat(self.plan)
@@ -104,11 +110,9 @@ class Trial(Simulation):
         """Return the failure, with the fault report in place of the long note that `Simulation.run` has added."""
         failure = self.failure
         assert failure is not None
-        name = getattr(self._scenario, "__name__", "")
-        replay = f"{self._constructor_call()}.run({name if name.isidentifier() else 'scenario'})"
         story = [f"  {line}" for line in self._chaos.story]
         lines = [heading, *story, *(_hints(failure) if self.injected else ()), "To replay it:"]
-        failure.__notes__[-1] = "\n".join([*lines, f"  {replay}"])
+        failure.__notes__[-1] = "\n".join([*lines, f"  {self.replay_line}"])
         return failure
 
 
@@ -131,7 +135,13 @@ def _shrink(trial: Trial) -> Trial:
     """Simplify the plan for as long as the scenario fails in the same way."""
     while True:
         attempts = (trial.repeat(plan) for plan in _simpler_plans(trial.plan, trial.injected))
-        simpler = next((each for each in attempts if each.outcome == trial.outcome), None)
+        try:
+            simpler = next((each for each in attempts if each.outcome == trial.outcome), None)
+        except BaseException as interruption:  # Shrinking can take minutes, so a timeout must not lose the failure.
+            interruption.add_note(
+                f"explore was shrinking a plan that fails with {trial.outcome}. To replay it:\n  {trial.replay_line}"
+            )
+            raise
         if simpler is None:
             return trial
         trial = simpler

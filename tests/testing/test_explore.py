@@ -235,3 +235,31 @@ def test_skipped_scenario_is_not_repeated():
     with pytest.raises(SkipTest):
         explore(scenario)
     assert len(runs) == 1
+
+
+@pytest.mark.parametrize("interruption", [KeyboardInterrupt, SystemExit, SkipTest])
+def test_interrupted_shrinking_shows_how_to_replay_the_failure(interruption):
+    failed_plans = []
+
+    async def scenario(sim):
+        starts = []
+
+        class Counter(Agent):
+            @on_start
+            async def count(self, ctx):
+                starts.append(ctx.me)
+
+        if len(failed_plans) == 2:  # The plan has failed, and the check for determinism has repeated it.
+            raise interruption
+        await sim.node("a", agents=[Counter()])
+        async with sim.chaos(kinds=["crash"], settle_s=1.0):
+            await sim.sleep(1.0)
+        if len(starts) > 1:
+            failed_plans.append(sim.seed)
+            raise AssertionError("restarted")
+
+    heading, replay = story_of(scenario, interruption)
+    assert "fails with AssertionError" in heading
+    failed_plans.clear()
+    with pytest.raises(AssertionError, match="restarted"):
+        eval(replay, {"Simulation": Simulation, "scenario": scenario})
