@@ -114,7 +114,7 @@ def _check_enrolment(identity: NodeIdentity) -> None:
     if missing := [name for name in SERVICE_NAMES if not identity.credentials.enrolled.hosts(name)]:
         raise Unauthorized(
             f"node {identity.node!r} is not enrolled for the agents that self-healing needs: {', '.join(missing)}. "
-            "Enroll it again, and add --heal to `agentbus identity enroll`."
+            "Enroll it again with its earlier options, and add --heal to `agentbus identity enroll`."
         )
 
 

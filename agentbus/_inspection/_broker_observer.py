@@ -73,6 +73,11 @@ class BrokerObserver:
         self.denied: set[str] = set()
 
     @property
+    def realm(self) -> str:
+        """The name of the observed realm."""
+        return self._realm
+
+    @property
     def site(self) -> str:
         """The site or hub whose servers are observed, or an empty string."""
         return site_of(self._link.transport)

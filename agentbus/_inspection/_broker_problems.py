@@ -7,12 +7,14 @@ from datetime import UTC, datetime
 from math import inf
 from typing import Protocol
 
+from .._support._subjects import Subjects
 from .._text._strings import abbreviated_list
 from ..messaging._durable._retention import EndangeredReader
 from ._broker_observer import BrokerObserver
 from ._discovery import Service
 from ._durable_names import DurableStatus
 from ._entity_problems import copy_problems, unheld_problem
+from ._problem_definitions import REPUBLISH_WARNING
 from ._problem_tracking import Problem
 
 NOTICE_S = 30 * 86400
@@ -53,13 +55,13 @@ def broker_problems(broker: BrokerObserver, services: Collection[Service], now_s
     yield from broker.damage.problems()
     subscribed = subscribers(services, broker.site)
     for durable in broker.durables:
-        yield from _backlog(durable, durable.name in subscribed, now_s)
+        yield from _backlog(durable, durable.name in subscribed, now_s, broker.realm)
         yield from _stalled(durable, subscribed.get(durable.name, []), now_s)
     yield from _at_risk(broker.endangered, broker.overtaken)
     yield from _overtaken(broker, subscribed, {each.name for each in services})
     yield from _singletons(broker, services, now_s)
     outages = (MAJORITY, "unavailable/")
-    yield from copy_problems(services, outages)
+    yield from copy_problems(services, outages, broker.realm)
     for entity in broker.entities:
         if entity.unheld and (entity.copies(services) or entity.waiting or now_s - entity.unheld_s < RETIRED_S):
             yield unheld_problem(entity, services, outages)
@@ -112,15 +114,18 @@ def server_problems(broker: BrokerObserver) -> Iterator[Problem]:
         )
 
 
-def _backlog(durable: DurableStatus, subscribed: bool, now_s: float) -> Iterator[Problem]:
+def _backlog(durable: DurableStatus, subscribed: bool, now_s: float, realm: str) -> Iterator[Problem]:
     name = durable.name
+    remove = Subjects(realm).command(f"durable rm {name}")
     if durable.waiting and not (subscribed or durable.pulling):
         yield Problem(
             key=f"no_subscriber/{name}",
             title=f"No agent subscribes to {name}",
             since_s=max(durable.oldest_s or 0.0, durable.active_s),
             count=durable.waiting,
-            own_remedy="Start the singleton." if durable.singleton else "",
+            own_remedy="Start the singleton."
+            if durable.singleton
+            else f"Start an agent with this durable name. If the name is no longer used, run {remove}.",
             causes=(f"singleton/{durable.singleton}",),
         )
     elif abandoned := durable.abandoned_types(now_s):
@@ -128,7 +133,7 @@ def _backlog(durable: DurableStatus, subscribed: bool, now_s: float) -> Iterator
             key=f"no_subscriber/{name}",
             title=f"No agent subscribes to {' and '.join(sorted(abandoned))} under the name {name}",
             count=sum(each.waiting for each in abandoned.values()),
-            own_remedy=f"Start an agent with this handler. If the handler was removed, run agentbus durable rm {name}.",
+            own_remedy=f"Start an agent with this handler. If the handler was removed, run {remove}.",
         )
 
 
@@ -150,7 +155,8 @@ def _overtaken(broker: BrokerObserver, subscribed: Collection[str], running: Col
                 key=_risk_key(kind, name),
                 title=f"The log may have dropped unhandled events of the {kind} {name}",
                 error="The reader is down, and the log has dropped unread events, whose types are unknown.",
-                own_remedy="Start the reader, and publish any missing events again. If it is obsolete, remove it.",
+                own_remedy=f"Start the reader, and publish any missing events again. {REPUBLISH_WARNING} "
+                "If the reader is obsolete, remove it.",
             )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from functools import partial
 
+from .._support._subjects import Subjects
 from ..entities._model import bucket_name
 from ..observability._counters import EntityStatistics
 from ._discovery import Service
@@ -28,21 +29,24 @@ def unheld_problem(entity: EntityStatus, services: Collection[Service], outages:
     )
 
 
-def copy_problems(services: Collection[Service], outages: tuple[str, ...]) -> Iterator[Problem]:
+def copy_problems(services: Collection[Service], outages: tuple[str, ...], realm: str) -> Iterator[Problem]:
     """Yield the problems that the running copies report. For `outages`, see `unheld_problem`."""
     copies: dict[str, dict[str, EntityStatistics]] = {}
     for service in services:
         if service.entity is not None:
             copies.setdefault(service.name, {})[service.node] = service.entity
     for name, by_node in copies.items():
-        yield from _of_entity(name, by_node, outages)
+        yield from _of_entity(name, by_node, outages, realm)
 
 
-def _of_entity(name: str, by_node: dict[str, EntityStatistics], outages: tuple[str, ...]) -> Iterator[Problem]:
+def _of_entity(
+    name: str, by_node: dict[str, EntityStatistics], outages: tuple[str, ...], realm: str
+) -> Iterator[Problem]:
+    command = Subjects(realm).command
     problem, copies = partial(Problem, agent=name, view=("agent", {"name": name})), by_node.values()
     storage, error = f"entity_storage/{name}", max(each.error for each in copies)[:1000]
     if any(each.bucket_full for each in copies):
-        remedy = f"Enlarge it with agentbus cluster --max-bytes {bucket_name(name)}=SIZE."
+        remedy = f"Enlarge it with {command(f'cluster --max-bytes {bucket_name(name)}=SIZE')}."
         yield problem(key=storage, title=f"The bucket of the entity {name} is full", error=error, own_remedy=remedy)
     elif error:
         yield problem(key=storage, title=f"The entity {name} cannot commit", error=error, causes=outages, own_for_s=15)
@@ -59,7 +63,7 @@ def _of_entity(name: str, by_node: dict[str, EntityStatistics], outages: tuple[s
             key=f"stalled/{name}",
             title=f"Handlers of the entity {name} have blocked their keys for more than a minute",
             count=stalled,
-            error=f"agentbus entity keys {name} --unfinished lists the keys.",
+            error=f"{command(f'entity keys {name} --unfinished')} lists the keys.",
             causes=(*outages, storage),
         )
     if overdue := sum(each.overdue_reminders for each in copies):

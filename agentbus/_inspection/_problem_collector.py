@@ -43,7 +43,7 @@ def collect(
     found = [*store_problems(reports), *broker_problems(broker, services, now_s), *more]
     outages = tuple(each.key for each in found if each.kind in ("server", "unavailable", "uplink"))
     found += failing_writes(services, outages, now_s)
-    found += list(full_streams(broker.cluster.streams, found))
+    found += list(full_streams(broker.cluster.streams, found, broker.realm))
     of_nodes = (each for each in reports if each.kind not in SERVER_PROBLEMS)
     return list(with_reports(with_disk_causes(found, len(broker.cluster.servers)), of_nodes, now_s, details))
 

@@ -53,6 +53,7 @@ class ProblemDefinition:
 
 _AGENT = "{{ $labels.agent_class }} on {{ $labels.instance }}"
 _BEHAVIOR = "{{ $labels.agent_class }}.{{ $labels.behavior }}"
+REPUBLISH_WARNING = "Other subscribers that have already handled these events will handle them again."
 _FAILED = 'agentbus_messages_total{outcome="failed"}'
 
 
@@ -135,7 +136,7 @@ DEFINITIONS = {
         label="Replicas",
         condition="A stream has fewer replicas than the cluster allows, up to three.",
         explanation="The loss of one server can stop these streams, or lose their data.",
-        remedy="Add replicas with agentbus cluster --replicas 3.",
+        remedy="Add replicas with agentbus cluster --replicas 3, or --replicas 2 if there are two servers.",
         alert="AgentbusTooFewReplicas",
         source="Servers",
         unit="stream",
@@ -147,8 +148,9 @@ DEFINITIONS = {
         label="Damage",
         condition="A replica lacks messages that another replica of its stream has.",
         explanation="Events can be skipped and keys can be missing when they are read from this server.",
-        remedy="Keep the other servers running. Unless agentbus server repairs this server, stop it, move its store "
-        "away, and start it again.",
+        remedy="Keep the other servers running. If agentbus server FILE runs this server, it repairs the store, or "
+        "logs why a repair is not safe. Otherwise, stop the server, move its store away, and start it again. Keep the "
+        "old store, because it may hold the only copy of some data.",
         alert="AgentbusReplicaDamaged",
         source="Servers",
         unit="stream",
@@ -167,7 +169,8 @@ DEFINITIONS = {
         condition="agentbus server has found damage in its store, and has not been able to repair it.",
         explanation="The server stays stopped, or it runs without the damaged messages.",
         remedy="Check the disk. If the server is stopped, its log shows what the repair needs. Otherwise, restore a "
-        "backup, or accept the loss by deleting jetstream/lost-messages.txt in its data folder.",
+        "backup, or accept the loss by deleting jetstream/lost-messages.txt in its data folder. A restore loses "
+        "everything that was stored after the backup.",
         alert="AgentbusStoreDamaged",
         source="Agents",
     ),
@@ -253,7 +256,8 @@ DEFINITIONS = {
         label="Lost events",
         condition="Within the last 24 hours, a stream has dropped durable events before they were handled.",
         explanation="These events will not be delivered. More events may have been lost than were counted.",
-        remedy="Publish the events again. Then raise the stream's limits, or start more subscribers.",
+        remedy="Raise the stream's limits, or start more subscribers. Then publish the events again. "
+        + REPUBLISH_WARNING,
         alert="AgentbusEventsLost",
         source="History",
         unit="event",
@@ -486,7 +490,8 @@ DEFINITIONS = {
         label="Unread events",
         condition="A running copy of an entity has found that the log dropped events before the entity read them.",
         explanation="If any of these events were for the entity, its state lacks their effects.",
-        remedy="Publish the missing events again, and enlarge the log with agentbus cluster --max-bytes log=SIZE.",
+        remedy="Enlarge the log with agentbus cluster --max-bytes log=SIZE, and publish the missing events again. "
+        + REPUBLISH_WARNING,
         alert="AgentbusEntityMissedEvents",
         source="Agents",
         dismissible=True,
@@ -545,7 +550,7 @@ DEFINITIONS = {
         label="Fault",
         condition="The other nodes agree that a node is faulty, for example slow.",
         explanation="The node's agents get less work, or none, until the fault is healed.",
-        remedy="Follow the healing progress on the Nodes page, or with agentbus heal.",
+        remedy="Follow the healing progress on the Nodes page, or with agentbus heal log --follow.",
         alert="AgentbusNodeFaulty",
         source="Agents",
         unit="report",

@@ -24,6 +24,7 @@ MAX_BYTES = 64 << 20
 """The maximum size of the buffered replies. The last reply may exceed it."""
 QUIET_S = 0.3
 """Collecting ends when no reply has arrived for this many seconds."""
+WAIT_LONGER = "Wait longer with --timeout"
 
 
 class ResponseQueue:
@@ -85,9 +86,9 @@ class CommandConnection:
             return await anext(answers)
 
     async def answers(
-        self, subject: str, body: bytes, headers: Headers | None, *, idle_s: float
+        self, subject: str, body: bytes, headers: Headers | None, *, idle_s: float, remedy: str = WAIT_LONGER
     ) -> AsyncGenerator[tuple[bytes, Headers]]:
-        """Yield the body and headers of each reply, until the caller stops reading.
+        """Yield the body and headers of each reply, until the caller stops reading. `remedy` ends a timeout error.
 
         Raises:
             NoResponders: the subject has no subscriber.
@@ -97,7 +98,7 @@ class CommandConnection:
         with self._asked(subject, body, headers) as inbox:
             answer = await inbox.next(idle_s)
             if answer is None:
-                raise DeadlineExceeded(f"no answer on {subject!r} within {idle_s:g} s. Wait longer with --timeout")
+                raise DeadlineExceeded(f"no answer on {subject!r} within {idle_s:g} s. {remedy}")
             reply, reply_headers = answer
             if reply_headers.get("Status") == "401" and not reply:
                 raise Unauthorized(reply_headers.get("Nats-Service-Error", f"this identity may not ask on {subject!r}"))
@@ -110,7 +111,7 @@ class CommandConnection:
                 answer = await inbox.next(idle_s)
         if inbox.full:
             raise DeadlineExceeded("the answer was cut off: its chunks arrived faster than they could be printed")
-        raise unfinished(idle_s)
+        raise unfinished(idle_s, remedy)
 
     async def collect(
         self,
@@ -182,11 +183,9 @@ class CommandConnection:
             subscription.unsubscribe()
 
 
-def unfinished(idle_s: float) -> DeadlineExceeded:
+def unfinished(idle_s: float, remedy: str) -> DeadlineExceeded:
     """Return the error for a streaming reply that started and then stalled for `idle_s` seconds."""
-    return DeadlineExceeded(
-        f"the answer has not ended, and nothing more came for {idle_s:g} s. Wait longer with --timeout"
-    )
+    return DeadlineExceeded(f"the answer has not ended, and nothing more came for {idle_s:g} s. {remedy}")
 
 
 async def find_chain(link: CommandConnection, realm: str, message_id: str, timeout_s: float) -> Chain:

@@ -6,6 +6,7 @@ import re
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 
+from .._support._subjects import Subjects
 from .._text._terminal_escaping import shell_word
 from ..messaging._durable._durable_stream_monitor import NEARLY_FULL
 from ..runtime._discovery_protocol import NodeProblem
@@ -36,7 +37,7 @@ def with_disk_causes(problems: Collection[Problem], servers: int) -> Iterator[Pr
         yield replace(each, causes=(*disks, *each.causes)) if explained and 2 * len(disks) >= servers else each
 
 
-def full_streams(streams: Iterable[StreamStatus], others: Collection[Problem]) -> Iterator[Problem]:
+def full_streams(streams: Iterable[StreamStatus], others: Collection[Problem], realm: str) -> Iterator[Problem]:
     """Yield the streams that will soon refuse writes. A report of failing writes in `others` is more urgent."""
     failing = [each for each in others if each.kind in ("entity_storage", "cannot_store")]
     for stream in streams:
@@ -46,7 +47,7 @@ def full_streams(streams: Iterable[StreamStatus], others: Collection[Problem]) -
             continue
         if of_bytes >= of_messages:
             usage = f"{of_bytes:.0%} of its {stream.max_bytes:,} bytes"
-            command = f"agentbus cluster --max-bytes {shell_word(stream.name)}=SIZE"
+            command = Subjects(realm).command(f"cluster --max-bytes {shell_word(stream.name)}=SIZE")
         else:
             usage = f"{of_messages:.0%} of its {stream.max_messages:,} messages"
             command = f"nats stream edit {shell_word(stream.name)} --max-msgs COUNT"

@@ -34,6 +34,8 @@ LONGEST_S = 86400.0
 
 Agents of earlier releases send no heartbeats. They get more than 5 s to reply only if the request has such a limit.
 """
+CHECK_FIRST = "The request may have taken effect, so check before you repeat it with a longer --timeout"
+_SAME_ID = "The request may have taken effect. Repeat this command with the same --id and a longer --timeout"
 
 
 class RequesterNode(Node):
@@ -108,9 +110,10 @@ async def parts_of(
     def late() -> DeadlineExceeded:
         if (turn := calls[-1].turn) is not None:
             return _turn_continues(turn.id, timeout_s, has_id=request_id is not None)
+        remedy = CHECK_FIRST if request_id is None else _SAME_ID
         if has_started:
-            return unfinished(timeout_s)
-        return DeadlineExceeded(f"no answer {where} within {timeout_s:g} s. Wait longer with --timeout")
+            return unfinished(timeout_s, remedy)
+        return DeadlineExceeded(f"no answer {where} within {timeout_s:g} s. {remedy}")
 
     async with Answer(port, reply, lambda: None, ask) as answer:
         while (part := await _next(answer, timeout_s, late)) is not None:

@@ -46,7 +46,7 @@ def wider_access(store: BlockStore, root: Cid, terms: Tree) -> str | None:
     readers = ", ".join(dict.fromkeys(name for tree in wider for name in _further_readers(tree, terms)))
     remedies: list[str] = []
     if any(tree.root == root for tree in wider):
-        remedies.append(f"run `agentbus content rm {root}` and add it again")
+        remedies.append(f"keep a copy of the original, run `agentbus content rm {root}` and add it again")
     if containers := roots_of(tuple(tree for tree in wider if tree.root != root)):
         remedies.append(f"run `agentbus content rm` for the content that includes it: {containers}")
     return f"{root} can still be read by {readers}. To withdraw it, {', and '.join(remedies)}"

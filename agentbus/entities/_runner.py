@@ -86,7 +86,9 @@ class EntityRunner(AgentRunner):
         except Unauthorized as error:
             remedy = (
                 f"Declare it with `agentbus realm change DIR --entity {self.name}`, and enroll this node with "
-                f"`--agent {self.name}`. With sites, run the node at the entity's home. If the entity is already "
+                f"`--agent {self.name}` and its earlier options. To store the entity at a site, write "
+                f"`--entity {self.name}=SITE`, because its home cannot be moved later. "
+                "With sites, run the node at the entity's home. If the entity is already "
                 "declared, check the enroller's log, because the realm may have no storage left for its bucket"
             )
             raise Unauthorized(f"this node may not run the entity {self.name!r}: {error}. {remedy}.") from error

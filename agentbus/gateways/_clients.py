@@ -180,7 +180,8 @@ class ClientRegistry:
         users.gateways[ctx.me] = has_users
         if users.lacks_mark(ctx.me):
             ctx.log.warning(
-                "ctx.user stays empty, because this node is not enrolled as a gateway. Enroll it again with --gateway"
+                "ctx.user stays empty, because this node is not enrolled as a gateway. Enroll it again with --gateway "
+                "and its earlier options"
             )
 
     async def _admit(self, settings: ClientSettings) -> AgentBusError | None:

@@ -137,7 +137,9 @@ class _ChargedCall:
         if self._number not in tab.charges:
             raise refused("left", "the buyer has abandoned this call")
         if tab.closed or now >= (tab.expires_s or 0.0):
-            raise refused("expired", "the tab has expired during this call. Send the request again")
+            raise refused(
+                "expired", "the tab has expired during this call. Send the request again if it is safe to run twice"
+            )
         # Methods of a declared message are faster to reach through its class.
         cost = self._due + tariff.part + (tariff.byte and tariff.byte * self._kind.ByteSize(part))
         if cost and debtor.debt + cost > tariff.credit:

@@ -186,7 +186,7 @@ class TrainingState:
             raise ConfigurationError(
                 f"The federation {self._name!r} has a saved run at round {record.number} that differs from this "
                 f"program: {found}. Start the program that made the run, or give the run up with "
-                f"Federation(..., restart=True) or `agentbus learning drop {self._name}`."
+                f"Federation(..., restart=True) or `agentbus learning drop {self._name} --realm REALM`."
             )
 
     def restored(self, saved: Saved, frozen: Weights) -> GlobalModel | None:

@@ -17,7 +17,11 @@ from ._credentials import Credentials, RealmFile, trusting
 DAY_S = 86400
 NOTICE_S = 30 * DAY_S
 """Warnings start this many seconds before an expiry."""
-ENROLL_AGAIN = "Enroll the node again with agentbus identity enroll --realm-dir DIR, and replace its identity file."
+ENROLL_AGAIN = (
+    "Enroll the node again with agentbus identity enroll FILE --key FILE --realm-dir DIR --node NODE --valid TIME, "
+    "where FILE is its identity file. Add all other options of its first enrolment, such as --role and --agent, "
+    "because omitted rights are lost. agentbus identity show FILE lists its rights."
+)
 NOT_RENEWED = "Check that an enroller runs. The log event 'identity not renewed' of the node gives the reason."
 NEW_REALM = "The authority cannot be renewed. Create a new realm with agentbus realm init, and move the nodes to it."
 

@@ -265,7 +265,8 @@ async def test_an_answer_that_lacks_a_part_is_an_error(
         await page.flush()
         ended = await call(server, realm, "tape", "a.B")
     assert (ended.status, ended.out) == (1, "{}\n" * printed)
-    assert ended.err == f"error: DeadlineExceeded: parts are missing: {told}. Send the request again\n"
+    remedy = "Send the request again only if it is safe to run twice"
+    assert ended.err == f"error: DeadlineExceeded: parts are missing: {told}. {remedy}\n"
 
 
 def test_a_long_answer_is_not_cut_off_while_it_goes_on() -> None:

@@ -63,3 +63,20 @@ async def test_a_timeout_explains_whether_a_call_to_a_durable_turn_can_be_repeat
     assert "repeat this command with the same --id" in with_id.err
     assert repeated.objects[-1]["cents"] == "5"
     assert len(cashier.turns) == 2
+
+
+class Purse(Entity):
+    state = Credit
+
+    @rpc(Credit, Credit, key="account")
+    async def credit(self, credit, ctx):
+        await asyncio.Event().wait()
+
+
+async def test_a_timeout_warns_that_the_request_may_have_taken_effect(server):
+    call = "call", "purse", "credit", '{"account": "a"}', "--url", server.url, "--realm", "call-slow"
+    async with Node(server.url, realm="call-slow", agents=[Purse()]):
+        without_id = await agentbus(*call, "--timeout", "2")
+        with_id = await agentbus(*call, "--timeout", "2", "--id", "credit-1")
+    assert "may have taken effect, so check before you repeat it" in without_id.err
+    assert "Repeat this command with the same --id" in with_id.err

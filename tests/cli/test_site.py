@@ -128,7 +128,9 @@ def test_ping_max_keeps_a_longer_write_deadline(line):
 
 def test_doctor_accepts_a_large_ping_max_only_in_a_realm_with_sites(tmp_path):
     pings = {"ping_interval": 2e9, "ping_max": 30}
-    assert list(ping_findings({"a": pings}, tmp_path))
+    for machines in (False, True):
+        (finding,) = ping_findings({"a": pings}, tmp_path, machines=machines)
+        assert ("--machines" in finding.remedy) != machines
     assert not list(ping_findings({"a": {**pings, "jetstream": {"config": {"domain": "hub"}}}}, tmp_path))
 
 

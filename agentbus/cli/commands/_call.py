@@ -33,7 +33,7 @@ from agentbus.messaging._encoding._inbound_message import JSON_CONTENT, PART, PA
 from agentbus.transports._interface import Headers
 
 from .. import _output as output
-from .._cancellable_request import NAME, RequesterNode, asker, parts_of
+from .._cancellable_request import CHECK_FIRST, NAME, RequesterNode, asker, parts_of
 from .._common_options import add_link, add_types, count, read_json, seconds
 from .._error_output import UsageError
 from .._input_reading import read_json_input
@@ -170,7 +170,8 @@ async def _plain(
 ) -> AsyncGenerator[object]:
     """Yield the reply chunks of a plain JSON request."""
     body, headers = json.dumps(read_json(text)).encode(), {"Content-Type": JSON_CONTENT}
-    async with aclosing(link.answers(endpoint.subject, body, headers, idle_s=arguments.timeout)) as answers:
+    answers = link.answers(endpoint.subject, body, headers, idle_s=arguments.timeout, remedy=CHECK_FIRST)
+    async with aclosing(answers):
         async for part in _in_order(answers):
             shown = as_text(part)
             yield {"bytes": part.hex()} if shown is None else shown
@@ -188,7 +189,10 @@ async def _in_order(answers: AsyncIterable[tuple[bytes, Headers]]) -> AsyncGener
             return
         if (number or count) != str(got + bool(number)):
             was = f"part {number}" if number else f"the end of {count} parts"
-            raise DeadlineExceeded(f"parts are missing: {was} came after part {got}. Send the request again")
+            raise DeadlineExceeded(
+                f"parts are missing: {was} came after part {got}. "
+                "Send the request again only if it is safe to run twice"
+            )
         if not number:
             return
         got += 1

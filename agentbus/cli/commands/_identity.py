@@ -400,7 +400,7 @@ def _joined(arguments: Namespace, pair: KeyPair, wanted: Wanted, keep: Callable[
     joiner = Credentials.load(arguments.joiner)
     key = arguments.join_key
     showing = NewcomerEvidence(
-        join_key=read_secret(key, "create one with agentbus realm init").strip() if key else "",
+        join_key=read_secret(key, "copy enroller/join.key from the realm's folder").strip() if key else "",
         vouchers=tuple(map(read_voucher, arguments.voucher)),
         token=read_token(arguments.token)[0] if arguments.token else None,
     )

@@ -140,7 +140,8 @@ class HostedTurn:
             raise CheckpointInvalid(
                 f"the history of session {self.session!r} cannot be read ({type(error).__name__}: "
                 f"{clip(error_text(error), 300)}). It is unchanged. Use the version of the framework that stored it, "
-                f"use another session, or delete it with `agentbus session rm {self.ctx.me} SESSION`"
+                f"use another session, or delete it with `agentbus session rm {self.ctx.me} SESSION "
+                f"--realm {self.ctx.realm}`"
             ) from error
 
     async def save(self, messages: Sequence[StoredMessage], state: Any = None) -> None:

@@ -276,9 +276,10 @@ class DeadLetters:
         if durable:
             consumer = f"{durable}--{letter.subject.split('.')[2]}"
         if not consumer:
+            command = self._port.bus.subjects.command(f"dead retry {number} --durable NAME")
             raise ConfigurationError(
                 f"dead letter {number} is from an older version and does not record its durable name. "
-                f"Name it with `agentbus dead retry {number} --durable NAME`, or with the argument `durable`."
+                f"Name it with `{command}`, or with the argument `durable`."
             )
         event = ReturnedEvent(subject=letter.subject, body=letter.body, headers=letter.headers)
         event.stored_s, event.sequence = letter.stored_s, min(letter.sequence, MAX_NUMBER)

@@ -32,7 +32,8 @@ def checked_return(decoder: FrameDecoder, number: int, event: ReturnedEvent, *, 
             event = ReturnedEvent.FromString(b"".join(frame.payloads))  # The key of an earlier retry was cut.
     except (Unauthorized, SchemaMismatch, DecodeError, UnicodeDecodeError) as error:
         raise Refused(
-            f"dead letter {number} would be refused again ({error}). Publish the event again, and drop the letter."
+            f"dead letter {number} would be refused again ({error}). Publish the event again, and drop the letter. "
+            "Subscribers that have already handled the event will handle it again."
         ) from None
     if not accept:
         raise Refused(

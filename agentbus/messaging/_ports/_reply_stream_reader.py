@@ -225,7 +225,10 @@ class StreamingCall(RequestCall):
 
     def _missing(self, flow: ResponderStream, count: int) -> None:
         missing = f"part {count} is" if count == flow.got + 1 else f"parts {flow.got + 1} to {count} are"
-        text = f"{self.what}: {missing} missing, because a connection was lost. Send the request again."
+        text = (
+            f"{self.what}: {missing} missing, because a connection was lost. "
+            "Send the request again only if it is safe to run twice."
+        )
         self._interrupted(flow, DeadlineExceeded(text))
 
     def _interrupted(self, flow: ResponderStream, error: AgentBusError) -> None:

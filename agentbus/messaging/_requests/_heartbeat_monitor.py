@@ -230,7 +230,8 @@ class HeartbeatMonitor:
             check = ForgottenStreamCheck(self._calls, responder.epoch)
             self._checks[source, responder.epoch] = check
         if check.is_forgotten(responder):
-            call.lost(responder, f"{silence} The end of its reply was lost when a connection broke. Retry the request.")
+            cause = "The end of its reply was lost when a connection broke."
+            call.lost(responder, f"{silence} {cause} Retry the request only if it is safe to run twice.")
         elif silent_s >= LONGEST_SILENCE_S:
             cause = "Its process or its connection has failed, or it blocks the event loop."
             call.lost(responder, f"{silence} {cause} Run slow code with `await ctx.work(function)`.")

@@ -24,7 +24,7 @@ groups:
         annotations:
           summary: "The stream dropped events before {{ $labels.agent_class }}.{{ $labels.behavior }} handled them."
           description: "These events will not be delivered. More events may have been lost than were counted."
-          remedy: "Publish the events again. Then raise the stream's limits, or start more subscribers."
+          remedy: "Raise the stream's limits, or start more subscribers. Then publish the events again. Other subscribers that have already handled these events will handle them again."
       - alert: AgentbusMessagesDropped
         expr: "increase(agentbus_messages_total{outcome=\"dropped\"}[10m]) > 0"
         labels: {"severity": "warning"}
@@ -105,7 +105,7 @@ groups:
         annotations:
           summary: "The log dropped events before {{ $labels.agent_class }} on {{ $labels.instance }} read them."
           description: "If any of these events were for the entity, its state lacks their effects."
-          remedy: "Publish the missing events again, and enlarge the log with agentbus cluster --max-bytes log=SIZE."
+          remedy: "Enlarge the log with agentbus cluster --max-bytes log=SIZE, and publish the missing events again. Other subscribers that have already handled these events will handle them again."
       - alert: AgentbusCrashLoop
         expr: "increase(agentbus_worker_restarts_total[5m]) > 2"
         labels: {"severity": "critical"}
@@ -210,14 +210,14 @@ groups:
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The loss of one server can stop these streams, or lose their data."
-          remedy: "Add replicas with agentbus cluster --replicas 3."
+          remedy: "Add replicas with agentbus cluster --replicas 3, or --replicas 2 if there are two servers."
       - alert: AgentbusReplicaDamaged
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"damaged\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "Events can be skipped and keys can be missing when they are read from this server."
-          remedy: "Keep the other servers running. Unless agentbus server repairs this server, stop it, move its store away, and start it again."
+          remedy: "Keep the other servers running. If agentbus server FILE runs this server, it repairs the store, or logs why a repair is not safe. Otherwise, stop the server, move its store away, and start it again. Keep the old store, because it may hold the only copy of some data."
       - alert: AgentbusDiskFull
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"disk\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
@@ -231,7 +231,7 @@ groups:
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The server stays stopped, or it runs without the damaged messages."
-          remedy: "Check the disk. If the server is stopped, its log shows what the repair needs. Otherwise, restore a backup, or accept the loss by deleting jetstream/lost-messages.txt in its data folder."
+          remedy: "Check the disk. If the server is stopped, its log shows what the repair needs. Otherwise, restore a backup, or accept the loss by deleting jetstream/lost-messages.txt in its data folder. A restore loses everything that was stored after the backup."
       - alert: AgentbusStreamNearlyFull
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"stream_full\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}
@@ -287,7 +287,7 @@ groups:
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "These events will not be delivered. More events may have been lost than were counted."
-          remedy: "Publish the events again. Then raise the stream's limits, or start more subscribers."
+          remedy: "Raise the stream's limits, or start more subscribers. Then publish the events again. Other subscribers that have already handled these events will handle them again."
       - alert: AgentbusMessagesDropped
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"dropped\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}
@@ -399,7 +399,7 @@ groups:
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "If any of these events were for the entity, its state lacks their effects."
-          remedy: "Publish the missing events again, and enlarge the log with agentbus cluster --max-bytes log=SIZE."
+          remedy: "Enlarge the log with agentbus cluster --max-bytes log=SIZE, and publish the missing events again. Other subscribers that have already handled these events will handle them again."
       - alert: AgentbusCrashLoop
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"crash_loop\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
@@ -427,7 +427,7 @@ groups:
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The node's agents get less work, or none, until the fault is healed."
-          remedy: "Follow the healing progress on the Nodes page, or with agentbus heal."
+          remedy: "Follow the healing progress on the Nodes page, or with agentbus heal log --follow."
       - alert: AgentbusMetricIncident
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"incident\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}

@@ -230,7 +230,7 @@ class FramedStreamWriter(ReplyStreamWriter):
         """Cancels the generator. If the reader ever continues, it gets an error after the chunks that it has."""
         text = (
             f"{self.host.name}.{self.spec.name} ended its reply, because the reader took nothing for "
-            f"{self.spec.unread_s:g} s. Ask again, or raise `unread_s` of the @rpc."
+            f"{self.spec.unread_s:g} s. Ask again if the request is safe to run twice, or raise `unread_s` of the @rpc."
         )
         self._over = True
         answer(self.host, self.inbound, self.index, DeadlineExceeded(text))

@@ -257,7 +257,10 @@ class RealmKeys(NodeKeys):
         host, name = self._worker.host, self._worker.spec.name
         if handling.inbound is not None:
             host.log.warning("a handler was cancelled because the lock of its key could not be renewed", behavior=name)
-            text = f"{host.name}.{name} lost the lock of its key, and may have done part of the work. Try again."
+            text = (
+                f"{host.name}.{name} lost the lock of its key, and may have done part of the work. "
+                "Try again only if the request is safe to run twice."
+            )
             answer(host, handling.inbound, handling.index, Busy(text))
             handling.stop()
 

@@ -89,7 +89,7 @@ def read_demands(enroller: Path) -> AdmissionConfig:
     if not path.exists():
         return AdmissionConfig()
     try:
-        data = json.loads(read_secret(path, "create one with agentbus realm init"))
+        data = json.loads(read_secret(path, "restore it from a backup"))
         return AdmissionConfig(
             admit=tuple(map(str, data["admit"])), quota=str(data["quota"]), probation_s=float(data["probation_s"])
         )

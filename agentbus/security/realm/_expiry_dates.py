@@ -63,9 +63,13 @@ def _replace_identity(member: Member, folder: Path | str) -> str:
     if member.gateway:
         options.append("--gateway")
     command = shell_command("agentbus", "identity", "enroll", "FILE", *options)
+    keep_key = "If a charter or a list of approvers contains its key, add --key FILE to keep that key"
     if member.names is None:  # Earlier releases did not record the names.
-        return f"replace its file with this command, and add the --agent options of its first enrolment: {command}"
-    return f"replace its file: {command}"
+        return (
+            "replace its file with this command, and add the --agent options of its first enrolment. "
+            f"{keep_key}: {command}"
+        )
+    return f"replace its file with this command. {keep_key}: {command}"
 
 
 def _renew(realm: RealmFolder, then: str) -> str:

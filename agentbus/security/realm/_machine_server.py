@@ -109,8 +109,9 @@ def unpack(machine: MachineFile, folder: Path, *, enroller: bool, sync_interval:
         found = json.loads((folder / OWNER).read_text())
     if found == {**owner, "clustered": False} != owner:
         raise ConfigurationError(
-            f"{folder} holds the data of a single server, which nats-server would delete when it joins a cluster. Run "
-            "agentbus backup with the old file, start the cluster with empty data folders, and run agentbus restore."
+            f"{folder} holds the data of a single server, which nats-server would delete when it joins a cluster. "
+            "Stop all nodes, start the server with the old file, and run agentbus backup. Then start the cluster with "
+            "--no-enroller and empty data folders, and run agentbus restore."
         )
     if found != owner:
         raise ConfigurationError(

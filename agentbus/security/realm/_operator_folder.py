@@ -458,7 +458,7 @@ def replace_join_key(folder: Path) -> None:
 
 def join_key(enroller: Path) -> str:
     """Read the realm's join key. Raises `ConfigurationError`."""
-    return read_secret(enroller / JOIN_KEY, "create one with agentbus realm init").strip()
+    return read_secret(enroller / JOIN_KEY, "restore it from a backup").strip()
 
 
 def signing_key(enroller: Path, role: str) -> KeyPair:

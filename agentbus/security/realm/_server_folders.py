@@ -78,7 +78,7 @@ class ServerFolders:
 
     def config(self, number: int) -> str:
         """Read a server's configuration. Raises `ConfigurationError`."""
-        return read_secret(self.server(number) / "server.conf", "create one with agentbus realm init")
+        return read_secret(self.server(number) / "server.conf", "restore it from a backup")
 
 
 def hosts_of_servers(hosts: Sequence[str], servers: int) -> list[str]:

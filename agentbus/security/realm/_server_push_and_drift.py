@@ -282,7 +282,7 @@ def settings_drift(realm: RealmFolder, server: str, running: Mapping[str, Any]) 
             return f"Server {server} runs an outdated machine file.", f"Copy {file} to its machine again."
         return None
     path = realm.server(int(number)) / "server.conf"
-    changed = server_files.differing_limits(read_secret(path, "create one with agentbus realm init"), running)
+    changed = server_files.differing_limits(read_secret(path, "restore it from a backup"), running)
     until = running.get("tls_cert_not_after")
     if until and datetime.fromisoformat(until) != end_of(realm.certificate):
         changed.append("certificate")

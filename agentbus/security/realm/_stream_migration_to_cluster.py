@@ -213,7 +213,7 @@ async def grow(realm: RealmFolder, servers: int, hosts: Sequence[str], now_s: in
         raise ConfigurationError("a cluster has 2 to 9 servers, and 3 are recommended")
     realm.check_growth(servers, hosts)  # Fail before any data is moved.
     path = realm.server() / "server.conf"
-    text = read_secret(path, "create one with agentbus realm init")
+    text = read_secret(path, "restore it from a backup")
     host, port = listens(text)
     try:
         listen_once(host, port)

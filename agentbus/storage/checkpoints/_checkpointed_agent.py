@@ -152,10 +152,10 @@ class CheckpointedAgent(Agent):
             version = self.__checkpoints.other_versions[-1].head.version
             method = "upgrade_checkpoint" if version < self.checkpoint_version else "downgrade_checkpoint"
             bucket_option = "" if self.checkpoint_bucket == "checkpoints" else f" --bucket {self.checkpoint_bucket}"
+            command = bus_of(ctx).subjects.command(f"checkpoint restore {ctx.me} v{version}{bucket_option}")
             ctx.log.warning(
                 f"{method} returned None for version {version}, so the agent starts without its state",
-                remedy="if this is a mistake, stop the agent, correct the method, and run "
-                f"`agentbus checkpoint restore {ctx.me} v{version}{bucket_option}`",
+                remedy=f"if this is a mistake, stop the agent, correct the method, and run `{command}`",
             )
         self.__track_events(ctx, self.__checkpoints, lineage, moved=moved)
 

@@ -73,7 +73,9 @@ class DetachedRequests:
         if asked.request_blob:
             bucket = await self._bus.shared(JournalStore).bucket()
             if (data := await read_blob(bucket, asked.request_prefix, asked.request_blob)) is None:
-                return CheckpointInvalid(f"the request of turn {asked.id} is no longer stored. Send it again")
+                return CheckpointInvalid(
+                    f"the request of turn {asked.id} is no longer stored. Send it again only if it is safe to run twice"
+                )
             asked.request = data
         return None
 

@@ -29,7 +29,7 @@ REPORT_S = 60.0
 READ_S = 10.0
 COUNT_S = 4.0
 """The longest time by which the check of a new leader delays a read. It also uses at most half of the timeout."""
-REMEDY = "run `agentbus cluster`. Stop the damaged server, move its store away, and start it again"
+REMEDY = "run `agentbus cluster`, and apply the remedy that it prints for the damaged server"
 
 
 class LostMessageFinder:

@@ -59,7 +59,7 @@ async def test_full_bucket_is_reported_with_a_remedy_that_works(server, tmp_path
     async with Node(server.url, realm="shop", agents={"tabs": Small()}) as node, opened(tmp_path, server.url) as page:
         for guest in "abcd":
             await charge(node, guest, 1, notes="x" * 400_000)
-        assert "--max-bytes entity-tabs=SIZE" in (await problem(page, "entity_storage/tabs"))["remedy"]
+        assert "--max-bytes entity-tabs=SIZE --realm shop" in (await problem(page, "entity_storage/tabs"))["remedy"]
         ended = await agentbus("cluster", "--max-bytes", "entity-tabs=8MiB", "--url", server.url, "--realm", "shop")
         assert ended.status == 0, ended.err
         await view(page, "problems", lambda found: "entity_storage/tabs" not in problems(found))
@@ -85,4 +85,4 @@ def test_malformed_statistics_of_an_entity_count_as_absent():
     entity = {"partitions": [1, "2"], "missing_types": "all", "backlog": 10**400, "bucket_full": "yes", "error": 3}
     services = read_services((), [json.dumps({"id": "1", "name": "tabs", "data": {"entity": entity}}).encode()])
     assert services[0].entity == EntityStatistics(partitions=(1,))
-    assert not list(copy_problems(services, ()))
+    assert not list(copy_problems(services, (), "shop"))

@@ -140,7 +140,7 @@ def causes(stream, services=(), reports=()):
     ("usage", "remedy"),
     [
         ({"bytes": 79, "max_bytes": 100}, ""),
-        ({"bytes": 80, "max_bytes": 100}, "--max-bytes dead=SIZE"),
+        ({"bytes": 80, "max_bytes": 100}, "--max-bytes dead=SIZE --realm shop"),
         ({"messages": 8, "max_messages": 10}, "dead --max-msgs"),
         ({"bytes": 100, "messages": 100}, ""),
         ({"bytes": 100, "max_bytes": 100, "refuses_when_full": False}, ""),

@@ -55,7 +55,7 @@ def desk(world: World, tmp_path: Path) -> str:
             '"ab c"',
             1,
             "error: DeadlineExceeded: the answer has not ended, and nothing more came for 1 s. "
-            "Wait longer with --timeout\n",
+            "The request may have taken effect, so check before you repeat it with a longer --timeout\n",
         ),
     ],
     ids=["whole", "an error halfway", "no end"],

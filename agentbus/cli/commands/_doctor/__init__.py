@@ -189,7 +189,8 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Problem]:
         yield finding
     asked_s = time()
     (settings,) = await ask_servers(realm, ["$SYS.REQ.SERVER.PING.VARZ"], now_s, timeout_s)
-    for finding in (*clock_findings(settings, asked_s, time()), *ping_findings(settings, folder)):
+    pings = ping_findings(settings, folder, machines=bool(realm.state.machines))
+    for finding in (*clock_findings(settings, asked_s, time()), *pings):
         yield finding
     async with operator_link(arguments) as (link, name, _):
         if await _is_being_restored(link, name, timeout_s):

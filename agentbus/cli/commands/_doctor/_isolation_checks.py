@@ -31,7 +31,8 @@ def rollup_findings(streams: Iterable[Mapping[str, Any]], site: str = "") -> Ite
         if config.get("allow_msg_schedules"):
             remedy = (
                 "The setting allow_msg_schedules forces rollups on, and cannot be switched off. Create the stream "
-                "again, for example with agentbus backup and agentbus restore."
+                "again, for example with agentbus backup and agentbus restore. Stop all nodes before the backup, "
+                "because a restore needs empty servers and loses all later writes."
             )
         yield setup_problem("stream", problem, remedy)
 

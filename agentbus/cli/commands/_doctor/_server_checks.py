@@ -26,9 +26,16 @@ MAX_SILENT_S = 30.0
 PING_ADVICE = 'Set ping_interval: "5s" and ping_max: 2 at the top level of the configuration of each server.'
 
 
-def ping_findings(settings: Mapping[str, Mapping[str, Any]], folder: Path) -> Iterator[Problem]:
+def ping_findings(
+    settings: Mapping[str, Mapping[str, Any]], folder: Path, *, machines: bool = False
+) -> Iterator[Problem]:
     """Find the servers that keep a silent client for long. `settings` has each server's ``VARZ`` report."""
-    convert = shell_command("agentbus", "realm", "push", "--machines", folder)
+    if machines:
+        push = shell_command("agentbus", "realm", "push", folder)
+        then = f"Edit the files in {folder / 'servers'}, run {push}, and copy the machine files again."
+    else:
+        convert = shell_command("agentbus", "realm", "push", "--machines", folder)
+        then = f"Then restart the server. Converting the realm to machine files with {convert} also sets both values."
     for name, running in sorted(settings.items()):
         interval_s = running.get("ping_interval", 0) / 1e9
         silent_s = interval_s * (running.get("ping_max", 0) + 1)
@@ -36,9 +43,7 @@ def ping_findings(settings: Mapping[str, Mapping[str, Any]], folder: Path) -> It
         is_chosen = interval_s == PING_INTERVAL_S and running.get("jetstream", {}).get("config", {}).get("domain")
         if silent_s > MAX_SILENT_S and not is_chosen:
             problem = f"Server {name} lacks client pings, so it sends requests to a lost machine for {silent_s:g} s."
-            yield setup_problem(
-                "server", problem, f"{PING_ADVICE} Then restart the server. {convert} also sets both values."
-            )
+            yield setup_problem("server", problem, f"{PING_ADVICE} {then}")
 
 
 def clock_findings(settings: Mapping[str, Mapping[str, Any]], asked_s: float, answered_s: float) -> Iterator[Problem]:
