@@ -29,8 +29,10 @@ from ...storage.leases._model import LeaseConfig
 from ...transports._stream_specs import MAX_BATCH
 from .._model import Reason, Refusal, wrong_amount
 
-ROOM = "host it with a greater max_bytes. In a realm with identities, also run agentbus realm change "
-"DIR --room LEDGER=SIZE"
+ROOM = (
+    "host it with a greater max_bytes. In a realm with identities, also run agentbus realm change "
+    "DIR --room LEDGER=SIZE"
+)
 """The remedy for a full ledger."""
 RECORDS = 4
 """The most records that one command writes: its transaction, two accounts and a hold."""

@@ -63,13 +63,10 @@ def _replace_identity(member: Member, folder: Path | str) -> str:
     if member.gateway:
         options.append("--gateway")
     command = shell_command("agentbus", "identity", "enroll", "FILE", *options)
-    keep_key = "If a charter or a list of approvers contains its key, add --key FILE to keep that key"
+    advice = "If a charter or a list of approvers contains its key, add --key FILE to keep that key."
     if member.names is None:  # Earlier releases did not record the names.
-        return (
-            "replace its file with this command, and add the --agent options of its first enrolment. "
-            f"{keep_key}: {command}"
-        )
-    return f"replace its file with this command. {keep_key}: {command}"
+        advice += " Add the --agent options of its first enrolment."
+    return f"replace its file. {advice} The command is: {command}"
 
 
 def _renew(realm: RealmFolder, then: str) -> str:
