@@ -14,7 +14,7 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from ...agents._handler_context import Context
+from ...agents._handler_context import Context, host_of
 from ...approvals import Question
 from ...errors import AgentBusError
 from ._call_store import ApprovalStore, KnownCall
@@ -181,6 +181,8 @@ class ApprovalRecovery:
 
     async def _claim(self, place: str, kept: KeptCall, revision: int) -> None:
         """Take over the call of a node that is gone, unless another node was first."""
+        if host_of(self._ctx).state == "stopping":
+            return  # Stopping desks do not respond, so two of them would take the same calls from each other endlessly.
         ours = KeptCall()
         ours.CopyFrom(kept)
         ours.node = self._ctx.node
