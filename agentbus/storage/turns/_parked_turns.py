@@ -9,7 +9,8 @@ under ``AGENT.parked.DIGEST``, which all hosts of the agent watch::
     any -- admit, unregister --> none
 
 `park`, `wake_turn` and `admit` use compare-and-set, because waking a running turn would deliver it to a second process.
-A negative acknowledgement can be lost, so it is repeated while a turn stays woken.
+Until the turn ends, `register` and `unregister` use it too, because a delayed write of a former run would erase the
+address of a parked turn. A negative acknowledgement can be lost, so it is repeated while a turn stays woken.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ from ...transports._stream_specs import DetailedPosition
 from .._bucket_reserve import using_reserve
 from .._key_follower import BucketKeyFollower
 from .._key_value_bucket import Bucket
-from .._store_access import get_confirmed
+from .._store_access import get_confirmed, read_confirmed
 from .._store_interface import Delete, Entry
 from ._codec import TurnAsked, WaitingTurn
 from ._journal_store import BUCKET, JournalStore
@@ -160,11 +161,17 @@ class ParkedTurns:
 
     # -- a turn that runs here ---------------------------------------------------------------------------------------
 
-    async def register(self, turn: str, job: Job) -> int:
-        """Store that a turn waits in its handler, and return the revision."""
+    async def revision(self, turn: str) -> int:
+        """Return the revision that `register` would replace."""
+        revision, _ = await read_confirmed(await self._bucket(), wait_key(self._agent, turn))
+        return revision
+
+    async def register(self, turn: str, job: Job, revision: int) -> int:
+        """Store that a turn waits in its handler, and return the new revision. Raises `Conflict`."""
         bucket = await self._bucket()
         self._follower.retry_now()
-        return await bucket.put(wait_key(self._agent, turn), self._record(turn, job).SerializeToString(), ttl_s=KEEP_S)
+        value = self._record(turn, job).SerializeToString()
+        return await bucket.update(wait_key(self._agent, turn), value, revision, ttl_s=KEEP_S)
 
     def on_wake(self, turn: str, revision: int, wake: Callable[[], None]) -> None:
         """Call `wake` once when this revision of a turn's wait has been replaced."""
@@ -187,10 +194,10 @@ class ParkedTurns:
         self._resident.discard(turn)
         self._on_wake.pop(wait_key(self._agent, turn), None)
 
-    async def unregister(self, turn: str) -> None:
+    async def unregister(self, turn: str, revision: int | None = None) -> None:
         """Remove a turn's wait. After a failure, a check removes it once the event is settled."""
         with suppress(AgentBusError):
-            await self._delete(wait_key(self._agent, turn), None)
+            await self._delete(wait_key(self._agent, turn), revision)
 
     async def park(self, turn: str, job: Job, revision: int, until_s: float) -> None:
         """Return a turn's event to the log. Raises `Conflict` if a wake-up came first."""
