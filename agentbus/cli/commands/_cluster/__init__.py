@@ -54,7 +54,6 @@ def configure(parser: ArgumentParser) -> None:
         "--replicas",
         type=int,
         choices=range(1, 6),
-        default=0,
         metavar="N",
         help="raise all streams of the realm to N replicas (at most 5), and wait until the replicas are current",
     )
@@ -70,7 +69,6 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--keep-days",
         type=retention_days,
-        default=0,
         metavar="N",
         help="keep durable events for N days, in the log and in the outbox",
     )
@@ -142,7 +140,7 @@ async def _change_and_read(arguments: Namespace) -> tuple[str, BrokerObserver, l
         if arguments.replicas or arguments.max_bytes or arguments.keep_days:
             if state.error:
                 raise StorageFailed(state.error)
-            changes = planned_changes(state, realm, arguments.replicas, dict(arguments.max_bytes))
+            changes = planned_changes(state, realm, arguments.replicas or 0, dict(arguments.max_bytes))
             await apply_changes(link, changes, timeout_s)
             if arguments.keep_days:
                 await keep_longer(link, state, realm, arguments.keep_days, timeout_s)
