@@ -187,6 +187,21 @@ async def test_full_room_refuses_only_new_explicit_ids_until_receipts_expire(sim
 
 
 @simulated
+async def test_warning_about_a_nearly_full_bucket_does_not_claim_that_requests_are_refused(sim):
+    class Larger(Counter):
+        max_bytes = 4 << 20
+
+    web = await start(sim, Larger())
+    bucket = await attach_bucket(web.transport, web.subjects.realm, "entity-journal")
+    for number in range(6):
+        await bucket.put(f"filler.{number}", bytes(Larger.max_bytes // 8))
+    await sim.sleep(65)
+    assert [await count(with_request_id(web, "optional")) for _ in range(2)] == [1, 2]
+    assert "little room for receipts" in str(sim.logs)
+    assert "Busy" not in str(sim.logs)
+
+
+@simulated
 async def test_event_is_skipped_beyond_the_window_only_if_id_and_content_are_equal(sim):
     web = await start(sim, Journal())
     for name, text in (("a", "x"), ("a", "x"), ("a", "y"), ("b", "x"), ("a", "y")):
