@@ -583,7 +583,8 @@ DEFINITIONS = {
         remembered=True,
         condition="A handler has raised an exception within the last 5 minutes. An AgentBusError does not count, "
         "unless it is NoResponders and recurs for 30 s.",
-        explanation="The handler's requests fail. Its durable events are retried, and then become dead letters.",
+        explanation="The handler's requests fail. Its durable events are retried, and then become dead letters. "
+        "A shard of a sharded job pauses before the input instead.",
         remedy="Fix the error that the traceback shows. Then retry the dead letters, if there are any.",
         alert="AgentbusHandlersFail",
         source="History",

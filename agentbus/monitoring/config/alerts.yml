@@ -134,7 +134,7 @@ groups:
         labels: {"severity": "warning"}
         annotations:
           summary: "{{ $labels.agent_class }}.{{ $labels.behavior }} on {{ $labels.instance }} fails more than usual."
-          description: "The handler's requests fail. Its durable events are retried, and then become dead letters."
+          description: "The handler's requests fail. Its durable events are retried, and then become dead letters. A shard of a sharded job pauses before the input instead."
           remedy: "Fix the error that the traceback shows. Then retry the dead letters, if there are any."
       - alert: AgentbusAgentRestarts
         expr: "increase(agentbus_restarts_total[10m]) > 0"
@@ -447,7 +447,7 @@ groups:
         labels: {"severity": "warning", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
-          description: "The handler's requests fail. Its durable events are retried, and then become dead letters."
+          description: "The handler's requests fail. Its durable events are retried, and then become dead letters. A shard of a sharded job pauses before the input instead."
           remedy: "Fix the error that the traceback shows. Then retry the dead letters, if there are any."
       - alert: AgentbusAgentRestarts
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"restart\"}[2m]))"
