@@ -161,6 +161,11 @@ class ParkedTurns:
 
     # -- a turn that runs here ---------------------------------------------------------------------------------------
 
+    @property
+    def is_stopping(self) -> bool:
+        """See `DurableWorker.is_stopping`."""
+        return self._worker.is_stopping
+
     async def revision(self, turn: str) -> int:
         """Return the revision that `register` would replace."""
         revision, _ = await read_confirmed(await self._bucket(), wait_key(self._agent, turn))

@@ -192,7 +192,8 @@ def test_handler_that_fails_until_a_reply_shows_a_condition_gets_new_replies(ask
         if seen[-1] != "3":
             raise ConnectionError("not yet")
 
-    Simulation().run(lambda sim: handle(sim, work, Stock() if isinstance(ask, partial) else shop(Script().step)))
+    polled = shop(lambda ctx: ctx.step("count", lambda: len(seen) + 1))
+    Simulation().run(lambda sim: handle(sim, work, Stock() if isinstance(ask, partial) else polled))
     assert seen == ["1", "2", "3"]
 
 

@@ -1,0 +1,100 @@
+"""A node that stops gracefully must not fail a turn whose requests its other agents refuse."""
+
+import asyncio
+
+import pytest
+
+from agentbus import Agent, Message, NoResponders, Refused, rpc
+from agentbus.entities import Entity
+from agentbus.testing import Simulation
+
+
+class Credit(Message, package="stopping_nodes"):
+    wallet: str
+    cents: int
+
+
+class Balance(Message, package="stopping_nodes"):
+    cents: int
+
+
+class Wallets(Entity):
+    state = Balance
+
+    @rpc(Credit, Balance, key="wallet")
+    async def credit(self, credit, ctx):
+        ctx.state.cents += credit.cents
+        return ctx.state
+
+
+class Transfers(Agent):
+    def __init__(self, pay):
+        self.pay = pay
+
+    @rpc(Balance, Balance, durable=True)
+    async def transfer(self, _, ctx):
+        await ctx.step("check", asyncio.sleep, 2)
+        yield await self.pay(ctx)
+
+
+async def outside_a_step(ctx):
+    return await ctx.request(Credit(wallet="bob", cents=100), Balance, to="wallets")
+
+
+async def in_a_step(ctx):
+    return await ctx.step("credit", outside_a_step, ctx)
+
+
+async def in_concurrent_steps(ctx):
+    balance, _ = await asyncio.gather(ctx.step("pay", in_a_step, ctx), ctx.step("wait", asyncio.sleep, 1))
+    return balance
+
+
+async def with_a_fallback(ctx):
+    try:
+        return await in_a_step(ctx)
+    except NoResponders:
+        return await ctx.step("give up", Balance)
+
+
+async def transfer(node):
+    async with node.stream(Balance(), Balance, to="transfers") as answer:
+        return [part.cents async for part in answer]
+
+
+@pytest.mark.parametrize("pay", [outside_a_step, in_a_step, in_concurrent_steps, with_a_fallback])
+def test_turn_continues_after_a_graceful_restart(pay):
+    async def scenario(sim):
+        web = await sim.node("web")
+        await sim.node("bank", agents=[Wallets(), Transfers(pay)])
+        running = asyncio.create_task(transfer(web))
+        await sim.sleep(1)
+        await sim.stop("bank")
+        await sim.node("successor", agents=[Wallets(), Transfers(pay)])
+        return await running
+
+    assert Simulation(seed=1).run(scenario) == [100]
+
+
+def test_refusal_during_a_stop_ends_the_turn():
+    async def refuse(ctx):
+        raise Refused("no credit")
+
+    async def scenario(sim):
+        web = await sim.node("web")
+        await sim.node("bank", agents=[Transfers(refuse)])
+        running = asyncio.create_task(transfer(web))
+        await sim.sleep(1)
+        await sim.stop("bank")
+        with pytest.raises(Refused, match="no credit"):
+            await running
+
+    Simulation(seed=1).run(scenario)
+
+
+def test_absent_agent_fails_the_turn_of_a_running_node():
+    async def scenario(sim):
+        with pytest.raises(NoResponders):
+            await transfer(await sim.node("bank", agents=[Transfers(in_a_step)]))
+
+    Simulation(seed=1).run(scenario)
