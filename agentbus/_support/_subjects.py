@@ -9,6 +9,7 @@ which protobuf names never contain.
 from __future__ import annotations
 
 import re
+from collections.abc import Collection, Iterable
 from functools import lru_cache
 from itertools import zip_longest
 
@@ -150,6 +151,20 @@ def overlap(one: str, other: str) -> bool:
         if mine != its and "*" not in (mine, its):
             return False
     return True
+
+
+def common_patterns(ones: Iterable[str], others: Collection[str]) -> list[str]:
+    """Return the patterns of the subjects that both groups of patterns match."""
+    return [_intersection(one, other) for one in ones for other in others if overlap(one, other)]
+
+
+def _intersection(one: str, other: str) -> str:
+    first, _, rest = one.partition(".")
+    other_first, _, other_rest = other.partition(".")
+    if ALL in (first, other_first):
+        return other if first == ALL else one
+    token = other_first if first == "*" else first
+    return f"{token}.{_intersection(rest, other_rest)}" if rest else token
 
 
 def type_token(type_name: str) -> str:

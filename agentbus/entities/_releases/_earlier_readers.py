@@ -12,6 +12,7 @@ from hashlib import blake2b
 
 from google.protobuf.message import DecodeError
 
+from ..._support._subjects import common_patterns
 from ...agents._agent_and_node_views import AgentView
 from ...errors import Unauthorized
 from ...messaging._durable._reader_records import ReaderRecord, ReaderRecords
@@ -26,7 +27,7 @@ from ._declaration import EntityRelease
 from ._durable_owners import durable_owners
 from ._entries import is_event, patterns_of, type_of
 from ._keys import keys_differ
-from ._lookups import bucket_value, common_patterns, has_events, is_active
+from ._lookups import bucket_value, has_events, is_active
 from ._replaced_agents import ReplacedAgents, ReplacedHandler
 
 _CHOICES = (
@@ -112,6 +113,19 @@ class EarlierReaders:
                         "behind the others",
                         f"{_CATCH_UP} If no agent uses that name, delete it with `agentbus durable rm`.",
                     )
+        return await self._begun_events(handlers)
+
+    async def _begun_events(self, handlers: Sequence[ReplacedHandler]) -> Refusal | None:
+        """An entity cannot take over the ids of a handler, because it needs separate ids for each key of an event."""
+        for each in handlers:
+            shared = self._shared(self._release.methods, each.filters)
+            if await has_events(self._store, shared, each.settled, each.begun):
+                return Refusal(
+                    f"the durable name {each.durable!r} may have begun events of {each.type} without finishing them, "
+                    "and the entity would repeat them with other idempotency keys",
+                    "Run its agent until `agentbus ps` shows no waiting or retrying events, and then stop it "
+                    "gracefully. If this error returns, pause the publishers before you stop the agent.",
+                )
         return None
 
     async def _warn_of_skipped_events(self, handlers: Sequence[ReplacedHandler]) -> None:

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 
-from ..._support._subjects import ALL, overlap
 from ...agents._agent_and_node_views import AgentView
 from ...agents._handler_context import Context
 from ...errors import DeadlineExceeded, NoResponders, SchemaMismatch, Unauthorized
@@ -16,20 +15,6 @@ from .._codec import RemoveEntityType
 from .._store import EntityStore
 
 DESCRIBE_S = 2.0
-
-
-def common_patterns(ones: Iterable[str], others: Collection[str]) -> list[str]:
-    """Return the patterns of the subjects that both groups of patterns match."""
-    return [_intersection(one, other) for one in ones for other in others if overlap(one, other)]
-
-
-def _intersection(one: str, other: str) -> str:
-    first, _, rest = one.partition(".")
-    other_first, _, other_rest = other.partition(".")
-    if ALL in (first, other_first):
-        return other if first == ALL else one
-    token = other_first if first == "*" else first
-    return f"{token}.{_intersection(rest, other_rest)}" if rest else token
 
 
 async def has_events(store: EntityStore, patterns: Iterable[str], after: int, until: int, *, count: int = 1) -> bool:

@@ -6,6 +6,7 @@ The checkpoint of an agent lists its handlers. For other agents, `durable_owners
 from __future__ import annotations
 
 import re
+import sys
 from collections import defaultdict
 from collections.abc import Collection
 from contextlib import suppress
@@ -28,7 +29,10 @@ _NAME = re.compile(r"[\w-]+", re.ASCII)
 
 
 class ReplacedHandler(NamedTuple):
-    """A handler has finished all events up to `settled`, and all but `unfinished` of those up to `reached`."""
+    """A handler has finished all events up to `settled`, and all but `unfinished` of those up to `reached`.
+
+    It has not begun any unfinished event after `begun`.
+    """
 
     durable: str
     type: str
@@ -37,6 +41,7 @@ class ReplacedHandler(NamedTuple):
     reached: int = 0
     unfinished: int = 0
     running: bool = False
+    begun: int = 0
 
 
 class ReplacedAgents:
@@ -103,7 +108,11 @@ class ReplacedAgents:
         handler = ReplacedHandler(reader.durable, reader.type, self._subjects.durables(reader.type, reader.topic))
         if head and head.progress and (saved := position_of(head.progress.positions, consumer, handler.filters)):
             is_declared = reader in history_of(head)[-1].readers
-            return _at(handler, saved)._replace(running=is_declared and await is_active(self._host, agent))
+            running = is_declared and await is_active(self._host, agent)
+            retried = max((sequence for sequence, attempt in saved.open.items() if attempt > 1), default=0)
+            # Unless the last term has ended with a save, it may have begun any event after its position.
+            begun = sys.maxsize if is_declared and head.progress.crashes else retried
+            return _at(handler, saved)._replace(running=running, begun=begun)
         try:
             at = await cast("Inspecting", self._store.transport).consumer_position(self._store.streams.log, consumer)
         except (NoConsumer, Unauthorized):
@@ -116,6 +125,7 @@ class ReplacedAgents:
             reached=at.reached,
             unfinished=at.unsettled,
             running=at.pulls > 0 or is_busy,
+            begun=at.reached,
         )
         inherited = position_of(head.lineage.inherited, consumer, handler.filters) if head else None
         # The consumer of a renamed handler may not have reached the position of the former name yet.
@@ -132,4 +142,4 @@ class ReplacedAgents:
 def _at(handler: ReplacedHandler, saved: StreamPosition) -> ReplacedHandler:
     unfinished = [each for each in saved.open if each > handler.settled]
     settled = min(unfinished, default=saved.after + 1) - 1
-    return handler._replace(settled=settled, reached=saved.after, unfinished=len(unfinished))
+    return handler._replace(settled=settled, reached=saved.after, unfinished=len(unfinished), begun=saved.after)

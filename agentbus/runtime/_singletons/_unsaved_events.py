@@ -31,6 +31,7 @@ from ...messaging._ports._sending_port import Port
 from ...observability._counters import Outage
 from ...transports._interface import ConsumerSpec, Job
 from .._behaviors._task_errors import failure_of, is_cancelling
+from ._former_seeds import FormerSeeds
 from ._handler_gate import HandlerGate
 from ._ownership_check import OwnershipCheck
 from ._reader_group import POLL_S, ReaderGroup
@@ -95,6 +96,7 @@ class UnsavedEvents:
         started: whether the start hooks and the subscriptions have succeeded.
         converted: whether the state comes from another `checkpoint_version`, durable name or kind of agent.
         inherited: by consumer, the events that the state contains although that consumer has not delivered them.
+        former_seeds: the seeds of ids that the handlers have taken over from earlier releases.
         declarations: those of this release and of the releases that have started before it.
         ownership: checks that no newer copy has taken over, unless the agent is a singleton.
         closed: whether this instance of the agent will not save again.
@@ -115,6 +117,7 @@ class UnsavedEvents:
         self._early: asyncio.Task[None] | None = None
         self.due = self.started = self.converted = self.closed = False
         self.inherited: Mapping[str, StreamPosition] = {}
+        self.former_seeds: FormerSeeds = {}
         self.declarations: tuple[object, ...] = ()
         self.ownership: OwnershipCheck | None = None
         self.next_save_s, self.save_error = inf, ""

@@ -166,7 +166,7 @@ class CheckpointedAgent(Agent):
         save = partial(self.save_checkpoint, ctx)
         if is_singleton(self):
             crashes = (checkpoints.progress_of(ctx.me) or Progress()).crashes
-            checkpoints.set_lineage(ctx.me, ReleaseLineage(lineage.history))
+            checkpoints.set_lineage(ctx.me, ReleaseLineage(lineage.history, seeds=lineage.seeds))
             self.__unsaved = PositionedEvents(host, save, Progress(crashes, lineage.inherited))
         else:
             checkpoints.set_lineage(ctx.me, lineage)
@@ -176,6 +176,7 @@ class CheckpointedAgent(Agent):
             self.__unsaved.ownership = OwnershipCheck(
                 ctx.transport, lambda: host.connections, partial(self.__check_ownership, ctx, checkpoints)
             )
+        self.__unsaved.former_seeds = lineage.seeds
         self.__unsaved.converted = moved or bool(checkpoints.other_versions)
         self.__unsaved.next_save_s = ctx.now() + self.checkpoint_every_s
         host.unsaved = self.__unsaved

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from google.protobuf.message import DecodeError
 
 from ...errors import CheckpointInvalid
+from ...runtime._singletons._former_seeds import FormerSeed, FormerSeeds
 from ...runtime._singletons._stream_position import Progress, Repetition, StreamPosition
 from ...wire.v1 import checkpoints_pb2 as wire
 from .._declarations import History, decode_history, encode_history
@@ -21,11 +22,12 @@ HEAD_BYTES = 256
 
 @dataclass(frozen=True, slots=True)
 class ReleaseLineage:
-    """What a checkpoint records about the releases that have saved it. `_succession` explains the fields."""
+    """What a checkpoint records about the releases that have saved it. See `_succession` and `_seed_succession`."""
 
     history: History = ()
     inherited: dict[str, StreamPosition] = field(default_factory=dict[str, StreamPosition])
     handled: dict[str, list[int]] = field(default_factory=dict[str, list[int]])
+    seeds: FormerSeeds = field(default_factory=dict[str, tuple[FormerSeed, ...]])
 
 
 NO_LINEAGE = ReleaseLineage()
@@ -60,6 +62,7 @@ def split(
         declarations=encode_history(lineage.history),
         inherited=_encode_progress(Progress(0, lineage.inherited)) if lineage.inherited else None,
         handled={name: wire.CheckpointHead.Sequences(sequences=each) for name, each in lineage.handled.items()},
+        former_seeds=_encode_seeds(lineage.seeds),
     )
     small = len(state) + HEAD_BYTES + records.ByteSize() <= room
     chunks = () if small else tuple(state[at : at + room] for at in range(0, len(state), room))
@@ -107,6 +110,21 @@ def _decode_progress(progress: wire.CheckpointProgress) -> Progress:
     return Progress(progress.crashes, positions)
 
 
+def _encode_seeds(seeds: FormerSeeds) -> list[wire.CheckpointHead.FormerSeed]:
+    return [
+        wire.CheckpointHead.FormerSeed(handler=name, seed=one.seed, filters=one.filters, until_s=one.until_s)
+        for name, former in seeds.items()
+        for one in former
+    ]
+
+
+def _decode_seeds(records: Sequence[wire.CheckpointHead.FormerSeed]) -> FormerSeeds:
+    seeds: dict[str, tuple[FormerSeed, ...]] = {}
+    for one in records:
+        seeds[one.handler] = (*seeds.get(one.handler, ()), FormerSeed(one.seed, tuple(one.filters), one.until_s))
+    return seeds
+
+
 def read_head(value: bytes, what: str) -> Head:
     """Decode a head. Raises `CheckpointInvalid` with a message that starts with `what`."""
     head = wire.CheckpointHead()
@@ -129,6 +147,7 @@ def read_head(value: bytes, what: str) -> Head:
             history,
             _decode_progress(head.inherited).positions,
             {name: list(each.sequences) for name, each in head.handled.items()},
+            _decode_seeds(head.former_seeds),
         ),
     )
 

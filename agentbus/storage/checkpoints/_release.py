@@ -11,12 +11,14 @@ from ...agents._agent_and_node_views import AgentView
 from ...errors import AgentBusError, CheckpointInvalid, StorageFailed, Unauthorized, error_text
 from ...messaging._durable._durable_streams import log_spec
 from ...messaging._sites._site_placement import site_of
+from ...runtime._singletons._former_seeds import FormerSeeds
 from ...transports._domains import DomainTransport
 from ...transports._interface import StoredMessage, StreamLimits, last_confirmed
-from .._declarations import History, Refusal, ReleaseRefused, compare, with_started
+from .._declarations import Comparison, Declaration, History, Refusal, ReleaseRefused, compare, with_started
 from .._key_value_bucket import Bucket, attach_bucket
 from ._checkpoint_store import Checkpoints
 from ._codec import Head, ReleaseLineage
+from ._seed_succession import SeedSuccession
 from ._succession import Succession, declaration_of, history_of, stored_history
 from ._trial_copy import trial_copy
 
@@ -135,14 +137,27 @@ class CheckpointRelease:
         """Return this release's lineage with all positions, and `Succession.moved`. Raises `ReleaseRefused`."""
         if loaded is None:
             await self._check_for_state_elsewhere()
-            return ReleaseLineage((self._declaration,)), False
+            seeds = await self._former_seeds((), Comparison(), {}, has_state=False)
+            return ReleaseLineage((self._declaration,), seeds=seeds), False
         history = history_of(loaded)
         comparison = compare(history, self._declaration, upgrades=True, downgrades=True)  # It is converted already.
         if comparison.refusal is not None and has_state:
             raise self._error(comparison.refusal)
         succession = Succession(self._host, loaded)
         positions = await succession.positions(self._declaration, comparison, has_state=has_state)
-        return ReleaseLineage(with_started(history, self._declaration), positions), succession.moved
+        seeds = await self._former_seeds(history, comparison, loaded.lineage.seeds, has_state=has_state)
+        return ReleaseLineage(with_started(history, self._declaration), positions, seeds=seeds), succession.moved
+
+    async def _former_seeds(
+        self, history: History, comparison: Comparison, stored: FormerSeeds, *, has_state: bool
+    ) -> FormerSeeds:
+        starting = self._declaration
+        # Equal declarations may differ in the names of their methods, and those names tell equal readers apart.
+        is_restart = bool(history) and history[-1] == starting and _methods(history[-1]) == _methods(starting)
+        log = log_spec(self._realm, StreamLimits()).name
+        if is_restart or not starting.readers or not await self._exists(log):
+            return stored
+        return await SeedSuccession(self._host, log, stored).seeds(history, starting, comparison, has_state=has_state)
 
     async def _check_for_state_elsewhere(self) -> None:
         """An agent without a checkpoint must not begin again if its name has a state in another place."""
@@ -205,3 +220,7 @@ class CheckpointRelease:
 
     def _error(self, refusal: Refusal) -> Exception:
         return refusal.error(self._host.name, self._transport.url)
+
+
+def _methods(declaration: Declaration) -> list[str]:
+    return [reader.method for reader in declaration.readers]

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from ..._support._subjects import ALL, expand_topic, matches, type_name
@@ -51,6 +51,15 @@ def declaration_of(host: AgentView, version: int) -> Declaration:
     )
     kind = "singleton" if is_singleton(host.agent) else "checkpointed"
     return Declaration(kind=kind, version=version, readers=readers)
+
+
+def named_readers(declaration: Declaration) -> Iterator[tuple[str, Reader]]:
+    """Yield each reader with its name in `Progress.positions`."""
+    count = Counter[str]()
+    for reader in declaration.readers:
+        consumer = reader.consumer
+        count[consumer] += 1
+        yield (consumer if count[consumer] == 1 else f"{consumer}#{count[consumer]}"), reader
 
 
 def history_of(head: Head) -> History:
@@ -109,10 +118,7 @@ class Succession:
         self.moved = self._kind != starting.kind
         if self.moved and starting.kind == "singleton":
             positions |= await self._returned_letters()
-        count = Counter[str]()
-        for new in starting.readers:
-            count[new.consumer] += 1
-            name = new.consumer if count[new.consumer] == 1 else f"{new.consumer}#{count[new.consumer]}"
+        for name, new in named_readers(starting):
             found, earlier = comparison.predecessors.get(new, ((), starting))
             replaced = [old for old in dict.fromkeys(found) if has_state or old.durable == new.durable]
             if not replaced:

@@ -6,7 +6,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class CheckpointHead(_message.Message):
-    __slots__ = ("format", "number", "version", "length", "digest", "chunks", "state", "progress", "declarations", "inherited", "handled")
+    __slots__ = ("format", "number", "version", "length", "digest", "chunks", "state", "progress", "declarations", "inherited", "handled", "former_seeds")
     class Sequences(_message.Message):
         __slots__ = ("sequences",)
         SEQUENCES_FIELD_NUMBER: _ClassVar[int]
@@ -19,6 +19,17 @@ class CheckpointHead(_message.Message):
         key: str
         value: CheckpointHead.Sequences
         def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[CheckpointHead.Sequences, _Mapping]] = ...) -> None: ...
+    class FormerSeed(_message.Message):
+        __slots__ = ("handler", "seed", "filters", "until_s")
+        HANDLER_FIELD_NUMBER: _ClassVar[int]
+        SEED_FIELD_NUMBER: _ClassVar[int]
+        FILTERS_FIELD_NUMBER: _ClassVar[int]
+        UNTIL_S_FIELD_NUMBER: _ClassVar[int]
+        handler: str
+        seed: str
+        filters: _containers.RepeatedScalarFieldContainer[str]
+        until_s: float
+        def __init__(self, handler: _Optional[str] = ..., seed: _Optional[str] = ..., filters: _Optional[_Iterable[str]] = ..., until_s: _Optional[float] = ...) -> None: ...
     FORMAT_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -30,6 +41,7 @@ class CheckpointHead(_message.Message):
     DECLARATIONS_FIELD_NUMBER: _ClassVar[int]
     INHERITED_FIELD_NUMBER: _ClassVar[int]
     HANDLED_FIELD_NUMBER: _ClassVar[int]
+    FORMER_SEEDS_FIELD_NUMBER: _ClassVar[int]
     format: int
     number: int
     version: int
@@ -41,7 +53,8 @@ class CheckpointHead(_message.Message):
     declarations: bytes
     inherited: CheckpointProgress
     handled: _containers.MessageMap[str, CheckpointHead.Sequences]
-    def __init__(self, format: _Optional[int] = ..., number: _Optional[int] = ..., version: _Optional[int] = ..., length: _Optional[int] = ..., digest: _Optional[bytes] = ..., chunks: _Optional[int] = ..., state: _Optional[bytes] = ..., progress: _Optional[_Union[CheckpointProgress, _Mapping]] = ..., declarations: _Optional[bytes] = ..., inherited: _Optional[_Union[CheckpointProgress, _Mapping]] = ..., handled: _Optional[_Mapping[str, CheckpointHead.Sequences]] = ...) -> None: ...
+    former_seeds: _containers.RepeatedCompositeFieldContainer[CheckpointHead.FormerSeed]
+    def __init__(self, format: _Optional[int] = ..., number: _Optional[int] = ..., version: _Optional[int] = ..., length: _Optional[int] = ..., digest: _Optional[bytes] = ..., chunks: _Optional[int] = ..., state: _Optional[bytes] = ..., progress: _Optional[_Union[CheckpointProgress, _Mapping]] = ..., declarations: _Optional[bytes] = ..., inherited: _Optional[_Union[CheckpointProgress, _Mapping]] = ..., handled: _Optional[_Mapping[str, CheckpointHead.Sequences]] = ..., former_seeds: _Optional[_Iterable[_Union[CheckpointHead.FormerSeed, _Mapping]]] = ...) -> None: ...
 
 class CheckpointProgress(_message.Message):
     __slots__ = ("crashes", "positions")

@@ -137,7 +137,7 @@ class SlowStart(Agent):
 
 
 def agent_with(base, first, second):
-    """Return an agent with two handlers. The second one finishes only the event number 0."""
+    """Return an agent with two handlers. The second one is slow, so with `mailbox=1` it begins only one event."""
 
     class Replaced(base):
         @first
@@ -146,8 +146,7 @@ def agent_with(base, first, second):
 
         @second
         async def lag(self, event, ctx):
-            if event.number > 0:
-                raise ConnectionError
+            await asyncio.sleep(2)
 
     return Replaced()
 
@@ -158,7 +157,7 @@ def agent_with(base, first, second):
 @simulated
 async def test_each_method_continues_from_its_own_durable_name(sim, base, name):
     web = await sim.node("web")
-    await sim.node("app", agents={name: agent_with(base, on(Bought, durable="a"), on(Paid, durable="b"))})
+    await sim.node("app", agents={name: agent_with(base, on(Bought, durable="a"), on(Paid, durable="b", mailbox=1))})
     await send(web, Paid, range(3))
     await send(web, Bought, range(2))
     await sim.sleep(1)
@@ -172,10 +171,10 @@ async def test_each_method_continues_from_its_own_durable_name(sim, base, name):
     assert (await handled(web, "buy"), await handled(web, "pay")) == ([2], [1, 2])
 
 
-@pytest.mark.parametrize(("base", "second"), [(Agent, "b"), (Single, "a")])
+@pytest.mark.parametrize("base", [Agent, Single])
 @simulated
-async def test_topics_at_different_positions_need_separate_methods(sim, base, second):
-    agent = agent_with(base, on(Bought, durable="a", topic="eu"), on(Bought, durable=second, topic="us"))
+async def test_topics_at_different_positions_need_separate_methods(sim, base):
+    agent = agent_with(base, on(Bought, durable="a", topic="eu"), on(Bought, durable="b", topic="us", mailbox=1))
     await send(old := await sim.node("old", agents={"shop": agent}), Bought, range(2), topic="us")
     await send(old, Bought, [2], topic="eu")
     await sim.sleep(1)
