@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Coroutine
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable
 from contextlib import asynccontextmanager
 from contextvars import Context
 from typing import Any
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from .._concurrency._tasks import cancel
 from ..runtime._behaviors._behavior_worker import BehaviorWorker
@@ -41,6 +41,7 @@ class LaneTasks:
         self._timers: dict[Lane, asyncio.TimerHandle] = {}
         self._suspended: set[Lane] = set()
         self._healed = WeakKeyDictionary[asyncio.Task[None], bool]()
+        self._interrupted = WeakSet[asyncio.Task[None]]()  # the tasks that agentbus cancels, for any reason
 
     def is_busy(self, lane: Lane) -> bool:
         """Return whether a lane is working, is waiting for a retry, or is suspended."""
@@ -71,7 +72,9 @@ class LaneTasks:
     def interrupt(self, partition: Partition) -> None:
         """Cancel the tasks and the retries of a partition."""
         for lane in partition.lanes.values():
-            cancel(self.running.get(lane), self._timers.pop(lane, None))
+            if (task := self.running.get(lane)) is not None:
+                self._interrupted.add(task)
+            cancel(task, self._timers.pop(lane, None))
 
     @asynccontextmanager
     async def suspended(self, lane: Lane) -> AsyncGenerator[None]:
@@ -88,9 +91,21 @@ class LaneTasks:
             self._suspended.remove(lane)
             self._ready(lane)
 
+    def expect_cancellation(self, tasks: Iterable[asyncio.Task[None]]) -> None:
+        """Note that agentbus is about to cancel some tasks."""
+        self._interrupted.update(tasks)
+
+    def was_cancelled(self, task: asyncio.Task[None]) -> bool:
+        """Return whether agentbus has cancelled a task, even if its handler has caught the `CancelledError`.
+
+        `Task.cancelling` alone is not enough, because a handler's own failed `TaskGroup` can leave it above zero.
+        """
+        return task.cancelling() > 0 and task in self._interrupted
+
     def expect_healing(self, task: asyncio.Task[None], *, charged: bool) -> None:
         """Note that healing is about to cancel a task, and whether that counts as an attempt."""
         self._healed[task] = charged
+        self._interrupted.add(task)
 
     def charged_by_healing(self, lane: Lane) -> bool | None:
         """Return what `expect_healing` has noted for a lane's task, or None."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any, cast
 
@@ -173,9 +173,20 @@ class EntityRunner(AgentRunner):
 
     async def prepare_cancel(self, run: RunningHandler, *, charged: bool) -> None:
         if not isinstance(run.source, KeyedEventWorker):
+            self.service.scheduler.tasks.expect_cancellation([run.task])
             await super().prepare_cancel(run, charged=charged)
         else:
             self.service.scheduler.tasks.expect_healing(run.task, charged=charged)
+
+    def restart(self, hung: Sequence[RunningHandler], must_wait: Callable[[], bool]) -> None:
+        if self._service is not None:
+            self._service.scheduler.tasks.expect_cancellation(run.task for run in hung)
+        super().restart(hung, must_wait)
+
+    def _interrupt(self) -> None:
+        if self._service is not None:
+            self._service.scheduler.tasks.expect_cancellation(self.tasks())
+        super()._interrupt()
 
     def begin_stop(self) -> None:
         super().begin_stop()
