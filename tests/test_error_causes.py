@@ -89,3 +89,28 @@ async def test_a_request_from_another_loop_explains_the_reach_of_a_memory_url():
         with pytest.raises(NoResponders, match="same event loop") as raised:
             await asyncio.to_thread(asyncio.run, call())
     assert "agentbus ps" not in str(raised.value)
+
+
+@pytest.mark.parametrize("fate", ["never started", "stopped", "crashed"])
+def test_missing_agent_in_a_simulation_is_not_blamed_on_another_event_loop(fate):
+    class Shop(Agent):
+        @rpc(Line, Line)
+        async def quote(self, line, ctx):
+            return line
+
+    async def scenario(sim):
+        web = await sim.node("web")
+        if fate != "never started":
+            await sim.node("shop", agents=[Shop()])
+        if fate == "stopped":
+            await sim.stop("shop")
+        if fate == "crashed":
+            sim.crash("shop")
+        await sim.sleep(30)
+        with pytest.raises(NoResponders) as no_responders:
+            await web.request(Line(), Line, to="shop")
+        with pytest.raises(NoBids) as no_bids:
+            await web.delegate(Line(), Line)
+        assert not re.search("event loop|TestClient|agentbus ps", f"{no_responders.value} {no_bids.value}")
+
+    Simulation().run(scenario)

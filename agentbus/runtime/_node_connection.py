@@ -181,6 +181,8 @@ class NodeConnection:
 
 
 def _missing_agent_hint(transport: Transport) -> str:
+    if transport.url == "memory://simulation":  # Its nodes share one event loop, and no command can reach them.
+        return ""
     if transport.url.startswith("memory://"):
         return (
             f" {transport.url} reaches only nodes in the same event loop, and FastAPI's TestClient has its own loop. "
