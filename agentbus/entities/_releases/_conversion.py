@@ -41,6 +41,7 @@ class StateConverter:
         self._release = release
         self._first_version = release.version
         self._retired: frozenset[tuple[str, int]] = frozenset()
+        self._undone: dict[int, int] = {}  # See `EntityRelease.undone_versions`.
         self.state = release.state
         self.version = 0
 
@@ -49,6 +50,7 @@ class StateConverter:
         release = self._release
         self._first_version = release.first_version(record)
         self._retired = frozenset(_retired_numbers(release, record))
+        self._undone = release.undone_versions(record)
         self.version = release.version if release.version > self._first_version else 0
 
     def current(self, key: str, entry: KeyEntry) -> KeyEntry:
@@ -94,10 +96,38 @@ class StateConverter:
         for partition in range(PARTITIONS):
             for key, entry in (await _sample(store, partition)).items():
                 try:
-                    self.current(key, entry)
+                    converted = self.current(key, entry)
                 except ConversionFailed as error:
                     return Refusal(str(error), "Fix upgrade_state. `agentbus entity show` prints the key's state.")
+                version = entry.version or self._first_version
+                if self._is_misread(entry.state, version, converted.state):
+                    return Refusal(
+                        f"upgrade_state converts key {key!r} of version {version} as if it had version "
+                        f"{self._undone[version]}, which would damage its state",
+                        f"Unused keys were never converted, so return the state unchanged if `version == {version}`. "
+                        "If you intend the change, make it in the next version.",
+                    )
         return None
+
+    def _is_misread(self, state: bytes, version: int, result: bytes) -> bool:
+        """Return whether a rollback changes a state that already has its fields, because it ignores the version.
+
+        Protobuf parses the bytes of another class without an error, so such a conversion just loses the values. An
+        empty result would prove nothing, because a correct conversion can have one too.
+        """
+        if version not in self._undone:
+            return False
+        try:
+            as_last_version = self._upgraded(state, self._undone[version])
+            return self._values(as_last_version) == self._values(result) != self._values(state)
+        except Exception:  # The conversion distinguishes the versions.
+            return False
+
+    def _values(self, state: bytes) -> bytes:
+        """Return a form of a state in which equal values have equal bytes."""
+        message = self.state.FromString(state)
+        message.DiscardUnknownFields()
+        return serialize(message, True)
 
 
 async def _sample(store: EntityStore, partition: int) -> dict[str, KeyEntry]:

@@ -80,6 +80,15 @@ class EntityRelease:
         """Return whether this release raises the recorded version."""
         return any(last.version < self.version for last in self._history(record)[-1:])
 
+    def undone_versions(self, record: EntityTypes) -> dict[int, int]:
+        """If this release returns to the fields of earlier versions, map each of them to the last recorded version."""
+        history = self._history(record)
+        fields = self._declaration.fields
+        if not history or history[-1].fields == fields:
+            return {}
+        last = history[-1].version
+        return {each.version: last for each in history if each.fields == fields and each.version < last}
+
     def changes(self, record: EntityTypes) -> bool:
         """Return whether recording this release would affect other releases."""
         if not record.state:

@@ -125,7 +125,8 @@ def _other_version(stored: int, starting: Declaration) -> Refusal:
         return Refusal(
             cause,
             f"Run a release with state_version = {stored}. To return to the earlier format, set state_version = "
-            f"{stored + 1}, and convert the state back in upgrade_state.",
+            f"{stored + 1}, and convert the state back in upgrade_state. Unused keys may still have any earlier "
+            "version, so upgrade_state must check its `version` argument and handle each of them.",
         )
     return Refusal(
         cause,

@@ -130,6 +130,101 @@ async def test_a_failed_trial_refuses_the_start(sim, upgrade):
     assert Cents.FromString(await stored(old, "k")).cents == 5
 
 
+Owned = message(owner=str, cents=int)
+OwnedMills = message(owner=str, mills=int)
+ANN = Owned(owner="Ann", cents=5)
+
+
+async def leave_a_key_unconverted(sim, state, last_version=2):
+    """Store `state` under two keys, and let the later versions, which count mills, use only one of them."""
+
+    def upgrade(self, state, version):
+        old = Owned.FromString(state)
+        return OwnedMills(owner=old.owner, mills=old.cents * 10) if version == 1 else state
+
+    web = await sim.node("web")
+    await sim.node("v1", agents=release(state=Owned))
+    for key in "used", "unused":
+        await stored(web, key, state)
+    for version in range(2, last_version + 1):
+        await sim.node(f"v{version}", agents=release(state=OwnedMills, state_version=version, upgrade_state=upgrade))
+        await stored(web, "used")
+    return web
+
+
+def from_mills(self, state, version):
+    old = OwnedMills.FromString(state)
+    return Owned(owner=old.owner, cents=old.mills // 10)
+
+
+@pytest.mark.parametrize(("state", "last_version"), [(Owned(cents=5), 2), (ANN, 2), (ANN, 3)])
+@simulated
+async def test_a_rollback_that_misreads_unconverted_keys_is_refused(sim, state, last_version):
+    def corrected(self, state, version):
+        return state if version == 1 else from_mills(self, state, version)
+
+    web = await leave_a_key_unconverted(sim, state, last_version)
+    with pytest.raises(ConfigurationError, match="Unused keys may still have any earlier version"):
+        await sim.node("old", agents=release(state=Owned))
+    back = {"state": Owned, "state_version": last_version + 1}
+    with pytest.raises(ConfigurationError, match=f"key 'unused' of version 1 as if it had version {last_version}"):
+        await sim.node("careless", agents=release(**back, upgrade_state=from_mills))
+    await sim.node("careful", agents=release(**back, upgrade_state=corrected))
+    assert [Owned.FromString(await stored(web, key)) for key in ("used", "unused")] == [state] * 2
+
+
+def resetting(self, state, version):
+    return Owned() if version == 1 else from_mills(self, state, version)
+
+
+def strict(self, state, version):
+    if version == 2 and not OwnedMills.FromString(state).mills:
+        raise ValueError("a wallet without mills")
+    return resetting(self, state, version)
+
+
+@pytest.mark.parametrize(
+    ("state", "upgrade", "expected"),
+    [(ANN, resetting, Owned()), (ANN, strict, Owned()), (Owned(owner="Ann"), from_mills, Owned(owner="Ann"))],
+)
+@simulated
+async def test_a_rollback_may_distinguish_the_versions_or_leave_a_key_unchanged(sim, state, upgrade, expected):
+    web = await leave_a_key_unconverted(sim, state)
+    await sim.node("back", agents=release(state=Owned, state_version=3, upgrade_state=upgrade))
+    assert Owned.FromString(await stored(web, "unused")) == expected
+
+
+@simulated
+async def test_a_rollback_may_discard_the_fields_that_it_has_dropped(sim):
+    def without_card(self, state, version):
+        return Name(name=Card.FromString(state).name)
+
+    await sim.node("v1", agents=release(state=Name))
+    await sim.stop("v1")
+    await stored(web := await sim.node("added", agents=release(state=Card)), "k", Card(name="Ann", card="1234"))
+    await sim.node("v2", agents=release(state=Card, state_version=2, upgrade_state=lambda self, state, _: state))
+    await sim.node("v3", agents=release(state=Name, state_version=3, upgrade_state=without_card))
+    assert Name.FromString(await stored(web, "k")) == Name(name="Ann")
+
+
+@simulated
+async def test_a_conversion_may_return_to_fields_that_the_last_version_had(sim):
+    await stored(await sim.node("v1", agents=release(state=Name)), "k", Name(name="Ann"))
+    await sim.stop("v1")
+    web = await sim.node("added", agents=release(state=Card))
+    await sim.node("v2", agents=release(state=Name, state_version=2, upgrade_state=lambda *_: Name(name="ANN")))
+    assert Name.FromString(await stored(web, "k")) == Name(name="ANN")
+
+
+@pytest.mark.parametrize("states", [(Owned, Owned), (OwnedMills, message(owner=str))], ids=["same", "new"])
+@simulated
+async def test_a_conversion_that_is_no_rollback_may_empty_the_keys_of_all_versions(sim, states):
+    await stored(old := await sim.node("v1", agents=release(state=Owned)), "k", ANN)
+    for version, state in enumerate(states, 2):
+        await sim.node(f"v{version}", agents=release(state=state, state_version=version, upgrade_state=lambda *_: b""))
+    assert await stored(old, "k") == b""
+
+
 @simulated
 async def test_the_events_of_a_key_that_cannot_be_converted_wait_for_a_fix(sim, monkeypatch):
     monkeypatch.setattr(_conversion, "SAMPLE_KEYS", 0)
