@@ -213,7 +213,13 @@ class CheckpointedAgent(Agent):
         if self.__unsaved is not None and self.__unsaved.closed:
             return
         if isinstance(self.__unsaved, PositionedEvents) and self.__unsaved.torn:
-            ctx.log.warning("a durable handler was cancelled, so the next holder starts from the previous checkpoint")
+            # The state is opaque, so the changes of half an event cannot be separated from the other changes.
+            ctx.log.warning(
+                "a durable handler was cancelled, so the next holder starts from the previous checkpoint, and the "
+                "changes that requests, live events and timers have made since then are lost",
+                remedy="set --drain or Node(drain_s=...) above the duration of the longest durable handler, or call "
+                "save_checkpoint before a request's handler replies",
+            )
             return
         if self.__checkpoints and self.__unsaved and (handled := self.__unsaved.handled_around_gaps()):
             self.__checkpoints.set_handled(ctx.me, handled)

@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import pytest
 
-from agentbus import AgentBusError, Context, StreamLimits, Supervision, on, on_start
+from agentbus import AgentBusError, Context, StreamLimits, Supervision, on, on_start, rpc
 from agentbus.errors import ConfigurationError
 from agentbus.runtime._singletons import _stream_reader
 from agentbus.storage import Bucket, Checkpoints
@@ -47,6 +47,44 @@ def test_handler_that_a_stop_cancels_leaves_no_half_event_in_the_checkpoint():
         await sim.stop("a")
         await sim.sleep(1)
         assert list((await booked(standby)).numbers) == [0, 1, 2, 3]
+
+    Simulation().run(scenario)
+
+
+class TillWithRequests(Till):
+    saves_before_reply = False
+
+    @rpc(Fare, Fare)
+    async def book_now(self, fare: Fare, ctx: Context) -> Fare:
+        self.numbers.append(fare.number)
+        if self.saves_before_reply:
+            await self.save_checkpoint(ctx)
+        return fare
+
+
+@pytest.mark.parametrize("remedy", [None, "drain", "save"])
+def test_stop_that_cancels_a_handler_reports_the_loss_of_requests_and_its_remedies(remedy):
+    async def slow_on_a(till, fare, ctx):
+        await asyncio.sleep(12 if ctx.node == "a" else 0)
+
+    async def scenario(sim):
+        till = TillWithRequests(before=slow_on_a)
+        till.saves_before_reply = remedy == "save"
+        await sim.node("a", agents={"till": till}, drain_s=15 if remedy == "drain" else 5)
+        standby = await sim.node("b", agents={"till": TillWithRequests()})
+        await pay(standby, [0])
+        await sim.sleep(0.2)
+        request = asyncio.create_task(standby.request(Fare(number=1), Fare, to="till"))
+        await sim.sleep(0.2)
+        await sim.stop("a")
+        await sim.sleep(1)
+        (reply,) = await asyncio.gather(request, return_exceptions=True)
+        confirmed = isinstance(reply, Fare)
+        kept = 1 in (await booked(standby)).numbers
+        assert (confirmed, kept) == {None: (True, False), "drain": (True, True), "save": (False, False)}[remedy]
+        warnings = [each for each in sim.logs if "requests, live events and timers" in each["event"]]
+        assert len(warnings) == (remedy != "drain")
+        assert all("--drain" in each["remedy"] and "save_checkpoint" in each["remedy"] for each in warnings)
 
     Simulation().run(scenario)
 
