@@ -88,7 +88,9 @@ class CommandConnection:
     async def answers(
         self, subject: str, body: bytes, headers: Headers | None, *, idle_s: float, remedy: str = WAIT_LONGER
     ) -> AsyncGenerator[tuple[bytes, Headers]]:
-        """Yield the body and headers of each reply, until the caller stops reading. `remedy` ends a timeout error.
+        """Yield the body and headers of each reply, until the caller stops reading.
+
+        `remedy` is appended to the message of a timeout error.
 
         Raises:
             NoResponders: the subject has no subscriber.

@@ -92,7 +92,7 @@ class LaneTasks:
             self._ready(lane)
 
     def expect_cancellation(self, tasks: Iterable[asyncio.Task[None]]) -> None:
-        """Note that agentbus is about to cancel some tasks."""
+        """Record that agentbus is about to cancel these tasks."""
         self._interrupted.update(tasks)
 
     def was_cancelled(self, task: asyncio.Task[None]) -> bool:

@@ -181,7 +181,7 @@ class NodeConnection:
 
 
 def _missing_agent_hint(transport: Transport) -> str:
-    if transport.url == "memory://simulation":  # Its nodes share one event loop, and no command can reach them.
+    if transport.url == "memory://simulation":  # Simulated nodes share one event loop, and no command can reach them.
         return ""
     if transport.url.startswith("memory://"):
         return (

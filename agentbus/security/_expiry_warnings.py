@@ -19,8 +19,8 @@ NOTICE_S = 30 * DAY_S
 """Warnings start this many seconds before an expiry."""
 ENROLL_AGAIN = (
     "Enroll the node again with agentbus identity enroll FILE --key FILE --realm-dir DIR --node NODE --valid TIME, "
-    "where FILE is its identity file. Add all other options of its first enrolment, such as --role and --agent, "
-    "because omitted rights are lost. agentbus identity show FILE lists its rights."
+    "where FILE is the node's identity file. Add all other options from its first enrolment, such as --role and "
+    "--agent, because omitted rights are lost. agentbus identity show FILE lists the node's rights."
 )
 NOT_RENEWED = "Check that an enroller runs. The log event 'identity not renewed' of the node gives the reason."
 NEW_REALM = "The authority cannot be renewed. Create a new realm with agentbus realm init, and move the nodes to it."

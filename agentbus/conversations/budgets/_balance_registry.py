@@ -137,7 +137,7 @@ class Tills:
                 bucket,
                 terms_key(owner, "none"),
                 f"this node may not charge budgets of {owner!r}. Enroll it for that agent with `agentbus "
-                f"identity enroll ... --agent {owner}`, and repeat its earlier options so that it keeps its rights",
+                f"identity enroll ... --agent {owner}`, and repeat the node's earlier options to keep its rights",
             )
             self._may_write.add(owner)
         return bucket

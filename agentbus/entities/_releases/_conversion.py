@@ -110,10 +110,10 @@ class StateConverter:
         return None
 
     def _is_misread(self, state: bytes, version: int, result: bytes) -> bool:
-        """Return whether a rollback changes a state that already has its fields, because it ignores the version.
+        """Return whether a rollback ignores the version, and so changes a state that is already in the target format.
 
-        Protobuf parses the bytes of another class without an error, so such a conversion just loses the values. An
-        empty result would prove nothing, because a correct conversion can have one too.
+        Protobuf parses the bytes of another class without an error, so such a conversion silently loses the values.
+        Checking for an empty result would not detect this, because a correct conversion can also return an empty state.
         """
         if version not in self._undone:
             return False
@@ -124,7 +124,7 @@ class StateConverter:
             return False
 
     def _values(self, state: bytes) -> bytes:
-        """Return a form of a state in which equal values have equal bytes."""
+        """Serialize a state in a canonical form, so that equal values have equal bytes."""
         message = self.state.FromString(state)
         message.DiscardUnknownFields()
         return serialize(message, True)

@@ -81,7 +81,7 @@ class EntityRelease:
         return any(last.version < self.version for last in self._history(record)[-1:])
 
     def undone_versions(self, record: EntityTypes) -> dict[int, int]:
-        """If this release returns to the fields of earlier versions, map each of them to the last recorded version."""
+        """Find the earlier versions whose fields this release restores, and map each to the last recorded version."""
         history = self._history(record)
         fields = self._declaration.fields
         if not history or history[-1].fields == fields:

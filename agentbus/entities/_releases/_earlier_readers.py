@@ -116,15 +116,18 @@ class EarlierReaders:
         return await self._begun_events(handlers)
 
     async def _begun_events(self, handlers: Sequence[ReplacedHandler]) -> Refusal | None:
-        """An entity cannot take over the ids of a handler, because it needs separate ids for each key of an event."""
+        """Return a refusal if a replaced handler may have started an event without finishing it.
+
+        An entity cannot take over the handler's ids, because the entity needs separate ids for each key of an event.
+        """
         for each in handlers:
             shared = self._shared(self._release.methods, each.filters)
             if await has_events(self._store, shared, each.settled, each.begun):
                 return Refusal(
                     f"the durable name {each.durable!r} may have begun events of {each.type} without finishing them, "
-                    "and the entity would repeat them with other idempotency keys",
+                    "and the entity would repeat them with different idempotency keys",
                     "Run its agent until `agentbus ps` shows no waiting or retrying events, and then stop it "
-                    "gracefully. If this error returns, pause the publishers before you stop the agent.",
+                    "gracefully. If this error recurs, pause the publishers before you stop the agent.",
                 )
         return None
 

@@ -31,7 +31,7 @@ _NAME = re.compile(r"[\w-]+", re.ASCII)
 class ReplacedHandler(NamedTuple):
     """A handler has finished all events up to `settled`, and all but `unfinished` of those up to `reached`.
 
-    It has not begun any unfinished event after `begun`.
+    The handler has not started any unfinished event whose sequence number is above `begun`.
     """
 
     durable: str
@@ -110,7 +110,7 @@ class ReplacedAgents:
             is_declared = reader in history_of(head)[-1].readers
             running = is_declared and await is_active(self._host, agent)
             retried = max((sequence for sequence, attempt in saved.open.items() if attempt > 1), default=0)
-            # Unless the last term has ended with a save, it may have begun any event after its position.
+            # If the last holder ended without saving, it may have started any event after the saved position.
             begun = sys.maxsize if is_declared and head.progress.crashes else retried
             return _at(handler, saved)._replace(running=running, begun=begun)
         try:

@@ -154,8 +154,8 @@ class CoordinatorFailover:
         except Unauthorized as error:
             raise Unauthorized(
                 f"node {self._node.name!r} may not coordinate the federation {self._name!r}: enroll it for an agent of"
-                f" that name, by `agentbus identity enroll ... --agent {self._name}`. Repeat its earlier options so "
-                "that it keeps its rights"
+                f" that name, by `agentbus identity enroll ... --agent {self._name}`. Repeat the node's earlier "
+                "options to keep its rights"
             ) from error
 
     def _ended(self, records: list[Record]) -> Record | None:

@@ -1,11 +1,12 @@
 """Selects the seed from which a durable handler derives its idempotency key and the ids of its messages. Does no I/O.
 
 The seed is the `subscriber` of a `HandlerRun`. It depends on the durable name and on the kind of agent, and a release
-may change both while an event is unfinished. A handler therefore keeps the seeds of the handlers that it has replaced,
-each for the events that the replaced handler may have begun. `storage.checkpoints._seed_succession` records them.
+may change both while an event is unfinished. A handler therefore keeps the seeds of the handlers that it has replaced.
+Each former seed applies to the events that the replaced handler may have started to handle.
+`storage.checkpoints._seed_succession` records the former seeds.
 
 The storage time identifies those events, because a retried dead letter keeps its storage time but not its sequence
-number, and because a restored stream uses its sequence numbers again.
+number, and because a restored stream reuses sequence numbers.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ class FormerSeed:
 
 
 FormerSeeds = Mapping[str, tuple[FormerSeed, ...]]
-"""The former seeds of each handler, oldest first, by the names of `Progress.positions`."""
+"""The former seeds of each handler, oldest first, keyed by the handler's name in `Progress.positions`."""
 
 
 def singleton_seed(position_name: str, agent: str) -> str:

@@ -182,7 +182,8 @@ class ApprovalRecovery:
     async def _claim(self, place: str, kept: KeptCall, revision: int) -> None:
         """Take over the call of a node that is gone, unless another node was first."""
         if host_of(self._ctx).state == "stopping":
-            return  # Stopping desks do not respond, so two of them would take the same calls from each other endlessly.
+            # A stopping desk does not respond, so two stopping desks would endlessly take over each other's calls.
+            return
         ours = KeptCall()
         ours.CopyFrom(kept)
         ours.node = self._ctx.node

@@ -213,7 +213,7 @@ class CheckpointedAgent(Agent):
         if self.__unsaved is not None and self.__unsaved.closed:
             return
         if isinstance(self.__unsaved, PositionedEvents) and self.__unsaved.torn:
-            # The state is opaque, so the changes of half an event cannot be separated from the other changes.
+            # The state is opaque, so the cancelled handler's partial changes cannot be separated from other changes.
             ctx.log.warning(
                 "a durable handler was cancelled, so the next holder starts from the previous checkpoint, and the "
                 "changes that requests, live events and timers have made since then are lost",

@@ -152,7 +152,7 @@ class CheckpointRelease:
         self, history: History, comparison: Comparison, stored: FormerSeeds, *, has_state: bool
     ) -> FormerSeeds:
         starting = self._declaration
-        # Equal declarations may differ in the names of their methods, and those names tell equal readers apart.
+        # Equal declarations may differ in the names of their methods, and those names distinguish equal readers.
         is_restart = bool(history) and history[-1] == starting and _methods(history[-1]) == _methods(starting)
         log = log_spec(self._realm, StreamLimits()).name
         if is_restart or not starting.readers or not await self._exists(log):

@@ -1,10 +1,14 @@
-"""Hands the seeds of ids from one release's handlers to the next. `runtime._singletons._former_seeds` applies them.
+"""Passes id seeds from the handlers of one release to the handlers of the next release.
 
-A handler receives the former seeds of the handlers that it replaces, followed by their own seeds. Two handlers of one
-event must never use the same seed, because the messages of the second handler would be dropped as repetitions:
+`runtime._singletons._former_seeds` applies the seeds.
 
-* If two successors of a handler receive some of the same events, only one of them receives the seeds.
-* If a handler's own seed is a former seed of another handler, it uses a variant of that seed for the earlier events.
+A handler receives the former seeds of the handlers that it replaces, followed by those handlers' own seeds. Two
+handlers of one event must never use the same seed, because the second handler's messages would be dropped as
+duplicates. Two rules prevent this:
+
+* If two successors of a handler receive some of the same events, only one successor receives the seeds.
+* If a handler's own seed is a former seed of another handler, the first handler uses a variant of that seed for the
+  earlier events.
 """
 
 from __future__ import annotations
@@ -23,7 +27,7 @@ from .._declarations import Comparison, Declaration, History, Reader
 from ._succession import named_readers
 
 MAX_SEEDS = 32
-"""The number of former seeds that one handler keeps. The oldest ones are forgotten."""
+"""The maximum number of former seeds for one handler. The oldest seeds are dropped first."""
 
 
 class _Handler(NamedTuple):
@@ -61,7 +65,7 @@ class SeedSuccession:
         for new in handlers:
             if not new.has_consumer and new.reader not in comparison.predecessors:
                 inherited[new] += await self._seed_of_adopted_consumer(new)
-        # A removed handler keeps its seeds for as long as it can return.
+        # A removed handler keeps its seeds for as long as a later release can bring the handler back.
         known = {name for each in history for name, _ in named_readers(each)}
         seeds = {name: each for name, each in self._stored.items() if name in known}
         for new in handlers:
@@ -102,7 +106,10 @@ class SeedSuccession:
         return [*seeds, FormerSeed(old.seed, filters, until_s)]
 
     async def _seed_of_adopted_consumer(self, new: _Handler) -> list[FormerSeed]:
-        """A singleton without a position continues from the consumer with its name, which has no declaration."""
+        """Return the seed of the consumer that a singleton's handler adopts, if there is one.
+
+        A handler without a saved position continues from the consumer with its name. That consumer has no declaration.
+        """
         if new.name != new.reader.consumer:
             return []
         until_s = await self._last_delivery_s(new.name, only_if_unused=True)
@@ -114,7 +121,7 @@ class SeedSuccession:
     async def _last_delivery_s(self, consumer: str, *, only_if_unused: bool = False) -> float:
         """Return the storage time of the last event that a consumer has delivered, or 0.
 
-        Another agent may share the consumer, so the later events must not get its seed.
+        Another agent may share the consumer, so later events must not get the consumer's seed.
         """
         if not isinstance(self._transport, Inspecting):
             return 0.0

@@ -9,8 +9,9 @@ under ``AGENT.parked.DIGEST``, which all hosts of the agent watch::
     any -- admit, unregister --> none
 
 `park`, `wake_turn` and `admit` use compare-and-set, because waking a running turn would deliver it to a second process.
-Until the turn ends, `register` and `unregister` use it too, because a delayed write of a former run would erase the
-address of a parked turn. A negative acknowledgement can be lost, so it is repeated while a turn stays woken.
+Until the turn ends, `register` and `unregister` also use compare-and-set, because a delayed write from an earlier run
+would erase the address of a parked turn. A negative acknowledgement can be lost, so it is repeated while a turn stays
+woken.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ from agentbus._support._subjects import node_of
 
 REMEDY = (
     "Enroll the node again with all of its agents and clients, and restart it: agentbus identity enroll FILE "
-    "--key FILE --realm-dir DIR --node NODE --agent NAME --gateway. Add the other options of its first enrolment, "
+    "--key FILE --realm-dir DIR --node NODE --agent NAME --gateway. Add the other options from its first enrolment, "
     "such as --job, --heal and --valid. A node that joins with a token needs a token from agentbus realm join-token "
     "DIR --gateway. Repeat the old token's --agent options, because the new token otherwise admits any agent."
 )
