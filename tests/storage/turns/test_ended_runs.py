@@ -68,6 +68,37 @@ def test_deployment_does_not_run_a_compensating_step(undo):
     assert bank == ["capture"]
 
 
+class Apologetic(Agent):
+    def __init__(self, reaction):
+        self.reaction = reaction
+
+    @rpc(StringValue, StringValue, durable=True)
+    async def sell(self, order, ctx):
+        try:
+            await ctx.step("pack", asyncio.sleep, 20)
+        except BaseException as error:
+            if self.reaction == "raise":
+                raise ValueError("interrupted") from error
+            if self.reaction == "yield":
+                yield StringValue(value="sorry")
+            return
+        yield order
+
+
+@pytest.mark.parametrize("reaction", ["return", "yield", "raise"])
+def test_handler_that_catches_the_cancellation_does_not_end_its_turn(reaction):
+    async def scenario(sim):
+        web = await sim.node("web")
+        await sim.node("old", agents={"shop": Apologetic(reaction)})
+        buying = asyncio.create_task(buy(web))
+        await sim.sleep(1)
+        await sim.node("new", agents={"shop": Apologetic(reaction)})
+        await sim.stop("old")
+        return await buying
+
+    assert Simulation(seed=1).run(scenario) == ["boat"]
+
+
 def test_timeout_of_the_handler_still_runs_a_compensating_step():
     bank = []
 

@@ -57,20 +57,54 @@ async def with_a_fallback(ctx):
         return await ctx.step("give up", Balance)
 
 
+async def as_a_result(ctx):
+    async def credit():
+        try:
+            return await outside_a_step(ctx)
+        except NoResponders:
+            return Balance()
+
+    return await ctx.step("credit", credit)
+
+
+async def wrapped_in_a_task_group(ctx):
+    async def credit():
+        try:
+            async with ctx.stream(Balance(), Balance, to="rates") as answer:
+                await anext(answer)
+        except NoResponders as error:
+            raise RuntimeError("no rate") from error
+
+    async def credit_in_a_group():
+        async with asyncio.TaskGroup() as group:
+            group.create_task(credit())
+
+    await ctx.step("rate", credit_in_a_group)
+    return await in_a_step(ctx)
+
+
+class Rates(Agent):
+    @rpc(Balance, Balance)
+    async def rate(self, request, ctx):
+        yield request
+
+
 async def transfer(node):
     async with node.stream(Balance(), Balance, to="transfers") as answer:
         return [part.cents async for part in answer]
 
 
-@pytest.mark.parametrize("pay", [outside_a_step, in_a_step, in_concurrent_steps, with_a_fallback])
+@pytest.mark.parametrize(
+    "pay", [outside_a_step, in_a_step, in_concurrent_steps, with_a_fallback, as_a_result, wrapped_in_a_task_group]
+)
 def test_turn_continues_after_a_graceful_restart(pay):
     async def scenario(sim):
         web = await sim.node("web")
-        await sim.node("bank", agents=[Wallets(), Transfers(pay)])
+        await sim.node("bank", agents=[Wallets(), Rates(), Transfers(pay)])
         running = asyncio.create_task(transfer(web))
         await sim.sleep(1)
         await sim.stop("bank")
-        await sim.node("successor", agents=[Wallets(), Transfers(pay)])
+        await sim.node("successor", agents=[Wallets(), Rates(), Transfers(pay)])
         return await running
 
     assert Simulation(seed=1).run(scenario) == [100]
