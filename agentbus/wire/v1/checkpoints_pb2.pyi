@@ -7,6 +7,17 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 class CheckpointHead(_message.Message):
     __slots__ = ("format", "number", "version", "length", "digest", "chunks", "state", "progress", "declarations", "inherited", "handled", "former_seeds")
+    class FormerSeed(_message.Message):
+        __slots__ = ("handler", "seed", "filters", "until_s")
+        HANDLER_FIELD_NUMBER: _ClassVar[int]
+        SEED_FIELD_NUMBER: _ClassVar[int]
+        FILTERS_FIELD_NUMBER: _ClassVar[int]
+        UNTIL_S_FIELD_NUMBER: _ClassVar[int]
+        handler: str
+        seed: str
+        filters: _containers.RepeatedScalarFieldContainer[str]
+        until_s: float
+        def __init__(self, handler: _Optional[str] = ..., seed: _Optional[str] = ..., filters: _Optional[_Iterable[str]] = ..., until_s: _Optional[float] = ...) -> None: ...
     class Sequences(_message.Message):
         __slots__ = ("sequences",)
         SEQUENCES_FIELD_NUMBER: _ClassVar[int]
@@ -19,17 +30,6 @@ class CheckpointHead(_message.Message):
         key: str
         value: CheckpointHead.Sequences
         def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[CheckpointHead.Sequences, _Mapping]] = ...) -> None: ...
-    class FormerSeed(_message.Message):
-        __slots__ = ("handler", "seed", "filters", "until_s")
-        HANDLER_FIELD_NUMBER: _ClassVar[int]
-        SEED_FIELD_NUMBER: _ClassVar[int]
-        FILTERS_FIELD_NUMBER: _ClassVar[int]
-        UNTIL_S_FIELD_NUMBER: _ClassVar[int]
-        handler: str
-        seed: str
-        filters: _containers.RepeatedScalarFieldContainer[str]
-        until_s: float
-        def __init__(self, handler: _Optional[str] = ..., seed: _Optional[str] = ..., filters: _Optional[_Iterable[str]] = ..., until_s: _Optional[float] = ...) -> None: ...
     FORMAT_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
