@@ -5,7 +5,7 @@ The stored call is the source of truth, and changes only by compare-and-set::
     open -- enough answers --> decided -- the turn asks again --> used (if approved)
     used -- a call that is not repeatable asks again --> open, with a new id
     not denied -- a new release asks another question --> open, with a new id
-    any -- the turn ends --> deleted
+    any -- the turn ends --> deleted, unless the turn has failed after people had decided the call
 
 A watch keeps the list of pending calls in sync with the storage. A decided call wakes its turn, also after a restart.
 
@@ -291,7 +291,8 @@ class TurnApprovals:
             return
         has_failed = self._ended.get(end_notice_key(kept.turn.agent, kept.turn.event))
         if has_failed is not None:
-            if not (has_failed and kept.used_answers):  # A retry of the turn repeats the call that it has started.
+            is_answered = bool(kept.used_answers) or (kept.decided and not kept.withdrawn)
+            if not (has_failed and is_answered):  # A retry reopens a failed turn, which then needs the answers.
                 await bucket.commit([Delete(place, revision, ttl_s=KEEP_S)])  # `_find` continues past the marker.
         elif kept.decided:
             await self._ctx.request(WakeTurn(id=kept.turn.id), TurnWoken, to=kept.turn.agent)
