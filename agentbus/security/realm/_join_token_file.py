@@ -24,7 +24,7 @@ class JoinTokenRecord:
         key: The token's public NKEY.
         granter: The public NKEY that has signed its grant. It is empty for a token that is known only from its nodes.
         agents: The allowed agents, ``*`` for any agent, or None if they are unknown.
-        expires_s: The expiry time in seconds since 1970, or 0.
+        expires_s: The expiry time in seconds since 1970, or 0 if it was not recorded.
     """
 
     key: str

@@ -4,6 +4,7 @@ import asyncio
 import json
 import time
 from contextlib import AsyncExitStack
+from datetime import datetime
 
 import pytest
 
@@ -224,6 +225,13 @@ async def test_token_carries_its_expiry_and_the_gateway_mark(fleet, run):
     )
     with pytest.raises(Refused, match="has expired"):
         await fleet.join("web", evidence=NewcomerEvidence(join_token=expired))
+
+
+async def test_token_without_a_chosen_expiry_shows_its_ten_years(fleet, run):
+    (created,) = await run("realm join-token realm")
+    listed = {each["id"]: each["expires"] for each in await run("realm join-token realm --list")}
+    assert listed[created["id"]] == created["expires"]
+    assert datetime.fromisoformat(created["expires"]).timestamp() == pytest.approx(now() + 3650 * DAY_S, abs=3 * DAY_S)
 
 
 async def test_token_commands_report_wrong_input_and_stopped_servers(run, tmp_path):

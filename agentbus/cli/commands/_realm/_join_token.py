@@ -117,7 +117,7 @@ def _create(arguments: Namespace) -> int:
     token = new_token(realm, names, label=arguments.label, valid_s=arguments.valid or 0, gateway=arguments.gateway)
     if arguments.json:
         parsed = JoinToken.decode(token)
-        expires = iso_time(parsed.terms.expires_s) if arguments.valid else ""
+        expires = iso_time(parsed.joiner.enrolled.expires_s)
         record({"join_token": token, "agents": names, "id": parsed.id, "label": arguments.label, "expires": expires})
     else:
         line(token)
@@ -142,7 +142,12 @@ def new_token(
     joiner = Credentials(pair=pair, jwt=issued.jwt, enrolment=issued.enrolment, realm=realm.public)
     granter = granting_key(secret).public
     entry = JoinTokenRecord(
-        key=pair.public, granter=granter, label=label, agents=[*names] or ["*"], gateway=gateway, expires_s=expires_s
+        key=pair.public,
+        granter=granter,
+        label=label,
+        agents=[*names] or ["*"],
+        gateway=gateway,
+        expires_s=joiner.enrolled.expires_s,
     )
     add_token_record(realm, entry)
     return JoinToken.create(joiner, secret, names, expires_s=expires_s, gateway=gateway).encode()
