@@ -6,6 +6,9 @@ a time, in journal order, and the handler gets time to react to each result.
 
 A result is never held back for a step that the handler has not reached, because a replay skips nested steps, and a new
 release may have removed a step.
+
+In a replay, a step without a stored result starts only after the stored results have returned. The handler may cancel
+that step because of one of these results, and the earlier run may have undone the step since.
 """
 
 from __future__ import annotations
@@ -31,6 +34,7 @@ class CompletionOrder:
     def __init__(self, recorded: Iterable[StepId]) -> None:
         self._counter = count()
         self._positions = {step: next(self._counter) for step in recorded}
+        self._is_replay = bool(self._positions)
         self._waiters: list[tuple[int, int, asyncio.Future[None]]] = []  # a heap by position, and then by arrival
         self._settling = False
 
@@ -44,9 +48,16 @@ class CompletionOrder:
 
     async def wait(self, step: StepId) -> None:
         """Wait until a step with a stored result may return."""
+        await self._wait_at(self._positions.get(step, next(self._counter)))
+
+    async def wait_to_start(self) -> None:
+        """Wait until a step without a stored result may start."""
+        if self._is_replay:
+            await self._wait_at(next(self._counter))
+
+    async def _wait_at(self, position: int) -> None:
         waiter = asyncio.get_running_loop().create_future()
-        arrival = next(self._counter)
-        heappush(self._waiters, (self._positions.get(step, arrival), arrival, waiter))
+        heappush(self._waiters, (position, next(self._counter), waiter))
         if not self._settling:
             self._settle(SETTLE_ITERATIONS)
         await waiter

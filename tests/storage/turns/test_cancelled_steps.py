@@ -1,0 +1,76 @@
+"""A replay does not start a step that the handler has cancelled because of another step's result."""
+
+import asyncio
+from contextlib import suppress
+
+import pytest
+from google.protobuf.wrappers_pb2 import StringValue
+
+from agentbus import Agent, Refused, rpc
+from agentbus.storage.turns import step_in_pieces
+from agentbus.testing import Simulation
+
+
+async def decline():
+    await asyncio.sleep(1)
+    raise Refused("declined")
+
+
+async def lost_race(ctx, book):
+    booking = asyncio.create_task(ctx.step("book", book))
+    timer = asyncio.create_task(ctx.step("timer", asyncio.sleep, 1))
+    await asyncio.wait([booking, timer], return_when=asyncio.FIRST_COMPLETED)
+    booking.cancel()
+
+
+async def failed_group(ctx, book):
+    with suppress(ExceptionGroup):
+        async with asyncio.TaskGroup() as group:
+            group.create_task(ctx.step("book", book))
+            group.create_task(ctx.step("pay", decline))
+
+
+async def stream_cancelled_after_several_steps(ctx, book):
+    async def pieces():
+        yield await book()
+
+    async def read():
+        return [piece async for piece in step_in_pieces(ctx, "book", pieces)]
+
+    booking = asyncio.create_task(read())
+    for _ in range(5):
+        await ctx.step("poll", asyncio.sleep, 0.2)
+    booking.cancel()
+
+
+@pytest.mark.parametrize("fault", ["stop", "crash"])
+@pytest.mark.parametrize("work", [lost_race, failed_group, stream_cancelled_after_several_steps])
+def test_cancelled_step_does_not_start_again_after_it_was_undone(work, fault):
+    calls = []
+
+    async def book():
+        calls.append("book")
+        await asyncio.sleep(60)
+
+    class Trip(Agent):
+        @rpc(StringValue, StringValue, durable=True)
+        async def plan(self, request, ctx):
+            await work(ctx, book)
+            await ctx.step("undo", calls.append, "undo")
+            await ctx.step("notify", asyncio.sleep, 20)
+            yield StringValue(value="not booked")
+
+    async def scenario(sim):
+        await sim.node("old", agents=[Trip()])
+        client = await sim.node("client")
+        async with client.stream(StringValue(), StringValue, to="trip") as reply:
+            await sim.sleep(3)
+            await sim.node("new", agents=[Trip()])
+            if fault == "stop":
+                await sim.stop("old")
+            else:
+                sim.crash("old")
+            return [part.value async for part in reply]
+
+    assert Simulation().run(scenario) == ["not booked"]
+    assert calls == ["book", "undo"]
