@@ -13,7 +13,10 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Self
 
-from ..transports._interface import Consumption, StoredMessage, Transport
+from ..errors import Unauthorized
+from ..observability._loggers import get_logger
+from ..transports._current_reads import read_current
+from ..transports._interface import Consumption, Inspecting, StoredMessage, Transport
 from ._store_interface import Entry
 
 MOST = 4096
@@ -98,6 +101,34 @@ class Watch:
             return None
 
     async def _begin(self) -> None:
+        after = self._after
+        await self._follow()  # This comes first, because it creates a stream that the broker has lost.
+        try:
+            if after and await self._ends_before(after):
+                get_logger("agentbus.storage").error(
+                    "the revision of a resumed watch is missing, so the bucket was probably restored from a backup",
+                    stream=self._stream,
+                    revision=after,
+                    effect="the watch delivers the current values again",
+                )
+                self._after = None
+                await self._follow()
+        except BaseException:
+            self._pause()
+            raise
+
+    async def _ends_before(self, revision: int) -> bool:
+        """Return whether the stream has not reached a revision. A deposed leader can lag, so this is confirmed."""
+        if not isinstance(self._transport, Inspecting):
+            return False
+        try:
+            if (await self._transport.stream_state(self._stream, timeout_s=self._timeout_s)).last >= revision:
+                return False
+            return (await read_current(self._transport, self._stream)).state.last < revision
+        except Unauthorized:
+            return False
+
+    async def _follow(self) -> None:
         self._pause()
         self._full = False
         self._consumption = await self._transport.follow(

@@ -93,6 +93,26 @@ async def test_a_watch_delivers_the_current_values_again(broker, overtaken):
     assert len(restores_in(logs)) == 1
 
 
+@pytest.mark.parametrize("watcher", ["same connection", "new connection", "reopened watch"])
+async def test_a_watch_that_resumes_after_a_lost_revision_delivers_the_current_values(broker, watcher):
+    bucket = await broker.bucket()
+    kept = await bucket.put("a", b"Ada")
+    await broker.back_up()
+    lost = await bucket.put("a", b"Grace")
+    async with bucket.watch("a") as earlier:
+        await anext(earlier)
+    await broker.restore()
+    if watcher == "new connection":
+        bucket = await broker.bucket()
+    resumed = earlier if watcher == "reopened watch" else bucket.watch("a", after=lost)
+    with capture_logs() as logs:
+        async with asyncio.timeout(20), resumed, bucket.watch("a", after=kept) as unaffected:
+            assert (await anext(resumed)).value == b"Ada"
+            await bucket.put("a", b"Alan")
+            assert [(await anext(watch)).value for watch in (resumed, unaffected)] == [b"Alan", b"Alan"]
+    assert len(restores_in(logs)) == 1
+
+
 async def test_a_follower_of_a_log_receives_what_is_stored_after_the_restore(broker):
     link, received = await broker.link(), []
     await link.ensure_stream(StreamSpec(name="log", subjects=("log",)))
