@@ -102,7 +102,7 @@ class Watch:
 
     async def _begin(self) -> None:
         after = self._after
-        await self._follow()  # This comes first, because it creates a stream that the broker has lost.
+        await self._follow()  # This must run first, because it recreates the stream if the broker has lost it.
         try:
             if after and await self._ends_before(after):
                 get_logger("agentbus.storage").error(
@@ -118,7 +118,10 @@ class Watch:
             raise
 
     async def _ends_before(self, revision: int) -> bool:
-        """Return whether the stream has not reached a revision. A deposed leader can lag, so this is confirmed."""
+        """Return whether the stream's latest revision is lower than `revision`.
+
+        A former leader can return a stale state, so a second read confirms that the revision is missing.
+        """
         if not isinstance(self._transport, Inspecting):
             return False
         try:

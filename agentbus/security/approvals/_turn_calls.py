@@ -5,7 +5,7 @@ The stored call is the source of truth, and changes only by compare-and-set::
     open -- enough answers --> decided -- the turn asks again --> used (if approved)
     used -- a call that is not repeatable asks again --> open, with a new id
     not denied -- a new release asks another question --> open, with a new id
-    any -- the turn ends --> deleted, unless the turn has failed after people had decided the call
+    any -- the turn ends --> deleted, unless the turn failed after the call was approved or denied
 
 A watch keeps the list of pending calls in sync with the storage. A decided call wakes its turn, also after a restart.
 

@@ -7,8 +7,8 @@ a time, in journal order, and the handler gets time to react to each result.
 A result is never held back for a step that the handler has not reached, because a replay skips nested steps, and a new
 release may have removed a step.
 
-In a replay, a step without a stored result starts only after the stored results have returned. The handler may cancel
-that step because of one of these results, and the earlier run may have undone the step since.
+In a replay, a step without a stored result starts only after the handler has received the stored results. One of these
+results may cause the handler to cancel the step, and the earlier run may already have undone the step's effect.
 """
 
 from __future__ import annotations
