@@ -1,4 +1,4 @@
-"""A replay does not start a step that the handler has cancelled because of another step's result."""
+"""A step has no late effect after the handler has cancelled it, or after its run was interrupted."""
 
 import asyncio
 from contextlib import suppress
@@ -74,3 +74,36 @@ def test_cancelled_step_does_not_start_again_after_it_was_undone(work, fault):
 
     assert Simulation().run(scenario) == ["not booked"]
     assert calls == ["book", "undo"]
+
+
+@pytest.mark.parametrize("interruption", ["stop", "remove", "cancel"])
+def test_step_in_its_own_task_does_not_outlive_an_interrupted_run(interruption):
+    calls = []
+
+    async def book():
+        calls.append("started")
+        await asyncio.sleep(40)
+        calls.append("booked")
+
+    class Trip(Agent):
+        @rpc(StringValue, StringValue, durable=True)
+        async def plan(self, request, ctx):
+            yield StringValue(value="one moment")
+            await asyncio.wait([asyncio.create_task(ctx.step("book", book))])
+
+    async def scenario(sim):
+        host = await sim.node("host", agents=[Trip()])
+        client = await sim.node("client")
+        async with client.stream(StringValue(), StringValue, to="trip") as reply:
+            await anext(reply)
+        await sim.sleep(1)
+        if interruption == "stop":
+            await host.stop()
+        elif interruption == "remove":
+            await host.remove("trip")
+        else:
+            await client.cancel(reply.id)
+        await sim.sleep(60)
+
+    Simulation().run(scenario)
+    assert calls == ["started"]
