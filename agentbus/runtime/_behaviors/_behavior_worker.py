@@ -179,7 +179,7 @@ class BehaviorWorker(ABC):
             for old, places in rejected:
                 many = self.mailbox.size + len(places) > self.spec.mailbox
                 size = f"{self.spec.mailbox}" if many else f"{self.spec.mailbox_bytes >> 20} MiB (mailbox_bytes)"
-                self.reject(old, places, f"its mailbox of {size} is full")
+                self.reject_overflow(old, places, f"its mailbox of {size} is full")
         if len(self.tasks) < self.spec.concurrency:
             self.resume()
         elif not self._watches_queue:
@@ -290,6 +290,10 @@ class BehaviorWorker(ABC):
         """Drops messages without handling them."""
         self.counters.dropped += len(places)
         self.host.dropped(self.spec.name, len(places), why)
+
+    def reject_overflow(self, inbound: Inbound, places: range, why: str) -> None:
+        """Drops messages for which the mailbox has no room."""
+        self.reject(inbound, places, why)
 
     def reject_waiting(self, why: str) -> None:
         """Empties the mailbox."""
