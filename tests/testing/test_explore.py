@@ -49,7 +49,7 @@ def test_mistake_is_found_shrunk_and_replayed(scenario):
 
 @pytest.mark.slow
 @pytest.mark.sampled(3)
-@pytest.mark.parametrize("runs", [3, pytest.param(200, marks=pytest.mark.extended)])
+@pytest.mark.parametrize("runs", [3, pytest.param(200, marks=[pytest.mark.extended, pytest.mark.timeout(900)])])
 @pytest.mark.parametrize("scenario", mistakes.MISTAKES)
 def test_corrected_program_passes(scenario, runs):
     explore(partial(scenario, fixed=True), runs=runs)
