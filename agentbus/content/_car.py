@@ -29,6 +29,8 @@ MAX_HEADER = 1 << 20
 """The maximum size of a header in bytes, which is enough for 25,000 roots."""
 MAX_ADDRESS = 128
 """The maximum size of the address before a block, in bytes."""
+MAX_VARINT = 9
+"""The maximum size of the length before a section, in bytes."""
 VERSION_2 = b"\xa1\x67version\x02"
 """The complete first header of a version 2 CAR file."""
 CUT = "the CAR file is cut short, although the blocks before the cut are intact. Get the complete file again"
@@ -100,7 +102,11 @@ class _Source:
             return b""
         self.left -= 1
         number = first
-        while number[-1] > 127 and len(number) < 10:
+        while number[-1] > 127:
+            if len(number) == MAX_VARINT:
+                raise ContentInvalid(
+                    "this is not a valid CAR file: the length of a section has more than 63 bits. Export it again"
+                )
             number += self.exactly(1)
         size, _ = read_number(number, 0)
         if not 0 < size <= most:

@@ -7,6 +7,7 @@ import os
 import pty
 import signal
 from pathlib import Path
+from random import Random
 
 import pytest
 
@@ -42,7 +43,7 @@ def shell(tmp_path: Path) -> Shell:
     (photos / "sub").mkdir(parents=True)
     for name in (*NAMES, ".hidden", "sub/deep"):
         (photos / name).write_text(name)
-    (made.folder / "big").write_bytes(os.urandom(3 << 20))
+    (made.folder / "big").write_bytes(Random(1).randbytes(3 << 20))
     return made
 
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
+from random import Random
 
 import pytest
 
@@ -14,7 +14,7 @@ from tests.cli.test_content import Shell
 @pytest.fixture
 def shell(tmp_path: Path) -> Shell:
     made = Shell(tmp_path / "anna")
-    (made.folder / "big").write_bytes(os.urandom(3 << 20))
+    (made.folder / "big").write_bytes(Random(1).randbytes(3 << 20))
     return made
 
 

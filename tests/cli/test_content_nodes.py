@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import signal
 from pathlib import Path
+from random import Random
 from urllib.request import urlopen
 
 import pytest
@@ -31,7 +31,7 @@ async def test_content_is_fetched_from_another_node(server: NatsServer, realm: s
     folder = tmp_path / "data"
     folder.mkdir()
     (folder / "small").write_text("small")
-    (folder / "big").write_bytes(os.urandom(3 << 20))
+    (folder / "big").write_bytes(Random(1).randbytes(3 << 20))
     async with Node(server.url, realm=realm, content=tmp_path / "store") as node:
         cid = await node.content.put(folder)
         _, _, row = (await bert.told("ls", cid, *where)).splitlines()

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import os
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
+from random import Random
 
 import pytest
 
@@ -22,7 +22,7 @@ from tests.content.trees import make
 @pytest.fixture
 def shell(tmp_path: Path) -> Shell:
     made = Shell(make(tmp_path / "anna", {"data": {"list": "customers"}}))
-    (made.folder / "big").write_bytes(os.urandom(3 << 20))
+    (made.folder / "big").write_bytes(Random(1).randbytes(3 << 20))
     return made
 
 

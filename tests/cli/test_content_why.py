@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import json
-import os
 from base64 import b64decode
 from hashlib import sha256
 from pathlib import Path
+from random import Random
 
 import pytest
 from cryptography.hazmat.primitives.serialization import load_pem_public_key
@@ -29,7 +29,7 @@ __all__ = ["world", "worlds"]
 def shell(tmp_path: Path) -> Shell:
     files = {"data": {"sub": {"bad": "bad"}, "good": "good"}, "tokens": {"part": "tokens"}, "a": "a", "b": "b"}
     made = Shell(make(tmp_path / "anna", files))
-    (made.folder / "model").write_bytes(os.urandom(3 << 20))
+    (made.folder / "model").write_bytes(Random(1).randbytes(3 << 20))
     return made
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import tracemalloc
 from contextlib import suppress
+from random import Random
 
 import pytest
 from hypothesis import given
@@ -57,7 +58,10 @@ def test_a_car_file_of_version_2_is_read_without_its_index() -> None:
         (CAR[:-1], "cut short, although the blocks before the cut are intact"),
         (CAR + b"\x80", "cut short, although the blocks before the cut are intact"),
         (CAR + write_number(10**12) + b"x", "a section has 1,000,000,000,000 bytes, and the limit is"),
-        (CAR + b"\xff" * 20, "more than 63 bits"),
+        (b"\xff" * 20, "not a valid CAR file: the length of a section has more than 63 bits"),
+        ("これはテキストです".encode(), "not a valid CAR file: the length of a section has more than 63 bits"),
+        (b"\x80" * 9 + b"\x01", "not a valid CAR file: the length of a section has more than 63 bits"),
+        (CAR + b"\xff" * 20, "not a valid CAR file: the length of a section has more than 63 bits"),
         (CAR[:-1] + b"x", f"{ROOT} does not match its address"),
         (b"\x03\xa1\x61x", "does not start with a CAR header"),
         (b"\x09\x9b" + b"\xff" * 8, "does not start with a CAR header"),
@@ -73,6 +77,13 @@ def test_what_is_no_car_file_says_why_and_takes_no_memory(data: bytes, says: str
         assert tracemalloc.get_traced_memory()[1] < 1 << 20
     finally:
         tracemalloc.stop()
+
+
+def test_the_error_for_random_bytes_names_the_expected_format() -> None:
+    rng = Random(1)
+    for _ in range(5000):
+        with pytest.raises(ContentInvalid, match="CAR file"):
+            read_car(io.BytesIO(rng.randbytes(200)))
 
 
 @given(st.binary(max_size=100), st.integers(0, len(CAR)))
