@@ -16,7 +16,7 @@ from ._problem_reporter import ProblemReporter
 def why_not_ready(bus: Bus, identity: NodeIdentity | None, runners: Iterable[AgentRunner]) -> str:
     """Return the reason, or an empty string. It quotes no errors, because ``/readyz`` needs no authentication."""
     if bus.transport.connected:
-        return bus.shared(ClockCheck).problem or _cannot_sign(bus) or _halted_voter(bus) or _idle_agents(runners)
+        return bus.shared(ClockCheck).problem or signing_problem(bus) or _halted_voter(bus) or _idle_agents(runners)
     if getattr(identity, "expired", False):
         return IDENTITY_EXPIRED
     if getattr(bus.transport, "refusal", None) is not None:
@@ -24,7 +24,8 @@ def why_not_ready(bus: Bus, identity: NodeIdentity | None, runners: Iterable[Age
     return getattr(bus.transport, "_rejection", "") or "the broker is not reachable"
 
 
-def _cannot_sign(bus: Bus) -> str:
+def signing_problem(bus: Bus) -> str:
+    """Return why the node cannot sign messages, or an empty string if it can."""
     try:
         if bus.guard is not None:
             bus.guard.vouch(bus.node)
