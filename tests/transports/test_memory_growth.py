@@ -56,6 +56,35 @@ def test_a_put_beside_a_watch_takes_as_much_in_a_large_bucket() -> None:
     run_virtually(scenario())
 
 
+async def _read_by_watch(bucket):
+    async with bucket.watch("journal.*") as changes:
+        return [(await anext(changes)).key]
+
+
+async def _read_entries(bucket):
+    return [entry.key for entry in await bucket.entries("journal.*")]
+
+
+async def _read_keys(bucket):
+    return list(await bucket.keys("journal.*"))
+
+
+@pytest.mark.parametrize("read", [_read_by_watch, _read_entries, _read_keys])
+def test_reading_the_keys_below_a_prefix_does_not_scan_other_keys(read) -> None:
+    async def cost(keys):
+        bucket = await _filled(keys)
+        await bucket.put("journal.0", b"1")
+        await bucket.put("journal.0.nested", b"1")
+        with counted_calls() as calls:
+            assert await read(bucket) == ["journal.0"]
+        return calls.number
+
+    async def scenario() -> None:
+        assert await cost(MANY) <= 1.1 * await cost(FEW)
+
+    run_virtually(scenario())
+
+
 def test_a_listing_grows_as_the_keys_do() -> None:
     async def scenario() -> None:
         assert await _listing(MANY) <= 1.1 * MANY / FEW * await _listing(FEW)

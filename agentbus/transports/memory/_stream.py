@@ -10,7 +10,7 @@ Reference: JetStream's limits policy, expected last subject sequence, and atomic
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from heapq import heappop, heappush
 from itertools import islice
@@ -83,6 +83,8 @@ class MemoryStream:
         self.last_sequence = 0
         self._entries: OrderedDict[int, StreamEntry] = OrderedDict()
         self._of: dict[str, OrderedDict[int, None]] = {}
+        # Each durable turn reads its journal with a pattern ``prefix.*``, which must not scan all other journals.
+        self._by_prefix: dict[str, dict[str, None]] = {}  # the subjects, by all of their tokens except the last
         self._bytes = 0
         self._ids: OrderedDict[str, tuple[int, float]] = OrderedDict()
         self._mortal: list[tuple[float, int]] = []
@@ -198,6 +200,7 @@ class MemoryStream:
         self._past.clear()
         self._entries.clear()
         self._of.clear()
+        self._by_prefix.clear()
         self._bytes = 0
         unexpired = {sequence for _, sequence in self._mortal}
         for entry in sorted(entries, key=lambda entry: entry.sequence):
@@ -285,7 +288,10 @@ class MemoryStream:
 
     def _insert(self, entry: StreamEntry) -> None:
         self._entries[entry.sequence] = entry
-        self._of.setdefault(entry.subject, OrderedDict())[entry.sequence] = None
+        if entry.subject not in self._of:
+            self._of[entry.subject] = OrderedDict()
+            self._by_prefix.setdefault(entry.subject.rpartition(".")[0], {})[entry.subject] = None
+        self._of[entry.subject][entry.sequence] = None
         self._bytes += entry.size
 
     def _trim(self, subject: str) -> None:
@@ -306,24 +312,40 @@ class MemoryStream:
         del its[sequence]
         if not its:
             del self._of[entry.subject]
+            prefix = entry.subject.rpartition(".")[0]
+            del self._by_prefix[prefix][entry.subject]
+            if not self._by_prefix[prefix]:
+                del self._by_prefix[prefix]
 
     def _numbers(self, patterns: Sequence[str], span: range) -> Sequence[int]:
         """Return a subset of `span` that includes all matching messages.
 
         The subject index is used if it has so few messages that sorting them is faster than scanning `span`.
         """
-        if any(map(is_pattern, patterns)):
-            return span
-        subjects = [self._of[subject] for subject in set(patterns) if subject in self._of]
+        names: set[str] = set()
+        for pattern in patterns:
+            indexed = self._indexed(pattern)
+            if indexed is None or len(indexed) ** 2 >= len(span):
+                return span
+            names.update(indexed)
+        subjects = [self._of[name] for name in names]
         if sum(map(len, subjects)) ** 2 >= len(span):
             return span
         return sorted(number for numbers in subjects for number in numbers if number in span)
 
     def _matching(self, pattern: str) -> Iterator[str]:
-        if pattern in self._of:
-            yield pattern
-        elif is_pattern(pattern):
-            yield from (subject for subject in self._of if matches(pattern, subject))
+        if (indexed := self._indexed(pattern)) is not None:
+            return iter(indexed)
+        return (subject for subject in self._of if matches(pattern, subject))
+
+    def _indexed(self, pattern: str) -> Collection[str] | None:
+        """Return the subjects that match a pattern, or None if only a scan can find them."""
+        if not is_pattern(pattern):
+            return (pattern,) if pattern in self._of else ()
+        prefix, _, last = pattern.rpartition(".")
+        if last == "*" and not is_pattern(prefix):
+            return self._by_prefix.get(prefix, ())
+        return None
 
     def _forget_ids(self, now: float) -> None:
         while self._ids:
