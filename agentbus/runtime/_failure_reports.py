@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING
 
 from .._support._failure_classification import FailureKind, classify
 from .._text._strings import clip
-from ..errors import AgentBusError, error_text
+from ..errors import AgentBusError, NotYetTrusted, error_text
 from ..messaging._durable._realm_event_history import HistoryWriter, error_fields
 from ..messaging._encoding._serialization import AgentFailed
 from ..observability._loggers import EVERY_S, REMEMBER, Key, LogRateLimiter, traced
-from ..transports._interface import Repeated
+from ..transports._interface import ExpiredFrame, Repeated
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
@@ -169,6 +169,8 @@ class FailureReporter:
     def malformed(self, subject: str, error: AgentBusError) -> None:
         """Logs that a message could not be decoded, or that replay protection skipped a repeated event."""
         event = "repeated event skipped" if isinstance(error, Repeated) else "malformed message dropped"
+        if isinstance(error, NotYetTrusted | ExpiredFrame):
+            event = "signed message refused"
         if count := self._reports.due((event, "", "")):
             self._log.warning(event, subject=subject, error=str(error), count=count)
 

@@ -33,7 +33,7 @@ from .._support._subjects import node_of, worker_number
 from ..errors import AgentBusError, ConfigurationError, NotYetTrusted, Unauthorized
 from ..limits import FORGED, INVALID, Watcher
 from ..runtime._node_state import nodes
-from ..transports._interface import Job, Opened, Transport
+from ..transports._interface import ExpiredFrame, Job, Opened, Transport
 from ._checked_header import MICRO, CheckedHeader, VerifiedEnrolment
 from ._enrolment_codec import decode_enrolment
 from ._enrolment_model import Enrolment
@@ -512,8 +512,7 @@ class Guard:
         if late_us > 0 or early_us > 0:
             self.counters.stale += 1
             apart = f"{late_us / MICRO:.3f} s too late" if late_us > 0 else f"{early_us / MICRO:.3f} s too early"
-            refusal = Unauthorized if late_us > 0 else NotYetTrusted
-            raise refusal(f"a frame in the name of {header.source!r} came {apart}. Check the clocks of both nodes.")
+            raise _untimely(header, apart, latest_us, late=late_us > 0)
         return earliest_us, latest_us
 
     def _speaker(self, header: Header) -> VerifiedEnrolment:
@@ -581,6 +580,25 @@ class Guard:
 def distrust_of(guard: object) -> Distrust:
     """Return the keys that a node's guard refuses. A node may have no guard, or a guard of another class."""
     return guard._distrust if isinstance(guard, Guard) else Distrust()  # pyright: ignore[reportPrivateUsage]
+
+
+def _untimely(header: Header, apart: str, latest_us: int, *, late: bool) -> Unauthorized:
+    """Return the error for a frame that is refused because of its date."""
+    problem = f"a frame in the name of {header.source!r} came {apart}."
+    text = f"{problem} Check the clocks of both nodes."
+    if not header.durable:
+        return Unauthorized(text) if late else NotYetTrusted(text)
+    if late:
+        error = ExpiredFrame(text)
+        error.enrolment, error.issued_s, error.expires_s = header.enrolment, header.issued_us / MICRO, latest_us / MICRO
+        return error
+    # The event cannot be accepted early, because it would then stay valid for longer than its replay record is stored.
+    node = decode_enrolment(header.enrolment[SIGNATURE_BYTES:]).node
+    return NotYetTrusted(
+        f"{problem} The clock of node {node!r} was ahead when it signed the event, or the receiver's clock is behind. "
+        "Correct the wrong clock. The event waits until its date, for up to a day. If it blocks an entity's key, "
+        "`agentbus entity skip` makes it a dead letter."
+    )
 
 
 def _microseconds(clock: Callable[[], float]) -> Callable[[], int]:

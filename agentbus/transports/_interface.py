@@ -484,6 +484,14 @@ class Repeated(Unauthorized):
     """A durable frame was already handled, or appears twice in the stream. It can be skipped without loss."""
 
 
+class ExpiredFrame(Unauthorized):
+    """A durable frame is too old by this node's clock, which may be wrong. Its attributes are not verified."""
+
+    enrolment = b""
+    issued_s = 0.0
+    expires_s = 0.0
+
+
 class FrameGuard(Protocol):
     """The interface of an object that signs a node's frames, encrypts them, or both.
 

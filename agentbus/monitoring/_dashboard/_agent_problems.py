@@ -112,6 +112,9 @@ def _queues(
         if trend.retrying_since_s is not None:
             place = behaviors.get(name, ("", ""))
             found = [series for each in ("failure", "refusal") if (series := history.series.get((each, *place)))]
+            untrusted = history.series.get(("refusal", trend.agent, ""))  # An untrusted event reaches no behavior.
+            if untrusted and untrusted.latest.at_s >= trend.retrying_since_s - TREND_S:
+                found.append(untrusted)
             series = max(found, key=lambda each: each.latest.at_s, default=None)
             if measured_s - trend.retrying_since_s >= TREND_S or (series and series.count >= RETRIES * trend.retrying):
                 yield Problem(
