@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import cast
 
 from ..errors import AgentBusError, Unauthorized
-from ..transports.nats._replica_comparison import compare_replicas
+from ..transports.nats._replica_comparison import UNDECLARED_REMEDY, compare_replicas
 from ..transports.nats._transport import NatsTransport
 from ._cluster_state import ClusterState, StreamStatus
 from ._problem_tracking import Problem
@@ -67,9 +67,10 @@ class ReplicaDamage:
         self.lost = {key: count for key, count in self.lost.items() if key[1] in replicated}
 
     def notes(self) -> Iterator[str]:
-        """Yield a sentence about the streams in `denied`, if there are any."""
+        """Yield a note about the streams in `denied`, if there are any."""
         if self.denied:
-            yield f"Not checked for damage, because this user may not read them: {', '.join(sorted(self.denied))}."
+            names = ", ".join(sorted(self.denied))
+            yield f"Not checked for damage, because this user may not read them: {names}. {UNDECLARED_REMEDY}"
 
     def problems(self) -> Iterator[Problem]:
         """Yield a problem for each damaged server, and one for the streams without a result."""

@@ -23,7 +23,7 @@ from google.protobuf.message import Message
 from agentbus._inspection._broker_observer import TIMEOUT_S
 from agentbus._inspection._cluster_state import list_streams
 from agentbus._inspection._entities import STALE_S, Entities
-from agentbus._support._storage_defaults import STORAGE_S
+from agentbus._support._storage_defaults import HUB, STORAGE_S
 from agentbus._support._subjects import check_name
 from agentbus._text._terminal_escaping import listed_name
 from agentbus.entities._codec import (
@@ -124,7 +124,16 @@ async def _opened(arguments: Namespace) -> AsyncGenerator[tuple[Node, Bucket]]:
             raise AgentNotFound(
                 f"realm {realm!r} has no entity {entity!r}{where}. `agentbus entity ls` lists the entities."
             )
-        yield node, await Bucket.open(transport, name, realm=realm, site=node.site)
+        try:
+            bucket = await Bucket.open(transport, name, realm=realm, site=node.site)
+            await bucket.get(TYPES_KEY)  # An operator may inspect every stream, but read only the declared streams.
+        except Unauthorized:
+            home = f"={node.site}" if node.site and node.site != HUB else ""
+            raise Unauthorized(
+                f"the entity {entity!r} has a bucket, but even an operator may read it only while the realm declares "
+                f"the entity. Declare it with `agentbus realm change DIR --entity {entity}{home}`."
+            ) from None
+        yield node, bucket
 
 
 def _key(arguments: Namespace) -> str:
@@ -144,7 +153,13 @@ def _no_such_key(arguments: Namespace) -> Refused:
 
 async def _list(arguments: Namespace) -> None:
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:
-        streams = [each["config"]["name"] for each in await list_streams(link, arguments.realm, TIMEOUT_S)]
+        try:
+            streams = [each["config"]["name"] for each in await list_streams(link, arguments.realm, TIMEOUT_S)]
+        except Unauthorized:
+            raise Unauthorized(
+                "this identity may not list the entities. Use an operator's identity. If an older version created the "
+                "realm, run `agentbus realm push` first."
+            ) from None
         entities = await Entities(link, arguments.realm, TIMEOUT_S).read(streams)
     rows: list[tuple[str, ...]] = []
     for each in entities:

@@ -33,6 +33,7 @@ from agentbus._support._file_operations import WINDOWS, lock
 from agentbus.errors import ConfigurationError
 from agentbus.storage._backup._file import BackupReader, open_backup
 from agentbus.storage._backup._restoring import fill, finish, plan
+from agentbus.transports.nats._replica_comparison import UNDECLARED_REMEDY
 
 from .._broker_connection import linked, note_default_broker
 from .._common_options import tell
@@ -126,4 +127,8 @@ async def _restore_with_identities(arguments: Namespace, backup: BackupReader) -
         await share(realm, int(time()))  # The enrollers read the folder's revocations from the register.
     async with operator_connection(realm) as transport:
         await finish(transport, backup)
+    removable = (f"KV_{origin.realm}_", f"agentbus_{origin.realm}_shard_")
+    restored = {stream.name for stream in backup.streams if stream.name.startswith(removable)}
+    if undeclared := ", ".join(sorted(restored - {*realm.state.layout.streams})):
+        warnings.append(f"Streams were restored that the realm does not declare: {undeclared}. {UNDECLARED_REMEDY}")
     return warnings

@@ -329,10 +329,12 @@ class DeadLetters:
         try:
             return await question
         except Unauthorized as error:
+            if not self._transport.connected:  # The broker refuses the identity itself, and not its role.
+                raise
             raise Unauthorized(
-                f"{error}: dead letters require the role operator. A realm created by an older version needs "
-                "`agentbus realm push` first."
-            ) from None
+                "dead letters require the role operator. Use an operator's identity. If an older version created the "
+                "realm, run `agentbus realm push` first."
+            ) from error
 
 
 async def keep_content(bus: Bus, job: LargeJob, identity: str) -> str:

@@ -384,7 +384,11 @@ def without(
     for kind, names in gone.items():
         if missing := names - there[kind]:
             known = ", ".join(sorted(there[kind])) or "none"
-            raise ConfigurationError(f"realm {layout.realm!r} has no {kind} {min(missing)!r}. The realm has: {known}")
+            name, option = min(missing), kind.split()[0]
+            raise ConfigurationError(
+                f"realm {layout.realm!r} has no {kind} {name!r}. The realm has: {known}. To delete the data of a "
+                f"removed {kind}, first add it again with --{option} {name}, and then remove it with --delete-data."
+            )
     named = gone["bucket"] | gone["escrow ledger"] | gone["entity"]
     return replace(
         layout,

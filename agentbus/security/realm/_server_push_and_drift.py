@@ -212,7 +212,14 @@ async def _link(
 
     tls = trusting(public)
     transport = NatsTransport(url, name="operator", tls=tls, inbox_prefix=inbox, resolve=endpoint)
-    await transport.connect(timeout_s=timeout_s)
+    try:
+        await transport.connect(timeout_s=timeout_s)
+    except Unauthorized as error:  # The server does not report why, and there is no identity to enroll again.
+        raise Unauthorized(
+            f"the server refused the temporary credentials that were created from {realm.folder}. They expire after "
+            f"{SYSTEM_S // 60} minutes, so check that this computer's clock agrees with the server's clock. If it "
+            "does, use the newest copy of the realm's folder, and run agentbus realm push."
+        ) from error
     try:
         yield transport
     finally:

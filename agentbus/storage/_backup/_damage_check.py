@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from ..._concurrency._retry import retry
 from ...errors import NotConnected, StorageFailed, Unauthorized
-from ...transports.nats._replica_comparison import compare_replicas
+from ...transports.nats._replica_comparison import UNDECLARED_REMEDY, compare_replicas
 from ...transports.nats._replica_probes import ReplicaProbes, delivery_position, server_of
 from ...transports.nats._snapshots import READY_S, Json, call
 from ...transports.nats._transport import NatsTransport
@@ -55,7 +55,13 @@ class DamageCheck:
             try:
                 leader, findings = await retry(check, (StorageFailed, NotConnected), 0.5, timeout_s=CHECK_S)
                 key = stream, leader
-            except (StorageFailed, Unauthorized) as error:
+            except Unauthorized:
+                text = (
+                    f"{stream} could not be checked for damage, because this user may not read it. {UNDECLARED_REMEDY} "
+                    "If an older version created the realm, run agentbus realm push."
+                )
+                findings = [Finding(text)]
+            except StorageFailed as error:
                 findings = [Finding(f"{stream} could not be checked for damage: {str(error).rstrip('.')}.")]
             self._findings[key] = findings
         return self._findings[key]

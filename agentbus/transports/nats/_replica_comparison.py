@@ -32,6 +32,11 @@ ROUND_S = 20.0
 """Seconds for which the servers keep the probes of a round."""
 PAUSE_S = 0.5
 """Seconds before a round is repeated."""
+UNDECLARED_REMEDY = (
+    "To use the data of a removed entity, bucket, job or ledger, add it again with agentbus realm change. To delete "
+    "the data, add it again and then remove it with --delete-data."
+)
+"""The remedy for a stream that the realm no longer declares, which even an operator may not read."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -76,7 +76,11 @@ def pushed(
             )
         return []
     if missed := missing_servers(realm, [*updated_servers, optional]):
-        note(f"not updated: {', '.join(missed)}. Once they are back, run: {command}")
+        note(
+            f"These servers did not answer in time: {', '.join(missed)}. They may be busy, stopped or unreachable, and "
+            "will receive the change from the other servers. To check this later, run: "
+            f"{shell_command('agentbus', 'doctor', realm.folder)}"
+        )
     if share:
         shared(realm, "The enrollers have not received the change", timeout_s=5.0)
     return updated_servers
