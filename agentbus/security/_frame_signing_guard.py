@@ -554,7 +554,7 @@ class Guard:
             issuers = {**before, **issuers}
         try:
             enrolment = verified_enrolment(header.enrolment, issuers, self._realm, when_us / MICRO)
-        except NotYetTrusted as error:
+        except NotYetTrusted:
             claimed = decode_enrolment(header.enrolment[SIGNATURE_BYTES:])
             self._distrust.check(claimed, when_us / MICRO)
             # An enrolment that is older than this node's list of issuers cannot come from a new issuer. Both dates are
@@ -562,7 +562,13 @@ class Guard:
             known_s = min(self._own.enrolment.issued_s, self._distrust.as_of_s)
             if claimed.issuer not in self._former and claimed.issued_s >= known_s:
                 raise
-            raise Unauthorized(f"{error}, nor by one that replaced it") from None
+            remedy = "The node must renew its identity or enroll again."
+            if header.durable:
+                remedy = "If the event is genuine, deliver it with agentbus dead retry --accept."
+            raise Unauthorized(
+                f"node {claimed.node!r}: its enrolment is not by the issuer of role {claimed.role!r}, but by a key "
+                f"that was replaced or never trusted. {remedy}"
+            ) from None
         replaced = enrolment.issuer not in self._issuers
         return VerifiedEnrolment(enrolment, self._former[enrolment.issuer][1] * MICRO if replaced else None)
 

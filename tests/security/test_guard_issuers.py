@@ -78,3 +78,14 @@ def test_a_former_issuer_counts_for_its_role_only() -> None:
     by.renew(renewed, issuers={fresh.key: "worker"}, former={ISSUER.key: ("spy", int(clock.now) + 10)})
     with pytest.raises(Unauthorized, match="not by the issuer"):
         by.open(before, subject=SUBJECT, reply="", ear="", durable=True)
+
+
+@pytest.mark.parametrize(("durable", "remedy"), [(False, "enroll again"), (True, "dead retry --accept")])
+def test_a_replaced_issuer_is_reported_with_a_remedy(durable: bool, remedy: str) -> None:
+    clock, fresh = Clock(), KeyPair.create()
+    by, other = guard("b", clock=clock), guard("a", clock=clock)
+    sent = other.seal(b"body", subject=SUBJECT, reply="", source="a", epoch=1, durable=durable)
+    renewed = signed_enrolment(replace(by.enrolment, issuer=fresh.key), fresh)
+    by.renew(renewed, issuers={fresh.key: "worker"}, former={ISSUER.key: ("worker", int(clock.now) - 10)})
+    with pytest.raises(Unauthorized, match=rf"a key that was replaced .* {remedy}\.$"):
+        by.open(sent, subject=SUBJECT, reply="", ear="", durable=durable)
