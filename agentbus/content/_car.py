@@ -30,7 +30,7 @@ MAX_HEADER = 1 << 20
 MAX_ADDRESS = 128
 """The maximum size of the address before a block, in bytes."""
 MAX_VARINT = 9
-"""The maximum size of the length before a section, in bytes."""
+"""The maximum size of a section's length prefix, in bytes."""
 VERSION_2 = b"\xa1\x67version\x02"
 """The complete first header of a version 2 CAR file."""
 CUT = "the CAR file is cut short, although the blocks before the cut are intact. Get the complete file again"

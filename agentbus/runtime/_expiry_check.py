@@ -19,7 +19,9 @@ CACHE_S = 1.0
 
 
 class ExpiryCheck:
-    """The check of one node: ``bus.shared(ExpiryCheck)``. `ClockCheck` sets the attributes.
+    """Checks whether an event has also expired by the broker's clock.
+
+    Each node has one instance, ``bus.shared(ExpiryCheck)``. `ClockCheck` sets the attributes.
 
     Attributes:
         stream: The stream whose leader supplies the broker's time.

@@ -589,7 +589,7 @@ def distrust_of(guard: object) -> Distrust:
 
 
 def _untimely(header: Header, apart: str, latest_us: int, *, late: bool) -> Unauthorized:
-    """Return the error for a frame that is refused because of its date."""
+    """Return the error for a frame that is refused because of its timestamp."""
     problem = f"a frame in the name of {header.source!r} came {apart}."
     text = f"{problem} Check the clocks of both nodes."
     if not header.durable:
@@ -602,8 +602,8 @@ def _untimely(header: Header, apart: str, latest_us: int, *, late: bool) -> Unau
     node = decode_enrolment(header.enrolment[SIGNATURE_BYTES:]).node
     return NotYetTrusted(
         f"{problem} The clock of node {node!r} was ahead when it signed the event, or the receiver's clock is behind. "
-        "Correct the wrong clock. The event waits until its date, for up to a day. If it blocks an entity's key, "
-        "`agentbus entity skip` makes it a dead letter."
+        "Correct the wrong clock. The event waits until its timestamp is reached, for up to a day. If it blocks an "
+        "entity's key, `agentbus entity skip` makes it a dead letter."
     )
 
 

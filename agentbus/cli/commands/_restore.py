@@ -130,5 +130,5 @@ async def _restore_with_identities(arguments: Namespace, backup: BackupReader) -
     removable = (f"KV_{origin.realm}_", f"agentbus_{origin.realm}_shard_")
     restored = {stream.name for stream in backup.streams if stream.name.startswith(removable)}
     if undeclared := ", ".join(sorted(restored - {*realm.state.layout.streams})):
-        warnings.append(f"Streams were restored that the realm does not declare: {undeclared}. {UNDECLARED_REMEDY}")
+        warnings.append(f"The realm does not declare these restored streams: {undeclared}. {UNDECLARED_REMEDY}")
     return warnings

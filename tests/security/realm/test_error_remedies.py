@@ -48,7 +48,7 @@ async def test_the_restored_data_of_a_removed_entity_is_explained_and_can_be_del
     world.stop()
     shutil.rmtree(world.realm.server() / "jetstream")
     world.start()
-    assert "does not declare: KV_plant_entity-orders. " in await run("restore", file, "--realm-dir", folder)
+    assert "these restored streams: KV_plant_entity-orders. " in await run("restore", file, "--realm-dir", folder)
     assert "add it again with agentbus realm change" in await run("backup", file, "--realm-dir", folder)
     assert "--entity orders" in await run(*show, fails=True)
     assert "--entity orders" in await run(*remove, fails=True)
