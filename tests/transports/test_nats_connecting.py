@@ -9,7 +9,7 @@ import time
 import pytest
 import structlog
 
-from agentbus.errors import Closed, ConfigurationError, NotConnected
+from agentbus.errors import Closed, ConfigurationError, NotConnected, Unauthorized
 from agentbus.transports._interface import Headers, LinkState
 from agentbus.transports.nats._handshake import check_client
 from agentbus.transports.nats._transport import Endpoint, NatsTransport
@@ -186,3 +186,22 @@ async def test_row_close_goes_through_when_the_flush_fails(nats_server: NatsServ
     assert link._gone.done(), "the socket is closed"
     assert asyncio.all_tasks() == before
     assert transport.state is LinkState.CLOSED
+
+
+@pytest.mark.parametrize("second_token", ["right", "wrong"])
+async def test_refused_login_is_repeated_once(nats_servers, second_token) -> None:
+    """A wrong first token causes the same refusal as a reload of the server during the handshake."""
+    server = nats_servers(extra='authorization { token: "right" }').start()
+    tokens = ["wrong", second_token, "unused"]
+
+    async def resolve():
+        return Endpoint(url=server.url, token=tokens.pop(0))
+
+    transport = NatsTransport(server.url, resolve=resolve)
+    try:
+        with pytest.raises(Unauthorized) if second_token == "wrong" else contextlib.nullcontext():
+            await transport.connect()
+        assert transport.connected == (second_token == "right")
+        assert tokens == ["unused"]
+    finally:
+        await transport.close()

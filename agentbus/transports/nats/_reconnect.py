@@ -120,6 +120,7 @@ class ConnectionSupervisor:
         self._watcher = watcher
         named = ", ".join(server.where for server in servers(self._given))
         why = f"{named} did not answer within {timeout_s:g} s: check the address, and that a nats-server runs there"
+        was_refused = False
         try:
             async with asyncio.timeout(timeout_s):
                 attempt, near = 0, await local_server(servers(self._given)) if self.prefers_local else ""
@@ -130,6 +131,13 @@ class ConnectionSupervisor:
                         break
                     except TlsRefused:
                         raise
+                    except Unauthorized as error:
+                        if was_refused:
+                            raise
+                        # A server that reloads its configuration can refuse a valid client during its handshake.
+                        was_refused = True
+                        why = str(error)
+                        continue
                     except NotConnected as error:
                         why = str(error)
                     await asyncio.sleep(self._pause(attempt))
