@@ -596,7 +596,9 @@ def _untimely(header: Header, apart: str, latest_us: int, *, late: bool) -> Unau
         return Unauthorized(text) if late else NotYetTrusted(text)
     if late:
         error = ExpiredFrame(text)
-        error.enrolment, error.issued_s, error.expires_s = header.enrolment, header.issued_us / MICRO, latest_us / MICRO
+        error.enrolment = header.enrolment
+        error.issued_s = header.issued_us / MICRO
+        error.expires_s = latest_us / MICRO
         return error
     # The event cannot be accepted early, because it would then stay valid for longer than its replay record is stored.
     node = decode_enrolment(header.enrolment[SIGNATURE_BYTES:]).node
