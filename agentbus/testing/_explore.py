@@ -17,7 +17,9 @@ from ._simulation_errors import NotDeterministic
 Scenario = Callable[[Simulation], Coroutine[Any, Any, object]]
 
 
-def explore(scenario: Scenario, *, runs: int = 200, seed: int = 0, limit_s: float = LIMIT_S) -> None:
+def explore(
+    scenario: Scenario, *, runs: int = 200, seed: int = 0, limit_s: float = LIMIT_S, signed: bool = False
+) -> None:
     """Run a scenario with many fault plans, and raise its first failure. See docs/guides/testing.md.
 
     The scenario does its work inside `Simulation.chaos`, and then asserts what must always hold. It first runs twice
@@ -30,6 +32,7 @@ def explore(scenario: Scenario, *, runs: int = 200, seed: int = 0, limit_s: floa
         runs: The number of plans to try.
         seed: The seed of the first run. It increases by one for each later run.
         limit_s: The limit of virtual time for each run.
+        signed: Whether all messages are signed, as in a realm with identities. See `Simulation`.
 
     Raises:
         NotDeterministic: Two runs with the same seed and the same faults differed.
@@ -38,7 +41,7 @@ def explore(scenario: Scenario, *, runs: int = 200, seed: int = 0, limit_s: floa
     __tracebackhide__ = True
     if type(runs) is not int or runs < 1:
         raise ConfigurationError(f"runs={runs!r} is invalid. Use a whole number of at least 1.")
-    trial = Trial(scenario, seed, [], limit_s)
+    trial = Trial(scenario, seed, [], limit_s, signed=signed)
     trial.check_determinism()
     if trial.failure is not None:
         raise trial.explained("The scenario fails without any fault.")
@@ -49,7 +52,7 @@ def explore(scenario: Scenario, *, runs: int = 200, seed: int = 0, limit_s: floa
         )
     planner = FaultPlanner(trial.profile)
     for run in range(runs):
-        trial = Trial(scenario, seed + run, planner.plan(Random(f"{seed + run}/plan")), limit_s)
+        trial = Trial(scenario, seed + run, planner.plan(Random(f"{seed + run}/plan")), limit_s, signed=signed)
         if trial.failure is not None:
             trial.check_determinism()
             trial = _shrink(trial)
@@ -63,8 +66,10 @@ def explore(scenario: Scenario, *, runs: int = 200, seed: int = 0, limit_s: floa
 class Trial(Simulation):
     """A simulation that runs when it is created, and keeps its failure instead of raising it."""
 
-    def __init__(self, scenario: Scenario, seed: int, plan: Sequence[PlannedFault], limit_s: float) -> None:
-        super().__init__(seed, limit_s=limit_s, faults=plan)
+    def __init__(
+        self, scenario: Scenario, seed: int, plan: Sequence[PlannedFault], limit_s: float, *, signed: bool = False
+    ) -> None:
+        super().__init__(seed, limit_s=limit_s, faults=plan, signed=signed)
         self.plan = plan
         self.profile = self._chaos.profile
         self.injected = self._chaos.injected
@@ -79,7 +84,7 @@ class Trial(Simulation):
 
     def repeat(self, plan: Sequence[PlannedFault]) -> Trial:
         """Run the scenario with the same seed again."""
-        return Trial(self._scenario, self.seed, plan, self.limit_s)
+        return Trial(self._scenario, self.seed, plan, self.limit_s, signed=self._signed)
 
     @property
     def outcome(self) -> str:

@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import partial
 from random import Random
 from types import MethodType
-from typing import Any, TypedDict, cast
+from typing import TYPE_CHECKING, Any, TypedDict, cast
 
 from .. import _upward as upward
 from .._concurrency._tasks import cancel, spawn
@@ -18,6 +18,7 @@ from ..errors import AgentBusError, ConfigurationError
 from ..limits import Limits
 from ..peers import PeerView
 from ..runtime._node import Node
+from ..runtime._node_identity_interface import resolve_realm_and_name
 from ..runtime._process_restart import RestartPauses
 from ..transports._interface import FrameGuard, StreamLimits
 from ..transports.memory._connection import BROKER
@@ -25,6 +26,9 @@ from ..transports.memory._transport import MemoryBroker
 from ._simulated_process import Process, ProcessState, SimulatedNode, outside_processes
 from ._simulation_event_log import EventLog
 from ._virtual_time import EPOCH_S, tasks_of
+
+if TYPE_CHECKING:
+    from ._simulated_identities import SimulatedEnroller
 
 
 class NodeOptions(TypedDict, total=False):
@@ -113,7 +117,7 @@ class NodeController:
             agents=self._agents_of_this_life(),
             seed=around.derive(f"node {self.name} life {self._life}").getrandbits(64),
             clock=lambda: around.clock() + self.clock_offset_s,
-            **self._options,
+            **self._options_of_this_life(),
         )
         around.log.record("up", self.name, reason=f"epoch {self._epoch_ms}")
         try:
@@ -215,6 +219,13 @@ class NodeController:
         cancel(restart, self._exit_watch)
         return restart
 
+    def _options_of_this_life(self) -> NodeOptions:
+        enroller = self._around.enroller
+        if enroller is None:
+            return self._options
+        realm, _ = resolve_realm_and_name(None, self._options.get("realm"), self.name)
+        return {**self._options, "guard": enroller.guard(self.name, realm, hosts_agents=self.hosts_agents)}
+
     def _agents_of_this_life(self) -> Sequence[Agent] | Mapping[str, Agent]:
         if self._life == 1:
             return self._agents
@@ -253,14 +264,21 @@ class SimulationEnvironment:
         log: The event log of the simulation.
         now: Returns the virtual time.
         derive: Returns a seeded random generator for a named purpose.
+        enroller: Gives each node its identity, or is None if messages are not signed.
     """
 
     def __init__(
-        self, broker: MemoryBroker, log: EventLog, now: Callable[[], float], derive: Callable[[str], Random]
+        self,
+        broker: MemoryBroker,
+        log: EventLog,
+        now: Callable[[], float],
+        derive: Callable[[str], Random],
+        enroller: SimulatedEnroller | None = None,
     ) -> None:
         self.broker = broker
         self.log = log
         self.derive = derive
+        self.enroller = enroller
         self._now = now
 
     def clock(self) -> float:
@@ -285,6 +303,11 @@ class NodeRegistry:
         """Add a node. Raises `ConfigurationError` if the name is taken."""
         if name in self._members or name == BROKER:
             raise ConfigurationError(f"there is a member {name!r} already: choose another name, or restart that one")
+        if self._around.enroller is not None and options.get("guard") is not None:
+            raise ConfigurationError(
+                f"node {name!r} has its own guard, but signed=True gives each node a guard. "
+                "Remove either guard= or signed=True."
+            )
         member = self._members[name] = NodeController(name, agents, options, self._around)
         return member
 
