@@ -44,6 +44,9 @@ class Backoff:
     outage is shortened by a random amount (jitter). That delay is also at most ``first_s + (factor - 1) * elapsed``,
     where ``elapsed`` is the time since the event's first attempt.
 
+    If an unavailable HTTP server asks for a longer delay with ``Retry-After``, that delay applies, plus a jitter of up
+    to a quarter. No delay exceeds `max_s`.
+
     Attributes:
         first_s: the delay after the first attempt.
         factor: the factor by which each delay is longer than the previous one.

@@ -51,7 +51,8 @@ async def _input_lines() -> AsyncIterator[str]:
 class StdioGateway(Agent):
     """Serves agents to the MCP client that has started this process, and stops the process when its input ends."""
 
-    supervision = Supervision(on_failure="resume")  # A broken pipe never recovers, so restarts are limited.
+    # A broken pipe looks like an outage but never recovers, so the limit is explicit.
+    supervision = Supervision(on_failure="resume", max_restarts=3)
 
     def __init__(self, agents: Sequence[str]) -> None:
         self._agents = served_names(agents)

@@ -48,6 +48,8 @@ def _idle_agents(runners: Iterable[AgentRunner]) -> str:
     if (idle := [each.name for each in agents if each.state == "superseded"]) and all(each.ended for each in agents):
         return f"the agent {idle[0]!r} was superseded by a newer copy"
     for each in agents:
+        if each.waits_out_outage:
+            return f"the agent {each.name!r} keeps restarting because of an outage"
         if each.gate is not None and each.running:
             return f"the agent {each.name!r} {each.gate.activity}"
     return ""

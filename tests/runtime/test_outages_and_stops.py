@@ -125,8 +125,10 @@ def test_a_failure_at_the_first_start_ends_the_start():
     Simulation(seed=1).run(scenario)
 
 
-@pytest.mark.parametrize("policy", [Supervision(on_failure="resume"), Supervision(max_restarts=1, then="escalate")])
-def test_an_agent_with_its_own_supervision_keeps_its_limit(policy):
+@pytest.mark.parametrize(
+    "policy", [Supervision(on_failure="resume", max_restarts=3), Supervision(max_restarts=1, then="escalate")]
+)
+def test_an_agent_with_an_explicit_limit_keeps_it(policy):
     class Limited(Client):
         supervision = policy
 

@@ -1,6 +1,8 @@
 """Checks how the exception of a block is classified."""
 
 from contextlib import contextmanager
+from io import BytesIO
+from urllib.error import HTTPError
 
 import pytest
 
@@ -13,6 +15,13 @@ OUTAGE, REFUSAL, BUG = FailureKind.OUTAGE, FailureKind.REFUSAL, FailureKind.BUG
 def behind_request(error):
     """Return the error that a caller receives."""
     return as_error(to_failure(error).SerializeToString())
+
+
+def http_error(status, retry_after=""):
+    """Return the error that urllib raises for a response. It is an `OSError`."""
+    error = HTTPError("http://127.0.0.1", status, "No", {"Retry-After": retry_after}, BytesIO())
+    error.close()
+    return error
 
 
 @contextmanager

@@ -16,6 +16,7 @@ from ..._concurrency._retry import OutageLog
 from ..._lowlevel import attempt_at, current_call
 from ..._lowlevel.storage import TurnContext, pause_turn
 from ..._support._failure_classification import FailureKind, classify
+from ..._support._retry_after import retry_after_of
 from ...agents._handler_context import Context
 from ...errors import Busy, DeadlineExceeded, error_text
 
@@ -72,6 +73,7 @@ async def outlasting_outages(ctx: Context, attempt: Callable[[], Awaitable[str]]
             if (lasted_s := ctx.now() - began_s) >= patience_s:
                 raise
             outage.failed(error)
+            pause_s = max(pause_s, min(retry_after_of(error).wait_s(ctx.clock()), LONGEST_PAUSE_S))
         except Exception:  # After a pending approval, the next outage has its own time.
             if isinstance(ctx, TurnContext):
                 ctx.record_wait(key, 0.0)

@@ -15,6 +15,7 @@ from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import DecodeError, EncodeError, Message
 
 from ..._support._failure_classification import REMOTE_REFUSAL, FailureKind, classify
+from ..._support._retry_after import RetryAfter, retry_after_of
 from ..._text._strings import clip
 from ...errors import (
     FINER,
@@ -198,6 +199,11 @@ def to_failure(error: BaseException, room: int = 1 << 20) -> Failure:
         failure.in_cycle = True
     if getattr(error, ID_ACCEPTED, False):
         failure.id_accepted = True
+    wait = retry_after_of(error)
+    if wait.delay_s:
+        failure.retry_after_s = wait.delay_s
+    if wait.until_s:
+        failure.retry_at_s = wait.until_s
     return failure
 
 
@@ -215,6 +221,7 @@ def as_error(payload: bytes) -> AgentBusError:
     error = revive(failure.kind, failure.text, failure.error_type)
     if failure.HasField("retryable"):
         error.retryable = failure.retryable
+    RetryAfter(failure.retry_after_s, failure.retry_at_s).attach_to(error)
     if failure.refusal:
         setattr(error, REMOTE_REFUSAL, True)
     if failure.id_accepted:

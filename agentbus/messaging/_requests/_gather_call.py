@@ -14,6 +14,7 @@ from typing import Generic, TypeVar
 
 from google.protobuf.message import Message
 
+from ..._support._failure_classification import FailureKind, classify
 from ...errors import AgentBusError, DeadlineExceeded, SchemaMismatch
 from .._encoding._serialization import FAILURE_TYPE, as_error
 from ._request_call import RequestCall, Responder
@@ -63,7 +64,7 @@ class GatherCall(RequestCall, Generic[R]):
         gave_up: Whether the deadline passed before there were enough replies.
     """
 
-    __slots__ = ("_closing", "_discarded", "_waiting", "at_most", "calls", "gave_up", "parse", "replies")
+    __slots__ = ("_closing", "_discarded", "_errors", "_waiting", "at_most", "calls", "gave_up", "parse", "replies")
 
     def __init__(
         self,
@@ -81,6 +82,7 @@ class GatherCall(RequestCall, Generic[R]):
         self._waiting = set(named) if named else None
         self._closing = self.gave_up = False
         self._discarded: set[str] = set()
+        self._errors: list[AgentBusError] = []  # `replies.failures` holds only one error for the copies of an agent.
         self.calls: Sequence[RequestCall] = (self,)
 
     def answer(self, kind: str, source: str, payload: bytes) -> None:
@@ -100,6 +102,7 @@ class GatherCall(RequestCall, Generic[R]):
         """Record that an agent has failed."""
         if not self.future.done():
             self.replies.failures[source] = error
+            self._errors.append(error)
             self._discarded.discard(source)
             self._mark_answered(source)
 
@@ -155,6 +158,16 @@ class GatherCall(RequestCall, Generic[R]):
                 self.replies.failures.setdefault(name, DeadlineExceeded(f"no answer within {self.timeout_s:g} s"))
             self.gave_up = True
         self._end()
+
+    def failed_only_through_bugs(self, at_least: int) -> bool:
+        """Return whether bugs explain why there are fewer than `at_least` replies, so that a retry cannot help."""
+        if self._waiting is None:  # Without names, an agent that is absent or slow is not among the failures.
+            is_slow = any(not each.over for each in self._responders())
+            incomplete = is_slow or len(self.replies) + len(self._errors) < at_least
+        else:
+            incomplete = bool(self._waiting)
+        kinds = {classify(error).kind for error in self._errors}
+        return not incomplete and not self._discarded and kinds == {FailureKind.BUG}
 
     def _responders(self) -> Iterator[Responder]:
         for call in self.calls:

@@ -2,7 +2,7 @@
 
 An attempt that counts against the limit is followed by exactly the delay of the behavior's `Backoff`, so that its few
 attempts span a predictable time. All other delays have jitter, because events that fail together would otherwise
-overload the recovering service together.
+overload the recovering service together. An HTTP server's ``Retry-After`` lengthens a delay, up to `Backoff.max_s`.
 """
 
 from __future__ import annotations
@@ -10,8 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from ..._support._retry_after import retry_after_of
 from ...agents._behavior_specs import Backoff
 from ...messaging._durable._retry_policy import Attempts
+
+RETRY_AFTER_JITTER = 0.25
+"""The largest fraction that is added to the wait that a server has asked for."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,8 +25,14 @@ class RetryDelays:
     backoff: Backoff
     random: Callable[[], float]
 
-    def after_failure(self, attempts: Attempts, remaining: Attempts, now_s: float) -> float:
+    def after_failure(self, attempts: Attempts, remaining: Attempts, error: Exception, now_s: float) -> float:
         """Return the delay after a handler has raised. `remaining` is the result of `RetryPolicy.after`."""
+        delay_s = self._scheduled_s(attempts, remaining, now_s)
+        if asked_s := retry_after_of(error).wait_s(now_s):
+            asked_s *= 1 + RETRY_AFTER_JITTER * self.random()
+        return max(delay_s, min(asked_s, self.backoff.max_s))
+
+    def _scheduled_s(self, attempts: Attempts, remaining: Attempts, now_s: float) -> float:
         delay_s = self.after_attempt(attempts)
         # An event that draws short delays reaches a high attempt number early, and could then wait for many times the
         # length of the outage. The limit is the delay that a schedule without jitter has at the same age.

@@ -24,7 +24,18 @@ from ...agents._agent import Agent, mark_hosted, renew
 from ...agents._agent_and_node_views import NodeView
 from ...agents._behavior_specs import TURNS_OF, EverySpec
 from ...agents._handler_context import Context
-from ...agents._supervision import UNLIMITED, Decision, Escalate, Restart, Resume, Supervision, decide, recent
+from ...agents._supervision import (
+    LEAST_PAUSE_S,
+    UNLIMITED,
+    Decision,
+    Escalate,
+    Restart,
+    RestartHistory,
+    Resume,
+    Supervision,
+    decide,
+    outlasts,
+)
 from ...errors import AgentStopped, Closed, ConfigurationError, error_text
 from ...messaging._ports._sending_port import Port
 from ...observability._counters import AgentStatistics, Counters, TimeHistogram
@@ -51,9 +62,6 @@ longer.
 STANDBY_FIRST_S = 1.0
 """Seconds for which a singleton that healing has restarted leaves its lease to the standbys."""
 
-LEAST_PAUSE_S = 0.1
-"""The shortest delay, in seconds, before a background task that has failed repeatedly is restarted."""
-
 
 def _checked(policy: object, agent: str) -> Supervision:
     """Returns the policy. Raises `ConfigurationError` if the agent uses the attribute `supervision` for something
@@ -77,6 +85,7 @@ class AgentRunner(AgentHost):
     Attributes:
         outages: waits out broker outages. The registry sets it for the duration of `start`.
         lost_task: whether an internal task has died since the agent last started.
+        waits_out_outage: whether the agent is not running, because its restarts keep failing during an outage.
     """
 
     __slots__ = (
@@ -92,6 +101,7 @@ class AgentRunner(AgentHost):
         "restart_count",
         "source",
         "ticks",
+        "waits_out_outage",
     )
 
     def __init__(self, node: NodeView, port: Port, agent: Agent, supervision: Supervision | None = None) -> None:
@@ -101,7 +111,8 @@ class AgentRunner(AgentHost):
         self.restart_count = 0
         self.outages: StartOutages | None = None
         self.lost_task = False
-        self._restarts: tuple[float, ...] = ()
+        self.waits_out_outage = False
+        self._restarts = RestartHistory()
         self._intake = Dispatcher(self, node)
         self._tickers: tuple[PeriodicTask, ...] = ()
         self._lifecycle: asyncio.Task[None] | None = None
@@ -119,6 +130,8 @@ class AgentRunner(AgentHost):
         self.state = state
         self.running = state == "running" or draining
         self.ended = state in ("failed", "stopped", "superseded")
+        if state not in ("restarting", "starting"):
+            self.waits_out_outage = False
         if self.running != ran:
             self._node.agent_changed(self.name)
 
@@ -221,17 +234,18 @@ class AgentRunner(AgentHost):
                 if self._life is not None and step != "__init__":
                     step = self._life.step
                 now = self.port.bus.loop.time()
-                policy = self._policy if first else self._policy_after_start
-                # All failures of the first start count. Slow attempts would otherwise leave `within_s`, and never end.
-                restarts = (now,) * self.restart_count if first else self._restarts
-                decision = decide(policy, restarts, error, now, resumable=False)
+                if first:  # All failures count. Slow attempts would otherwise leave `within_s`, and never end.
+                    decision = decide(self._policy, (now,) * self.restart_count, error, now, resumable=False)
+                else:
+                    decision = self._decide(self._restarts, error, resumable=False)
+                    self.waits_out_outage |= outlasts(self._policy, error)
                 self._node.reporting.behavior_failed(self.name, step, error, type(decision).__name__.lower())
                 if not isinstance(decision, Restart):
                     text = f"agent {self.name!r} could not start: {type(error).__name__}: {error_text(error)}"
                     escalate = isinstance(decision, Escalate)
                     self._give_up(AgentStopped(text), escalate=escalate, tell=escalate or not first)
                     raise AgentStopped(text) from error
-                self._count_restart(now)
+                self._count_restart(error, now)
                 rebuild = True  # the hooks may have run in part, so the next attempt needs a new instance
                 await self._pause_before_retry(decision.delay_s, error)
 
@@ -286,12 +300,17 @@ class AgentRunner(AgentHost):
         server, so there is no limit to these restarts."""
         return UNLIMITED if self._policy is Agent.supervision else self._policy
 
+    def _decide(self, restarts: RestartHistory, error: Exception, *, resumable: bool) -> Decision:
+        now = self.port.bus.loop.time()
+        clock_s = self.port.bus.clock_us() / 1e6
+        return restarts.decide(self._policy_after_start, error, now, clock_s, resumable=resumable)
+
     def _fail(self, behavior: str, error: Exception, *, resumable: bool = True) -> None:
         if self.state != "running":
             self._failed_at_last(behavior, error)
             return
         now = self.port.bus.loop.time()
-        decision = decide(self._policy_after_start, self._restarts, error, now, resumable=resumable)
+        decision = self._decide(self._restarts, error, resumable=resumable)
         self._report(behavior, error, type(decision).__name__.lower())
         self._carry_out(decision, error, now)
 
@@ -332,15 +351,14 @@ class AgentRunner(AgentHost):
             self._fail(companion.name, error)
             return None
         now = self.port.bus.loop.time()
-        before = companion.failures = recent(self._policy, companion.failures, now)
-        companion.failures = (*before, now)
-        decision = decide(self._policy_after_start, before, error, now, resumable=False)
+        decision = self._decide(companion.restarts, error, resumable=False)
+        companion.restarts = companion.restarts.with_restart(self._policy, error, now)
         if not isinstance(decision, Restart) and not from_agentbus:
             self._node.reporting.behavior_failed(self.name, companion.name, error, type(decision).__name__.lower())
             self._carry_out(decision, error, now)
             return None
         pause_s = decision.delay_s if isinstance(decision, Restart) else self._policy.max_backoff_s
-        pause_s = max(pause_s, LEAST_PAUSE_S) if before else pause_s
+        pause_s = max(pause_s, LEAST_PAUSE_S) if len(companion.restarts) > 1 else pause_s
         self._node.reporting.behavior_failed(self.name, companion.name, error, "resume")
         self.log.warning(
             "a lifespan failed and will be restarted", behavior=companion.name, error=error_text(error), in_s=pause_s
@@ -353,7 +371,9 @@ class AgentRunner(AgentHost):
         self._interrupt()
         if isinstance(decision, Restart):
             self._become("restarting")
-            self._count_restart(now)
+            self._count_restart(error, now)
+            # An agent that connects in its handlers always starts, and then fails again.
+            self.waits_out_outage = len(self._restarts.outages) > self._policy.max_restarts
             self._transition(self._restart(decision.delay_s), "restart")
             return
         text = (
@@ -362,9 +382,9 @@ class AgentRunner(AgentHost):
         )
         self._give_up(AgentStopped(text), escalate=isinstance(decision, Escalate))
 
-    def _count_restart(self, now: float) -> None:
+    def _count_restart(self, error: Exception, now: float) -> None:
         self.restart_count += 1
-        self._restarts = (*recent(self._policy, self._restarts, now), now)
+        self._restarts = self._restarts.with_restart(self._policy, error, now)
 
     def _transition(self, work: Coroutine[Any, Any, None], name: str) -> None:
         """Start a step of the lifecycle. If it fails, the agent fails, so that no request waits for it forever."""

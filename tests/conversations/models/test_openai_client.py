@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from agentbus._support._retry_after import retry_after_of
 from agentbus.conversations._chat_types import Call, Said, Usage
 from agentbus.conversations.models import Model
 from agentbus.conversations.models import _openai_client as openai
@@ -94,8 +95,9 @@ async def test_openai_gives_up_after_some_attempts() -> None:
 
 async def test_openai_does_not_wait_for_longer_than_two_minutes() -> None:
     async with served(lambda messages, tools: Fault(status=429, headers={"Retry-After": "3600"})) as (server, model):
-        with pytest.raises(ModelUnavailable, match=r"asks clients to wait \(Retry-After: 3600\)"):
+        with pytest.raises(ModelUnavailable, match=r"asks clients to wait \(Retry-After: 3600\)") as caught:
             await answer(model)
+        assert retry_after_of(caught.value).delay_s == 3600
         assert len(server.requests) in (1, 1 + openai.RETRIES)  # openai 2.0 ignores the header, and retries soon
 
 
