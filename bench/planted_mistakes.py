@@ -304,7 +304,8 @@ class Poller(ServiceClient):
         while True:
             await asyncio.sleep(2.0)
             reading = await (retry(read) if self.corrected else read())
-            await self.service.put("read_at_s", reading.value)
+            with suppress(ConnectionError, TimeoutError):
+                await self.service.put("read_at_s", reading.value)
 
 
 async def dead_loop(sim: Simulation, corrected: bool = False) -> None:

@@ -10,7 +10,9 @@ from typing import Any
 from unittest import SkipTest
 
 from ..errors import AgentBusError, Closed, ConfigurationError
-from ._fault_plans import DURATIONS_S, FaultPlanner, PlannedFault
+from ._fault_kinds import KINDS, SERVICE_KINDS
+from ._fault_plans import PlannedFault
+from ._service_fault_plans import ServiceFaultPlanner
 from ._simulation import LIMIT_S, Simulation
 from ._simulation_errors import NotDeterministic
 
@@ -50,7 +52,7 @@ def explore(
             "the scenario has no chaos block, so explore cannot inject faults. "
             "Put its work inside `async with sim.chaos():`, and its assertions after that block."
         )
-    planner = FaultPlanner(trial.profile)
+    planner = ServiceFaultPlanner(trial.profile)
     for run in range(runs):
         trial = Trial(scenario, seed + run, planner.plan(Random(f"{seed + run}/plan")), limit_s, signed=signed)
         if trial.failure is not None:
@@ -59,7 +61,7 @@ def explore(
             trial.check_determinism()
             cause = {0: "without any fault.", 1: "after this fault:"}.get(len(trial.injected), "after these faults:")
             raise trial.explained(f"Run {run + 1} fails {cause}")
-        planner.learn(trial.profile)
+        planner.learn(trial.profile, trial.injected)
     trial.check_determinism()  # Recovery code can be nondeterministic too.
 
 
@@ -116,7 +118,7 @@ class Trial(Simulation):
         failure = self.failure
         assert failure is not None
         story = [f"  {line}" for line in self._chaos.story]
-        lines = [heading, *story, *(_hints(failure) if self.injected else ()), "To replay it:"]
+        lines = [heading, *story, *(_hints(failure, self.injected) if self.injected else ()), "To replay it:"]
         failure.__notes__[-1] = "\n".join([*lines, f"  {self.replay_line}"])
         return failure
 
@@ -129,7 +131,9 @@ def _is_test_failure(error: BaseException) -> bool:
     return isinstance(error, Exception) or (type(error).__name__ == "Failed" and "pytest_timeout" not in modules)
 
 
-def _hints(failure: BaseException) -> Iterator[str]:
+def _hints(failure: BaseException, injected: Sequence[PlannedFault]) -> Iterator[str]:
+    if any(fault.kind in SERVICE_KINDS for fault in injected):
+        yield "If your real services cannot fail in this way, write sim.chaos(without=['service'])."
     if isinstance(failure, Closed):
         yield "A Node object cannot be used after a restart. Make the scenario's calls from a node without agents."
     elif isinstance(failure, AgentBusError) and failure.retryable:
@@ -165,6 +169,10 @@ def _simpler_plans(plan: Sequence[PlannedFault], injected: Sequence[PlannedFault
         later = [each._replace(at_s=round(each.at_s - shift_s, 3)) for each in plan[index + 1 :]]
         yield [*plan[:index], *later]
     for index, fault in enumerate(plan):
-        for for_s in DURATIONS_S:
+        if fault.kind in SERVICE_KINDS and fault.skip:
+            yield [*plan[:index], fault._replace(skip=0), *plan[index + 1 :]]
+        if fault.kind == "service_outage":
+            yield [*plan[:index], fault._replace(kind="service_error"), *plan[index + 1 :]]
+        for for_s in KINDS[fault.kind].durations_s:
             if for_s < fault.for_s:
                 yield [*plan[:index], fault._replace(for_s=for_s), *plan[index + 1 :]]

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from ..errors import ConfigurationError
 from ..transports.memory._connection import BROKER
-from ._fault_kinds import KINDS, check_kind
+from ._fault_kinds import DURATIONS_S, KINDS, SERVICE_KINDS, check_kind
 from ._fault_points import is_in_code
 
 FaultTuple = (
@@ -25,8 +25,6 @@ FaultTuple = (
 )
 ANY_NODE = "*"
 """Stands for whichever node reaches the fault's point."""
-DURATIONS_S = (0.1, 1.0, 4.0, 8.0, 15.0, 40.0)
-"""The longer durations exceed, in turn, the default timeouts of heartbeats, requests, leases and acknowledgements."""
 LONG_S = 15.0
 TAIL_S = 10.0
 """Faults can begin this long after the body of a block or another fault, because the agents may still be working."""
@@ -43,6 +41,11 @@ class PlannedFault(NamedTuple):
     for_s: float
     point: str = ""
     skip: int = 0
+
+    @property
+    def is_timed(self) -> bool:
+        """Whether the fault begins exactly at its time. Any other fault waits for its point, or for a service call."""
+        return not self.point and self.kind not in SERVICE_KINDS
 
     def __repr__(self) -> str:
         """Return a plain tuple without the defaults, which can be pasted into a test without an import."""
@@ -64,7 +67,7 @@ def _parse_fault(given: object) -> PlannedFault:
     if not valid:
         raise _malformed(given)
     check_kind(fault.kind)
-    if fault.node == ANY_NODE and not fault.point:
+    if fault.node == ANY_NODE and fault.is_timed:
         raise ConfigurationError(f"the fault {given!r} has no point that selects its node. Write the name of a node.")
     if fault.node == BROKER and KINDS[fault.kind].scope != "broker":
         raise ConfigurationError(f"the fault {given!r} needs a node. To stop the broker, use the kind 'outage'.")
@@ -87,12 +90,20 @@ class Profile:
         max_faults: The maximum length of a plan.
         duration_s: The duration of the longest block.
         visits: For each point and node, the times since the start of the block at which the node passed the point.
+        service_visits: The same times for each point at which a fake service may fail, on any node.
     """
 
     kinds: dict[str, Sequence[str]] = field(default_factory=dict[str, Sequence[str]])
     max_faults: int = 1
     duration_s: float = 0.0
     visits: dict[tuple[str, str], list[float]] = field(default_factory=dict[tuple[str, str], list[float]])
+    service_visits: dict[str, list[float]] = field(default_factory=dict[str, list[float]])
+
+    @property
+    def general_kinds(self) -> dict[str, Sequence[str]]:
+        """The permitted kinds that can begin at any point, for each node that has such kinds."""
+        general = {node: [kind for kind in kinds if kind not in SERVICE_KINDS] for node, kinds in self.kinds.items()}
+        return {node: kinds for node, kinds in general.items() if kinds}
 
     def permit(self, kinds: Mapping[str, Sequence[str]]) -> None:
         """Add the permitted kinds of another block or run."""
@@ -133,19 +144,21 @@ class FaultPlanner:
 
     def _choose_points(self, rng: Random) -> list[tuple[str, str]]:
         """Return the points in the application's code, those in its traffic, or none for a fault at a random time."""
-        in_code = [place for place in self._profile.visits if is_in_code(place[0])]
-        in_traffic = [place for place in self._profile.visits if not is_in_code(place[0])]
+        nodes = self._profile.general_kinds
+        places = [place for place in self._profile.visits if place[1] in nodes]
+        in_code = [place for place in places if is_in_code(place[0])]
+        in_traffic = [place for place in places if not is_in_code(place[0])]
         return rng.choices((in_code or in_traffic, in_traffic, []), (5, 3, 2))[0]
 
     def _draw(self, rng: Random, points: Sequence[tuple[str, str]]) -> PlannedFault:
         profile = self._profile
+        kinds = profile.general_kinds or profile.kinds
         if points:  # A fault is wasted if the run does not reach its point.
             point, node = rng.choices(points, [sqrt(self._runs_at[each]) for each in points])[0]
         else:
-            point, node = "", rng.choice(list(profile.kinds))
-        (kind,) = rng.choices(profile.kinds[node], [KINDS[each].weight for each in profile.kinds[node]])
-        # A stall does most harm if it lasts until another node has taken over.
-        (for_s,) = rng.choices(DURATIONS_S, (1, 1, 1, 1, 2, 5) if kind in ("pause", "freeze") else (3, 2, 2, 2, 2, 1))
+            point, node = "", rng.choice(list(kinds))
+        (kind,) = rng.choices(kinds[node], [KINDS[each].weight for each in kinds[node]])
+        for_s = _draw_duration(rng, kind)
         if not point:
             at_s = round(max(0.0, rng.uniform(-0.1, profile.duration_s + 1.0)), 3)
             return PlannedFault(at_s, kind, BROKER if KINDS[kind].scope == "broker" else node, for_s)
@@ -159,6 +172,13 @@ class FaultPlanner:
 
     def _familiarity(self, fault: PlannedFault) -> float:
         return (self._tried[_combination(fault)] + 0.5) / KINDS[fault.kind].weight
+
+
+def _draw_duration(rng: Random, kind: str) -> float:
+    if KINDS[kind].durations_s != DURATIONS_S:
+        return rng.choice(KINDS[kind].durations_s)
+    # A stall does most harm if it lasts until another node has taken over.
+    return rng.choices(DURATIONS_S, (1, 1, 1, 1, 2, 5) if kind in ("pause", "freeze") else (3, 2, 2, 2, 2, 1))[0]
 
 
 def _combination(fault: PlannedFault) -> tuple[str, str, bool]:

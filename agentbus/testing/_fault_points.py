@@ -14,6 +14,7 @@ from __future__ import annotations
 import linecache
 import sys
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from types import FrameType
 from typing import Any
@@ -23,7 +24,7 @@ from ._simulated_process import ProcessState
 from ._simulation_event_log import Event
 from ._virtual_time import NumberedTask
 
-_LIBRARIES = sys.stdlib_module_names | {"agentbus"}
+LIBRARIES = sys.stdlib_module_names | {"agentbus"}
 _TYPE_TOKEN = {"ev": 2, "any": 2, "all": 2, "call": 2, "log": 2, "to": 3}
 """The position of the message type in a subject, by the subject's second token. See docs/wire.md."""
 
@@ -47,10 +48,20 @@ def describe_point(node: str, point: str, frames: Sequence[FrameType]) -> list[s
             return [f"after a write of {node} to {rest} is stored, and before it is acknowledged"]
 
 
-class PointDetector:
-    """Calls `reached` with the node, the point and the application's frames whenever a node passes a point."""
+@dataclass(frozen=True, slots=True)
+class PointVisit:
+    """A node has reached a point. An ``await`` point also has the application's frames, and the task that waits."""
 
-    def __init__(self, reached: Callable[[str, str, Sequence[FrameType]], None]) -> None:
+    node: str
+    point: str
+    frames: Sequence[FrameType] = ()
+    task: NumberedTask[Any] | None = None
+
+
+class PointDetector:
+    """Calls `reached` whenever a node passes a point."""
+
+    def __init__(self, reached: Callable[[PointVisit], None]) -> None:
         self._reached = reached
         self._waiting_in: dict[int, str] = {}  # the outermost function of the application, by the task's number
 
@@ -58,20 +69,20 @@ class PointDetector:
         """Inspect a task that has just run."""
         if task.process is None or task.process.state is not ProcessState.RUNNING:
             return
-        frames = [each for each in suspended_frames(task) if module_of(each).partition(".")[0] not in _LIBRARIES]
+        frames = [each for each in suspended_frames(task) if module_of(each).partition(".")[0] not in LIBRARIES]
         if frames:
             self._waiting_in[task.number] = _function(frames[0])
             calls = (f"{_function(each)}+{each.f_lineno - each.f_code.co_firstlineno}" for each in frames)
-            self._reached(task.process.name, f"await {' '.join(calls)}", frames)
+            self._reached(PointVisit(task.process.name, f"await {' '.join(calls)}", frames, task))
         elif function := self._waiting_in.pop(task.number, None):
-            self._reached(task.process.name, f"return {function}", ())
+            self._reached(PointVisit(task.process.name, f"return {function}"))
 
     def on_event(self, event: Event) -> None:
         """Inspect an event of the broker."""
         if event.kind == "store":
-            self._reached(event.source, f"write {event.target}", ())
+            self._reached(PointVisit(event.source, f"write {event.target}"))
         elif event.kind in ("deliver", "job", "follow"):
-            self._reached(event.target, f"receive {_application_type(event.subject)}".strip(), ())
+            self._reached(PointVisit(event.target, f"receive {_application_type(event.subject)}".strip()))
 
 
 def _application_type(subject: str) -> str:

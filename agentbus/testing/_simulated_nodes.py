@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
+from copy import copy
 from functools import partial
 from random import Random
 from types import MethodType
@@ -96,6 +97,10 @@ class NodeController:
     def is_restarting(self) -> bool:
         """Whether a restart in the background has not succeeded yet."""
         return self._restart is not None
+
+    def arguments_of_copy(self) -> tuple[Sequence[Agent] | Mapping[str, Agent], NodeOptions]:
+        """Return the agents and options for another node that runs the same program."""
+        return self._new_agents(_independent_copy), self._options
 
     async def start(self) -> Node:
         """Start the node with a later epoch than its previous run. Raises the errors of `Node.start`."""
@@ -227,32 +232,41 @@ class NodeController:
         return {**self._options, "guard": enroller.guard(self.name, realm, hosts_agents=self.hosts_agents)}
 
     def _agents_of_this_life(self) -> Sequence[Agent] | Mapping[str, Agent]:
-        if self._life == 1:
-            return self._agents
+        return self._agents if self._life == 1 else self._new_agents(again)
+
+    def _new_agents(self, create: Callable[..., Agent]) -> Sequence[Agent] | Mapping[str, Agent]:
         agents = self._agents.values() if isinstance(self._agents, Mapping) else self._agents
-        successor = partial(_successor, dict.fromkeys(map(id, agents)))
+        successor = partial(_successor, create, dict.fromkeys(map(id, agents)))
         if isinstance(self._agents, Mapping):
             return {name: successor(agent) for name, agent in self._agents.items()}
         return [successor(agent) for agent in self._agents]
 
 
-def _successor(successors: dict[int, Agent | None], value: Any) -> Any:
+def _independent_copy(agent: Agent, replace: Callable[[Any], Any]) -> Agent:
+    """Create an agent as `again` does, but do not make it the successor of `agent`, or share the bid history."""
+    template = copy(agent)
+    vars(template).pop("__policies__", None)
+    return again(template, replace)
+
+
+def _successor(create: Callable[..., Agent], successors: dict[int, Agent | None], value: Any) -> Any:
     """Replace an agent of the node by its successor, also in a bound method or a tuple. Other values are unchanged.
 
     A restarted process would create all of its agents again, and connect the new instances. Lists and dictionaries are
     not copied, because a scenario may collect results in them.
 
     Args:
+        create: Creates a successor, and has the parameters of `again`.
         successors: The successor of each agent of the node by the agent's id, or None until it has been created.
     """
     if id(value) in successors:
         if successors[id(value)] is None:
-            successors[id(value)] = again(value, partial(_successor, successors))
+            successors[id(value)] = create(value, partial(_successor, create, successors))
         return successors[id(value)]
     if isinstance(value, MethodType) and id(value.__self__) in successors:
-        return MethodType(value.__func__, _successor(successors, value.__self__))
+        return MethodType(value.__func__, _successor(create, successors, value.__self__))
     if type(value) is tuple:
-        return tuple(_successor(successors, item) for item in cast("tuple[Any, ...]", value))
+        return tuple(_successor(create, successors, item) for item in cast("tuple[Any, ...]", value))
     return value
 
 

@@ -14,6 +14,7 @@ import asyncio
 import gc
 import linecache
 import selectors
+import sys
 import threading
 from collections.abc import Callable, Coroutine, Generator, Iterable, Mapping
 from contextvars import Context
@@ -71,9 +72,15 @@ class NumberedFuture(asyncio.Future[T]):
 
 
 class NumberedTask(asyncio.Task[T]):
-    """A task whose hash is its creation number instead of its address. `process` is None for the scenario's tasks."""
+    """A task whose hash is its creation number instead of its address.
 
-    __slots__ = ("number", "process")
+    Attributes:
+        process: The process of the task, or None for the scenario's tasks.
+        creator: The function that has started the task.
+        is_detached: False if the creator has used ``gather``, ``wait_for``, ``shield`` or a ``TaskGroup``.
+    """
+
+    __slots__ = ("creator", "is_detached", "number", "process")
 
     def __init__(
         self,
@@ -85,10 +92,21 @@ class NumberedTask(asyncio.Task[T]):
         # Set these first, because an eager task runs and is hashed during its construction.
         self.number = number
         self.process = process
+        self.creator, self.is_detached = _task_origin()
         super().__init__(coro, **options)
 
     def __hash__(self) -> int:
         return self.number
+
+
+def _task_origin() -> tuple[CodeType, bool]:
+    """Return the function that is creating a task, and whether that task is detached from it."""
+    frame = sys._getframe(2)  # pyright: ignore[reportPrivateUsage]
+    called = ""
+    while frame.f_back is not None and frame.f_globals.get("__name__", "").startswith(("asyncio.", __name__)):
+        called = frame.f_code.co_qualname
+        frame = frame.f_back
+    return frame.f_code, called not in ("gather", "wait_for", "shield", "TaskGroup.create_task")
 
 
 class VirtualClock(selectors.BaseSelector):
