@@ -10,10 +10,12 @@ from __future__ import annotations
 import zlib
 from collections import deque
 from collections.abc import Callable, Iterator
+from math import inf
 from typing import NamedTuple
 
 CAPACITY = 1_000_000
 """The default number of events that a log keeps."""
+_ROUTINE_KINDS = frozenset({"send", "deliver", "drop", "store", "job", "follow", "answer", "settle", "note", "skip"})
 
 
 class Event(NamedTuple):
@@ -24,7 +26,7 @@ class Event(NamedTuple):
         kind: For a message, ``send``, ``deliver``, ``drop``, ``store``, ``job`` (the delivery of a stored message) or
             ``settle`` (the response to it). For a node, ``up``, ``down`` or ``crash``. `Simulation.note` adds ``note``,
             and `Observer` lists the broker's kinds, such as ``partition``. Other faults add ``pause``, ``resume``,
-            ``disconnect``, ``reconnect``, ``clock`` and ``lose``.
+            ``disconnect``, ``reconnect``, ``clock`` and ``lose``. Each jump of `Simulation.skip` adds ``skip``.
         source: The name of a node, or ``broker``.
         target: The receiver. It is empty if `kind` is ``send``.
         size: The size of the message's body, in bytes.
@@ -71,6 +73,7 @@ class EventLog:
         self._now = now
         self._events: deque[Event] = deque(maxlen=capacity)
         self._count = 0
+        self.changed_s = -inf  # the time of the last start, stop or fault
         self.listeners: list[Callable[[Event], None]] = []  # They are called inside the broker, and must not change it.
 
     def record(
@@ -81,6 +84,8 @@ class EventLog:
         event = Event(self._now(), kind, source, target, subject, len(body), digest, reason)
         self._events.append(event)
         self._count += 1
+        if kind not in _ROUTINE_KINDS:
+            self.changed_s = event.at_s
         for listener in self.listeners:
             listener(event)
 

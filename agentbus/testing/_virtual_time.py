@@ -19,6 +19,7 @@ import threading
 from collections.abc import Callable, Coroutine, Generator, Iterable, Mapping
 from contextvars import Context
 from functools import partial
+from heapq import heappush
 from math import inf, nextafter
 from pathlib import Path
 from types import CodeType, FrameType
@@ -29,6 +30,7 @@ from .._lowlevel.workers import RunningHandlers
 from ._ready_queue import ReadyQueue
 from ._simulated_process import Process, adopt, outside_processes, process_of
 from ._simulation_errors import NotSimulated, SimulationDeadlock, SimulationFailed, SimulationStalled, SimulationTimeout
+from ._traced_timers import TracedTimer
 
 MOST = 20
 """The maximum number of tasks that an error lists. Further tasks are only counted."""
@@ -40,6 +42,7 @@ MAX_TURNS = 1_000_000
 """The number of loop iterations at one instant after which the simulation counts as stalled."""
 COLLECT_EVERY = 20_000
 """Loop iterations between two collections of young garbage. Fixed points keep the effects of finalizers repeatable."""
+MAX_ANCESTORS = 16
 _OUTSIDE = {
     "a thread": (
         "run_in_executor",
@@ -76,11 +79,12 @@ class NumberedTask(asyncio.Task[T]):
 
     Attributes:
         process: The process of the task, or None for the scenario's tasks.
+        lineage: The numbers of this task, of the task that has started it, and of further ancestors.
         creator: The function that has started the task.
         is_detached: False if the creator has used ``gather``, ``wait_for``, ``shield`` or a ``TaskGroup``.
     """
 
-    __slots__ = ("creator", "is_detached", "number", "process")
+    __slots__ = ("creator", "is_detached", "lineage", "number", "process")
 
     def __init__(
         self,
@@ -92,6 +96,7 @@ class NumberedTask(asyncio.Task[T]):
         # Set these first, because an eager task runs and is hashed during its construction.
         self.number = number
         self.process = process
+        self.lineage: tuple[int, ...] = (number, *_current_lineage(options["loop"])[:MAX_ANCESTORS])
         self.creator, self.is_detached = _task_origin()
         super().__init__(coro, **options)
 
@@ -184,7 +189,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
             first.
     """
 
-    epoch_s = EPOCH_S
+    epoch_s = EPOCH_S  # The Unix time is this plus the loop's time. Only `Simulation.skip` changes it.
     hears_signals = False
     computes_inline = True  # `Context.work` runs its functions on the loop
 
@@ -235,8 +240,14 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
     def call_at(
         self, when: float, callback: Callable[..., object], *args: Any, context: Context | None = None
     ) -> asyncio.TimerHandle:
+        self._check_open()
         adopt(context)
-        return super().call_at(when, callback, *args, context=context)
+        timer = TracedTimer(when, callback, args, self, context)
+        caller = sys._getframe(1)  # pyright: ignore[reportPrivateUsage]
+        timer.trace(caller, when - self._virtual.now, _current_lineage(self))
+        heappush(vars(self)["_scheduled"], timer)
+        setattr(timer, "_scheduled", True)  # noqa: B010 - the type stubs omit this attribute
+        return timer
 
     def create_future(self) -> asyncio.Future[Any]:
         self._numbers += 1
@@ -289,13 +300,22 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
             raise RuntimeError("Event loop is closed")
 
     def _gave_up(self, kind: type[SimulationFailed], why: str) -> SimulationFailed:
-        return kind(f"{why}; at {self.time():.6f} s these tasks are waiting:\n{describe_tasks(self.all_tasks())}")
+        return kind(f"{why}; at {elapsed_s(self):.6f} s these tasks are waiting:\n{describe_tasks(self.all_tasks())}")
+
+
+def elapsed_s(loop: VirtualTimeLoop) -> float:
+    """Return the loop's time plus the seconds that `Simulation.skip` has jumped over."""
+    return loop.time() + (loop.epoch_s - EPOCH_S)
 
 
 def tasks_of(process: Process) -> list[asyncio.Task[Any]]:
     """Return the unfinished tasks of a process in creation order."""
     tasks = sorted(asyncio.all_tasks(), key=hash)
     return [task for task in tasks if isinstance(task, NumberedTask) and task.process is process]
+
+
+def _current_lineage(loop: asyncio.AbstractEventLoop) -> tuple[int, ...]:
+    return getattr(asyncio.current_task(loop), "lineage", ())
 
 
 def _number(fileobj: Any) -> int:

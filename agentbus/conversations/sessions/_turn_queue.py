@@ -158,10 +158,11 @@ class _QueuePlace:
 
     async def _is_lost(self, first: QueuedTurn) -> bool:
         progress = first, await self._bucket.revision(self._lease_key)
+        now = asyncio.get_running_loop().time()
         if progress != self._progress:
             self._progress = progress
-            self._progress_s = self._ctx.now()
-        if self._ctx.now() - self._progress_s > ABANDONED_S:
+            self._progress_s = now
+        if now - self._progress_s > ABANDONED_S:
             return True
         return self._has_ended(Holder(name=first.node, epoch=first.epoch, node=first.node))
 

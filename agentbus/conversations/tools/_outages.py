@@ -51,7 +51,7 @@ def waiting_for_agents(ctx: Context, timeout_s: float) -> AbstractContextManager
     call = current_call()
     if call is None or not call.durable:
         return nullcontext()
-    return attempt_at(call._replace(resend_until_s=ctx.now() + timeout_s / 2))
+    return attempt_at(call._replace(resend_until_s=asyncio.get_running_loop().time() + timeout_s / 2))
 
 
 async def outlasting_outages(ctx: Context, attempt: Callable[[], Awaitable[str]], patience_s: float) -> str:

@@ -238,6 +238,11 @@ class RunningHandlers:
         """The runs of the last sample."""
         return self._runs.values()
 
+    @property
+    def sources(self) -> Iterable[RunSource]:
+        """The workers and timers that may be running a handler."""
+        return self._sources
+
     def stuck(self, agent: str | None = None) -> list[RunningHandler]:
         """Return the runs that were stuck at the last sample."""
         return [run for run in self.latest if run.stuck and agent in (None, run.agent)]

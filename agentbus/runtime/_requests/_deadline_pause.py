@@ -34,6 +34,6 @@ def deadline_paused(ctx: Context) -> Generator[None]:
     finally:
         if handling.is_at(key):  # The block may be in a task that outlives the handler.
             handling.pauses -= 1
-            handling.until_s = ctx.now() + inbound.frame.deadlines_ms[ctx._index] / 1000
+            handling.until_s = ctx._host.port.bus.loop.time() + inbound.frame.deadlines_ms[ctx._index] / 1000
             if not handling.pauses:
                 ctx._moved_deadline_s = handling.until_s

@@ -178,7 +178,7 @@ class CheckpointedAgent(Agent):
             )
         self.__unsaved.former_seeds = lineage.seeds
         self.__unsaved.converted = moved or bool(checkpoints.other_versions)
-        self.__unsaved.next_save_s = ctx.now() + self.checkpoint_every_s
+        self.__unsaved.next_save_s = bus_of(ctx).loop.time() + self.checkpoint_every_s
         host.unsaved = self.__unsaved
 
     async def __check_ownership(self, ctx: Context, checkpoints: AgentCheckpoints, confirmed: bool) -> None:
@@ -265,7 +265,8 @@ class CheckpointedAgent(Agent):
             self.__give_way(ctx)
             raise
         self.__saved_at = ctx.now()
-        unsaved.next_save_s, unsaved.save_error = self.__saved_at + self.checkpoint_every_s, ""
+        unsaved.next_save_s = bus_of(ctx).loop.time() + self.checkpoint_every_s
+        unsaved.save_error = ""
 
 
 def _serialize(snapshot: Any, agent: type) -> bytes:

@@ -89,6 +89,11 @@ class MessageRouter:
         """The streams and consumers."""
         return self._storage
 
+    @property
+    def has_messages_in_flight(self) -> bool:
+        """Whether a slow link is carrying a message to or from the broker."""
+        return self.network.next_due is not None or not self.uplinks.is_empty
+
     # Messages from connections.
 
     def accept(self, message: Message, size: int) -> None:

@@ -29,7 +29,8 @@ ENTRY_BYTES = 16
 class StreamEntry:
     """One stored message.
 
-    `size` is the size in bytes that the limits count. `stored_at` is a loop time, and `stored_s` is a Unix time.
+    `size` is the size in bytes that the limits count. `stored_at` is the loop time plus the seconds by which
+    `MemoryStream.age` had aged the stream, and `stored_s` is a Unix time.
     """
 
     sequence: int
@@ -93,6 +94,7 @@ class MemoryStream:
         self.undo_s = 0.0
         self._undo: deque[tuple[float, StreamEntry]] = deque()  # like `_past`
         self._now = 0.0
+        self._aged_s = 0.0  # The times in the attributes above are ahead of the loop's time by this much.
 
     def __len__(self) -> int:
         return len(self._entries)
@@ -150,6 +152,7 @@ class MemoryStream:
 
     def last_at(self, pattern: str, time: float) -> StreamEntry | None:
         """Return what `last` would have returned at an earlier time, at most `past_s` ago."""
+        time += self._aged_s
         entries = [entry for dropped_at, entry in self._past if dropped_at > time and matches(pattern, entry.subject)]
         entries += [self._entries[sequence] for subject in self._matching(pattern) for sequence in self._of[subject]]
         return max((entry for entry in entries if entry.stored_at <= time), key=lambda e: e.sequence, default=None)
@@ -189,6 +192,7 @@ class MemoryStream:
 
     def roll_back(self, time: float) -> int:
         """Undo the writes and removals since a loop time, at most `undo_s` ago. Return the number of lost writes."""
+        time += self._aged_s
         entries = list(self._entries.values())
         while self._undo and self._undo[-1][0] >= time:
             entries.append(self._undo.pop()[1])
@@ -223,8 +227,18 @@ class MemoryStream:
             last_s=last.stored_s if last else 0.0,
         )
 
+    def age(self, seconds: float, is_renewed: Callable[[StreamEntry], bool]) -> None:
+        """Make all messages older. A message that its writer would have renewed meanwhile keeps its remaining TTL."""
+        self._aged_s += seconds
+        self._mortal = sorted(
+            (due + seconds if is_renewed(entry) else due, sequence)
+            for due, sequence in self._mortal
+            if (entry := self._entries.get(sequence)) is not None
+        )
+
     def prune(self, now: float) -> None:
         """Drop expired messages, and then the oldest messages until all limits are met."""
+        now += self._aged_s
         limits, entries, self._now = self.spec.limits, self._entries, now
         while self._past and self._past[0][0] < now - self.past_s:
             self._past.popleft()
@@ -275,13 +289,14 @@ class MemoryStream:
     def _append(self, append: AppendRequest, now: float) -> Stored:
         self.last_sequence += 1
         sequence = self.last_sequence
+        at = now + self._aged_s
         self._insert(
-            StreamEntry(sequence, append.subject, append.body, append.headers, append.size, now, self._unix_time(now))
+            StreamEntry(sequence, append.subject, append.body, append.headers, append.size, at, self._unix_time(now))
         )
         if append.message_id:
-            self._ids[append.message_id] = (sequence, now)
+            self._ids[append.message_id] = (sequence, at)
         if append.ttl_s is not None:
-            heappush(self._mortal, (now + append.ttl_s, sequence))
+            heappush(self._mortal, (at + append.ttl_s, sequence))
         self._trim(append.subject)
         self.prune(now)
         return Stored(stream=self.spec.name, sequence=sequence)
@@ -350,7 +365,7 @@ class MemoryStream:
     def _forget_ids(self, now: float) -> None:
         while self._ids:
             message_id, (_, stored_at) = next(iter(self._ids.items()))
-            if now - stored_at < self.spec.limits.duplicate_window_s:
+            if now + self._aged_s - stored_at < self.spec.limits.duplicate_window_s:
                 return
             del self._ids[message_id]
 

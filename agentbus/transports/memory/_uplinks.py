@@ -72,6 +72,11 @@ class Uplinks:
         self._later = later
         self._backlogs: dict[MemoryConnection, _Backlog] = {}
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether no message is in flight."""
+        return not self._backlogs
+
     def drained_at(self, link: MemoryConnection) -> float | None:
         """Return the loop time at which the connection's last message arrives, or None if none is in flight."""
         backlog = self._backlogs.get(link)

@@ -336,3 +336,14 @@ async def test_rpc_is_withdrawn_when_its_caller_leaves(sim: Simulation, after_s:
     await sim.sleep(6.0 if crash else 0.2)
     await asyncio.gather(reply, return_exceptions=True)
     assert (await waiting(office), office.bus.pending.on_left) == ([], {})
+
+
+@pytest.mark.parametrize("concurrency", [1, 8], ids=["parked", "running"])
+@simulated
+async def test_approval_expires_in_skipped_time(sim: Simulation, concurrency: int) -> None:
+    node = await shop(sim, limits={"wait_s": 2 * DAY_S}, concurrency=concurrency)
+    turn = await leave_waiting(node)
+    await sim.skip(2 * DAY_S - 100)
+    assert len(await waiting(node)) == 1
+    await sim.skip(200)
+    assert "nobody answered" in await outcome(node, turn)
