@@ -1,7 +1,7 @@
 # `make help` lists the targets. Each target installs what it needs when it first runs.
 PYTHON ?= python3
-LAST_RELEASE := f4ffef15
-RELEASES := 423dd8fd ea65d06c abe12dce $(LAST_RELEASE)
+LAST_RELEASE := 9c994d1a
+RELEASES := 423dd8fd ea65d06c abe12dce f4ffef15 $(LAST_RELEASE)
 
 .DEFAULT_GOAL := demo
 include tests/environments.mk
@@ -92,8 +92,8 @@ site-search: $(READY)  ## the site's own search code finds the right pages (need
 
 venv: $(READY)  ## installs .venv with all extras and development tools, without running anything else
 
-release-check:  ## all of CI, and the tests that CI leaves out (needs Debian, root, npm and micromamba)
-	MAKEFLAGS= bash .ci/run --release
+release-check:  ## all of CI, and the tests that CI leaves out; it resumes, and ARGS selects stages (needs Debian, root, npm and micromamba)
+	MAKEFLAGS= bash .ci/run $(or $(ARGS),--release)
 
 released: $(READY) $(RELEASED)/.ready  ## compatibility with earlier releases and their stored data
 	AGENTBUS_RELEASED=$(CURDIR)/$(RELEASED) AGENTBUS_LAST_RELEASE=$(LAST_RELEASE) \
