@@ -99,7 +99,12 @@ async def party(url, source, role):
 
 
 @pytest.mark.parametrize(
-    "commit", [pytest.param("abe12dce", marks=pytest.mark.extended), os.environ["AGENTBUS_LAST_RELEASE"]]
+    "commit",
+    [
+        pytest.param("abe12dce", marks=pytest.mark.extended),
+        pytest.param("f4ffef15", marks=pytest.mark.extended),
+        os.environ["AGENTBUS_LAST_RELEASE"],
+    ],
 )
 async def test_jobs_and_sellers_work_across_versions(tmp_path, monkeypatch, commit):
     from bench._harness.nats_server import NatsServer

@@ -92,8 +92,9 @@ agentbus.run(Membership(), alarms, Reader(), url=sys.argv[1], name="old")
 
 @pytest.mark.sampled(1)
 @pytest.mark.parametrize(("name", "states"), [("new", {36: "started", 1: "grown"}), ("young", {36: "started"})])
-async def test_alarms_are_shared_with_the_last_release_whichever_node_reports(tmp_path, name, states):
-    release = environment(PYTHONPATH=str(Path(os.environ["AGENTBUS_RELEASED"], os.environ["AGENTBUS_LAST_RELEASE"])))
+@pytest.mark.parametrize("commit", [os.environ["AGENTBUS_LAST_RELEASE"], "f4ffef15"])
+async def test_alarms_are_shared_with_a_release_whichever_node_reports(tmp_path, commit, name, states):
+    release = environment(PYTHONPATH=str(Path(os.environ["AGENTBUS_RELEASED"], commit)))
     alarms, server = Alarms(), NatsServer(tmp_path).start()
     alarms.watch("rate", silent_s=inf)
     seconds = count()

@@ -53,9 +53,11 @@ asyncio.run(main())
 """
 
 
-@pytest.fixture(autouse=True)
-def last_release(monkeypatch):
-    monkeypatch.setitem(SOURCES, "old", SOURCES["old"].with_name(os.environ["AGENTBUS_LAST_RELEASE"]))
+@pytest.fixture(
+    autouse=True, params=[pytest.param("f4ffef15", marks=pytest.mark.extended), os.environ["AGENTBUS_LAST_RELEASE"]]
+)
+def release(request, monkeypatch):
+    monkeypatch.setitem(SOURCES, "old", SOURCES["old"].with_name(request.param))
 
 
 @pytest.fixture

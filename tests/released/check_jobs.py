@@ -1,4 +1,4 @@
-"""Buyers and bidders of the last release trade with this version: ``make released``."""
+"""Buyers and bidders of earlier releases trade with this version: ``make released``."""
 
 import json
 
@@ -35,12 +35,22 @@ else:
 """
 
 
-@pytest.mark.parametrize(("released", "workers"), [("buyer", 1), ("cheap", 1), ("dear", 2)])
-async def test_burst_is_done_once_and_is_shared_if_buyer_and_winner_are_new(tmp_path, released, workers):
+@pytest.mark.parametrize(
+    ("commit", "released", "workers"),
+    [
+        ("f4ffef15", "buyer", 1),
+        ("f4ffef15", "cheap", 1),
+        pytest.param("f4ffef15", "dear", 2, marks=pytest.mark.extended),
+        (LAST, "buyer", 2),
+        (LAST, "cheap", 2),
+        pytest.param(LAST, "dear", 2, marks=pytest.mark.extended),
+    ],
+)
+async def test_burst_is_done_once_and_is_shared_if_buyer_and_winner_can_refer_jobs(tmp_path, commit, released, workers):
     server = NatsServer(tmp_path).start()
 
     def party(role):
-        env = {"PYTHONPATH": str(package_of(LAST).parent)} if role == released else {}
+        env = {"PYTHONPATH": str(package_of(commit).parent)} if role == released else {}
         return python("-c", PROGRAM, server.url, role, cwd=tmp_path, env=env)
 
     try:

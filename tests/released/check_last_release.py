@@ -18,7 +18,7 @@ from bench._harness.nats_server import NatsServer
 
 PEER = Path(__file__).with_name("peer.py")
 OLD, LAST, NEW = "423dd8fd", os.environ["AGENTBUS_LAST_RELEASE"], "present"
-VERSIONS = {"abe12dce": "0.2.0", "f4ffef15": "0.3.0"}
+VERSIONS = {"abe12dce": "0.2.0", "f4ffef15": "0.3.0", "9c994d1a": "0.4.0"}
 RELEASES = sorted({OLD, *VERSIONS, LAST})
 ORDER = ["rum", 7, ["old"]]
 

@@ -1,4 +1,4 @@
-"""A process of the last release is replaced under its node name by this version: ``make released``."""
+"""A process of an earlier release is replaced under its node name by this version: ``make released``."""
 
 import asyncio
 from math import inf
@@ -38,11 +38,12 @@ async def job(node):
 
 
 @pytest.mark.sampled
+@pytest.mark.parametrize("commit", ["f4ffef15", LAST])
 @pytest.mark.parametrize("call", [request, job])
 @pytest.mark.parametrize("killed", [False, True])
-async def test_released_process_is_awaited_exactly_while_it_lives(tmp_path, call, killed):
+async def test_released_process_is_awaited_exactly_while_it_lives(tmp_path, commit, call, killed):
     server, new = NatsServer(tmp_path).start(), Courier()
-    release = {"PYTHONPATH": str(package_of(LAST).parent)}
+    release = {"PYTHONPATH": str(package_of(commit).parent)}
     try:
         async with python("-c", PROGRAM, server.url, cwd=tmp_path, env=release) as old, Node(server.url) as desk:
             await line_with(old.stderr, "node started")

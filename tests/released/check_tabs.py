@@ -49,7 +49,12 @@ async def buy(url, chain_url, address):
 
 
 @pytest.mark.parametrize(
-    "commit", [pytest.param("abe12dce", marks=pytest.mark.extended), os.environ["AGENTBUS_LAST_RELEASE"]]
+    "commit",
+    [
+        pytest.param("abe12dce", marks=pytest.mark.extended),
+        pytest.param("f4ffef15", marks=pytest.mark.extended),
+        os.environ["AGENTBUS_LAST_RELEASE"],
+    ],
 )
 async def test_tabs_on_a_chain_cross_versions(tmp_path, monkeypatch, commit):
     from agentbus.chain._payment_channels import TabsContract

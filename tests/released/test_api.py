@@ -47,6 +47,7 @@ ACCEPTED = {
     "ea65d06c": set(),
     "abe12dce": set(),
     "f4ffef15": set(),
+    "9c994d1a": set(),
 }
 # The upgrade guide describes these defaults: storage calls outlast an election, clusters replicate new streams, and
 # aggregates follow changing values.

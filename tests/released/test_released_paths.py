@@ -82,7 +82,13 @@ def test_each_released_class_is_found_where_a_pickle_names_it() -> None:
 
 @pytest.mark.parametrize(
     ("commit", "count", "deleted"),
-    [("423dd8fd", 828, DELETED), ("ea65d06c", 90, set()), ("abe12dce", 90, set()), ("f4ffef15", 92, set())],
+    [
+        ("423dd8fd", 828, DELETED),
+        ("ea65d06c", 90, set()),
+        ("abe12dce", 90, set()),
+        ("f4ffef15", 92, set()),
+        ("9c994d1a", 92, set()),
+    ],
 )
 def test_each_module_of_a_release_can_be_imported(commit: str, count: int, deleted: set[str]) -> None:
     """A list has the modules of a release that are neither private nor generated."""
