@@ -114,6 +114,7 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
       - Upgrade:
           - compatibility.md
           - upgrading.md
+          - upgrading-from-0.3.md
           - upgrading-from-0.2-second.md
           - upgrading-from-0.2.md
           - upgrading-from-0.1.md

@@ -107,7 +107,7 @@ class Operator:
         self.restart_customers("transfer")
 
     def upgrade(self) -> None:
-        """Follow docs/upgrading.md. The deployment has neither Prometheus nor a gateway."""
+        """Follow docs/upgrading-from-0.3.md. The deployment has neither Prometheus nor a gateway."""
         self.back_up("before-upgrade.backup")
         del self.machines.variables["PYTHONPATH"]
         self.report(self.run("agentbus --version"))
