@@ -8,10 +8,13 @@ from math import inf, nan
 import pytest
 
 from agentbus import Agent, Context, DeadlineExceeded, Message, every, lifespan, on, rpc
+from agentbus.aggregation import Aggregator
 from agentbus.entities import Entity, EntityContext, reminder
 from agentbus.errors import ConfigurationError
 from agentbus.faults import PeerEvent, PeerEventKind
+from agentbus.membership import Membership
 from agentbus.storage import Bucket, CheckpointedAgent
+from agentbus.storage.leases import Holder, LeaseConfig, Leases
 from agentbus.testing import Simulation, explore
 from agentbus.testing._virtual_time import EPOCH_S
 
@@ -66,6 +69,15 @@ class Alarms(Entity):
         ctx.state.times -= 1
         if ctx.state.times > 0:
             ctx.remind("ring", Ring(), after_s=ctx.state.seconds)
+
+
+class Watcher(Agent):
+    def __init__(self, changes):
+        self.changes = changes
+
+    @on(PeerEvent, topic="{node}")
+    async def note(self, event: PeerEvent, ctx: Context) -> None:
+        self.changes.append(event.kind)
 
 
 @cache
@@ -212,25 +224,40 @@ def test_waits_of_a_handler_end_on_time_and_its_event_is_not_redelivered(kind):
 
 
 class Sleeper(Agent):
-    @rpc(Task, Task, key="key", key_scope="realm")
+    @rpc(Task, Task)
     async def sleep(self, task: Task, ctx: Context) -> Task:
         await asyncio.sleep(task.seconds)
         return task
 
 
-def test_held_key_lock_does_not_expire(monkeypatch):
-    monkeypatch.setattr("agentbus.testing._time_skipping.CALL_PATIENCE_S", 60)
-
+def test_held_lease_does_not_expire():
     async def scenario(sim):
-        for name in "ab":
-            await sim.node(name, agents=[Sleeper()])
-        web = await sim.node("web")
-        call = asyncio.create_task(web.request(Task(key="k", seconds=2 * HOUR_S), Task, to="sleeper", timeout_s=DAY_S))
-        await sim.skip(DAY_S)
-        assert call.result().seconds == 2 * HOUR_S
+        node = await sim.node("a")
+        bucket = await Bucket.open(node, "leases")
+        holder = Holder(name="me", epoch=node.epoch, node="a")
+        async with Leases(bucket, holder, config=LeaseConfig(ttl_s=60)) as leases:
+            lease = await leases.acquire("printer")
+            token = lease.token
+            await sim.skip(DAY_S)
+            await sim.sleep(10)
+            assert (lease.token, lease.sure) == (token, True)
+
+    Simulation(limit_s=100).run(scenario)
+
+
+@SLOW
+def test_gossip_does_not_take_a_jump_for_silence():
+    async def scenario(sim):
+        for name in "abc":
+            aggregator = Aggregator()
+            await sim.node(name, agents=[Membership(), aggregator])
+            aggregator.contribute("load", 1.0)
+        for _ in range(5):
+            await sim.skip(DAY_S)
+            assert aggregator.estimate("load").age_s < 30
         assert not warnings(sim)
 
-    Simulation(limit_s=200).run(scenario)
+    Simulation().run(scenario)
 
 
 def test_slow_timers_tick_on_time_and_fast_timers_tick_after_each_jump():
@@ -306,15 +333,10 @@ def test_no_node_is_considered_dead(signed):
     async def scenario(sim):
         changes, holders = [], set()
 
-        class Watcher(Agent):
-            @on(PeerEvent, topic="{node}")
-            async def note(self, event: PeerEvent, ctx: Context) -> None:
-                changes.append(event.kind)
-
         async def act(ctx):
             holders.add(ctx.node)
 
-        nodes = [await sim.node(name, agents=[Watcher(), receiver("singleton", act)()], healing=True) for name in "abc"]
+        nodes = [await sim.node(name, agents=[Watcher(changes), receiver("singleton", act)()], healing=True) for name in "abc"]
         sim.link(delay_s=(0.01, 0.05))
         for _ in range(6):
             await nodes[0].publish(Rang(key="k"), durable=True)
