@@ -32,7 +32,7 @@ from ._virtual_time import NumberedTask
 
 _CONTAINERS = (dict, list, tuple, set, frozenset, deque, SimpleNamespace, MappingProxyType)
 _WRAPPERS = (partial, MethodType, staticmethod, classmethod, property)
-_WAITING_WORDS = re.compile(r"\b(sleep(er)?|wait|pause|delay|back ?off|throttler?|limiter|acquire|lock)\b")
+_WAITING_WORDS = re.compile(r"\b(sleep(er)?|wait|pause|delay|back ?off|retry|throttler?|limiter|acquire|lock)\b")
 
 
 @dataclass(frozen=True, slots=True)

@@ -100,6 +100,11 @@ class ExponentialBackoff:
         await asyncio.sleep(0.1)
 
 
+class RetryPolicy:
+    async def before_attempt(self):
+        await asyncio.sleep(0.1)
+
+
 class Clock:
     async def sleep(self):
         await nap()
@@ -197,6 +202,7 @@ OTHER_WAITS = {
     "sleep(0)": (Bank(), lambda agent: agent.given.run(asyncio.sleep, 0)),
     "agentbus": (Bank(), lambda agent: agent.given.run(agent.sim.until, iter([False, True]).__next__)),
     "back-off policy": (ExponentialBackoff(), lambda agent: agent.given()),
+    "retry policy": (RetryPolicy(), lambda agent: agent.given.before_attempt()),
     "clock": (Clock(), lambda agent: agent.given.sleep()),
     "client": (Client(Bank()), lambda agent: agent.given.charge()),
     "client with a timeout": (Client(Bank()), lambda agent: agent.given.charge_in_time()),
