@@ -13,14 +13,16 @@ In case of doubt, a sleep does not fail, because an impossible error would fail 
 
 from __future__ import annotations
 
+import ast
 import asyncio
 import gc
+import linecache
 import re
 import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from functools import partial
+from functools import lru_cache, partial
 from types import CodeType, FrameType, FunctionType, MappingProxyType, MethodType, ModuleType, SimpleNamespace
 from typing import Any
 
@@ -32,7 +34,12 @@ from ._virtual_time import NumberedTask
 
 _CONTAINERS = (dict, list, tuple, set, frozenset, deque, SimpleNamespace, MappingProxyType)
 _WRAPPERS = (partial, MethodType, staticmethod, classmethod, property)
-_WAITING_WORDS = re.compile(r"\b(sleep(er)?|wait|pause|delay|back ?off|retry|throttler?|limiter|acquire|lock)\b")
+_HTTP_CLIENTS = frozenset({"anthropic", "httpx", "httpx2", "openai"})
+"""Tests give the clients of these packages a fake transport."""
+_WAITING_WORDS = re.compile(r"\b(sleep(er)?|wait|pause|delay|retry|acquire|lock)\b")
+"""A helper with such a name is no service, but a service may use it for its latency."""
+_PACING_WORDS = re.compile(r"\b(back ?off|throttler?|limiter|rate limit|token bucket)\b")
+"""A helper with such a name never sleeps for a service."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +96,7 @@ class ServiceCode:
             self._follow([kind, *gc.get_referents(value)], provided=True)
         elif issubclass(kind, _CONTAINERS + _WRAPPERS):
             self._follow(gc.get_referents(value), provided=provided)
-        elif kind.__module__ == "unittest.mock":
+        elif kind.__module__ == "unittest.mock" or str(kind.__module__).partition(".")[0] in _HTTP_CLIENTS:
             self._follow(gc.get_referents(value), provided=True)
 
     def _visit_class(self, kind: type[object], *, provided: bool) -> None:
@@ -145,6 +152,8 @@ class ServiceDetector:
         self._clients.update(chain[index][0] for index in calls[:-1])
         place = tuple(chain[calls[0] :])
         called, _ = chain[calls[-1]]
+        if any(_is_named(code, _PACING_WORDS) or line in _except_lines(code) for code, line in chain[calls[-1] :]):
+            return None
         return None if called in self._clients else ServiceWait(_name(called), place, sleep)
 
     def _services_of(self, process: Process) -> ServiceCode:
@@ -177,7 +186,7 @@ def _service_calls(chain: Sequence[CodeType], services: ServiceCode) -> list[int
             current = set()
         elif (owners := services.owners.get(code)) and owners.isdisjoint(current):
             current = owners
-            if not _is_named_for_waiting(code):
+            if not _is_named(code, _WAITING_WORDS):
                 calls.append(index)
     return calls
 
@@ -186,9 +195,21 @@ def _is_handler_code(code: CodeType, services: ServiceCode) -> bool:
     return code in services.agent_code or "ctx" in (*code.co_varnames, *code.co_freevars)
 
 
-def _is_named_for_waiting(code: CodeType) -> bool:
+@lru_cache(maxsize=1024)
+def _except_lines(code: CodeType) -> frozenset[int]:
+    """Return the lines in the ``except`` blocks of a function, where a sleep is the pause before a retry."""
+    try:
+        tree = ast.parse("".join(linecache.getlines(code.co_filename)))
+    except SyntaxError:  # The file has changed since its import.
+        return frozenset()
+    blocks = [each for each in ast.walk(tree) if isinstance(each, ast.ExceptHandler)]
+    own = [each for each in blocks if each.lineno > code.co_firstlineno]
+    return frozenset(line for each in own for line in range(each.lineno, (each.end_lineno or each.lineno) + 1))
+
+
+def _is_named(code: CodeType, pattern: re.Pattern[str]) -> bool:
     words = re.findall(r"[A-Z]?[a-z]+", _name(code))
-    return _WAITING_WORDS.search(" ".join(words).lower()) is not None
+    return pattern.search(" ".join(words).lower()) is not None
 
 
 def _name(code: CodeType) -> str:

@@ -9,6 +9,7 @@ from functools import partial, wraps
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
+import httpx2
 import pytest
 
 from agentbus import Agent, AgentBusError, cooperative, every, on, rpc
@@ -105,6 +106,24 @@ class RetryPolicy:
         await asyncio.sleep(0.1)
 
 
+class TokenBucket:
+    async def take(self):
+        await asyncio.sleep(0.1)
+
+
+class RetryingBank(Bank):
+    async def pay(self):
+        try:
+            await self.charge()
+        except ConnectionError:
+            await nap()
+
+
+async def http_server(request):
+    await nap()
+    return httpx2.Response(200)
+
+
 class Clock:
     async def sleep(self):
         await nap()
@@ -182,6 +201,10 @@ SERVICES = {
     "helper of the service": (Bank(), lambda agent: agent.given.refund()),
     "decorator": (Bank(), lambda agent: agent.given.hold()),
     "sim.sleep": (Bank(), lambda agent: agent.given.run(agent.sim.sleep, 0.01)),
+    "HTTP transport": (
+        httpx2.AsyncClient(transport=httpx2.MockTransport(http_server)),
+        lambda agent: agent.given.get("http://127.0.0.1/"),
+    ),
     "connection": (Bank(), in_a_connection),
     "stream": (Bank(), in_a_stream),
     "gather": (Bank(), lambda agent: asyncio.gather(agent.given.charge(), nap())),
@@ -203,6 +226,9 @@ OTHER_WAITS = {
     "agentbus": (Bank(), lambda agent: agent.given.run(agent.sim.until, iter([False, True]).__next__)),
     "back-off policy": (ExponentialBackoff(), lambda agent: agent.given()),
     "retry policy": (RetryPolicy(), lambda agent: agent.given.before_attempt()),
+    "rate limit": (TokenBucket(), lambda agent: agent.given.take()),
+    "rate limit inside a client": (Bank(), lambda agent: agent.given.run(TokenBucket().take)),
+    "pause in an except block": (RetryingBank(), lambda agent: agent.given.pay()),
     "clock": (Clock(), lambda agent: agent.given.sleep()),
     "client": (Client(Bank()), lambda agent: agent.given.charge()),
     "client with a timeout": (Client(Bank()), lambda agent: agent.given.charge_in_time()),
