@@ -20,7 +20,6 @@ from math import floor, inf
 
 from .._lowlevel.workers import RunningHandlers
 from ..errors import ConfigurationError
-from ..messaging._requests._request_call import RequestCall
 from ..runtime._behaviors._running_handlers import Run, RunSource
 from ..storage.leases import _codec as lease_codec
 from ..transports.memory._stream import StreamEntry
@@ -29,7 +28,7 @@ from ._pending_reminders import PendingReminders
 from ._simulated_nodes import NodeRegistry
 from ._simulated_process import SimulatedNode
 from ._simulation_event_log import EventLog
-from ._traced_timers import JumpRule, TracedTimer
+from ._traced_timers import JumpRule, TracedTimer, is_fast_timer
 from ._virtual_time import EPOCH_S, VirtualTimeLoop, elapsed_s
 
 SAMPLE_S = 0.137
@@ -40,8 +39,6 @@ LEAD_S = 2.0
 """Entities need these seconds after a jump to read the broker's new time."""
 PATIENCE_S = 60.0
 """This covers a failover, and the redelivery of a dead node's events."""
-CALL_PATIENCE_S = 3600.0
-"""This replaces `PATIENCE_S` for an open request, because its deadline is a time of the loop's clock."""
 READ_S = 2.0
 """The seconds that singletons and entities get to read a new event."""
 _PEER_PROTOCOLS = tuple(
@@ -75,6 +72,7 @@ class TimeSkipper:
         self._changed_s = -inf  # `EventLog.changed_s` when `_reminders` was created
         self._since_s: dict[Hashable, float] = {}  # the loop time of the first sample with each current activity
         self._sampled_s = -inf
+        self._worked_s = -inf  # the loop time shortly after the start of the skip, or after its latest reminder
         self._in_flight_s = 0.0  # for how long only messages in flight have prevented a jump
         self._is_skipping = False
         vars(loop)["_skipped_s"] = self._skipped_s  # See `Context.now`.
@@ -98,6 +96,7 @@ class TimeSkipper:
         loop = self._loop
         if loop.time() - self._sampled_s > 4 * LEAD_S:
             self._since_s.clear()  # An activity may have ended and started again since the last sample.
+        self._worked_s = loop.time() + READ_S
         idle_samples = 0
         while end_s - elapsed_s(loop) > 2 * LEAD_S:
             await asyncio.sleep(SAMPLE_S)
@@ -116,15 +115,16 @@ class TimeSkipper:
             self._changed_s = self._log.changed_s
             self._reminders = PendingReminders()
         now = loop.time()
+        if self._reminders.next_s <= loop.epoch_s + now:
+            self._worked_s = now + READ_S
         self._reminders.update(self._router.storage.streams, loop.epoch_s + now)
         self._since_s = {activity: self._since_s.get(activity, now) for activity in self._activities()}
         self._sampled_s = now
         if self._has_fault() or elapsed_s(loop) - self._changed_s < PATIENCE_S:
             return True
-        return any(
-            now - since_s < (CALL_PATIENCE_S if isinstance(activity, RequestCall) else PATIENCE_S)
-            for activity, since_s in self._since_s.items()
-        )
+        if any(node.bus.calls.open for node in self._nodes()):  # Their deadlines are times of the loop's clock.
+            return True
+        return any(now - since_s < PATIENCE_S for since_s in self._since_s.values())
 
     def _activities(self) -> Iterator[Hashable]:
         """Yield a value for each thing in progress. Progress changes the value."""
@@ -132,14 +132,12 @@ class TimeSkipper:
         yield from self._reminders.overdue
         for consumer in storage.consumers:
             yield from consumer.unsettled
-        for node in self._nodes():
-            yield from node.bus.calls.open.values()
         waiting_turns = {task for timer in self._timers() if timer.turn_wait_s is not None for task in timer.lineage}
         for source, (task, inbound, index) in self._runs():
-            if inbound is None:
-                yield source  # All ticks of a timer count as one activity, because a timer can be busy forever.
+            if is_fast_timer(source):
+                yield source  # All its ticks count as one activity, because it can be busy forever.
             elif hash(task) not in waiting_turns:
-                yield task, inbound.received_s, index, _awaited_by(task)
+                yield task, inbound and inbound.received_s, index, _awaited_by(task)
         logs = {node.streams.log for node in self._nodes()}
         clock_s = self._loop.epoch_s + self._loop.time()
         for stream in storage.streams:
@@ -162,7 +160,7 @@ class TimeSkipper:
                 yield from ((source, run) for run in source.runs())
 
     def _handler_tasks(self) -> set[int]:
-        return {hash(task) for _, (task, inbound, _) in self._runs() if inbound is not None}
+        return {hash(task) for source, (task, _, _) in self._runs() if not is_fast_timer(source)}
 
     # -- jumping ---------------------------------------------------------------------------------------------------
 
@@ -172,7 +170,11 @@ class TimeSkipper:
     def _until_next_work_s(self) -> float:
         loop = self._loop
         handler_tasks = self._handler_tasks()
-        times = [timer.work_due() for timer in self._timers() if timer.rule(handler_tasks) is JumpRule.ON_TIME]
+        times = [
+            timer.work_due()
+            for timer in self._timers()
+            if timer.rule(handler_tasks, self._worked_s) is JumpRule.ON_TIME
+        ]
         if self._router.running:
             times += [consumer.next_retry() for consumer in self._router.storage.consumers]
         return min([self._reminders.next_s - loop.epoch_s, *times]) - loop.time()
@@ -182,7 +184,7 @@ class TimeSkipper:
         self._log.record("skip", "scenario", reason=f"{seconds} s")
         self._loop.epoch_s += seconds
         for timer in self._timers():
-            if timer.rule(handler_tasks) is not JumpRule.FROZEN:
+            if timer.rule(handler_tasks, self._worked_s) is not JumpRule.FROZEN:
                 timer.advance(seconds, self._loop.time())
         heapify(vars(self._loop)["_scheduled"])
         for stream in self._router.storage.streams:

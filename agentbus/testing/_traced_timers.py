@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection
+from dataclasses import dataclass
 from enum import Enum, auto
 from types import FrameType
 
@@ -12,7 +13,11 @@ from ..runtime._behaviors._mistake_warnings import is_built_in
 from ._simulated_process import process_of
 
 EXACT_PERIOD_S = 3600.0
-"""Background loops with a shorter period miss ticks, because they would leave no time to skip."""
+"""`@every` timers with a shorter period miss ticks, because they would leave no time to skip."""
+LOOP_WAITS = 100
+SHORT_WAIT_S = 1800.0
+"""A background task counts as a fast timer after `LOOP_WAITS` waits in a row that are at most this long."""
+MAX_ANCESTORS = 16
 LIVENESS_S = 60.0
 """The timers of agentbus up to this length serve heartbeats, leases and polls, and must not notice a jump."""
 _WRAPPERS = ("asyncio.", "agentbus._concurrency.", "agentbus.testing._simulation")
@@ -34,6 +39,32 @@ class JumpRule(Enum):
     FROZEN = auto()  # The skipped time does not count for the timer.
 
 
+@dataclass(slots=True)
+class TaskTrace:
+    """What the timers of one task have in common.
+
+    Attributes:
+        lineage: The numbers of the task, of the task that has started it, and of further ancestors.
+        short_waits: See `LOOP_WAITS`. It is used only if the task has no `awaiting` task.
+        awaiting: The trace of the task that awaits this task, for example through ``gather``.
+    """
+
+    lineage: tuple[int, ...] = ()
+    short_waits: int = 0
+    awaiting: TaskTrace | None = None
+
+    def child(self, number: int, *, is_detached: bool) -> TaskTrace:
+        """Return the trace of a task that this task starts."""
+        awaiting = None if is_detached else self.awaiting or self
+        return TaskTrace((number, *self.lineage[:MAX_ANCESTORS]), awaiting=awaiting)
+
+    def count_wait(self, delay_s: float) -> bool:
+        """Record a wait in the user's code, and return whether the task counts as a fast timer."""
+        trace = self.awaiting or self
+        trace.short_waits = trace.short_waits + 1 if delay_s <= SHORT_WAIT_S else 0
+        return trace.short_waits > LOOP_WAITS
+
+
 class TracedTimer(asyncio.TimerHandle):
     """A timer that knows its origin.
 
@@ -42,15 +73,17 @@ class TracedTimer(asyncio.TimerHandle):
         turn_wait_s: If the timer is one poll of a waiting turn, the rest of the turn's wait. Otherwise, None.
     """
 
-    __slots__ = ("_delay_s", "_module", "_periodic", "lineage", "turn_wait_s")
+    __slots__ = ("_delay_s", "_is_fast", "_module", "_periodic", "_set_s", "lineage", "turn_wait_s")
 
-    def trace(self, frame: FrameType | None, delay_s: float, lineage: tuple[int, ...]) -> None:
+    def trace(self, frame: FrameType | None, now: float, task: TaskTrace) -> None:
         """Record the origin of a new timer. `frame` is the frame that sets the timer."""
-        self._delay_s = delay_s
-        self.lineage = lineage
+        self._set_s = now
+        self._delay_s = self.when() - now
+        self.lineage = task.lineage
         self.turn_wait_s: float | None = None
         self._module = ""  # This stays empty for a task that consists of a wrapper, such as `asyncio.sleep`.
         self._periodic: PeriodicTask | None = None
+        is_wait = not task.lineage  # A callback that sets a timer can form a loop, as a sleeping task can.
         while frame is not None and (module := frame.f_globals.get("__name__", "")) != "asyncio.events":
             if not module.startswith(_WRAPPERS):
                 self._module = module
@@ -60,27 +93,38 @@ class TracedTimer(asyncio.TimerHandle):
                         self._periodic = owner
                 elif module == _TURN_MODULE:
                     self.turn_wait_s = frame.f_locals.get("at_most_s")
-                return
+                break
+            is_wait = is_wait or module != "asyncio.base_events"
             frame = frame.f_back
+        self._is_fast = is_wait and not self._is_internal and task.count_wait(self._delay_s)
 
-    def rule(self, handler_tasks: Collection[int]) -> JumpRule:
-        """Classify the timer, given the numbers of the tasks that are handling a message."""
+    @property
+    def _is_internal(self) -> bool:
+        return self._module.startswith("agentbus.") and self._module not in _HANDLER_MODULES
+
+    def rule(self, handler_tasks: Collection[int], worked_s: float) -> JumpRule:
+        """Classify the timer.
+
+        Args:
+            handler_tasks: The numbers of the tasks that are handling a message, or running a tick of a slow timer.
+            worked_s: The loop time of the last work. A fast timer ticks once after it, to flush what the work has left.
+        """
+        fast_rule = JumpRule.ON_TIME if self._set_s <= worked_s else JumpRule.LATE
         periodic = self._periodic
         if periodic is not None and not is_built_in(periodic.host, periodic.spec):
-            return JumpRule.ON_TIME if periodic.spec.period_s >= EXACT_PERIOD_S else JumpRule.LATE
+            return fast_rule if is_fast_timer(periodic) else JumpRule.ON_TIME
         if self._module in _RETRY_MODULES or self.turn_wait_s is not None:
             return JumpRule.ON_TIME
         if self._module.startswith(("agentbus.testing.", "agentbus.transports.")):
             return JumpRule.FROZEN
-        is_internal = self._module.startswith("agentbus.") and self._module not in _HANDLER_MODULES
-        if is_internal and self._delay_s <= LIVENESS_S:
+        if self._is_internal and self._delay_s <= LIVENESS_S:
             return JumpRule.FROZEN
-        in_scenario = process_of(getattr(self, "_context")) is None  # noqa: B009 - it has no getter before Python 3.12
         if any(number in handler_tasks for number in self.lineage):
             return JumpRule.ON_TIME
-        if not is_internal and (in_scenario or self._delay_s >= EXACT_PERIOD_S):
-            return JumpRule.ON_TIME
-        return JumpRule.LATE
+        if self._is_internal:
+            return JumpRule.LATE
+        in_scenario = process_of(getattr(self, "_context")) is None  # noqa: B009 - it has no getter before Python 3.12
+        return fast_rule if self._is_fast and not in_scenario else JumpRule.ON_TIME
 
     def work_due(self) -> float:
         """Return the loop time at which the timer's work is due. A waiting turn can miss all polls but the last."""
@@ -92,3 +136,8 @@ class TracedTimer(asyncio.TimerHandle):
         self._when = self.when() - seconds
         if self._periodic is not None:
             self._periodic._due -= seconds  # pyright: ignore[reportPrivateUsage]
+
+
+def is_fast_timer(source: object) -> bool:
+    """Return whether this is an `@every` timer that misses ticks during a skip."""
+    return isinstance(source, PeriodicTask) and source.spec.period_s < EXACT_PERIOD_S

@@ -30,7 +30,7 @@ from .._lowlevel.workers import RunningHandlers
 from ._ready_queue import ReadyQueue
 from ._simulated_process import Process, adopt, outside_processes, process_of
 from ._simulation_errors import NotSimulated, SimulationDeadlock, SimulationFailed, SimulationStalled, SimulationTimeout
-from ._traced_timers import TracedTimer
+from ._traced_timers import TaskTrace, TracedTimer
 
 MOST = 20
 """The maximum number of tasks that an error lists. Further tasks are only counted."""
@@ -42,7 +42,6 @@ MAX_TURNS = 1_000_000
 """The number of loop iterations at one instant after which the simulation counts as stalled."""
 COLLECT_EVERY = 20_000
 """Loop iterations between two collections of young garbage. Fixed points keep the effects of finalizers repeatable."""
-MAX_ANCESTORS = 16
 _OUTSIDE = {
     "a thread": (
         "run_in_executor",
@@ -79,12 +78,12 @@ class NumberedTask(asyncio.Task[T]):
 
     Attributes:
         process: The process of the task, or None for the scenario's tasks.
-        lineage: The numbers of this task, of the task that has started it, and of further ancestors.
+        trace: Identifies the task in its timers.
         creator: The function that has started the task.
         is_detached: False if the creator has used ``gather``, ``wait_for``, ``shield`` or a ``TaskGroup``.
     """
 
-    __slots__ = ("creator", "is_detached", "lineage", "number", "process")
+    __slots__ = ("creator", "is_detached", "number", "process", "trace")
 
     def __init__(
         self,
@@ -96,8 +95,8 @@ class NumberedTask(asyncio.Task[T]):
         # Set these first, because an eager task runs and is hashed during its construction.
         self.number = number
         self.process = process
-        self.lineage: tuple[int, ...] = (number, *_current_lineage(options["loop"])[:MAX_ANCESTORS])
         self.creator, self.is_detached = _task_origin()
+        self.trace = _current_trace(options["loop"]).child(number, is_detached=self.is_detached)
         super().__init__(coro, **options)
 
     def __hash__(self) -> int:
@@ -196,6 +195,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
     def __init__(self, limit_s: float) -> None:
         self._virtual = VirtualClock(limit_s, self._gave_up)
         self._numbers = 0
+        self._callback_trace = TaskTrace()  # stands for all code that runs outside of tasks
         self._thread = threading.get_ident()
         self.breaches: list[NotSimulated] = []
         super().__init__(self._virtual)
@@ -244,7 +244,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         adopt(context)
         timer = TracedTimer(when, callback, args, self, context)
         caller = sys._getframe(1)  # pyright: ignore[reportPrivateUsage]
-        timer.trace(caller, when - self._virtual.now, _current_lineage(self))
+        timer.trace(caller, self._virtual.now, _current_trace(self))
         heappush(vars(self)["_scheduled"], timer)
         setattr(timer, "_scheduled", True)  # noqa: B010 - the type stubs omit this attribute
         return timer
@@ -314,8 +314,8 @@ def tasks_of(process: Process) -> list[asyncio.Task[Any]]:
     return [task for task in tasks if isinstance(task, NumberedTask) and task.process is process]
 
 
-def _current_lineage(loop: asyncio.AbstractEventLoop) -> tuple[int, ...]:
-    return getattr(asyncio.current_task(loop), "lineage", ())
+def _current_trace(loop: VirtualTimeLoop) -> TaskTrace:
+    return getattr(asyncio.current_task(loop), "trace", loop._callback_trace)  # pyright: ignore[reportPrivateUsage]
 
 
 def _number(fileobj: Any) -> int:

@@ -267,6 +267,8 @@ def test_slow_timers_tick_on_time_and_fast_timers_tick_after_each_jump():
         class Timers(Agent):
             @every(DAY_S)
             async def slow(self, ctx: Context) -> None:
+                for _ in range(150):
+                    await asyncio.sleep(1)
                 daily.add()
 
             @every(600)
@@ -280,26 +282,59 @@ def test_slow_timers_tick_on_time_and_fast_timers_tick_after_each_jump():
             @lifespan
             async def slow_loop(self, ctx: Context) -> None:
                 while True:
-                    await asyncio.sleep(1.5 * DAY_S)
+                    await asyncio.sleep(1.5 * DAY_S - 90)
+                    await asyncio.sleep(90)
                     looped.add()
 
             @lifespan
             async def fast_loop(self, ctx: Context) -> None:
                 while True:
-                    await asyncio.sleep(900)
+                    await asyncio.gather(asyncio.sleep(0.9))
                     polled.add()
 
         await sim.node("a", agents=[Timers()])
         await sim.skip(2.5 * DAY_S)
-        assert daily.times == pytest.approx([DAY_S, 2 * DAY_S], abs=0.1)
+        assert daily.times == pytest.approx([DAY_S + 150, 2 * DAY_S + 150], abs=0.1)
         assert looped.times == pytest.approx([1.5 * DAY_S], abs=0.1)
-        jump_ends = pytest.approx([DAY_S, 1.5 * DAY_S, 2 * DAY_S, 2.5 * DAY_S], abs=3)
-        assert often.times == jump_ends
-        assert polled.times == jump_ends
+        assert often.times == pytest.approx([600, DAY_S, 1.5 * DAY_S - 90, 2 * DAY_S, 2.5 * DAY_S], abs=3)
+        assert polled.times[-1] == pytest.approx(2.5 * DAY_S, abs=1)
         await sim.sleep(600)
-        assert often.times[4] - often.times[3] == pytest.approx(600)
+        assert often.times[5] - often.times[4] == pytest.approx(600)
 
-    Simulation(limit_s=1500).run(scenario)
+    Simulation(limit_s=2000).run(scenario)
+
+
+@pytest.mark.parametrize("how", ["task", "callback", "relay"])
+def test_work_that_a_handler_leaves_behind_runs_on_time(how):
+    async def scenario(sim):
+        done, outbox, tasks = Journal(sim), [], []
+
+        async def later():
+            await asyncio.sleep(600)
+            done.add()
+
+        class Mailer(Agent):
+            @on(Rang, durable="mail")
+            async def receive(self, rang: Rang, ctx: Context) -> None:
+                for _ in range(150):
+                    if how == "task":
+                        tasks.append(asyncio.create_task(later()))
+                    elif how == "callback":
+                        asyncio.get_running_loop().call_later(600, done.add)
+                    else:
+                        outbox.append(rang.key)
+
+            @every(600)
+            async def relay(self, ctx: Context) -> None:
+                while outbox:
+                    done.add(outbox.pop())
+
+        node = await sim.node("a", agents=[Alarms(Journal(sim)), Mailer()])
+        await node.publish(Task(key="k", seconds=DAY_S), durable=True)
+        await sim.skip(3 * DAY_S)
+        assert done.times == pytest.approx([DAY_S + 600] * 150, abs=3)
+
+    Simulation(limit_s=200).run(scenario)
 
 
 def test_stored_data_expires():
@@ -336,7 +371,10 @@ def test_no_node_is_considered_dead(signed):
         async def act(ctx):
             holders.add(ctx.node)
 
-        nodes = [await sim.node(name, agents=[Watcher(changes), receiver("singleton", act)()], healing=True) for name in "abc"]
+        nodes = [
+            await sim.node(name, agents=[Watcher(changes), receiver("singleton", act)()], healing=True)
+            for name in "abc"
+        ]
         sim.link(delay_s=(0.01, 0.05))
         for _ in range(6):
             await nodes[0].publish(Rang(key="k"), durable=True)
