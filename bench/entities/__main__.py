@@ -36,11 +36,13 @@ from .resent import frozen, resent
 from .restate_server import INSTALL
 from .scale import copies, growth, idle, takeover
 from .simulation import simulation
+from .year import year
 
 PARTS = {
     "exact": "a shop in three processes, with kills and freezes inside commits",
     "no-marker": "the same shop with the marker patched out, which the audit must detect",
     "simulation": "the shop in the simulation, with seeded faults",
+    "year": "a simulated year with twelve reminders, with skip and with sleep",
     "resent": "requests with ids through faults, each sent until it is answered",
     "frozen": "requests with ids while one of two copies is frozen",
     "ids": "rates with and without ids, and against an earlier version",
@@ -99,6 +101,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         "exact": partial(exact, **shop),
         "no-marker": partial(without_marker, **shop),
         "simulation": partial(simulation, seeds=range(asked.first_seed, asked.first_seed + asked.seeds)),
+        "year": partial(year, rounds=rounds),
         "resent": partial(resent, requests=asked.orders, faults=asked.faults),
         "frozen": frozen,
         "ids": partial(id_rates, commit=asked.commit, keys=keys, rounds=rounds),

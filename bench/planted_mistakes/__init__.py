@@ -1,0 +1,1 @@
+"""Applications with mistakes that ``explore`` should find."""
