@@ -1,13 +1,13 @@
-"""Hosts one handler in any kind of agent, and records its calls."""
+"""Hosts one durable event handler in any kind of agent, for the tests of options and exact attempts."""
 
 import asyncio
 from dataclasses import dataclass
 
 from agentbus import Agent, Message, on, on_stop, rpc
-from agentbus.entities import Entity
-from agentbus.storage import CheckpointedAgent
 
-KINDS = ("ordinary", "singleton", "entity")
+from .kinds import ENTITY_EVENT, EVENT, SINGLETON_EVENT, Tally
+
+KINDS = {"ordinary": EVENT, "singleton": SINGLETON_EVENT, "entity": ENTITY_EVENT}
 
 
 class Order(Message, package="conformance"):
@@ -19,10 +19,6 @@ class Invoice(Message, package="conformance"):
     number: int
 
 
-class Tally(Message, package="conformance"):
-    calls: int
-
-
 @dataclass(frozen=True)
 class Call:
     number: int
@@ -30,28 +26,6 @@ class Call:
     last: bool
     message_id: str
     at_s: float
-
-
-class Ordinary(Agent):
-    def __init__(self):
-        self.tally = Tally()
-
-
-class Singleton(CheckpointedAgent):
-    singleton = True
-
-    def __init__(self):
-        self.tally = Tally()
-
-    def snapshot(self):
-        return self.tally
-
-    def restore(self, state):
-        self.tally = Tally.FromString(state)
-
-
-class Keyed(Entity):
-    state = Tally
 
 
 class Shop:
@@ -64,15 +38,13 @@ class Shop:
         shop = self
         keyed = {"key": "key"} if kind == "entity" else {}
 
-        class Hosted({"ordinary": Ordinary, "singleton": Singleton, "entity": Keyed}[kind]):
-            @on(Order, **(keyed or {"durable": "shop"}), **options)
-            async def take(self, order, ctx):
-                delivery = ctx.delivery
-                shop.calls.append(Call(order.number, delivery.attempt, delivery.last, ctx.message_id, ctx.now()))
-                (ctx.state if keyed else self.tally).calls += 1
-                await handler(order, ctx)
-                shop.done.append(order.number)
+        async def record(order, ctx):
+            delivery = ctx.delivery
+            shop.calls.append(Call(order.number, delivery.attempt, delivery.last, ctx.message_id, ctx.now()))
+            await handler(order, ctx)
+            shop.done.append(order.number)
 
+        class Hosted(KINDS[kind].define(Order, record, **options)):
             @rpc(Order, Tally, **keyed)
             async def read(self, order, ctx):
                 return ctx.state if keyed else self.tally

@@ -62,25 +62,6 @@ async def test_ids_let_a_repeated_handler_publish_each_event_once(sim, kind):
 
 
 @simulated
-async def test_ids_survive_a_crash(sim, kind):
-    async def handler(order, ctx):
-        await ctx.publish(Invoice(), durable=True)
-        await sim.sleep(2)
-
-    ids = await invoice_ids(sim)
-    shop = Shop(kind, handler)
-    await shop.start(sim)
-    await sim.until(lambda: shop.calls)
-    await sim.sleep(1)
-    sim.crash("shop")
-    await sim.restart("shop")
-    await sim.sleep(40)
-    first, second = shop.calls
-    assert first.message_id == second.message_id
-    assert len(ids) == 1
-
-
-@simulated
 async def test_id_of_a_publisher_drops_its_duplicate(sim, kind):
     shop = Shop(kind, sleeping(0))
     client = await shop.start(sim, 0)

@@ -13,16 +13,6 @@ pytestmark = pytest.mark.slow
 
 
 @simulated
-async def test_stop_lets_a_handler_finish_once(sim, kind):
-    shop = Shop(kind, sleeping(2))
-    await shop.start(sim)
-    await sim.until(lambda: shop.calls)
-    await sim.restart("shop")
-    await sim.sleep(40)
-    assert (shop.attempts, shop.done) == ([1], [0])
-
-
-@simulated
 async def test_stops_use_up_no_attempts(sim, kind):
     shop = Shop(kind, sleeping(20))
     client = await shop.start(sim, drain_s=0.1)

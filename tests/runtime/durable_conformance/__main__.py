@@ -1,0 +1,46 @@
+"""Prints the table and its counts as `entries` records them. `test_table` checks that the cells have these outcomes."""
+
+import sys
+from collections import Counter
+
+from .columns import COLUMNS, PROMISES
+from .entries import Inherent, Issue, ReleasedRule
+from .kinds import ROWS
+from .table import CELLS
+
+MEANINGS = {"ok": "right", "inh": "inherent", "rel": "released rule"}
+
+
+def mark_of(cell):
+    match cell.entry and cell.entry.cause:
+        case Inherent():
+            return "inh"
+        case ReleasedRule():
+            return "rel"
+        case Issue(number):
+            return str(number)
+    return "ok"
+
+
+def table_lines():
+    marks = {(cell.row, cell.column.name): mark_of(cell) for cell in CELLS}
+    width = max(len(row.name) for row in ROWS) + 2
+    for position, column in enumerate(COLUMNS):
+        yield " " * width + "|   " * position + f"{column.name}: {PROMISES[column.promise]}"
+    for row in ROWS:
+        yield row.name.ljust(width) + "".join(marks.get((row, column.name), "-").ljust(4) for column in COLUMNS)
+
+
+def count_lines():
+    counts = Counter(map(mark_of, CELLS))
+    issues = Counter(cell.entry.cause for cell in CELLS if mark_of(cell) not in MEANINGS)
+    yield f"{len(CELLS):4} cells, each with and without signed messages"
+    for mark, meaning in MEANINGS.items():
+        yield f"{counts[mark]:4} {meaning} ({mark})"
+    yield f"{issues.total():4} still wrong"
+    for issue in sorted(issues, key=lambda issue: issue.number):
+        yield f"{issues[issue]:8} in issue {issue.number}: {issue.title}"
+
+
+if __name__ == "__main__":
+    sys.stdout.writelines(f"{line}\n" for line in (*table_lines(), "", *count_lines()))

@@ -1,0 +1,147 @@
+"""All cells whose outcome differs from the expected outcome of their column.
+
+An entry states today's outcome, so a fix makes the entry's cells fail until you remove them from this list.
+"""
+
+from dataclasses import dataclass
+
+from . import columns
+from .columns import Column, Outcome
+from .kinds import (
+    ENTITY_REQUEST,
+    EVENT,
+    EVENTS,
+    HANDLERS,
+    IDEMPOTENT_TOOL,
+    JOB,
+    JOBS,
+    MODEL_CALL,
+    REQUEST,
+    REQUESTS,
+    SENDERS,
+    SINGLETON_EVENT,
+    STEP,
+    STREAM,
+    TOOL,
+    TURNS,
+    direct,
+    nested,
+)
+
+
+@dataclass(frozen=True)
+class Inherent:
+    """No implementation of this kind of work can give the expected outcome."""
+
+    reason: str
+
+
+@dataclass(frozen=True)
+class ReleasedRule:
+    """Released programs rely on the outcome. `quote` is from `page` in docs/guides."""
+
+    page: str
+    quote: str
+
+
+@dataclass(frozen=True)
+class Issue:
+    """The outcome is wrong, and this open issue will fix it."""
+
+    number: int
+    title: str
+
+
+@dataclass(frozen=True)
+class Entry:
+    column: Column
+    rows: list
+    outcome: Outcome
+    cause: Inherent | ReleasedRule | Issue
+    only_signed: bool = False
+
+
+ONE_ACTIVE_COPY = Inherent("Only one copy of a singleton runs at a time.")
+ASSIGNED_WHEN_SENT = Inherent("The broker assigns a plain request to a worker when the request is sent.")
+LOOKS_LIKE_AN_OUTAGE = Inherent("A request whose receiver dies looks like an outage to its caller.")
+CLIENT_REPEATS = Inherent("If a client repeats a request without an id, agentbus cannot tell it from new work.")
+
+MODEL_GETS_TOOL_ERRORS = ReleasedRule(
+    "conversations.md", "Validation errors and exceptions are returned to the model as text."
+)
+TOOL_IS_NOT_REPEATED = ReleasedRule(
+    "idempotency.md", "The model receives the error, because a repetition is not known to be safe."
+)
+NEW_REPLY_IN_EACH_ATTEMPT = ReleasedRule(
+    "idempotency.md",
+    "`stable_request_ids` is off by default, because two kinds of handlers need new replies in each attempt.",
+)
+RETRY_PUBLISHES_AGAIN = ReleasedRule(
+    "events.md",
+    "If the `retry` middleware repeats a handler, the handler's events are published | for each call | for each call",
+)
+
+WORKERS_ISSUE = Issue(118, "Added workers help: work is bound to a worker only when it starts")
+STOPS_ISSUE = Issue(119, "A planned stop fails nothing, and logs no warning")
+REPETITIONS_ISSUE = Issue(120, "One rule says whether a repeated effect happens once")
+TURNS_ISSUE = Issue(121, "A durable turn finishes its work, and is a good workflow")
+
+PLAIN_REQUESTS = (REQUEST, STREAM)
+CALLS = (*REQUESTS, *JOBS, STEP)
+"""The kinds whose sender waits for a reply, and receives their errors."""
+
+ENTRIES = [
+    # Inherent differences.
+    Entry(columns.added_worker, direct(SINGLETON_EVENT), Outcome.NOT_SHARED, ONE_ACTIVE_COPY),
+    Entry(columns.added_worker, direct(*PLAIN_REQUESTS), Outcome.NOT_SHARED, ASSIGNED_WHEN_SENT),
+    Entry(columns.crash, direct(*REQUESTS) + nested(HANDLERS, REQUESTS), Outcome.NOT_GIVEN_UP, LOOKS_LIKE_AN_OUTAGE),
+    Entry(columns.crash, nested([TOOL], [ENTITY_REQUEST]), Outcome.NOT_GIVEN_UP, LOOKS_LIKE_AN_OUTAGE),
+    Entry(columns.lost_response, direct(*PLAIN_REQUESTS), Outcome.NEW_KEY, CLIENT_REPEATS),
+    # Released rules.
+    Entry(columns.http_503, direct(TOOL) + nested([TOOL], CALLS), Outcome.LEFT_TO_MODEL, TOOL_IS_NOT_REPEATED),
+    Entry(columns.bug, direct(TOOL, IDEMPOTENT_TOOL), Outcome.LEFT_TO_MODEL, MODEL_GETS_TOOL_ERRORS),
+    Entry(columns.bug, nested([TOOL], CALLS), Outcome.LEFT_TO_MODEL, MODEL_GETS_TOOL_ERRORS),
+    Entry(columns.crash, nested([TOOL], [*PLAIN_REQUESTS, STEP]), Outcome.LEFT_TO_MODEL, TOOL_IS_NOT_REPEATED),
+    Entry(columns.lost_response, nested(HANDLERS, REQUESTS), Outcome.NEW_KEY, NEW_REPLY_IN_EACH_ATTEMPT),
+    Entry(columns.sender_takeover, nested(HANDLERS, REQUESTS + JOBS), Outcome.NEW_KEY, NEW_REPLY_IN_EACH_ATTEMPT),
+    Entry(columns.retry_middleware, nested([EVENT, SINGLETON_EVENT], EVENTS), Outcome.NEW_KEY, RETRY_PUBLISHES_AGAIN),
+    # Work is bound to a worker before it starts.
+    Entry(columns.added_worker, direct(*JOBS, EVENT), Outcome.NOT_SHARED, WORKERS_ISSUE),
+    Entry(columns.deployment, direct(*JOBS), Outcome.FAILED, WORKERS_ISSUE),
+    Entry(columns.deployment, nested([STEP], JOBS), Outcome.UNLISTED, WORKERS_ISSUE),
+    Entry(columns.deployment, nested([TOOL], JOBS), Outcome.LEFT_TO_MODEL, WORKERS_ISSUE),
+    # A stopping winner gives up the jobs that its subcontractors are running.
+    Entry(columns.scale_down, direct(JOB), Outcome.REPEATED, WORKERS_ISSUE),
+    # Every failure of a job counts as an outage.
+    Entry(columns.bug, direct(*JOBS) + nested(HANDLERS, JOBS), Outcome.NOT_GIVEN_UP, WORKERS_ISSUE),
+    Entry(columns.crash, direct(*JOBS) + nested(SENDERS, JOBS), Outcome.NOT_GIVEN_UP, WORKERS_ISSUE),
+    # A worker starts work that cannot finish in time, and a buyer does not hold jobs back.
+    Entry(columns.overload, direct(*REQUESTS, *JOBS), Outcome.COLLAPSED, WORKERS_ISSUE),
+    Entry(columns.large_batch, direct(*JOBS), Outcome.FAILED, WORKERS_ISSUE),
+    # A stopping copy fails the requests that it has not started.
+    Entry(columns.deployment, direct(*PLAIN_REQUESTS), Outcome.FAILED, STOPS_ISSUE),
+    Entry(columns.deployment, nested([STEP], PLAIN_REQUESTS), Outcome.UNLISTED, STOPS_ISSUE),
+    Entry(columns.deployment, nested([TOOL], PLAIN_REQUESTS), Outcome.LEFT_TO_MODEL, STOPS_ISSUE),
+    Entry(columns.scale_down, direct(*PLAIN_REQUESTS), Outcome.FAILED, STOPS_ISSUE),
+    # Each award of a job has a new key.
+    Entry(columns.lost_response, direct(*JOBS) + nested(SENDERS, JOBS), Outcome.NEW_KEY, REPETITIONS_ISSUE),
+    Entry(columns.sender_takeover, nested([STEP, TOOL], JOBS), Outcome.NEW_KEY, REPETITIONS_ISSUE),
+    # An equal step or tool call has a new key, even after an unknown outcome.
+    Entry(columns.lost_response, direct(STEP, TOOL) + nested(SENDERS, [STEP]), Outcome.NEW_KEY, REPETITIONS_ISSUE),
+    Entry(columns.lost_response, nested([STEP, TOOL], REQUESTS), Outcome.NEW_KEY, REPETITIONS_ISSUE),
+    # The id of a signed event depends on the name of the agent that has taken over.
+    Entry(columns.sender_takeover, nested([EVENT], EVENTS), Outcome.NEW_KEY, REPETITIONS_ISSUE, only_signed=True),
+    # `retry()` does not restart the numbering of equal requests.
+    Entry(columns.retry_middleware, nested(HANDLERS, CALLS), Outcome.NEW_KEY, REPETITIONS_ISSUE),
+    # An outage ends a turn whose caller has left.
+    Entry(columns.restart, nested([STEP], CALLS), Outcome.UNLISTED, TURNS_ISSUE),
+    Entry(columns.http_503, direct(STEP, MODEL_CALL) + nested([STEP], CALLS), Outcome.UNLISTED, TURNS_ISSUE),
+    Entry(columns.lost_response, direct(MODEL_CALL), Outcome.UNLISTED, TURNS_ISSUE),
+    # In a tool, only `ctx.request` waits for an absent agent.
+    Entry(columns.restart, nested([TOOL], [STREAM, *JOBS, STEP]), Outcome.LEFT_TO_MODEL, TURNS_ISSUE),
+    # Failed turns are not listed. `Fleet.failures` and `Fleet.retry_failures` must use that list when it exists.
+    Entry(columns.bug, direct(STEP, MODEL_CALL) + nested([STEP], CALLS), Outcome.UNLISTED, TURNS_ISSUE),
+    Entry(columns.crash, direct(*TURNS) + nested([STEP], [*REQUESTS, STEP]), Outcome.UNLISTED, TURNS_ISSUE),
+    # Each attempt of a durable handler lets its turn kill ten more processes.
+    Entry(columns.crash, nested(HANDLERS, [STEP]), Outcome.NOT_GIVEN_UP, TURNS_ISSUE),
+]

@@ -1,0 +1,302 @@
+"""The rows of the table, which are built from one adapter for each kind of work.
+
+An adapter has two functions. `define(Type, handle, **options)` returns an agent class that awaits
+`handle(message, ctx)` as this kind of work, where `options` go to the handler's decorator.
+`send(sender, message, to, deadline_s)` starts the work from a node or a context, and waits for its reply, if any.
+"""
+
+from collections.abc import Callable
+from contextvars import ContextVar
+from dataclasses import dataclass
+from functools import partial
+
+from agentbus import Agent, Context, HandlerFailed, Message, Node, cooperative, lowest_bid, on, rpc
+from agentbus.conversations import Model, tool
+from agentbus.entities import Entity, reminder
+from agentbus.storage import CheckpointedAgent
+
+MODEL_GAVE_UP = "the model has received the error of its tool, and ends the turn"
+TURN = ContextVar("turn")
+"""The context of the running turn, which a scripted model does not get as an argument."""
+
+
+class Reply(Message, package="conformance"):
+    pass
+
+
+class Tally(Message, package="conformance"):
+    calls: int
+
+
+class Ordinary(Agent):
+    def __init__(self):
+        self.tally = Tally()
+
+
+class Singleton(CheckpointedAgent):
+    singleton = True
+
+    def __init__(self):
+        self.tally = Tally()
+
+    def snapshot(self):
+        return self.tally
+
+    def restore(self, state):
+        self.tally = Tally.FromString(state)
+
+
+class Keyed(Entity):
+    state = Tally
+
+
+# Agents.
+
+
+def responder(message_type, handle, base=Agent, **options):
+    class Responder(base):
+        @rpc(message_type, Reply, **options)
+        async def take(self, message, ctx):
+            await handle(message, ctx)
+            return Reply()
+
+    return Responder
+
+
+def streaming_responder(message_type, handle, **options):
+    class Responder(Agent):
+        @rpc(message_type, Reply, **options)
+        async def take(self, message, ctx):
+            await handle(message, ctx)
+            yield Reply()
+
+    return Responder
+
+
+def bidder(message_type, handle, **options):
+    class Bidder(Agent):
+        @cooperative(message_type, Reply, **options)
+        async def take(self, message, ctx):
+            await handle(message, ctx)
+            return Reply()
+
+        @take.cost
+        def cost(self, message):
+            return 1.0
+
+    return Bidder
+
+
+def streaming_bidder(message_type, handle, **options):
+    class Bidder(Agent):
+        @cooperative(message_type, Reply, **options)
+        async def take(self, message, ctx):
+            await handle(message, ctx)
+            yield Reply()
+
+        @take.cost
+        def cost(self, message):
+            return 1.0
+
+    return Bidder
+
+
+def subscriber(message_type, handle, base, **options):
+    subscription = {"key": "key"} if base is Keyed else {"durable": message_type.__name__.lower()}
+
+    class Subscriber(base):
+        @on(message_type, **subscription, **options)
+        async def take(self, message, ctx):
+            (ctx.state if base is Keyed else self.tally).calls += 1
+            await handle(message, ctx)
+
+    return Subscriber
+
+
+def reminded_entity(message_type, handle, **options):
+    class Reminded(Keyed):
+        @on(message_type, key="key")
+        async def schedule(self, message, ctx):
+            ctx.remind("work", message, after_s=0)
+
+        @reminder(message_type, **options)
+        async def take(self, message, ctx):
+            await handle(message, ctx)
+
+    return Reminded
+
+
+def workflow(message_type, handle, **options):
+    class Workflow(Agent):
+        @rpc(message_type, Reply, durable=True, **options)
+        async def take(self, message, ctx):
+            yield Reply()
+            try:
+                await ctx.step("work", handle, message, ctx)
+            except HandlerFailed as error:
+                if error.error_type != "TimeoutError":
+                    raise
+                await ctx.step("work", handle, message, ctx)  # Programs repeat a step after a timeout.
+
+    return Workflow
+
+
+def assistant(message_type, script, tools, **options):
+    """Return an agent whose durable turn asks the model `script` about the message's key."""
+
+    class Assistant(Agent):
+        model = Model(script)
+
+        @rpc(message_type, Reply, durable=True, **options)
+        async def take(self, message, ctx):
+            yield Reply()
+            TURN.set(ctx)
+            async with ctx.session(message.key) as session:
+                async for _ in self.model.talk(session, message.key, tools=[getattr(self, name) for name in tools]):
+                    pass
+
+    return Assistant
+
+
+def tool_user(message_type, handle, hints=None, **options):
+    async def script(messages, tools):
+        """Call the tool, and repeat the call after a timeout, as models do."""
+        last = messages[-1]
+        if last["role"] == "user" or "TimeoutError" in last["content"]:
+            return {"name": "work", "arguments": {"key": messages[0]["content"]}}
+        if last["content"] != "done":
+            TURN.get().log.warning(MODEL_GAVE_UP, error=last["content"])
+        return "That is all."
+
+    class ToolUser(assistant(message_type, script, ["work"], **options)):
+        @tool(annotations=hints or {})
+        async def work(self, key: str, ctx: Context) -> str:
+            """Does the work."""
+            await handle(message_type(key=key), ctx)
+            return "done"
+
+    return ToolUser
+
+
+def model_user(message_type, handle, **options):
+    async def script(messages, tools):
+        await handle(message_type(key=messages[0]["content"]), TURN.get())
+        return "That is all."
+
+    return assistant(message_type, script, [], **options)
+
+
+# Calls.
+
+
+async def request(sender, message, to, deadline_s):
+    await sender.request(message, Reply, to=to, timeout_s=deadline_s)
+
+
+async def request_with_id(sender, message, to, deadline_s):
+    """A client passes an id, as the manual recommends for entities. A handler relies on automatic ids."""
+    chosen = message.key if isinstance(sender, Node) else None
+    await sender.request(message, Reply, to=to, timeout_s=deadline_s, id=chosen)
+
+
+async def stream(sender, message, to, deadline_s, **options):
+    async with sender.stream(message, Reply, to=to, timeout_s=deadline_s, **options) as chunks:
+        assert [chunk async for chunk in chunks] == [Reply()]
+
+
+async def delegate(sender, message, to, deadline_s):
+    await sender.delegate(message, Reply, deadline_s=deadline_s)
+
+
+async def stream_job(sender, message, to, deadline_s):
+    await stream(sender, message, None, deadline_s, award=lowest_bid())
+
+
+async def publish(sender, message, to, deadline_s):
+    await sender.publish(message, durable=True)
+
+
+async def start_turn(sender, message, to, deadline_s):
+    """A handler waits for the whole turn. A client leaves after the first chunk, so that the turn is on its own."""
+    async with sender.stream(message, Reply, to=to) as chunks:
+        async for _ in chunks:
+            if isinstance(sender, Node):
+                return
+
+
+@dataclass(frozen=True)
+class Kind:
+    """The adapter of one kind of work.
+
+    Attributes:
+        stored: Whether the work outlives its sender.
+        deduplicates: Whether the handler is skipped if finished work arrives again with the same id.
+        max_crashes: How many processes one message may kill.
+        workers: The number of workers that a scenario starts by default. Jobs are repeated only if there are rivals.
+        named_by_node: Whether each worker has its own agent name, which is possible if no message is addressed to it.
+    """
+
+    name: str
+    define: Callable
+    send: Callable
+    stored: bool = True
+    deduplicates: bool = True
+    max_crashes: int = 10
+    workers: int = 1
+    named_by_node: bool = False
+
+
+request_kind = partial(Kind, stored=False, deduplicates=False, max_crashes=5)
+job_kind = partial(Kind, stored=False, deduplicates=False, max_crashes=3, workers=4, named_by_node=True)
+
+REQUEST = request_kind("request", responder, request)
+STREAM = request_kind("stream", streaming_responder, stream)
+ENTITY_REQUEST = request_kind(
+    "entity_request", partial(responder, base=Keyed, key="key"), request_with_id, deduplicates=True
+)
+JOB = job_kind("job", bidder, delegate)
+STREAMING_JOB = job_kind("streaming_job", streaming_bidder, stream_job)
+EVENT = Kind("event", partial(subscriber, base=Ordinary), publish, named_by_node=True)
+SINGLETON_EVENT = Kind("singleton_event", partial(subscriber, base=Singleton), publish)
+ENTITY_EVENT = Kind("entity_event", partial(subscriber, base=Keyed), publish)
+REMINDER = Kind("reminder", reminded_entity, publish)
+STEP = Kind("step", workflow, start_turn)
+TOOL = Kind("tool", tool_user, start_turn)
+IDEMPOTENT_TOOL = Kind("idempotent_tool", partial(tool_user, hints={"idempotentHint": True}), start_turn)
+MODEL_CALL = Kind("model_call", model_user, start_turn)
+
+REQUESTS = (REQUEST, STREAM, ENTITY_REQUEST)
+JOBS = (JOB, STREAMING_JOB)
+EVENTS = (EVENT, SINGLETON_EVENT, ENTITY_EVENT)
+HANDLERS = (*EVENTS, REMINDER)
+TURNS = (STEP, TOOL, IDEMPOTENT_TOOL, MODEL_CALL)
+
+SENDERS = (*HANDLERS, STEP, TOOL)
+"""The stored kinds that can send work. A model call sends nothing."""
+RECEIVERS = (*REQUESTS, *JOBS, *EVENTS, STEP)
+"""The kinds that another agent can send. Reminders, tool calls and model calls start inside their own agent."""
+
+
+@dataclass(frozen=True)
+class Row:
+    """A kind of work, which either a client or a stored kind of work sends."""
+
+    kind: Kind
+    sender: Kind | None = None
+
+    @property
+    def name(self):
+        return f"{self.sender.name}_sends_{self.kind.name}" if self.sender else self.kind.name
+
+
+def direct(*kinds):
+    return [Row(kind) for kind in kinds]
+
+
+def nested(senders, kinds):
+    return [Row(kind, sender) for sender in senders for kind in kinds]
+
+
+DIRECT = direct(*REQUESTS, *JOBS, *HANDLERS, *TURNS)
+NESTED = nested(SENDERS, RECEIVERS)
+ROWS = DIRECT + NESTED

@@ -1,0 +1,49 @@
+"""Combines the rows, the columns and the entries into cells."""
+
+from contextlib import aclosing
+from dataclasses import dataclass
+
+from agentbus.testing import Simulation
+
+from .columns import COLUMNS, Column
+from .entries import ENTRIES
+from .fleet import Fleet
+from .kinds import Row
+
+
+@dataclass(frozen=True)
+class Cell:
+    column: Column
+    row: Row
+
+    @property
+    def name(self):
+        return f"{self.column.name}-{self.row.name}"
+
+    @property
+    def entry(self):
+        return next((each for each in ENTRIES if each.column is self.column and self.row in each.rows), None)
+
+    def recorded_outcome(self, signed):
+        entry = self.entry
+        return entry.outcome if entry and (signed or not entry.only_signed) else self.column.expected
+
+    async def observe(self, sim):
+        async with aclosing(Fleet(sim, self.row)) as fleet:
+            return await self.column.scenario(fleet)
+
+    def check(self, signed):
+        """Run the cell. The comparison is inside the simulation, so that a failure shows the logged warnings."""
+
+        async def scenario(sim):
+            outcome = await self.observe(sim)
+            recorded = self.recorded_outcome(signed)
+            assert outcome is recorded, (
+                f"{self.name} gives {outcome.name} ({outcome.value}) instead of {recorded.name}. "
+                "If you have fixed this cell, update entries.py."
+            )
+
+        Simulation(signed=signed).run(scenario)
+
+
+CELLS = [Cell(column, row) for column in COLUMNS for row in column.rows]
