@@ -28,7 +28,7 @@ from ._pending_reminders import PendingReminders
 from ._simulated_nodes import NodeRegistry
 from ._simulated_process import SimulatedNode
 from ._simulation_event_log import EventLog
-from ._traced_timers import JumpRule, TracedTimer, is_fast_timer
+from ._traced_timers import JumpRule, TracedTimer, advance_schedule, is_fast_timer
 from ._virtual_time import EPOCH_S, VirtualTimeLoop, elapsed_s
 
 SAMPLE_S = 0.137
@@ -187,6 +187,8 @@ class TimeSkipper:
             if timer.rule(handler_tasks, self._worked_s) is not JumpRule.FROZEN:
                 timer.advance(seconds, self._loop.time())
         heapify(vars(self._loop)["_scheduled"])
+        for source, _ in self._runs():
+            advance_schedule(source, seconds)  # A running tick has not set the timer of its successor yet.
         for stream in self._router.storage.streams:
             stream.age(seconds, is_renewed=self._is_held_lease)
         for consumer in self._router.storage.consumers:

@@ -134,8 +134,13 @@ class TracedTimer(asyncio.TimerHandle):
         """Make the timer due that much earlier, but not before `now`. The caller must sort the loop's timers again."""
         seconds = min(seconds, self.when() - now)
         self._when = self.when() - seconds
-        if self._periodic is not None:
-            self._periodic._due -= seconds  # pyright: ignore[reportPrivateUsage]
+        advance_schedule(self._periodic, seconds)
+
+
+def advance_schedule(source: object, seconds: float) -> None:
+    """If this is an `@every` timer, make all its later ticks due that much earlier."""
+    if isinstance(source, PeriodicTask):
+        source._due -= seconds  # pyright: ignore[reportPrivateUsage]
 
 
 def is_fast_timer(source: object) -> bool:

@@ -304,6 +304,23 @@ def test_slow_timers_tick_on_time_and_fast_timers_tick_after_each_jump():
     Simulation(limit_s=2000).run(scenario)
 
 
+def test_long_ticks_do_not_drift():
+    async def scenario(sim):
+        ticks = Journal(sim)
+
+        class Batch(Agent):
+            @every(HOUR_S)
+            async def run(self, ctx: Context) -> None:
+                ticks.add()
+                await asyncio.sleep(600)
+
+        await sim.node("a", agents=[Batch()])
+        await sim.skip(3.5 * HOUR_S)
+        assert ticks.times == pytest.approx([HOUR_S, 2 * HOUR_S, 3 * HOUR_S])
+
+    Simulation(limit_s=400).run(scenario)
+
+
 @pytest.mark.parametrize("how", ["task", "callback", "relay"])
 def test_work_that_a_handler_leaves_behind_runs_on_time(how):
     async def scenario(sim):
