@@ -61,6 +61,18 @@ async def test_http_status_decides_the_treatment(get, monkeypatch):
         assert treatment(behind_request(error)) == (BUG, False, 0), status
 
 
+async def test_status_is_found_after_the_retries_of_requests(monkeypatch):
+    async def get(url):
+        retries = requests.adapters.Retry(total=0, status_forcelist=[500, 503])
+        with requests.Session() as session:
+            session.mount("http://", requests.adapters.HTTPAdapter(max_retries=retries))
+            await asyncio.to_thread(session.get, url)
+
+    monkeypatch.setenv("no_proxy", "*")
+    assert treatment(await error_for(get, 503)) == (OUTAGE, True, 0)
+    assert treatment(await error_for(get, 500)) == treatment(requests.exceptions.RetryError()) == (BUG, True, 0)
+
+
 def test_anthropic_overload_is_an_outage():
     """anthropic is not a dependency, so these classes repeat the names and the attribute of its errors."""
     base = type("APIStatusError", (Exception,), {"__module__": "anthropic"})
