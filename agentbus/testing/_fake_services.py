@@ -50,11 +50,13 @@ class ServiceWait:
         call: The name of the method or function that was called.
         place: The functions and lines inside the service, which are the same for each caller.
         sleep: The frame of `asyncio.sleep`.
+        httpx: The package httpx or httpx2, if the service is the transport of one of its clients.
     """
 
     call: str
     place: tuple[tuple[CodeType, int], ...]
     sleep: FrameType
+    httpx: ModuleType | None
 
 
 class ServiceCode:
@@ -154,7 +156,9 @@ class ServiceDetector:
         called, _ = chain[calls[-1]]
         if any(_is_named(code, _PACING_WORDS) or line in _except_lines(code) for code, line in chain[calls[-1] :]):
             return None
-        return None if called in self._clients else ServiceWait(_name(called), place, sleep)
+        packages = (module_of(frame).partition(".")[0] for frame in frames)
+        httpx = next((sys.modules[name] for name in packages if name in ("httpx", "httpx2")), None)
+        return None if called in self._clients else ServiceWait(_name(called), place, sleep, httpx)
 
     def _services_of(self, process: Process) -> ServiceCode:
         agents = self._agents_of(process.name)

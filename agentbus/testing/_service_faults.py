@@ -8,6 +8,20 @@ from dataclasses import dataclass
 
 from ._fake_services import ServiceWait
 
+_INJECTED = "__agentbus_injected__"
+
+
+def service_error_type(kind: str, wait: ServiceWait) -> type[Exception]:
+    """Return the error that a kind of fault raises. The callers of httpx expect the errors of that library."""
+    if wait.httpx is not None:
+        return wait.httpx.ReadTimeout if kind == "service_timeout" else wait.httpx.ReadError
+    return TimeoutError if kind == "service_timeout" else ConnectionError
+
+
+def is_injected(error: object) -> bool:
+    """Return whether a service fault has raised an error."""
+    return hasattr(error, _INJECTED)
+
 
 @dataclass(frozen=True, slots=True)
 class ServiceFault:
@@ -50,7 +64,7 @@ class FailingServices:
         fault = next((each for each in reversed(self._faults) if each.affects(wait, loop.time())), None)
         if fault is None:
             return
-        error_type = TimeoutError if fault.kind == "service_timeout" else ConnectionError
+        error_type = service_error_type(fault.kind, wait)
         if wait is not fault.first and (fault, wait.call) not in self._reported:
             self._reported.add((fault, wait.call))
             self._report(f"  a later call to {wait.call} raises {error_type.__name__} too, at {loop.time():.3f} s")
@@ -60,7 +74,8 @@ class FailingServices:
         timer.cancel()
         loop.call_at(timer.when(), self._fail, variables["future"], error_type(f"sim.chaos made {wait.call} fail"))
 
-    def _fail(self, sleep: asyncio.Future[None], error: OSError) -> None:
+    def _fail(self, sleep: asyncio.Future[None], error: Exception) -> None:
         if not sleep.done():  # A timeout or a crash may have cancelled the call.
             self.last_failure_s = asyncio.get_running_loop().time()
+            setattr(error, _INJECTED, True)
             sleep.set_exception(error)

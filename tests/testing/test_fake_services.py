@@ -185,6 +185,11 @@ async def in_a_stream(agent):
     return [each async for each in agent.given.statements()]
 
 
+async def in_turn(agent):
+    for task in [asyncio.create_task(agent.given.charge()) for _ in range(2)]:
+        await task
+
+
 async def take(queue):
     asyncio.get_running_loop().call_later(0.1, queue.put_nowait, 1)
     await queue.get()
@@ -201,10 +206,7 @@ SERVICES = {
     "helper of the service": (Bank(), lambda agent: agent.given.refund()),
     "decorator": (Bank(), lambda agent: agent.given.hold()),
     "sim.sleep": (Bank(), lambda agent: agent.given.run(agent.sim.sleep, 0.01)),
-    "HTTP transport": (
-        httpx2.AsyncClient(transport=httpx2.MockTransport(http_server)),
-        lambda agent: agent.given.get("http://127.0.0.1/"),
-    ),
+    "tasks that are awaited in turn": (Bank(), in_turn),
     "connection": (Bank(), in_a_connection),
     "stream": (Bank(), in_a_stream),
     "gather": (Bank(), lambda agent: asyncio.gather(agent.given.charge(), nap())),
@@ -244,6 +246,14 @@ def test_service_fails(form):
 @pytest.mark.parametrize("form", OTHER_WAITS)
 def test_other_wait_does_not_fail(form):
     assert not fails_in_an_outage(*OTHER_WAITS[form])
+
+
+def test_fake_transport_fails_with_the_error_of_its_library():
+    async def call(agent):
+        with pytest.raises(httpx2.ReadError):
+            await agent.given.get("http://127.0.0.1/")
+
+    assert not fails_in_an_outage(httpx2.AsyncClient(transport=httpx2.MockTransport(http_server)), call)
 
 
 def test_service_fails_in_each_kind_of_work_but_not_in_the_scenario():
