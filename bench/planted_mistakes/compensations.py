@@ -180,7 +180,9 @@ async def lost_compensation(sim: Simulation, corrected: bool = False) -> None:
     async with sim.chaos():
         for key in KEYS:
             with suppress(AgentBusError):
-                await web.request(Item(key=key), Item, to="trips")
+                async with web.stream(Item(key=key), Item, to="trips") as replies:
+                    async for _ in replies:
+                        pass
             await sim.sleep(PAUSE_S)
     assert sorted(flights.names) == sorted(hotels.names)
 
