@@ -17,7 +17,7 @@ from enum import Enum
 from agentbus import Busy
 from agentbus.middleware import retry
 
-from .kinds import DIRECT, EVENT, HANDLERS, JOBS, NESTED, RECEIVERS, ROWS, direct, nested
+from .kinds import CALLS, DIRECT, EVENT, HANDLERS, JOBS, NESTED, RECEIVERS, ROWS, SENDERS, direct, nested
 
 try:
     import httpx2 as httpx
@@ -35,6 +35,8 @@ PROMISES = {
 LONG_DEADLINE_S = 600
 OUTAGE_S = 6
 """Twice as long as the five attempts that a bug gets."""
+DIRECT_AND_CALLS = DIRECT + nested(SENDERS, CALLS)
+"""The rows for a failing worker. A publisher never sees such a failure, so only `bug` also runs with each publisher."""
 
 
 class Outcome(Enum):
@@ -164,7 +166,7 @@ async def restart(fleet):
     return await completion(fleet, ["a"])
 
 
-@column(3, Outcome.DONE)
+@column(3, Outcome.DONE, DIRECT_AND_CALLS)
 async def http_503(fleet):
     """A service that the worker calls is overloaded for a while."""
 
@@ -218,7 +220,7 @@ async def bug(fleet):
     return await containment(fleet, fail, max_runs=5, timeout_s=30, workers=1)
 
 
-@column(4, Outcome.CONTAINED)
+@column(4, Outcome.CONTAINED, DIRECT_AND_CALLS)
 async def crash(fleet):
     """One message kills each process that handles it, and a service manager restarts the process."""
 
@@ -276,7 +278,7 @@ def compare_keys(fleet):
     return Outcome.NEW_KEY if len({name for name, _ in pairs}) < len(pairs) else Outcome.SAME_KEY
 
 
-@column(6, Outcome.SAME_KEY)
+@column(6, Outcome.SAME_KEY, DIRECT_AND_CALLS)
 async def lost_response(fleet):
     """The worker's first call to a bank times out, so its outcome is unknown."""
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from . import columns
 from .columns import Column, Outcome
 from .kinds import (
+    CALLS,
     ENTITY_REQUEST,
     EVENT,
     EVENTS,
@@ -87,8 +88,6 @@ REPETITIONS_ISSUE = Issue(120, "One rule says whether a repeated effect happens 
 TURNS_ISSUE = Issue(121, "A durable turn finishes its work, and is a good workflow")
 
 PLAIN_REQUESTS = (REQUEST, STREAM)
-CALLS = (*REQUESTS, *JOBS, STEP)
-"""The kinds whose sender waits for a reply, and receives their errors."""
 
 ENTRIES = [
     # Inherent differences.

@@ -273,7 +273,9 @@ TURNS = (STEP, TOOL, IDEMPOTENT_TOOL, MODEL_CALL)
 
 SENDERS = (*HANDLERS, STEP, TOOL)
 """The stored kinds that can send work. A model call sends nothing."""
-RECEIVERS = (*REQUESTS, *JOBS, *EVENTS, STEP)
+CALLS = (*REQUESTS, *JOBS, STEP)
+"""The kinds whose sender waits for a reply, and receives their errors."""
+RECEIVERS = (*CALLS, *EVENTS)
 """The kinds that another agent can send. Reminders, tool calls and model calls start inside their own agent."""
 
 
