@@ -260,7 +260,7 @@ async def test_who_blocks_the_loop_handles_its_job_once(url: str) -> None:
 
             subject, headers, attempt, sequence = "", None, 2, 1
             body = b""
-            stored_at = next(iter(worker._settled)) >> 64
+            stored_at = next(iter(worker._events._settled)) >> 64
 
             def ack(self) -> None:
                 answers.append("ack")
@@ -274,13 +274,13 @@ async def test_who_blocks_the_loop_handles_its_job_once(url: str) -> None:
 
 
 async def test_the_latest_settled_events_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("agentbus.runtime._durable._durable_worker.SETTLED", 4)
+    monkeypatch.setattr("agentbus.runtime._durable._held_events.SETTLED", 4)
     done: list[str] = []
     async with Node("memory://", agents={"j": Jobs(Counter[str](), done)}) as node:
         await order(node, *map(str, range(11)))
         await until(lambda: len(done) == 11)
         worker: Any = node.cells["j"].workers["handle"]
-        known = sorted(identity % 2**64 for identity in worker._settled | worker._settled_before)
+        known = sorted(identity % 2**64 for identity in worker._events._settled | worker._events._settled_before)
         assert known == [5, 6, 7, 8, 9, 10, 11]
 
 

@@ -369,7 +369,7 @@ async def test_a_mismatch_that_a_peer_answers_with_is_tried_again(url: str) -> N
 
 def test_a_dead_letter_that_can_not_be_stored_is_tried_again(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario() -> None:
-        monkeypatch.setattr("agentbus.runtime._durable._durable_worker.TRANSFER_S", 0.02)
+        monkeypatch.setattr("agentbus.runtime._durable._settlement.TRANSFER_S", 0.02)
         how: list[str] = ["hang", "refuse", ""]
 
         class Faulty(MemoryTransport):
