@@ -1,34 +1,43 @@
-"""A large backlog with the default limits, on three servers with identities.
+"""Backlogs of durable events with the default limits.
 
-Run ``python -m bench.backlog``. It needs about 6 GB of disk space.
+Run ``python -m bench.backlog``. The first two scenarios use three servers with identities, and 6 GB of disk space.
 
 * **Stopped readers.** A durable handler, a singleton and an entity are stopped while the events arrive. The leader of
   the log is killed halfway, and stays down. The three readers then catch up in one node, over one connection.
 * **Offline site.** A site publishes the events while its uplink is cut. A handler at the hub receives them afterwards.
+* **Added workers.** In the simulation, 200 slow events or turns wait for one worker, and seven more workers start. The
+  time until all are done is compared with one shared queue without any overhead.
 
-The exit status is 1 if an event is lost, or if the readers' node reconnects.
+The exit status is 1 if an event is lost, if the readers' node reconnects, or if the added workers need more than 1.2
+times as long as the shared queue.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import heapq
 import io
 import os
+import random
 import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, redirect_stdout, suppress
+from functools import partial
+from itertools import product
 from pathlib import Path
+from statistics import median
 
-from agentbus import Agent, Context, Message, Node, on
+from agentbus import Agent, Context, Message, Node, on, rpc
 from agentbus.cli._main import parse
 from agentbus.entities import Entity, EntityContext
 from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.security.realm import RealmFolder
 from agentbus.storage import CheckpointedAgent
+from agentbus.testing import Simulation
 from agentbus.transports.nats._snapshots import request
 from agentbus.transports.nats._transport import NatsTransport
 
@@ -39,6 +48,8 @@ from ._harness.waiting import poll_until
 
 PATIENCE_S = 600.0
 AT_ONCE = 8
+VIDEOS, WORKERS, SEEDS = 200, 8, 5
+MAX_RATIO = 1.2
 
 
 class Photo(Message, package="bench.backlog"):
@@ -192,6 +203,82 @@ async def offline_site(folder: Path, count: int, size: int) -> bool:
     return report(Archive.__name__, handled, count)
 
 
+class Video(Message, package="bench.backlog"):
+    work_s: float
+
+
+class Encoder(Agent):
+    def __init__(self, done: list[float]) -> None:
+        self._done = done
+
+    async def _encode(self, video: Video) -> None:
+        await asyncio.sleep(video.work_s)
+        self._done.append(video.work_s)
+
+    @on(Video, durable="encode")
+    async def event(self, video: Video, ctx: Context) -> None:
+        await self._encode(video)
+
+    @rpc(Video, Video, durable=True, concurrency=1)
+    async def turn(self, video: Video, ctx: Context) -> AsyncIterator[Video]:
+        await self._encode(video)
+        yield video
+
+
+def shared_queue_end_s(starts_s: Sequence[float], work_s: Sequence[float]) -> float:
+    """Return when the work ends if each piece goes to the first free worker."""
+    free_s = sorted(starts_s)
+    for each_s in work_s:
+        heapq.heapreplace(free_s, free_s[0] + each_s)
+    return max(free_s)
+
+
+async def ratio_with_added_workers(kind: str, seed: int, sim: Simulation) -> float:
+    """Return the time for a backlog, relative to the shared queue."""
+    rng = random.Random(seed)
+    work_s = [rng.uniform(1.0, 3.0) for _ in range(VIDEOS)]
+    if kind == "events that turn slow":
+        work_s = [0.0] * 20 + work_s
+    done: list[float] = []
+    sim.link(delay_s=(0.001, 0.003))
+    client = await sim.node("client")
+    await sim.node("worker0", agents=[Encoder(done)])
+
+    async def send(video: Video) -> None:
+        if kind == "turns":
+            async with client.stream(video, Video, to="encoder") as parts:
+                async for _ in parts:
+                    pass
+        else:
+            await client.publish(video, durable=True)
+
+    starts_s = [sim.now()]
+    sending = asyncio.gather(*(send(Video(work_s=each_s)) for each_s in work_s))
+    await sim.sleep(5.0)
+    for number in range(1, WORKERS):
+        starts_s.append(sim.now())
+        await sim.node(f"worker{number}", agents=[Encoder(done)])
+    await sending
+    await sim.until(lambda: len(done) >= len(work_s), timeout_s=2 * sum(work_s), every_s=0.1)
+    if sorted(done) != sorted(work_s):
+        raise RuntimeError("a video was encoded twice")
+    return (sim.now() - starts_s[0]) / (shared_queue_end_s(starts_s, work_s) - starts_s[0])
+
+
+def added_workers() -> bool:
+    print(f"added workers, against a shared queue, with {SEEDS} seeds")
+    worst = 0.0
+    for kind, signed in product(("events", "events that turn slow", "turns"), (False, True)):
+        ratios = [
+            Simulation(seed=seed, signed=signed).run(partial(ratio_with_added_workers, kind, seed))
+            for seed in range(SEEDS)
+        ]
+        label = f"{kind}, signed" if signed else kind
+        print(f"  {label}: {median(ratios):.2f}x ({min(ratios):.2f} to {max(ratios):.2f})", flush=True)
+        worst = max(worst, *ratios)
+    return worst <= MAX_RATIO
+
+
 SCENARIOS = {"readers": stopped_readers, "site": offline_site}
 
 
@@ -199,13 +286,16 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--events", type=int, default=2000, help="the number of events (default: 2000)")
     parser.add_argument("--bytes", type=int, default=500_000, help="the size of an event (default: 500000)")
-    parser.add_argument("--only", choices=SCENARIOS, help="run one scenario")
+    parser.add_argument("--only", choices=[*SCENARIOS, "workers"], help="run one scenario")
     arguments = parser.parse_args()
     configure_logs("warning")
     passed: list[bool] = []
-    for name in [arguments.only] if arguments.only else SCENARIOS:
-        with tempfile.TemporaryDirectory() as folder:
-            passed.append(asyncio.run(SCENARIOS[name](Path(folder), arguments.events, arguments.bytes)))
+    for name, scenario in SCENARIOS.items():
+        if arguments.only in (None, name):
+            with tempfile.TemporaryDirectory() as folder:
+                passed.append(asyncio.run(scenario(Path(folder), arguments.events, arguments.bytes)))
+    if arguments.only in (None, "workers"):
+        passed.append(added_workers())
     return 0 if all(passed) else 1
 
 

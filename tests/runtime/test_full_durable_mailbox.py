@@ -13,6 +13,7 @@ from agentbus.testing import Simulation
 def test_event_does_not_bounce_off_a_full_mailbox(mailbox, monkeypatch):
     """After an outage, the broker forgets expired deliveries, and can then send more events than fit."""
     monkeypatch.setattr("agentbus.runtime._durable._durable_worker.DurableWorker.max_in_flight", mailbox + 2)
+    monkeypatch.setattr("agentbus.runtime._durable._prefetch.Prefetch.wanted", lambda _: mailbox + 2)
     numbers = list(range(mailbox + 2))
     handled = []
 

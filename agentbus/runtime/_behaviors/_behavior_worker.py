@@ -207,6 +207,11 @@ class BehaviorWorker(ABC):
         """The number of waiting messages, including those held outside the mailbox."""
         return self.waiting
 
+    @property
+    def has_queue(self) -> bool:
+        """Whether any message waits for the running handlers."""
+        return self.queued > 0
+
     def resume(self) -> None:
         """Starts as many tasks as there is work for, if handlers may run."""
         if self.gate is not None:

@@ -14,6 +14,7 @@ duplicates. Two rules prevent this:
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -129,10 +130,20 @@ class SeedSuccession:
             position = await self._transport.consumer_position(self._log, consumer)
         except NoConsumer:
             return 0.0
-        if not position.reached or (only_if_unused and isinstance(position, DetailedPosition) and position.pulls):
+        if not position.reached or (only_if_unused and await self._has_subscribers(consumer)):
             return 0.0
         last = await self._transport.after(self._log, ">", position.reached - 1)
         return await self._log_end_s() if last is None else last.time_s
+
+    async def _has_subscribers(self, consumer: str) -> bool:
+        """A busy subscriber asks for no events, but it still asks for retried dead letters."""
+        assert isinstance(self._transport, Inspecting)
+        for name in (consumer, f"{consumer}--returned"):
+            with suppress(NoConsumer):
+                position = await self._transport.consumer_position(self._log, name)
+                if isinstance(position, DetailedPosition) and position.pulls:
+                    return True
+        return False
 
     async def _log_end_s(self) -> float:
         if not isinstance(self._transport, Inspecting):

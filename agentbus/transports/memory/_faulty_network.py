@@ -173,6 +173,7 @@ class InFlightMessage:
     body: bytes
     size: int
     receive: Callable[[], None]
+    on_drop: Callable[[], None] | None = None
 
 
 class FaultyNetwork:
@@ -340,3 +341,5 @@ class FaultyNetwork:
 
     def _drop_parcel(self, reason: str, parcel: InFlightMessage) -> None:
         self.drop(reason, parcel.target, parcel.source, parcel.target.name, parcel.subject, parcel.body)
+        if parcel.on_drop is not None:
+            parcel.on_drop()

@@ -24,6 +24,7 @@ from weakref import ref
 
 from ...errors import StorageFailed
 from ...observability._loggers import get_logger, traced
+from .._demand import demand_of
 from .._interface import (
     NO_RESPONDERS,
     ConsumerSpec,
@@ -258,6 +259,8 @@ class MessageRouter:
     def attach(self, spec: ConsumerSpec, link: MemoryConnection, receiver: Callable[[Job], None]) -> PullSubscription:
         """Subscribe a connection to a consumer. Raises `StorageFailed`."""
         pull = self._storage.attach(spec, link, receiver)
+        pull.demand = demand_of(spec)
+        pull.demand.pull = self.jobs_changed
         self.jobs_changed()
         return pull
 
@@ -271,6 +274,12 @@ class MessageRouter:
         link = delivery.pull.link
         if link.up:
             self.control(link, partial(self._settle, delivery, settlement, delay_s), loss=True)
+        if settlement is not SettlementKind.PROGRESS:
+            self._free_slot(delivery)
+
+    def _free_slot(self, delivery: UnsettledDelivery) -> None:
+        delivery.pull.held.discard(delivery.entry.sequence)
+        self.jobs_changed()
 
     def redeliver(self, link: MemoryConnection, address: str) -> None:
         """See `Redelivering.redeliver`."""
@@ -429,8 +438,9 @@ class MessageRouter:
                 arrived()
                 continue
             entry, link = delivery.entry, delivery.pull.link
+            lost = partial(self._free_slot, delivery)
             parcel = InFlightMessage(
-                "job", BROKER, link, entry.subject, entry.body, entry.size + MESSAGE_BYTES, arrived
+                "job", BROKER, link, entry.subject, entry.body, entry.size + MESSAGE_BYTES, arrived, lost
             )
             self.network.carry(parcel, now, live=False)
         follower_message = None
