@@ -214,7 +214,7 @@ def test_events_that_waited_while_their_process_stood_still_are_left_to_the_stre
         async def handle(self, event: Int64Value, ctx: Context) -> None:
             assert ctx.delivery is not None
             handled.append((event.value, ctx.delivery.attempt))
-            await asyncio.sleep(0.1)
+            await asyncio.sleep(0.01)  # This is so quick that the worker fetches all events.
             if event.value == 2:
                 loop: Any = asyncio.get_running_loop()
                 loop.virtual.now += 20.0  # as between SIGSTOP and SIGCONT
