@@ -181,6 +181,19 @@ def test_lost_message_does_not_block_the_only_slot(lost):
     Simulation().run(scenario)
 
 
+def test_unreadable_events_are_not_fetched_one_by_one():
+    async def scenario(sim):
+        shop = await sim.node("shop")
+        await shop.publish(Click(), durable=True)
+        for number in range(30):
+            await shop.transport.store("default.log.fetch_control-Clip", b"\xff", message_id=str(number))
+        sim.link(delay_s=(0.1, 0.1))
+        node = await sim.node("a", agents=[encoder([])])
+        await sim.until(lambda: received(node) == 30, timeout_s=1)
+
+    Simulation().run(scenario)
+
+
 def test_events_that_the_log_drops_behind_a_slow_handler_are_reported():
     async def scenario(sim):
         node = await sim.node("a", agents=[encoder([])], durable=StreamLimits(max_messages=10))
@@ -209,7 +222,7 @@ async def test_custom_transport_gets_the_released_fields_and_fetches_up_to_their
         async def consume(self, spec, receiver, **options):
             return await super().consume(ConsumerSpec(**json.loads(json.dumps(asdict(spec)))), receiver, **options)
 
-    async with Node(Custom(MemoryBroker()), agents=[encoder([])], drain_s=0.01) as node:
+    async with Node(transport=Custom(MemoryBroker()), agents=[encoder([])], drain_s=0.01) as node:
         await publish(node, [HANGS] * 10)
         await poll_until(lambda: queued(node) == 9)
 

@@ -6,12 +6,13 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from agentbus import Agent, Context, Message, on, rpc
+from agentbus import Agent, Context, Message, Node, on, rpc
 from agentbus.entities import Entity
 from agentbus.errors import ConfigurationError
 from agentbus.storage import CheckpointedAgent
-from agentbus.testing import RealmCluster, Simulation
+from agentbus.testing import Cluster, RealmCluster, Simulation
 from bench._harness.realm_servers import World
+from bench._harness.waiting import poll_until
 from tests.entities.releases.shop import retry_letters
 
 pytestmark = pytest.mark.slow
@@ -320,6 +321,18 @@ def test_singleton_beside_a_running_agent_with_its_durable_name_has_its_own_ids(
         assert await shop.effects("ann") == [TWICE]
 
     run(scenario)
+
+
+async def test_singleton_beside_a_busy_agent_has_its_own_ids_on_nats():
+    """A worker without a free slot has no open request for events."""
+    shop = Shop(None, "hang")
+    agents = {"points": Points(), "other": shop.agent("agent", {"bill": "billing"})}
+    async with Cluster(1) as server, Node(server.url, agents=agents, drain_s=0.01) as node:
+        await node.publish(Order(user="ann"), durable=True)
+        await poll_until(lambda: shop.keys["ann"])
+        await node.add(shop.agent("singleton", {"bill": "billing"}))
+        await poll_until(lambda: len(shop.keys["ann"]) >= 2)
+    assert len(set(shop.keys["ann"])) == 2
 
 
 # -- entities ----------------------------------------------------------------------------------------------------------
