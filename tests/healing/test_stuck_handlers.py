@@ -417,6 +417,20 @@ def test_restart_never_cancels_a_timer_a_stream_or_a_wait_for_approval(kind: str
     Simulation(7).run(scenario)
 
 
+@pytest.mark.parametrize("quick", [0, 4])
+def test_stuck_event_is_freed_after_a_copy_has_taken_all_later_events(quick: int) -> None:
+    async def scenario(sim: Simulation) -> None:
+        depot = Depot(sim, lambda number, nodes: FOREVER_S if (number, nodes) == (quick, ["a"]) else 0.01)
+        await depot.start(depot.agent("copies"), "a")
+        await depot.send(10)
+        await depot.start(depot.agent("copies"), "b")
+        assert depot.done == set(range(10)) - {quick}
+        await sim.until(lambda: quick in depot.done, timeout_s=60, every_s=1)
+        assert depot.actions == ["restart-agent"]
+
+    Simulation(8).run(scenario)
+
+
 def test_node_restarts_if_its_agent_is_stuck_again_while_the_copies_succeed() -> None:
     async def scenario(sim: Simulation) -> None:
         depot = Depot(sim, lambda _, nodes: FOREVER_S if nodes[-1] == "a" and "restart" not in depot.actions else 0.01)

@@ -208,8 +208,8 @@ class BehaviorWorker(ABC):
         return self.waiting
 
     @property
-    def has_queue(self) -> bool:
-        """Whether any message waits for the running handlers."""
+    def holds_up_work(self) -> bool:
+        """Whether the running handlers keep this worker from starting other messages."""
         return self.queued > 0
 
     def resume(self) -> None:

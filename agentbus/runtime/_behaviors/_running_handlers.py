@@ -99,7 +99,7 @@ class RunSource(Protocol):
     @property
     def queued(self) -> int: ...
     @property
-    def has_queue(self) -> bool: ...
+    def holds_up_work(self) -> bool: ...
     @property
     def busy(self) -> bool: ...
     def runs(self) -> Iterable[Run]: ...
@@ -196,7 +196,7 @@ class RunningHandler:
         # A deadline includes all waits. Not reading those stacks keeps thousands of open requests cheap.
         if (self.declared and self.source.spec.stuck_after_s is None) or limit_s == inf or not self.waits_in():
             self.own_s += min(elapsed_s, 2 * SAMPLE_S)
-        blocks = not self.declared and self.own_s > self.history.limit_s and (self.stuck or self.source.has_queue)
+        blocks = not self.declared and self.own_s > self.history.limit_s and (self.stuck or self.source.holds_up_work)
         self.stuck = blocks or self.own_s > limit_s
 
 

@@ -36,6 +36,9 @@ class FetchControl:
     Args:
         events: The consumer of the events.
         letters: The name of the consumer of the retried dead letters.
+
+    Attributes:
+        reached: The sequence number of the newest event that any worker has received. `BacklogPoller` sets it.
     """
 
     def __init__(
@@ -59,6 +62,8 @@ class FetchControl:
         self._most = events.max_in_flight
         self._prefetch = Prefetch(concurrency, self._most, signed=bus.guard is not None)
         self.demand = Demand(self._prefetch.wanted())
+        self.reached = 0
+        self._reached_before = 0  # the value of `reached` when the latest event arrived here
         self._ended_s = -inf  # when a handler last ended
         self._full_s = -inf  # when the limit last may have kept events at the broker
         self._returned = 0  # an upper bound on the returned events that still wait at the broker
@@ -101,6 +106,14 @@ class FetchControl:
         if demand.limit > before and demand.pull is not None:
             demand.pull()
 
+    @property
+    def is_bypassed(self) -> bool:
+        """Whether later events have gone to other workers while all slots here were busy."""
+        held = self._held.open.values()
+        if len(held) < self._concurrency:
+            return False
+        return self.reached > max(self._reached_before, *(job.sequence for job in held))
+
     def was_full_since(self, since_s: float) -> bool:
         """Returns whether the limit may have kept events at the broker since this loop time."""
         return self._full_s >= since_s or self._is_full(len(self._held.open))
@@ -113,6 +126,7 @@ class FetchControl:
 
     def arrived(self) -> None:
         """Starts checking if the new event must wait. A custom transport would fetch a returned event again at once."""
+        self._reached_before = self.reached
         if self._task is None and len(self._held.open) > self._concurrency and self.demand.pull is not None:
             self._task = spawn(self._check_waiting(), f"{self._events.name}: waiting events", context=Context())
 
@@ -164,6 +178,7 @@ class FetchControl:
         self._held.drop_lapsed(self._bus.loop.time())
         jobs = [job_of(inbound) for inbound, _ in self._mailbox.remove(lambda each: not _is_letter(job_of(each)))]
         await self._settler.return_unstarted(jobs, self._prefetch.round_trip_s)
+        self._reached_before = 0
         self._returned += len(jobs)
         self._last_returned = max([self._last_returned, *(job.sequence for job in jobs)])
 

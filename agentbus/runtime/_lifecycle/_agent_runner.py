@@ -496,7 +496,7 @@ class AgentRunner(AgentHost):
         worker, job = run.source, run.inbound and run.inbound.job
         if job is not None and not self.can_cancel(run):  # No later event can be saved.
             return any(each.has_events_after(job) for each in self.durable_workers)
-        return bool(run.queued or (isinstance(worker, DurableWorker) and worker.backlog.waiting))
+        return bool(worker.holds_up_work or (isinstance(worker, DurableWorker) and worker.backlog.waiting))
 
     def can_cancel(self, run: RunningHandler) -> bool:
         """Whether the agent can continue without a handler. A singleton's checkpoint would contain half an event."""
