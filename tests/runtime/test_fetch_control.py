@@ -186,7 +186,7 @@ def test_unreadable_events_are_not_fetched_one_by_one():
         shop = await sim.node("shop")
         await shop.publish(Click(), durable=True)
         for number in range(30):
-            await shop.transport.store("default.log.fetch_control-Clip", b"\xff", message_id=str(number))
+            await shop.transport.store("default.log.fetch_control-Clip", b"\x00\xff", message_id=str(number))
         sim.link(delay_s=(0.1, 0.1))
         node = await sim.node("a", agents=[encoder([])])
         await sim.until(lambda: received(node) == 30, timeout_s=1)

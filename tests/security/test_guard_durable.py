@@ -50,7 +50,9 @@ async def test_durable_events_are_redelivered_until_completed_and_copies_are_ref
         assert keeper.rooms() == ["1", "3", "2"] or sorted(keeper.rooms()) == ["1", "2", "3"]
 
 
-async def test_two_nodes_of_one_durable_name_share_what_they_know() -> None:
+async def test_two_nodes_of_one_durable_name_share_what_they_know(monkeypatch) -> None:
+    # The copies must arrive while the original is open, so the blocked workers must fetch ahead as quick ones do.
+    monkeypatch.setattr("agentbus.runtime._durable._prefetch.Prefetch.wanted", lambda _: 256)
     gate = asyncio.Event()
     keepers, guards = [Keeper(gate=gate), Keeper(gate=gate)], [guard("b", "keeper"), guard("c", "keeper")]
     url = "memory://shared"

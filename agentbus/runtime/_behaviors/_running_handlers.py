@@ -97,8 +97,6 @@ class RunSource(Protocol):
     @property
     def history(self) -> RunHistory: ...
     @property
-    def queued(self) -> int: ...
-    @property
     def holds_up_work(self) -> bool: ...
     @property
     def busy(self) -> bool: ...
@@ -160,11 +158,6 @@ class RunningHandler:
     def overdue(self) -> bool:
         """Whether the run has exceeded its limit."""
         return self.own_s > self.limit_s
-
-    @property
-    def queued(self) -> int:
-        """The number of messages in the behavior's mailbox."""
-        return self.source.queued
 
     def stack(self) -> list[str]:
         """Return the calls from the handler to the line at which it waits. They contain no values."""
