@@ -105,7 +105,7 @@ ENTRIES = [
     Entry(columns.sender_takeover, nested(HANDLERS, REQUESTS + JOBS), Outcome.NEW_KEY, NEW_REPLY_IN_EACH_ATTEMPT),
     Entry(columns.retry_middleware, nested([EVENT, SINGLETON_EVENT], EVENTS), Outcome.NEW_KEY, RETRY_PUBLISHES_AGAIN),
     # Work is bound to a worker before it starts.
-    Entry(columns.added_worker, direct(*JOBS, EVENT), Outcome.NOT_SHARED, WORKERS_ISSUE),
+    Entry(columns.added_worker, direct(*JOBS), Outcome.NOT_SHARED, WORKERS_ISSUE),
     Entry(columns.deployment, direct(*JOBS), Outcome.FAILED, WORKERS_ISSUE),
     Entry(columns.deployment, nested([STEP], JOBS), Outcome.UNLISTED, WORKERS_ISSUE),
     Entry(columns.deployment, nested([TOOL], JOBS), Outcome.LEFT_TO_MODEL, WORKERS_ISSUE),
