@@ -27,7 +27,6 @@ from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, redirect_stdout, suppress
 from functools import partial
-from itertools import product
 from pathlib import Path
 from statistics import median
 
@@ -265,16 +264,15 @@ async def ratio_with_added_workers(kind: str, seed: int, sim: Simulation) -> flo
     return (sim.now() - starts_s[0]) / (shared_queue_end_s(starts_s, work_s) - starts_s[0])
 
 
-def added_workers() -> bool:
+def added_workers(signed: bool) -> bool:
     print(f"added workers, against a shared queue, with {SEEDS} seeds")
     worst = 0.0
-    for kind, signed in product(("events", "events that turn slow", "turns"), (False, True)):
+    for kind in ("events", "events that turn slow", "turns"):
         ratios = [
             Simulation(seed=seed, signed=signed).run(partial(ratio_with_added_workers, kind, seed))
             for seed in range(SEEDS)
         ]
-        label = f"{kind}, signed" if signed else kind
-        print(f"  {label}: {median(ratios):.2f}x ({min(ratios):.2f} to {max(ratios):.2f})", flush=True)
+        print(f"  {kind}: {median(ratios):.2f}x ({min(ratios):.2f} to {max(ratios):.2f})", flush=True)
         worst = max(worst, *ratios)
     return worst <= MAX_RATIO
 
@@ -287,6 +285,7 @@ def main() -> int:
     parser.add_argument("--events", type=int, default=2000, help="the number of events (default: 2000)")
     parser.add_argument("--bytes", type=int, default=500_000, help="the size of an event (default: 500000)")
     parser.add_argument("--only", choices=[*SCENARIOS, "workers"], help="run one scenario")
+    parser.add_argument("--signed", action="store_true", help="sign the messages of the added workers")
     arguments = parser.parse_args()
     configure_logs("warning")
     passed: list[bool] = []
@@ -295,7 +294,7 @@ def main() -> int:
             with tempfile.TemporaryDirectory() as folder:
                 passed.append(asyncio.run(scenario(Path(folder), arguments.events, arguments.bytes)))
     if arguments.only in (None, "workers"):
-        passed.append(added_workers())
+        passed.append(added_workers(arguments.signed))
     return 0 if all(passed) else 1
 
 
