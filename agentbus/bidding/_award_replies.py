@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 from typing import Any, Protocol
 
-from ..errors import AgentBusError, NoResponders
-from ..messaging._ports._reply_stream_reader import ChunkQueue, Item
+from ..errors import AgentBusError, Busy, NoResponders
+from ..messaging._encoding._serialization import FAILURE_TYPE, as_error, is_rejected
+from ..messaging._ports._reply_stream_reader import ChunkQueue, Item, StreamingCall
 from ..messaging._requests._pending_calls import RequestCall
+from ..messaging._requests._request_call import Responder
 from ._weighted_negotiation import name_of
 
 
@@ -18,6 +20,8 @@ class Buyer(Protocol):
 
     def performed(self, bidder: str, kind: str, payload: bytes) -> None: ...
 
+    def job_started(self, holder: str) -> None: ...
+
     def failed(self, bidder: str, error: AgentBusError) -> None: ...
 
     def first_chunk(self, bidder: str, kind: str | None, chunk: bytes | AgentBusError | None, /) -> None: ...
@@ -27,6 +31,7 @@ class AwardCall(RequestCall):
     """The pending request that carries an award. It passes the winner's reply to the buyer."""
 
     __slots__ = ("_bidder", "_buyer")
+    has_reply = is_lost = False
 
     def __init__(self, buyer: Buyer, future: asyncio.Future[Any], bidder: str, what: str, timeout_s: float) -> None:
         super().__init__(future, what, timeout_s)
@@ -35,16 +40,42 @@ class AwardCall(RequestCall):
         self._bidder = bidder
 
     def answer(self, kind: str, source: str, payload: bytes) -> None:
-        self.over = True
+        self.over = self.has_reply = True
+        if kind == FAILURE_TYPE:
+            self.not_started = isinstance(as_error(payload), Busy) and is_rejected(payload)
         self._buyer.replied(self._bidder, arriving=self.arriving)
         self._buyer.performed(self._bidder, kind, payload)
 
+    def signed(self, responder: Responder, parts: int, *, begun: bool) -> None:
+        if begun and responder.begun_s is None:
+            self._buyer.job_started(self._bidder)
+        super().signed(responder, parts, begun=begun)
+
+    def lost(self, responder: Responder, why: str) -> None:
+        self.is_lost = True
+        super().lost(responder, why)
+
     def nobody(self, note: str = "") -> None:
+        self.not_started = True
         self.fail(NoResponders(f"agent {self.of!r} has stopped or disconnected since its bid. Offer the job again."))
 
     def fail(self, error: AgentBusError) -> None:
         self.over = True
         self._buyer.failed(self._bidder, error)
+
+
+class StreamingAwardCall(StreamingCall):
+    """The pending request that carries the award of a streaming job."""
+
+    has_reply = is_lost = False
+
+    def lost(self, responder: Responder, why: str) -> None:
+        self.is_lost = True
+        super().lost(responder, why)
+
+    def answer(self, kind: str, source: str, payload: bytes) -> None:
+        self.has_reply = True
+        super().answer(kind, source, payload)
 
 
 class ResultStream(ChunkQueue):

@@ -33,6 +33,7 @@ class BuyerDecisions:
     key: JobKey
     type_name: str
     value: float | None
+    waited_s: float
 
     def awarded(self, award: Accept) -> None:
         bid, price = award.ranked
@@ -40,7 +41,7 @@ class BuyerDecisions:
         self._record("awarded", ("to", "bid", "price", "within_s"), facts)
 
     def set_aside(self, what: str, bidder: str, node: str | None, reason: str) -> None:
-        """Record that a bid was discarded or ranked last."""
+        """Record that a bid was discarded or ranked last, or that a winner has returned the job."""
         self._record(what, ("bidder", "on", "reason"), (name_of(bidder), node or None, reason))
 
     def ended(self, error: AgentBusError | None, winners: Iterable[tuple[Winner[Any], StreamingCall | None]]) -> None:
@@ -68,7 +69,8 @@ class BuyerDecisions:
         self._rate(winner.agent, None)
         subcontractor = winner.by if winner.by != winner.agent else None
         facts = (self.type_name, self.value, winner.agent, subcontractor, winner.price, winner.payment)
-        self._record("done", ("type", "value", "winner", "by", "price", "payment"), facts)
+        names = ("type", "value", "winner", "by", "price", "payment", "waited_s")
+        self._record("done", names, (*facts, round(self.waited_s, 4)))
 
     def _not_done(self, reason: object, failed_streams: int = 0) -> None:
         failed = len(self.machine.failures) + failed_streams

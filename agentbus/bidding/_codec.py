@@ -1,7 +1,7 @@
 """Encodes and decodes the messages of the contract net protocol.
 
 * Calls for proposals have their own subject, ``{realm}.call.{type}``, so the broker can report that no agent bids.
-* The job is sent once, in the call. Bidders keep it, and the award refers to the call by its number.
+* The job is sent in the call. Bidders keep it, and the award refers to the call by its number.
 * A bid names the bidder's node. The award goes to that node's inbox, because several nodes may host the bidder's name.
 * A single rejection on ``{realm}.closed.{type}`` reaches all losing bidders. It is sent when the job is done, because
   until then a bidder may have to replace the winner.
@@ -23,16 +23,33 @@ from ..wire.v1.negotiation_pb2 import (
     Award,
     CallForProposals,
     Cancellation,
+    JobDemand,
+    JobInquiry,
+    JobQuote,
+    JobRecall,
+    JobReturned,
     Proposal,
     Referral,
     Rejection,
     Subcontracted,
+    WorkerReport,
 )
 from ._award_rules import Bid, Ranked, from_fields
 from ._contract_net import Terms
 
 __all__ = [
+    "ANY_BIDDER",
     "AWARD",
+    "INQUIRY",
+    "JOB_RETURNED",
+    "RECALL",
+    "WORKER_REPORT",
+    "JobDemand",
+    "JobInquiry",
+    "JobReturned",
+    "JobQuote",
+    "JobRecall",
+    "WorkerReport",
     "CALL",
     "CANCELLATION",
     "PROPOSAL",
@@ -65,13 +82,20 @@ REFERRAL: str = full_name(Referral)
 REJECTION: str = full_name(Rejection)
 CANCELLATION: str = full_name(Cancellation)
 SUBCONTRACTED: str = full_name(Subcontracted)
+INQUIRY: str = full_name(JobInquiry)
+RECALL: str = full_name(JobRecall)
+JOB_RETURNED: str = full_name(JobReturned)
+WORKER_REPORT: str = full_name(WorkerReport)
+
+ANY_BIDDER = "*"
+"""Stands for all candidates in a referral."""
 
 
 class DecodedCall(NamedTuple):
     """A decoded call for proposals.
 
     `result` is the name of the result type, and `broken` is the parse error, if any. `copies` is whether agents on
-    other nodes that have the buyer's name may bid.
+    other nodes that have the buyer's name may bid. `CallForProposals` describes the other fields.
     """
 
     job: bytes
@@ -79,6 +103,11 @@ class DecodedCall(NamedTuple):
     result: str = ""
     broken: str = ""
     copies: bool = False
+    movable: bool = False
+    waited: bool = False
+    repeats: int = 0
+    only: tuple[str, ...] = ()
+    price: float = 0.0
 
 
 class ClosedCall(NamedTuple):
@@ -111,7 +140,9 @@ def call_of(payload: bytes) -> DecodedCall:
         terms = _checked_terms(value, message.team, message.second_price, message.again)
     except (DecodeError, SubjectError) as error:
         return DecodedCall(b"", Terms(), broken=str(error))
-    return from_fields(DecodedCall, (message.job, terms, message.result, "", message.copies))
+    repetition = (message.repeats, tuple(message.only), message.price) if message.repeats else (0, (), 0.0)
+    flags = (message.copies, message.movable, message.waited)
+    return from_fields(DecodedCall, (message.job, terms, message.result, "", *flags, *repetition))
 
 
 @lru_cache(maxsize=256)  # a buyer offers most jobs on the same terms

@@ -15,7 +15,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from struct import Struct, error
 
-from ..._support._failure_classification import classify
+from ..._support._failure_classification import classify, is_fatal
 from ...errors import StorageFailed
 
 PATIENCE_S = 86400.0
@@ -75,6 +75,8 @@ class RetryPolicy:
 
     def after(self, attempts: Attempts, failure: Exception, now_s: float) -> Attempts | None:
         """Return the attempts to store after a failure, or None if the event must not be retried."""
+        if is_fatal(failure):
+            return None
         if not self.exact and classify(failure).wait_out:
             return attempts.excused() if attempts.patient(now_s) else None
         return None if self.spent(attempts) else attempts

@@ -14,7 +14,7 @@ from google.protobuf import json_format
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import DecodeError, EncodeError, Message
 
-from ..._support._failure_classification import REMOTE_REFUSAL, FailureKind, classify
+from ..._support._failure_classification import FATAL, REMOTE_REFUSAL, FailureKind, classify, is_fatal
 from ..._support._retry_after import RetryAfter, retry_after_of
 from ..._text._strings import clip
 from ...errors import (
@@ -204,6 +204,8 @@ def to_failure(error: BaseException, room: int = 1 << 20) -> Failure:
         failure.retry_after_s = wait.delay_s
     if wait.until_s:
         failure.retry_at_s = wait.until_s
+    if is_fatal(error):
+        failure.fatal = True
     return failure
 
 
@@ -226,6 +228,8 @@ def as_error(payload: bytes) -> AgentBusError:
         setattr(error, REMOTE_REFUSAL, True)
     if failure.id_accepted:
         setattr(error, ID_ACCEPTED, True)
+    if failure.fatal:
+        setattr(error, FATAL, True)
     if failure.in_cycle:
         setattr(error, IN_CYCLE, True)
     if isinstance(error, SchemaMismatch):

@@ -372,6 +372,8 @@ def answer(host: AgentView, inbound: Inbound, index: int, outcome: Message | Bas
     """Sends a reply or an error in the format of the request. Does nothing if the sender wants no reply."""
     if not inbound.reply:
         return
+    if inbound.engagement is not None:
+        inbound.engagement.replied(outcome)
     error = outcome if isinstance(outcome, BaseException) else None
     message = outcome if isinstance(outcome, Message) else None
     port = host.port

@@ -158,6 +158,9 @@ class FairMailbox(Mailbox):
         self.weight -= sum(inbound.weight for inbound, _ in removed)
         return removed
 
+    def discard(self, inbound: Inbound) -> None:
+        self.remove(lambda waiting: waiting is inbound)
+
     def __iter__(self) -> Iterator[tuple[Inbound, int]]:
         for line in self._lines.values():
             for inbound, index in line.frames:

@@ -130,6 +130,13 @@ class Mailbox:
         self._queue = kept
         return removed
 
+    def discard(self, inbound: Inbound) -> None:
+        """Removes a frame of one message, if it is waiting."""
+        if self._queue and inbound in self._queue:
+            self._queue.remove(inbound)
+            self.size -= 1
+            self.weight -= inbound.weight
+
     def __iter__(self) -> Iterator[tuple[Inbound, int]]:
         """Iterates over the waiting messages, each as a frame and an index."""
         index = self._index

@@ -1,4 +1,4 @@
-"""Passes the awards and cancellations that arrive in a node's inbox to the agents that made the bids.
+"""Passes the awards and other orders that arrive in a node's inbox to the agents that made the bids.
 
 A message to an agent's name reaches any node that hosts the name, and reaches no agent whose subscription is withdrawn.
 A buyer therefore sends these messages to the inbox of the bidder's node. Every role that may offer jobs may publish
@@ -11,14 +11,22 @@ from collections.abc import Callable
 
 from google.protobuf.message import DecodeError
 
-from ...bidding._codec import AWARD, CANCELLATION, Award, Cancellation
+from ...bidding._codec import AWARD, CANCELLATION, INQUIRY, RECALL, Award, Cancellation, JobInquiry, JobRecall
 from ...errors import NoResponders, SchemaMismatch, SubjectError
 from ...messaging._bus import Bus
 from ...messaging._encoding._inbound_message import Inbound
 from ...messaging._ports._sending_port import Port
 
+ORDERS: dict[str, type[Award | Cancellation | JobInquiry | JobRecall]] = {
+    AWARD: Award,
+    CANCELLATION: Cancellation,
+    INQUIRY: JobInquiry,
+    RECALL: JobRecall,
+}
+"""The messages from a buyer to one bidder."""
+
 Decided = Callable[[Inbound, int], None]
-"""Handles the award or cancellation at an index of a frame."""
+"""Handles the order at an index of a frame."""
 
 
 class AwardInbox:
@@ -27,8 +35,8 @@ class AwardInbox:
     def __init__(self, bus: Bus) -> None:
         self._agents: dict[str, Decided] = {}
         self._port: Port | None = None
-        bus.hear(AWARD, self._receive)
-        bus.hear(CANCELLATION, self._receive)
+        for type_name in ORDERS:
+            bus.hear(type_name, self._receive)
 
     def join(self, port: Port, decided: Decided) -> None:
         """Pass the messages for the agent that owns `port` to `decided`."""
@@ -41,7 +49,7 @@ class AwardInbox:
 
     def _receive(self, inbound: Inbound) -> None:
         frame = inbound.frame
-        kind = Award if frame.type == AWARD else Cancellation
+        kind = ORDERS[frame.type]
         for index, payload in enumerate(frame.payloads):
             try:
                 name = kind.FromString(payload).agent

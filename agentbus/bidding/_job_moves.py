@@ -1,0 +1,267 @@
+"""Moves one job from a winner to another agent, and calls for bids again. It is the middle layer of `Delegation`."""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from google.protobuf.message import DecodeError, Message
+
+from ..errors import (
+    AgentBusError,
+    Busy,
+    DeadlineExceeded,
+    HandlerFailed,
+    NoResponders,
+    NotConnected,
+    Refused,
+    SchemaMismatch,
+)
+from ..messaging._requests._pending_calls import RequestCall
+from ._awarding import RESEND_S, AwardSender
+from ._codec import (
+    ANY_BIDDER,
+    PROPOSAL,
+    REFERRAL,
+    Award,
+    CallForProposals,
+    JobInquiry,
+    JobQuote,
+    JobRecall,
+    JobReturned,
+    Proposal,
+    Referral,
+)
+from ._contract_net import (
+    Declined,
+    Effect,
+    WinnerFailed,
+)
+from ._move_planning import WaitingJob
+from ._weighted_negotiation import key_of, name_of
+
+if TYPE_CHECKING:
+    pass
+
+REPEATED_BYTES = 64 << 10
+"""A larger call is not repeated while bidders are silent, because it may still be in transit."""
+
+
+class LaterCall(RequestCall):
+    """A further call for proposals, which passes the answers to its job. `for_quotes` is whether it is an inquiry."""
+
+    def __init__(self, job: JobMover, timeout_s: float, *, for_quotes: bool) -> None:
+        super().__init__(job.future, job.what, timeout_s)
+        self.for_quotes = for_quotes
+        self._job = job
+
+    def answer(self, kind: str, source: str, payload: bytes) -> None:
+        self._job.answered_again(self, kind, source, payload)
+
+    def nobody(self, note: str = "") -> None:
+        self._job.nobody(note)
+
+    def fail(self, error: AgentBusError) -> None:
+        """The job treats a call that has failed like a call without answers."""
+
+
+class JobMover(AwardSender):
+    """The part of `Delegation` that `JobQueue` uses. `Delegation` sets the attributes."""
+
+    _job: Message
+    _call: CallForProposals
+    _size: int
+    _in_window = False
+    _was_offline = False
+    _later_calls: tuple[LaterCall, ...] = ()
+
+    @abstractmethod
+    def _apply(self, effects: list[Effect]) -> None: ...
+
+    def _leave_window(self) -> None:
+        if self._in_window:
+            self._in_window = False
+            self._queue.window.leave(self._size, expired=self._time() >= self._machine.ends_s)
+
+    # -- reports of workers ----------------------------------------------------------------------------------------
+
+    def job_waits(self, holder: str, *, late: bool = False) -> None:
+        """Handle a winner's report that the job waits in its mailbox."""
+        sent, machine, queue = self._awards.get(holder), self._machine, self._queue
+        if sent is None or sent.started or holder not in machine.doing or holder in machine.failures:
+            return
+        if sent.waiting is None:
+            machine.waited = True
+            sent.waiting = WaitingJob(self.sequence, holder, machine, machine.refusers())
+            queue.add(sent.waiting, self._port)
+            # All idle bidders compete in the first round, and not only those whose reports arrive first.
+            for bidder, _, _ in machine.candidates:
+                is_idle = bidder not in queue.working and not self._proposals[bidder].wait_s
+                if is_idle and bidder in self._audience.known:
+                    queue.rebalancer.presume_idle(bidder)
+        if late:
+            queue.rebalancer.late(sent.waiting)
+
+    def job_started(self, holder: str) -> None:
+        """Handle a report or a heartbeat which shows that the job cannot move any more."""
+        if (sent := self._awards.get(holder)) is not None:
+            if sent.waiting is not None:
+                self._started_s = self._time()
+            sent.started = True
+            self._dequeue(sent)
+            self._leave_window()
+
+    def job_quoted(self, worker: str, node: str, quote: JobQuote) -> None:
+        """Handle the answer to an inquiry."""
+        if worker in self._awards and not quote.HasField("bid"):
+            self.job_started(worker)
+            return
+        if quote.HasField("bid") and not self._machine.has_bid(worker):
+            self._machine.quoted(worker)
+            self._proposals.setdefault(worker, Proposal(node=node, movable=True))
+            if worker not in self._audience.known:
+                self._audience.heard(worker)
+        if worker not in self._awards and self._is_quarantined(worker):
+            quote.ClearField("bid")
+        for sent in self._awards.values():
+            if sent.waiting is not None:
+                self._queue.rebalancer.quote(sent.waiting, worker, quote, self._time())
+
+    def _follow_heartbeats(self, bidder: str) -> None:
+        """Make up for reports that were lost, or that a winner of an earlier release does not send."""
+        sent = self._awards[bidder]
+        if sent.started or not sent.call.responders:
+            return
+        if not sent.is_queued:
+            self.job_started(bidder)
+        elif sent.message.movable and all(each.queued for each in sent.call.responders.values()):
+            self.job_waits(bidder)
+        else:
+            self._leave_window()
+
+    # -- moves -----------------------------------------------------------------------------------------------------
+
+    def ask_for_quotes(self, job: WaitingJob, workers: tuple[str, ...]) -> None:
+        """Send an inquiry to each worker. It carries the job only for the workers that do not store it."""
+        price = 0.0 if self._terms.second_price else self._machine.bid_of(job.holder).bid
+        without_job: list[str] = []
+        for worker in workers:
+            if worker in job.forgotten_by or not (self._machine.has_bid(worker) and self._proposals[worker].movable):
+                without_job.append(worker)
+                continue
+            node = self._port.bus.name
+            inquiry = JobInquiry(call=self.sequence, agent=name_of(worker), price=price, node=node, type=self._name)
+            with suppress(AgentBusError):  # The round ends without this quote.
+                self._port.put(self._inbox_of(worker), inquiry, 0, "")
+        if without_job:
+            self._end_later_calls()
+            self._call_later(CallForProposals(only=without_job, price=price, waited=True))
+
+    def recall(self, holder: str) -> None:
+        """Ask a winner to return the job."""
+        with suppress(AgentBusError):  # The job stays where it is.
+            self._port.put(self._awards[holder].inbox, JobRecall(call=self.sequence, agent=name_of(holder)), 0, "")
+
+    def _passed_back(self, bidder: str, kind: str, payload: bytes) -> None:
+        """Handle a `JobReturned` or a `Referral`."""
+        try:
+            reply = (Referral if kind == REFERRAL else JobReturned).FromString(payload)
+        except DecodeError as error:
+            self.failed(bidder, SchemaMismatch(f"not a {kind}: {error}"))
+            return
+        machine = self._machine
+        if bidder not in machine.doing:
+            return
+        if isinstance(reply, Referral):
+            cheaper = [key for key, _, _ in machine.candidates] if ANY_BIDDER in reply.bidders else reply.bidders
+            self._void(bidder)
+            self._apply(machine.refer(bidder, cheaper, reply.price, self._time()))
+        elif reply.stopping:
+            self._audience.missed([bidder])
+            self._returned(bidder, "it is stopping")
+        else:
+            self._returned(bidder, "it has not started the job")
+
+    def _returned(self, holder: str, reason: str) -> None:
+        sent = self._awards[holder]
+        target = None if sent.waiting is None else sent.waiting.target
+        self._set_aside("returned", holder, reason)
+        self._dequeue(sent, moved=True)
+        self._void(holder)
+        self._apply(self._machine.returned(holder, target, self._time()))
+
+    # -- failures --------------------------------------------------------------------------------------------------
+
+    def failed(self, bidder: str, error: AgentBusError) -> None:
+        """Handle the failure of a winner."""
+        machine, sent = self._machine, self._awards.get(bidder)
+        if bidder not in machine.doing:
+            return
+        if self._is_quarantined(bidder):
+            self._set_aside("discarded", bidder, "it was quarantined before it finished the job")
+        elif sent is not None and self._call.movable and not self._port.bus.closed:
+            if sent.call.not_started and machine.waited and isinstance(error, Busy | NotConnected):
+                self._returned(bidder, str(error))
+                return
+            is_lost = sent.call.not_started or sent.call.is_lost or self._time() - sent.heartbeat_s >= RESEND_S
+            if is_lost and not sent.call.has_reply and isinstance(error, DeadlineExceeded | NoResponders):
+                self._gone(bidder)
+            elif isinstance(error, NoResponders) or (
+                isinstance(error, HandlerFailed) and error.error_type == "Cancelled"
+            ):
+                machine.left(died_running=False)
+        self.handle(WinnerFailed(bidder, error))
+
+    def _gone(self, bidder: str) -> None:
+        """Record that a winner's process has ended without a reply."""
+        self._audience.missed([bidder])
+        self._machine.avoid(self._queue.suspects)
+        self._machine.left(died_running=self._awards[bidder].may_have_crashed_it)
+
+    # -- later calls -----------------------------------------------------------------------------------------------
+
+    def _call_later(self, message: CallForProposals) -> None:
+        """Send the job again, with the additional fields in `message`."""
+        port, (hops, cause), now = self._port, self._cause, self._time()
+        message.MergeFrom(self._call)
+        message.repeats = self.sequence
+        request = LaterCall(self, max(0.001, self._machine.ends_s - now), for_quotes=bool(message.only))
+        self._later_calls += (request,)
+        with suppress(AgentBusError):  # The call is repeated, as if the bidders were silent.
+            port.ask(port.route_of_calls(self._job, message, Award, hops), message, request, request.timeout_s, cause)
+
+    def _repeat_call(self) -> None:
+        """Repeat a call that has not been answered."""
+        if (
+            self._port.bus.transport.connected
+            and self.sequence > 0
+            and (self._size <= REPEATED_BYTES or self._was_offline)
+        ):
+            self._was_offline = False
+            self._call_later(CallForProposals(waited=self._machine.waited))
+
+    def _end_later_calls(self) -> None:
+        for request in self._later_calls:
+            self._port.bus.calls.remove(request)
+        self._later_calls = ()
+
+    def answered_again(self, request: LaterCall, kind: str, source: str, payload: bytes) -> None:
+        """Handle the answer to a later call. Only bidders of earlier releases answer an inquiry in this way."""
+        machine, key = self._machine, key_of(source, self._port.bus.calls.sender_epoch)
+        if key in machine.accepted:
+            self.handle(Declined(key, Refused("it has had this job already")))
+            return
+        proposal = None
+        if kind == PROPOSAL:
+            with suppress(DecodeError):
+                proposal = Proposal.FromString(payload)
+        if proposal is not None and not proposal.movable and (request.for_quotes or key not in machine.answered):
+            self._call_numbers[key, request.for_quotes] = request.sequence
+            self._proposals[key] = proposal
+        if not request.for_quotes:
+            self.answer(kind, source, payload)
+            return
+        quote = JobQuote() if proposal is None else JobQuote(bid=proposal.bid, weight=proposal.weight, free=1)
+        self.job_quoted(key, "", quote)
+        self._queue.step_soon()

@@ -1,0 +1,180 @@
+"""The jobs that a buyer's node has on offer. `Rebalancer` decides which of them move, and this module does its I/O.
+
+While jobs wait, the node announces its demand to all bidders, and each bidder then reports when it becomes idle. The
+announcement is repeated for workers that start later. A new worker cannot announce itself, because the broker
+permissions of a bidder allow it only to publish to inboxes.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import suppress
+from typing import Protocol
+
+from google.protobuf.message import DecodeError
+
+from .._support._subjects import check_name
+from ..errors import AgentBusError, SchemaMismatch, SubjectError
+from ..messaging._bus import Bus
+from ..messaging._encoding._inbound_message import Inbound
+from ..messaging._ports._sending_port import Port
+from ._codec import WORKER_REPORT, JobDemand, JobQuote, Rejection, WorkerReport
+from ._move_planning import WaitingJob
+from ._offer_window import OfferWindow
+from ._rebalancing import AskForQuotes, Rebalancer
+from ._weighted_negotiation import key_of
+
+DEMAND_S = 0.25
+"""Seconds between two announcements."""
+MAX_REMEMBERED = 4096
+"""The number of jobs whose dead workers are remembered."""
+
+
+class QueuedJob(Protocol):
+    """The methods of `Delegation` that handle the reports of workers, and carry out a move."""
+
+    def job_waits(self, holder: str, *, late: bool = False) -> None: ...
+
+    def job_started(self, holder: str) -> None: ...
+
+    def job_quoted(self, worker: str, node: str, quote: JobQuote) -> None: ...
+
+    def ask_for_quotes(self, job: WaitingJob, workers: tuple[str, ...]) -> None: ...
+
+    def recall(self, holder: str) -> None: ...
+
+
+class JobQueue:
+    """The jobs of one type.
+
+    Attributes:
+        awarded: The jobs that have a winner, by the sequence number of their first call.
+        working: The number of this node's jobs that each worker has.
+        suspects: The number of those jobs whose previous worker has died.
+        deaths: The number of dead workers of recent failed jobs, so that a retried handler continues the count.
+    """
+
+    def __init__(self, bus: Bus, type_name: str) -> None:
+        self.window = OfferWindow()
+        self.rebalancer = Rebalancer()
+        self.awarded: dict[int, QueuedJob] = {}
+        self.working: dict[str, int] = {}
+        self.suspects: Counter[str] = Counter()
+        self.deaths: dict[tuple[str, int], int] = {}
+        self._bus = bus
+        self._subject = bus.subjects.closed(type_name)
+        self._port: Port | None = None
+        self._stepping = self._ticking = self._announced = False
+
+    def add(self, job: WaitingJob, port: Port) -> None:
+        """Record that a job waits at its winner."""
+        self._port = port
+        self.rebalancer.add(job)
+        self.window.queued += 1
+        self.step_soon()
+
+    def remove(self, job: WaitingJob, *, moved: bool = False) -> None:
+        """Record that a waiting job has started, moved or ended."""
+        self.rebalancer.remove(job, moved=moved)
+        self.window.queued -= 1
+        self.step_soon()
+
+    def award_sent(self, worker: str, *, suspect: bool) -> None:
+        self.working[worker] = self.working.get(worker, 0) + 1
+        if suspect:
+            self.suspects[worker] += 1
+
+    def award_ended(self, worker: str, *, suspect: bool, reports: bool) -> None:
+        """`reports` is False for a worker of an earlier release, which does not report that it is idle."""
+        if suspect:
+            self.suspects -= Counter([worker])
+        self.working[worker] -= 1
+        if not self.working[worker]:
+            del self.working[worker]
+            if not reports and self.rebalancer.jobs:
+                self.rebalancer.presume_idle(worker)
+                self.step_soon()
+
+    def remember_deaths(self, job: tuple[str, int], deaths: int) -> None:
+        self.deaths[job] = deaths
+        if len(self.deaths) > MAX_REMEMBERED:
+            del self.deaths[next(iter(self.deaths))]
+
+    def receive(self, worker: str, report: WorkerReport) -> None:
+        """Handle a worker's report."""
+        self.rebalancer.responded(worker)
+        for calls, late in ((report.waiting, False), (report.late, True)):
+            for job in filter(None, map(self.awarded.get, calls)):
+                job.job_waits(worker, late=late)
+        for job in filter(None, map(self.awarded.get, report.started)):
+            job.job_started(worker)
+        for quote in report.quotes:
+            if (job := self.awarded.get(quote.call)) is not None:
+                job.job_quoted(worker, report.node, quote)
+        if report.free:
+            self.rebalancer.idle(worker, report.free, report.jobs_per_s)
+        self.step_soon()
+
+    def step_soon(self) -> None:
+        """Advance the rebalancer after all messages of this loop iteration have been handled."""
+        if not self._stepping:
+            self._stepping = True
+            self._bus.loop.call_soon(self._step)
+
+    def _step(self) -> None:
+        self._stepping = False
+        rebalancer, bus = self.rebalancer, self._bus
+        if bus.closed:
+            return
+        for effect in rebalancer.step(self.working, bus.loop.time()):
+            bus.hold()
+            job = self.awarded[effect.job.call]
+            if isinstance(effect, AskForQuotes):
+                job.ask_for_quotes(*effect)
+            else:
+                job.recall(effect.job.holder)
+        if rebalancer.starving:
+            self.window.admit(starving=True)
+        if bool(rebalancer.jobs) != self._announced:
+            self._announce()
+        if rebalancer.jobs and not self._ticking:
+            self._ticking = True
+            bus.deadlines.add_in(self, DEMAND_S)
+
+    def expire(self) -> None:
+        """Repeat the announcement, and end the rounds that have taken too long."""
+        self._ticking = False
+        if self.rebalancer.jobs:
+            self._announce()
+            self.step_soon()
+
+    def _announce(self) -> None:
+        assert self._port is not None
+        self._announced = bool(self.rebalancer.jobs)
+        demand = JobDemand(waiting=self._announced, round_trip_s=self.rebalancer.round_trip_s)
+        with suppress(AgentBusError):  # The next announcement replaces this one.
+            self._port.notify(self._subject, Rejection(demand=demand), lambda: None)
+
+
+class JobQueues(dict[str, JobQueue]):
+    """The queues of one node, by job type: ``bus.shared(JobQueues)``."""
+
+    def __init__(self, bus: Bus) -> None:
+        super().__init__()
+        self._bus = bus
+        bus.hear(WORKER_REPORT, self._receive)
+
+    def __missing__(self, type_name: str) -> JobQueue:
+        queue = self[type_name] = JobQueue(self._bus, type_name)
+        return queue
+
+    def _receive(self, inbound: Inbound) -> None:
+        frame = inbound.frame
+        try:
+            worker = key_of(check_name(frame.source, "agent"), frame.epoch)
+            reports = [WorkerReport.FromString(payload) for payload in frame.payloads]
+        except (DecodeError, UnicodeDecodeError, SubjectError) as error:
+            raise SchemaMismatch(f"not a {frame.type}: {error}") from None
+        for report in reports:
+            if (queue := self.get(report.type)) is not None:
+                queue.receive(worker, report)

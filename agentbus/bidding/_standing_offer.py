@@ -1,0 +1,232 @@
+"""A negotiation in which the job stays on offer until it starts. No I/O.
+
+`Negotiation` has one call for proposals, and its awards are final. This subclass adds three rules:
+
+* A winner can return a job that it has not started. The award is then void, and the job goes to the agent that the
+  buyer has chosen for the move, or else to a new call for proposals.
+* The buyer also calls again while bidders are silent or only busy, and after its last candidate has left.
+* A job is not awarded again after `MAX_DEATHS` workers have died while running it.
+
+Under `second_price()`, a price must not depend on the winner's own bid, and sharing must not raise the bill of equal
+workers. Only one price satisfies both conditions, which is the lowest bid of the other agents. An agent that works for
+a profit and asks for more therefore gets only the jobs that their holder cannot do in time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from math import inf
+from types import MappingProxyType
+
+from .._support._failure_classification import FATAL
+from ..errors import AgentBusError, AllFailed, Busy, Refused
+from ._award_rules import Bid
+from ._contract_net import Accept, CallAgain, Candidate, Effect, invalid
+from ._weighted_negotiation import WeightedNegotiation
+
+SILENT_BIDDERS_S = 10.0
+"""Seconds for which a job without a bid waits for silent bidders."""
+MAX_DEATHS = 3
+"""The number of workers that may die while they run one job."""
+
+
+@dataclass(frozen=True, slots=True)
+class Move(Accept):
+    """Award the job to an agent at the price of its quote."""
+
+
+class StandingOffer(WeightedNegotiation):
+    """The buyer's state machine for a job that can move.
+
+    Most jobs start at once, so the attributes have class defaults, and the collections are replaced when they change.
+
+    Attributes:
+        waited: Whether the job was held back, or has waited at a winner. Busy bidders cannot fail such a job.
+        waits_s: For each busy bidder, the estimated time until it could start the job.
+        deaths: The number of workers that have died while running the job.
+        unresponsive: The number of winners that may have died while running the job.
+        silence_s: The time for which the job waits for silent bidders.
+        former_holders: The agents that have returned the job.
+    """
+
+    waited = False
+    waits_s: dict[str, float] | None = None
+    deaths = 0
+    unresponsive = 0
+    silence_s = SILENT_BIDDERS_S
+    former_holders: frozenset[str] = frozenset()
+    _trusted: Mapping[str, bool] = MappingProxyType({})
+    _winner_has_left = False
+    _silent_since_s: float | None = None
+    _repeat_s = 0.0
+    _reopened_s = -inf
+
+    @property
+    def ends_s(self) -> float:
+        """The job's deadline."""
+        return self._ends_s
+
+    @property
+    def candidates(self) -> Sequence[Candidate]:
+        """The bids that can replace a winner, best first."""
+        return self._next
+
+    # -- calling again ---------------------------------------------------------------------------------------------
+
+    def open(self, expected: Collection[str], now: float) -> None:
+        """Start a new bid window, and forget the earlier answers."""
+        self.phase, self.waited = "bidding", True
+        self.answered = set()
+        self.refusals, self._bids, self._next, self.waits_s = {}, {}, [], None
+        self._awaited = set(expected)
+        self._closes_s = min(now + self.window_s, (now + self._ends_s) / 2)
+        self._latest_close_s = (now + self._ends_s) / 2
+        self._silent_since_s, self._winner_has_left, self._reopened_s = None, False, now
+
+    def disconnected(self, now: float) -> None:
+        """Record that the buyer cannot receive bids, so that this time does not count as silence."""
+        self._silent_since_s, self._repeat_s = now, now
+
+    def _call_again(self, now: float) -> list[Effect]:
+        """Ask for new bids, but at most once in a bid window."""
+        if now >= self._reopened_s + self.window_s:
+            return [CallAgain()]
+        self.phase, self._closes_s = "bidding", min(self._ends_s, self._reopened_s + self.window_s)
+        self._bids, self._awaited, self._winner_has_left = {}, set(), True
+        return []
+
+    def _too_few(self, count: int, now: float) -> list[Effect]:
+        busy = self.waited and any(isinstance(why, Busy | Refused) and why.retryable for why in self.refusals.values())
+        if busy or self._winner_has_left:
+            return self._call_again(now) if now < self._ends_s else self._late("all bidders were busy")
+        if self._awaited or not self.answered:
+            if self._silent_since_s is None:
+                self._silent_since_s, self._repeat_s = now, now
+            until_s = min(self._silent_since_s + self.silence_s, self._latest_close_s)
+            if now < until_s:
+                self._closes_s = min(now + self.window_s, until_s)
+                if now < self._repeat_s:
+                    return []
+                self._repeat_s = now + max(self.window_s, now - self._silent_since_s)
+                return [CallAgain(keep_answers=True)]
+        return self._all_failed() if self.failures else super()._too_few(count, now)
+
+    def _nobody(self, hint: str) -> list[Effect]:
+        if not (self.failures or self.former_holders):
+            return super()._nobody(hint)
+        if self.phase != "bidding":
+            return []
+        for holder in sorted(self.former_holders):
+            self.failures.setdefault(holder, Busy("it has stopped before it started the job"))
+        return self._all_failed()
+
+    def _ranking(self) -> tuple[list[Candidate], Mapping[str, AgentBusError]]:
+        if waits_s := self.waits_s:  # The earlier of two equal bids wins.
+            self._bids = dict(sorted(self._bids.items(), key=lambda each: waits_s.get(each[0], 0.0)))
+        return super()._ranking()
+
+    # -- winners that leave ----------------------------------------------------------------------------------------
+
+    def left(self, *, died_running: bool) -> None:
+        """Record that a winner is gone, before its failure is handled. Another agent may have taken its place."""
+        self._winner_has_left = True
+        self.deaths += died_running
+
+    def avoid(self, workers: Collection[str]) -> None:
+        """Make these workers the last choice. Jobs that ran together during a crash must not all get the blame."""
+        self._next.sort(key=lambda candidate: candidate[0] in workers or candidate[0] in self._ranked_last)
+
+    def _failed(self, bidder: str, why: AgentBusError, now: float) -> list[Effect]:
+        if self.deaths < MAX_DEATHS and not hasattr(why, FATAL):
+            return super()._failed(bidder, why, now)
+        self.failures[bidder] = why
+        error = AllFailed(
+            f"{MAX_DEATHS} workers have died while running this job or a part of it, so it is not offered again. "
+            "Check their logs for a crash or a lack of memory.",
+            failures=self._by_name(self.failures),
+        )
+        error.retryable = False
+        setattr(error, FATAL, True)
+        return self._end(error)
+
+    def _may_add_winner(self) -> bool:
+        return self.deaths + self.unresponsive < MAX_DEATHS
+
+    def _exhausted(self, now: float) -> list[Effect]:
+        if self.phase == "bidding":
+            return []
+        return self._call_again(now) if self._winner_has_left else self._all_failed()
+
+    # -- moves -----------------------------------------------------------------------------------------------------
+
+    def may_take(self, worker: str) -> bool:
+        """Return whether the job may move to a worker. A reduced standing is applied once for each job."""
+        if worker in self._accepted or worker in self._ranked_last or self.phase != "doing":
+            return False
+        if self.competes is None or worker in self._bids:
+            return True
+        if worker not in self._trusted:
+            self._trusted = {**self._trusted, worker: bool(self.competes(worker))}
+        return self._trusted[worker]
+
+    def refusers(self) -> set[str]:
+        """Return the agents that have refused the job for another reason than their backlog."""
+        return {key for key, why in self.refusals.items() if not why.retryable and key not in self._proposers}
+
+    def has_bid(self, worker: str) -> bool:
+        """Return whether a worker has made a bid, and therefore stores the job."""
+        return worker in self._proposers
+
+    def quoted(self, worker: str) -> None:
+        """Record that a worker stores the job, and needs the rejection."""
+        self._proposers[worker] = None
+
+    def bid_of(self, winner: str) -> Bid:
+        """Return the bid with which an agent has won the job."""
+        return self._accepted[winner].bid
+
+    def accepts(self, worker: str, bid: Bid, *, urgent: bool) -> bool:
+        """Return whether the job may move at this bid."""
+        if invalid("the bid", bid.bid, self._value) or invalid("the weight", bid.weight, 1.0):
+            return False
+        if urgent or not (self._rule.second_price and bid.weight):
+            return True
+        return bid.bid <= min(self._other_bids(worker), default=inf)
+
+    def preferred(self, bids: Mapping[str, Bid]) -> str | None:
+        """Return the bidder that the award rule ranks first."""
+        return next((bidder for bidder, _, _ in self._by_rule(bids, {})), None)
+
+    def returned(self, holder: str, target: tuple[str, Bid] | None, now: float) -> list[Effect]:
+        """Void the award of a winner that has not started the job, and award the job to `target` or call again."""
+        if holder not in self._until:
+            return []
+        if now >= self._ends_s:
+            return self._late(f"{self._name(holder)!r} had the job, and could not start it in time")
+        chosen = None
+        if target is not None and self.may_take(target[0]):
+            chosen = (*target, self._price_of(*target))
+        del self._until[holder]
+        void = self._accepted.pop(holder)
+        self.failures.pop(holder, None)
+        self.former_holders |= {holder}
+        if self._vacancies() <= 0 or self.phase == "bidding":
+            return []
+        if chosen is None:
+            return self._call_again(now)
+        self._next = [(holder, *void), *(each for each in self._next if each[0] != chosen[0])]
+        self.answered.add(chosen[0])
+        self.refusals.pop(chosen[0], None)
+        accept = self._accept(chosen, now)
+        return [Move(accept.ranked, accept.timeout_s)]
+
+    def _other_bids(self, worker: str) -> list[float]:
+        bids = [bid.bid for key, bid, _ in self._next if key != worker and key not in self._ranked_last]
+        return bids + [self._accepted[winner].bid.bid for winner in self._until]
+
+    def _price_of(self, worker: str, bid: Bid) -> float:
+        if not self._rule.second_price:
+            return bid.bid
+        without_rival = self._value if self._value is not None and bid.weight else bid.bid
+        return min((other for other in self._other_bids(worker) if other >= bid.bid), default=without_rival)

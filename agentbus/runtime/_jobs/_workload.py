@@ -1,0 +1,185 @@
+"""The jobs that wait or run in one behavior, and estimates of when they will finish. No I/O.
+
+A cost need not be a duration, so the behavior learns its pace, in seconds for a unit of cost, from its recent jobs.
+An estimate can move or postpone a job, but it never fails one.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import islice
+from math import inf
+
+from ...bidding._decision_history import JobKey
+from ...bidding._move_planning import UNKNOWN_JOB_S
+from ...messaging._encoding._inbound_message import Inbound
+from ._open_bids import OpenBid
+
+SHORT_S = 0.0015
+"""The approximate time that passing a job on takes. Sharing cannot speed up jobs that end at shorter intervals."""
+SAMPLES = 16
+"""The number of jobs from which the pace is estimated."""
+STUCK_FACTOR = 3.0
+STUCK_S = 1.0
+"""A handler is stuck after `STUCK_FACTOR` times the duration at the slowest recent pace, but not before this time."""
+BLIND_WAIT = 1 / 3
+"""The fraction of its time after which a waiting job is late, if nothing shows when the job will start."""
+LOOKAHEAD = 8
+"""The number of the newest jobs that may overtake a job that has too little time."""
+
+
+@dataclass(eq=False, slots=True)
+class HeldJob:
+    """A job that this agent has won, and that its buyer can recall until it starts.
+
+    Attributes:
+        order: The job as a message for the mailbox.
+        until_s: The event loop time at which the buyer stops waiting.
+        referable: Whether the buyer holds other bids, and accepts a referral.
+        reported: Whether the buyer expects a report when the job starts.
+        stale: Whether the agent has won other jobs since its bid, and has not calculated the cost again.
+        late: Whether the job was reported as late.
+    """
+
+    key: JobKey
+    order: Inbound
+    bid: OpenBid
+    until_s: float
+    referable: bool
+    reported: bool
+    stale: bool
+    late: bool = False
+    began_s: float = 0.0
+
+
+class Workload:
+    """The jobs of a behavior with `slots` handlers.
+
+    Attributes:
+        waiting: The jobs in the order of the mailbox.
+        is_quick: Whether one of the last two jobs was short. A pause of the process can make a single job look long.
+        job_s: The moving average of the jobs' durations, or 0.
+    """
+
+    def __init__(self, slots: int) -> None:
+        self.slots = slots
+        self.waiting: dict[JobKey, HeldJob] = {}
+        self.running: dict[JobKey, HeldJob] = {}
+        self.is_quick = False
+        self.job_s = 0.0
+        self._last_was_short = False
+        self._waiting_cost = 0.0
+        self._waiting_units = 0.0
+        self._paces: deque[float] = deque(maxlen=SAMPLES)
+
+    def add(self, job: HeldJob) -> None:
+        self.waiting[job.key] = job
+        self._waiting_cost += job.bid.own_cost
+        self._waiting_units += job.bid.own_cost or 1.0
+
+    def remove(self, job: HeldJob) -> None:
+        """Remove a waiting job."""
+        del self.waiting[job.key]
+        if self.waiting:
+            self._waiting_cost = max(0.0, self._waiting_cost - job.bid.own_cost)
+            self._waiting_units -= job.bid.own_cost or 1.0
+        else:  # Rounding errors must not accumulate.
+            self._waiting_cost = self._waiting_units = 0.0
+
+    def start(self, job: HeldJob, now: float) -> None:
+        self.remove(job)
+        job.began_s = now
+        self.running[job.key] = job
+
+    def finish(self, job: HeldJob, now: float, *, succeeded: bool) -> None:
+        """Remove a running job. An interrupted job shows only that the pace is at least as slow as it was."""
+        del self.running[job.key]
+        took_s = now - job.began_s
+        is_short = took_s <= SHORT_S
+        self.is_quick, self._last_was_short = is_short or self._last_was_short, is_short
+        pace = took_s / (job.bid.own_cost or 1.0)
+        if (succeeded and now < job.until_s) or (self._paces and pace > self._pace()):
+            self._paces.append(pace)
+            self.job_s = 0.8 * self.job_s + 0.2 * took_s if self.job_s else took_s
+
+    # -- estimates -------------------------------------------------------------------------------------------------
+
+    def _pace(self) -> float:
+        return sorted(self._paces)[len(self._paces) // 2] if self._paces else 0.0
+
+    def duration_s(self, cost: float) -> float:
+        """Return the usual duration of a job, or 0 if it is unknown."""
+        return self._pace() * (cost or 1.0)
+
+    def backlog(self, before: HeldJob | None = None, *, with_waiting: bool = True) -> float:
+        """Return the cost of the jobs in front of a waiting job or a new job, divided by the number of handlers."""
+        cost = sum([job.bid.own_cost for job in self.running.values()])
+        if with_waiting:
+            cost += self._waiting_cost if before is None else sum(self._costs_before(before))
+        return cost / self.slots
+
+    def _costs_before(self, job: HeldJob) -> Iterator[float]:
+        for other in self.waiting.values():
+            if other is job:
+                return
+            yield other.bid.own_cost
+
+    def wait_s(self, now: float, before: HeldJob | None = None) -> float:
+        """Return the time until a waiting job or a new job starts, while all handlers are busy."""
+        if self.is_stuck(now):
+            return inf
+        costs = None if before is None else list(self._costs_before(before))
+        if not self._paces or not self.running:
+            ahead = len(self.waiting if costs is None else costs)
+            return (ahead + 1) * max(UNKNOWN_JOB_S, self._shortest_run_s(now)) / self.slots
+        units = self._waiting_units if costs is None else sum([cost or 1.0 for cost in costs])
+        return self._next_start_s(now) + units * self._pace() / self.slots
+
+    def _shortest_run_s(self, now: float) -> float:
+        return now - next(reversed(self.running.values())).began_s if self.running else 0.0
+
+    def _next_start_s(self, now: float) -> float:
+        """A job that has exceeded its usual duration is assumed to need as long again as it is overdue."""
+        pace = self._pace()
+        left_s = (abs(job.began_s + pace * (job.bid.own_cost or 1.0) - now) for job in self.running.values())
+        return max(SHORT_S, min(left_s, default=0.0))
+
+    def is_stuck(self, now: float) -> bool:
+        """Return whether all handlers have run for much longer than their jobs should take."""
+        if len(self.running) < self.slots or not self._paces or self._shortest_run_s(now) < STUCK_S:
+            return False
+        limit = STUCK_FACTOR * max(self._paces)
+        return all(now - job.began_s > limit * (job.bid.own_cost or 1.0) for job in self.running.values())
+
+    def late_jobs(self, now: float) -> Iterator[HeldJob]:
+        """Yield the waiting jobs that are unlikely to finish in time here, even if the earlier late jobs leave."""
+        if self.is_stuck(now):
+            yield from self.waiting.values()
+            return
+        pace, is_blind = self._pace(), not (self._paces and self.running)
+        if self.running and not self._paces:  # The first jobs take at least as long as they have run.
+            pace = min((now - job.began_s) / (job.bid.own_cost or 1.0) for job in self.running.values())
+        start_s = now if is_blind else now + self._next_start_s(now)
+        for job in self.waiting.values():
+            duration_s, since_s = pace * (job.bid.own_cost or 1.0), job.order.received_s
+            has_waited_long = is_blind and now - since_s > BLIND_WAIT * (job.until_s - since_s)
+            if has_waited_long or start_s + 1.25 * duration_s > job.until_s:
+                yield job
+            else:
+                start_s += duration_s / self.slots
+
+    def should_yield(self, job: HeldJob, now: float) -> bool:
+        """Return whether a job may miss its deadline, while another waiting job has a better chance."""
+        if len(self.waiting) < 2 or not self._paces or not (risk := self._risk(job, now)):
+            return False
+        newest = islice(reversed(self.waiting.values()), LOOKAHEAD)
+        # A job of the same batch would only take this job's last chance, unless that chance is already small.
+        rivals = (other for other in newest if 2 * risk > len(self._paces) or other.until_s > job.until_s + self.job_s)
+        return any(self._risk(other, now) < risk for other in rivals)
+
+    def _risk(self, job: HeldJob, now: float) -> int:
+        """Return the number of recent paces at which a job would miss its deadline, if it started now."""
+        affordable = (job.until_s - now) / (job.bid.own_cost or 1.0) / 1.05  # The result needs time to arrive.
+        return 0 if max(self._paces) < affordable else sum(pace >= affordable for pace in self._paces)
