@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from math import inf
 from random import Random
 
-from agentbus import Agent, Context, Message, RequestFailed, hybrid
+from agentbus import Agent, Context, Message, hybrid
+from agentbus.errors import DeadlineExceeded, RequestFailed
 from agentbus.testing import Simulation
 
 
@@ -94,7 +95,7 @@ def simulate(load: Load, seed: int, weight: float = 0.0) -> list[float]:
                     await buyer.request(job, Chore, timeout_s=load.deadline_s)
                 else:
                     await buyer.delegate(job, Chore, deadline_s=load.deadline_s, patience_s=inf)
-            except RequestFailed:
+            except (DeadlineExceeded, RequestFailed):
                 return inf
             return sim.now() - began_s
 
