@@ -11,8 +11,11 @@
 * ``prices``: the bill, the profit and the efficiency of the default strategy in several markets, next to a step rule
   (`bench._figures.prices`).
 * ``bursts``: the time that three agents need for 30 jobs that are offered at once (`bench._figures.bursts`).
+* ``sharing``: the time for a batch with added, slow or free workers, relative to one shared queue.
+* ``overload``: the results of jobs and requests at 120% and 200% load, relative to the capacity.
+* ``batches``: the CPU time for each job in a batch of 10,000, relative to a batch of 1,000.
 
-``assignment`` and ``welfare`` run without a network, and ``prices`` and ``bursts`` in the simulation. With ``--check``,
+``assignment`` and ``welfare`` run without a network, and the parts after them in the simulation. With ``--check``,
 the exit status is 1 if a bar is missed.
 
 The rates have no target, and are lower than the reference. The reference sends a few bytes of text, and does not parse
@@ -53,7 +56,7 @@ from agentbus.observability import Canvas
 from agentbus.policies import adaptive
 from examples.bench.v1.bench_pb2 import Answer, Question
 
-from ._figures import bursts, prices
+from ._figures import bursts, job_sharing, prices
 from ._figures.contracts import FIGURE, against
 from ._harness import machine, table
 from ._harness.broker import nats_server
@@ -61,7 +64,9 @@ from ._harness.checkout import extract
 from ._harness.frame import Ground, measure
 
 RESULTS = Path(__file__).parent / "results" / "negotiation.json"
-PARTS = ("rate", "assignment", "welfare", "prices", "bursts")
+PARTS = ("rate", "assignment", "welfare", "prices", "bursts", "sharing", "overload", "batches")
+WEIGHTS = (0.0, 0.5, 1.0)
+"""The weights of the three policies."""
 SIZES = (10, 50, 200)
 AGENTS, JOBS = 5, 40
 MARKUPS = (0.0, 2.0)
@@ -332,11 +337,39 @@ def burst_rows(*, seeds: int) -> Iterator[Row]:
         yield Row(what=f"burst, buyers: {buyers}", value=max(slowest.values()), bar=bar, at_most=True, note=note)
 
 
+def sharing_rows(*, seeds: int) -> Iterator[Row]:
+    """Report the slowest batch of any policy and seed."""
+    for name, (load, bar) in job_sharing.BATCHES.items():
+        found = [job_sharing.relative_duration(load, seed, weight) for seed in range(seeds) for weight in WEIGHTS]
+        yield Row(what=f"batch: {name}", value=max(found), bar=bar, at_most=True, note=f"best: {min(found):.3f}")
+
+
+def overload_rows(*, seeds: int) -> Iterator[Row]:
+    """Report the lowest rate of results of any policy and seed."""
+    for factor in (1.2, 2.0):
+        jobs = [job_sharing.goodput(factor, seed, weight) for seed in range(seeds) for weight in WEIGHTS]
+        requests = [job_sharing.goodput(factor, seed, as_requests=True) for seed in range(seeds)]
+        for name, found in (("jobs", jobs), ("requests", requests)):
+            yield Row(what=f"{name} at {factor:.0%} load", value=min(found), bar=0.85, note=f"best: {max(found):.3f}")
+
+
+def batch_row(*, jobs: int, seeds: int) -> Row:
+    """Compare the CPU time for each job in two batches, of which the second is ten times as large."""
+    pairs = [[job_sharing.cpu_s_per_job(count, seed) for count in (jobs, 10 * jobs)] for seed in range(seeds)]
+    small_s, large_s = map(mean, zip(*pairs, strict=True))
+    what = f"CPU time per job, {10 * jobs:,} against {jobs:,}"
+    note = f"{1e3 * large_s:.2f} ms against {1e3 * small_s:.2f} ms"
+    return Row(what=what, value=large_s / small_s, bar=1.3, at_most=True, note=note)
+
+
 def arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="python -m bench.negotiation", description=__doc__)
     parser.add_argument("--only", nargs="+", choices=PARTS, help="run only these figures")
     parser.add_argument(
-        "--seeds", type=int, default=200, help="number of seeds for welfare, and for assignment at n = 10"
+        "--seeds",
+        type=int,
+        default=200,
+        help="number of seeds for welfare, and for assignment at n = 10 (simulations use at most 5)",
     )
     parser.add_argument("--rounds", type=int, help="number of rounds for rate (default: 5)")
     parser.add_argument("--against", metavar="VERSION", help="compare the rate with this version instead of nats-py")
@@ -395,8 +428,12 @@ def main(argv: Sequence[str] | None = None) -> int:
         asked.json.with_suffix(".svg").write_text(picture(curve))
     if "prices" in wanted:
         rows.extend(price_rows(jobs=200, seeds=1) if asked.quick else price_rows(jobs=2000, seeds=5))
-    if "bursts" in wanted:
-        rows.extend(burst_rows(seeds=1 if asked.quick else 5))
+    simulated_seeds = 1 if asked.quick else min(5, seeds)
+    for part, rows_of in (("bursts", burst_rows), ("sharing", sharing_rows), ("overload", overload_rows)):
+        if part in wanted:
+            rows.extend(rows_of(seeds=simulated_seeds))
+    if "batches" in wanted:
+        rows.append(batch_row(jobs=30 if asked.quick else 1000, seeds=simulated_seeds))
     if rows:
         show(console, rows)
     if "rate" in wanted:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from math import ceil
 from typing import cast
 
-from ..errors import AgentBusError, TooFewReplies
+from ..errors import AgentBusError, AllFailed, TooFewReplies
 from ._http_errors import http_failure_of
 
 _LONGEST_S = 86400
@@ -61,7 +61,7 @@ def _underlying_errors(error: BaseException) -> Iterator[BaseException]:
             continue
         if error.__cause__ is not None:
             pending.append(error.__cause__)
-        if isinstance(error, TooFewReplies):
+        if isinstance(error, TooFewReplies | AllFailed):
             pending.extend(error.failures.values())
         elif isinstance(error, BaseExceptionGroup):
             pending.extend(cast("BaseExceptionGroup[BaseException]", error).exceptions)

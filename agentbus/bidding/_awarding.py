@@ -357,9 +357,16 @@ class AwardSender(RequestCall, ABC):
         self._void(bidder)
         self._award(sent.accepted)
 
-    def _resend(self, bidder: str, sent: SentAward, now: float) -> None:
+    def reply_lost(self, winner: str) -> None:
+        """Handle a winner's report that the job has ended. The reply would have arrived before that report."""
+        sent = self._awards.get(winner)
+        if sent is not None and winner in self._machine.doing and not sent.call.arriving:
+            self.heard(winner)
+            self._resend(winner, sent, self._time(), reply_lost=True)
+
+    def _resend(self, bidder: str, sent: SentAward, now: float, *, reply_lost: bool = False) -> None:
         sent.resend_s = now + (now - max(sent.heartbeat_s, sent.blind_s)) / 2
-        sent.message.repeats = sent.call.sequence
+        sent.message.repeats, sent.message.reply_lost = sent.call.sequence, reply_lost
         # The winner replies to the first copy, so nothing waits for a reply to this one.
         copy = RequestCall(self.future, sent.call.what, sent.call.timeout_s - (now - sent.sent_s))
         if copy.timeout_s > 0:

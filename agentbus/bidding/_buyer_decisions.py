@@ -41,7 +41,7 @@ class BuyerDecisions:
         self._record("awarded", ("to", "bid", "price", "within_s"), facts)
 
     def set_aside(self, what: str, bidder: str, node: str | None, reason: str) -> None:
-        """Record that a bid was discarded or ranked last, or that a winner has returned the job."""
+        """Record that a bid was discarded or ranked last."""
         self._record(what, ("bidder", "on", "reason"), (name_of(bidder), node or None, reason))
 
     def ended(self, error: AgentBusError | None, winners: Iterable[tuple[Winner[Any], StreamingCall | None]]) -> None:

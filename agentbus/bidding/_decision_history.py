@@ -32,7 +32,7 @@ RECENT_JOBS = 200
 MAX_OVERVIEW = 4000
 """The maximum number of decisions in an overview."""
 
-_OUTCOMES = frozenset({"done", "not done", "took it", "passed on", "not passed on"})
+_OUTCOMES = frozenset({"done", "not done", "took it", "gave it back", "passed on", "not passed on"})
 """The decisions in an overview. The first fact of each is the job's type or the bidder's behavior."""
 _PLAIN = frozenset({int, float, bool, type(None)})
 """Types that are stored without conversion, as short strings are."""

@@ -177,16 +177,14 @@ class JobMover(AwardSender):
             cheaper = [key for key, _, _ in machine.candidates] if ANY_BIDDER in reply.bidders else reply.bidders
             self._void(bidder)
             self._apply(machine.refer(bidder, cheaper, reply.price, self._time()))
-        elif reply.stopping:
+            return
+        if reply.stopping:
             self._audience.missed([bidder])
-            self._returned(bidder, "it is stopping")
-        else:
-            self._returned(bidder, "it has not started the job")
+        self._returned(bidder)
 
-    def _returned(self, holder: str, reason: str) -> None:
+    def _returned(self, holder: str) -> None:
         sent = self._awards[holder]
         target = None if sent.waiting is None else sent.waiting.target
-        self._set_aside("returned", holder, reason)
         self._dequeue(sent, moved=True)
         self._void(holder)
         self._apply(self._machine.returned(holder, target, self._time()))
@@ -201,8 +199,8 @@ class JobMover(AwardSender):
         if self._is_quarantined(bidder):
             self._set_aside("discarded", bidder, "it was quarantined before it finished the job")
         elif sent is not None and self._call.movable and not self._port.bus.closed:
-            if sent.call.not_started and machine.waited and isinstance(error, Busy | NotConnected):
-                self._returned(bidder, str(error))
+            if sent.call.not_started and (machine.waited or sent.is_queued) and isinstance(error, Busy | NotConnected):
+                self._returned(bidder)
                 return
             is_lost = sent.call.not_started or sent.call.is_lost or self._time() - sent.heartbeat_s >= RESEND_S
             if is_lost and not sent.call.has_reply and isinstance(error, DeadlineExceeded | NoResponders):

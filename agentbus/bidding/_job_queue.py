@@ -37,6 +37,8 @@ class QueuedJob(Protocol):
 
     def job_started(self, holder: str) -> None: ...
 
+    def reply_lost(self, winner: str) -> None: ...
+
     def job_quoted(self, worker: str, node: str, quote: JobQuote) -> None: ...
 
     def ask_for_quotes(self, job: WaitingJob, workers: tuple[str, ...]) -> None: ...
@@ -108,6 +110,8 @@ class JobQueue:
                 job.job_waits(worker, late=late)
         for job in filter(None, map(self.awarded.get, report.started)):
             job.job_started(worker)
+        for job in filter(None, map(self.awarded.get, report.ended)):
+            job.reply_lost(worker)
         for quote in report.quotes:
             if (job := self.awarded.get(quote.call)) is not None:
                 job.job_quoted(worker, report.node, quote)

@@ -70,9 +70,8 @@ class Entity(Agent):
     the requests go directly from entity to entity. While a copy is stopping, a slow handler delays the other keys
     in the same partition for up to `drain_s`.
 
-    A key is blocked between retries, and its requests wait for up to five minutes by default. `AllFailed` is retried
-    for a day even if the job can never succeed, so catch it or set `max_deliver`. To avoid overloading a slow service,
-    lower the method's `concurrency`.
+    A key is blocked between retries, and its requests wait for up to five minutes by default. To avoid overloading a
+    slow service, lower the method's `concurrency`.
 
     `max_deliver` also counts an attempt that a stop or a full bucket ends. If a copy joins, a running last attempt gets
     at least four minutes before its key moves, or 25 s if the new copy adds a type. The other keys of its partition may

@@ -1,4 +1,4 @@
-"""Count who did the jobs of a load test, and at which prices. The memory does not grow with the number of jobs."""
+"""Count who did the jobs of a load test, at which prices, and how long they waited, in constant memory."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from typing import Any
 
 from ..bidding._awarded_jobs import Deal
 from ..errors import AgentBusError, AllFailed, NoBids
+from ._latency_histograms import Latencies
 
 
 @dataclass(slots=True)
@@ -65,11 +66,13 @@ class JobOutcomes:
     def __init__(self, policies: Mapping[str, str]) -> None:
         self.prices = Prices()
         self.without_bid = 0
+        self.waited = Latencies()
         self.bidders = defaultdict(BidderOutcomes, {name: BidderOutcomes(policy) for name, policy in policies.items()})
 
     def add_deal(self, deal: Deal[Any], *, completed: bool = True) -> None:
         """Count an awarded job. `completed` is false if its streaming result has failed."""
         self._count(deal.refusals, deal.failures)
+        self.waited.add(deal.waited_s)
         for winner in deal.winners:
             if completed:
                 self.prices.add(winner.price)
@@ -108,4 +111,9 @@ class JobOutcomes:
             }
             for name, bidder in sorted(self.bidders.items())
         }
-        return {"without_bid": self.without_bid, "prices": self.prices.summary(), "bidders": bidders}
+        return {
+            "without_bid": self.without_bid,
+            "prices": self.prices.summary(),
+            "waited_ms": self.waited.summary() if self.waited.count else {},
+            "bidders": bidders,
+        }

@@ -116,6 +116,9 @@ def _lines(found: LoadResult) -> Iterator[str]:
         yield f"jobs without a bid: {target.jobs.without_bid:,}"
         if prices := target.jobs.prices.summary():
             yield f"prices: {', '.join(f'{name} {_price(price)}' for name, price in prices.items())}"
+        if target.jobs.waited.count:
+            waited = ", ".join(f"{name} {ms:,.1f}" for name, ms in target.jobs.waited.summary().items())
+            yield f"wait until a job started, ms: {waited}"
     for name, value in target.facts.items():
         yield f"{name}: {shown(value)}"
     if found.broker_only:

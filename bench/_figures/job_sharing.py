@@ -59,10 +59,10 @@ def batch(count: int) -> list[tuple[float, float]]:
     return [(0.0, 1.0)] * count
 
 
-def arrivals(count: int, per_s: float, sigma: float, seed: int) -> list[tuple[float, float]]:
-    """Return Poisson arrivals with log-normal sizes, whose mean is 1."""
-    rng, at_s = Random(seed), 0.0
-    return [(at_s := at_s + rng.expovariate(per_s), rng.lognormvariate(-(sigma**2) / 2, sigma)) for _ in range(count)]
+def arrivals(count: int, per_s: float, seed: int) -> list[tuple[float, float]]:
+    """Return jobs that arrive at random times, at exactly this average rate."""
+    rng = Random(seed)
+    return sorted((rng.uniform(0.0, count / per_s), 1.0) for _ in range(count))
 
 
 BATCHES = {
@@ -125,12 +125,12 @@ def relative_duration(load: Load, seed: int, weight: float = 0.0) -> float:
     return max(simulate(load, seed, weight)) / max(shared_queue(load))
 
 
-def goodput(factor: float, sigma: float, seed: int, weight: float = 0.0, *, as_requests: bool = False) -> float:
-    """Offer `factor` times the capacity of two workers for two minutes, with a deadline of five mean durations.
+def goodput(factor: float, seed: int, weight: float = 0.0, *, as_requests: bool = False) -> float:
+    """Offer `factor` times the capacity of two workers for two minutes, with a deadline of five durations.
 
     Returns the number of results after the first 20 s, divided by the capacity.
     """
-    jobs = arrivals(int(240 * factor), 2 * factor, sigma, seed)
+    jobs = arrivals(int(240 * factor), 2 * factor, seed)
     ends_s = simulate(Load([Machine()] * 2, jobs, deadline_s=5.0, as_requests=as_requests), seed, weight)
     until_s = jobs[-1][0]
     return sum(20.0 < end_s <= until_s for end_s in ends_s) / (2 * (until_s - 20.0))

@@ -1,4 +1,4 @@
-"""An agent that wins a burst of jobs does short jobs itself, and subcontracts the others."""
+"""An agent that wins a burst of jobs does short jobs itself, and the other jobs are shared."""
 
 from __future__ import annotations
 
@@ -11,7 +11,14 @@ from agentbus import Agent, Context, Node, cooperative
 from agentbus.runtime._jobs._subcontracting import WAITING
 from agentbus.testing import Simulation
 
-from .cabs import Cab, Ride, Trip
+from .cabs import Cab, Ride, Trip, buy_as_version_0_4
+
+
+@pytest.fixture(autouse=True, params=["movable", pytest.param("0.4.0", marks=pytest.mark.slow)])
+def protocol(request, monkeypatch):
+    if request.param == "0.4.0":
+        buy_as_version_0_4(monkeypatch)
+    return request.param
 
 
 class Shuttle(Agent):
@@ -106,14 +113,14 @@ def test_cancelled_burst_starts_no_more_jobs() -> None:
 
 
 @pytest.mark.parametrize("takes_s", [0.001, 0.005, 0.1])
-def test_deferred_jobs_of_a_removed_agent_are_not_lost(takes_s: float) -> None:
+def test_deferred_jobs_of_a_removed_agent_are_not_lost(takes_s: float, protocol: str) -> None:
     async def scenario(sim: Simulation) -> None:
         buyer, near = await town(sim, Shuttle(), others=3)
         jobs = asyncio.create_task(burst(buyer, [takes_s] * 16))
         await sim.sleep(0.003)
         await near.remove("cheapest")
         nodes = await asyncio.wait_for(jobs, 2.0)
-        assert set(nodes) == ({"near"} if takes_s == 0.001 else {"near", "far"})
+        assert set(nodes) == ({"near"} if (takes_s, protocol) == (0.001, "0.4.0") else {"near", "far"})
 
     Simulation(1).run(scenario)
 

@@ -279,7 +279,7 @@ def test_nobody_can_be_reached() -> None:
             await buyer.delegate(Delivery(), Receipt, deadline_s=3.0, bid_window_s=0.5)
         return sim.now() - began_s
 
-    assert Simulation(seed=7).run(scenario) <= 0.6
+    assert Simulation(seed=7).run(scenario) == pytest.approx(1.5, abs=0.01), "half of the deadline"
 
 
 @pytest.mark.parametrize("seed", range(12))

@@ -57,7 +57,8 @@ def test_a_job_without_a_bid_waits_for_a_bidder_that_is_answering_earlier_calls(
     assert Simulation(seed=1).run(scenario) == [0, 1]
 
 
-def test_a_job_without_a_bid_does_not_wait_longer_for_a_silent_bidder():
+@pytest.mark.parametrize(("deadline_s", "waited_s"), [(5, 2.5), (600, 10.5)])
+def test_a_job_without_a_bid_waits_for_a_silent_bidder_for_a_limited_time(deadline_s, waited_s):
     async def scenario(sim):
         await sim.node("town", agents={"only": Courier(1.0)})
         buyer = await sim.node("buyer")
@@ -65,8 +66,8 @@ def test_a_job_without_a_bid_does_not_wait_longer_for_a_silent_bidder():
         sim.freeze("town")
         started_s = sim.now()
         with pytest.raises(NoBids):
-            await buyer.delegate(Delivery(), Receipt)
+            await buyer.delegate(Delivery(), Receipt, deadline_s=deadline_s)
         sim.thaw("town")
         return sim.now() - started_s
 
-    assert Simulation(seed=1).run(scenario) == pytest.approx(0.5, abs=0.01)
+    assert Simulation(seed=1).run(scenario) == pytest.approx(waited_s, abs=0.01)

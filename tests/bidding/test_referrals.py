@@ -11,8 +11,15 @@ from agentbus.bidding._contract_net import Tick
 from agentbus.bidding._weighted_negotiation import WeightedNegotiation
 from agentbus.testing import Simulation
 
-from .cabs import Ride, Tour, Trip
+from .cabs import Ride, Tour, Trip, buy_as_version_0_4
 from .traders import Trader, market
+
+
+@pytest.fixture(autouse=True, params=["movable", pytest.param("0.4.0", marks=pytest.mark.slow)])
+def protocol(request, monkeypatch):
+    if request.param == "0.4.0":
+        buy_as_version_0_4(monkeypatch)
+    return request.param
 
 
 async def burst(buyers, count=30, takes_s=1.0, **options):
@@ -91,7 +98,7 @@ def test_winner_does_the_jobs_that_the_idle_agent_cannot_get(obstacle):
         if obstacle == "refuses":
 
             def withdraw_after_bidding(cost, terms, history):
-                idle.cost = None if terms.again else idle.cost
+                idle.cost = None if winner.started else idle.cost
                 return cost
 
             idle.policy("drive").strategy = withdraw_after_bidding

@@ -62,6 +62,7 @@ async def test_jobs_are_reported_with_shares_prices_and_missing_bids(server, rea
     rows = {name: (each["done"], each["share"], each["failed"]) for name, each in jobs["bidders"].items()}
     assert rows == {"ann": (4, 2 / 3, 2), "bob": (2, 1 / 3, 0), "cy": (0, 0, 0)}
     assert jobs["bidders"]["ann"]["refused"] == 6
+    assert 0 < jobs["waited_ms"]["p50"] <= jobs["waited_ms"]["max"]
 
 
 @pytest.mark.slow
@@ -73,6 +74,7 @@ async def test_the_text_and_the_page_show_the_bidders(server, realm, command, tm
         ended = await agentbus(*command, *mode, *words)
     assert re.search(r"near +cooperative +[\d,]+ +100.0%", ended.out), ended
     assert "jobs without a bid: 0\nprices: min 3.00" in ended.out
+    assert "wait until a job started, ms: p50 " in ended.out
     assert "<td>far<td>cooperative<td>0<td>0.0%<td>-" in page.read_text()
 
 

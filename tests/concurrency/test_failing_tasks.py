@@ -16,6 +16,7 @@ from agentbus.security._replay_claim_store import ClaimStore
 from agentbus.storage.leases import Holder, Leases
 from agentbus.storage.leases._leader_election import LeaderElection, open_election_bucket
 from agentbus.testing import BackgroundFailed, Simulation
+from tests.bidding.cabs import buy_as_version_0_4
 from tests.runtime.singletons.journal import start
 from tests.runtime.singletons.till import Till, state_of
 from tests.runtime.test_subcontracting import Courier, a_town, at_once
@@ -146,6 +147,7 @@ def test_buyer_receives_an_error_when_subcontracting_fails(monkeypatch):
         (error,) = [deal for deal in deals if isinstance(deal, AgentBusError)]
         assert "subcontracting failed" in str(error)
 
+    buy_as_version_0_4(monkeypatch)
     monkeypatch.setattr(Subcontractor, "_offered", defect)
     run_with_defect(scenario)
 

@@ -32,4 +32,3 @@ RETRY_IS_OVERTAKEN = Exemption(
 )
 PAUSED_LOCK_HOLDER = Exemption("unless its event loop is blocked or its process is paused", "requests.md")
 UNKNOWN_OUTCOME = Exemption("fails with an unknown outcome, and is not sent again", "entities.md")
-LOST_AWARD_OR_RESULT = Exemption("with `DeadlineExceeded` if no result arrived in time", "jobs.md")

@@ -6,7 +6,6 @@ from functools import partial
 from agentbus import competitive, cooperative, hybrid
 
 from .application import Application, Ask, Call, Hooked
-from .exemptions import LOST_AWARD_OR_RESULT
 from .promises import Promise
 
 RESULT = Promise("jobs.md", "The first result is used")
@@ -47,9 +46,7 @@ class Jobs(Application):
         finally:
             took_s = self.sim.now() - began_s
             self.expect(DEADLINE, took_s < deadline_s + 1, call, took_s)
-            if took_s > PATIENT_S - 1:
-                connection_broke = self.sim.log.find("disconnect") or self.sim.log.find("stop", source="broker")
-                self.expect(REPLACED, LOST_AWARD_OR_RESULT.applies(connection_broke), call)
+            self.expect(REPLACED, took_s < PATIENT_S - 1, call)
         RESULT.check(result.id == call.id and call.id in self.done, call, result)
 
     async def check(self):

@@ -66,3 +66,36 @@ async def test_burst_is_done_once_and_is_shared_if_buyer_and_winner_can_refer_jo
     starts = {courier: started for courier, started, _, _ in sorted(deals)}
     assert (len(starts), sum(starts.values())) == (workers, 10)
     assert [deal[2:] for deal in deals] == [[2, 0]] * 10
+
+
+@pytest.mark.parametrize("released", ["cheap", "dear"], ids=["upgrade", "rollback"])
+async def test_replacing_the_only_worker_by_another_version_fails_no_job(tmp_path, released):
+    server = NatsServer(tmp_path).start()
+    # The first worker holds the whole burst until it is stopped.
+    program = PROGRAM.replace(
+        "await asyncio.sleep(0.3)",
+        """print("delivering", file=sys.stderr, flush=True)
+        while sys.argv[2] == "cheap" and not os.path.exists("stopping"):
+            await asyncio.sleep(0.3)
+        await asyncio.sleep(0.1)""",
+    ).replace("math, sys", "math, os, sys")
+
+    def party(role):
+        env = {"PYTHONPATH": str(package_of(LAST).parent)} if role == released else {}
+        return python("-c", program, server.url, role, cwd=tmp_path, env=env)
+
+    try:
+        async with party("cheap") as first:
+            await line_with(first.stderr, "node started")
+            async with party("buyer") as buyer:
+                await line_with(first.stderr, "delivering")
+                async with party("dear") as second:
+                    await line_with(second.stderr, "node started")
+                    first.terminate()
+                    (tmp_path / "stopping").touch()
+                    output, errors = await buyer.communicate()
+    finally:
+        server.stop(kill=True)
+    assert buyer.returncode == 0, errors
+    starts = {courier: started for courier, started, _, _ in sorted(json.loads(output.splitlines()[-1]))}
+    assert (len(starts), sum(starts.values())) == (2, 10)

@@ -21,9 +21,15 @@ from agentbus.messaging._encoding._serialization import PLAIN, Frame, decode_fra
 from agentbus.runtime._jobs._subcontracting import WAITING
 from agentbus.testing import Simulation
 from examples.couriers.v1.couriers_pb2 import Delivery, Receipt
+from tests.bidding.cabs import buy_as_version_0_4
 from tests.wire import DEFAULT, wire
 
 RECEIPT = "examples.couriers.v1.Receipt"
+
+
+@pytest.fixture
+def old_buyer(monkeypatch: pytest.MonkeyPatch) -> None:
+    buy_as_version_0_4(monkeypatch)
 
 
 class Courier(Agent):
@@ -95,6 +101,7 @@ async def at_once(buyer: Node, count: int, **terms: Any) -> list[Any]:
     return await asyncio.gather(*jobs, return_exceptions=True)
 
 
+@pytest.mark.usefixtures("old_buyer")
 def test_a_burst_is_shared_among_those_who_could_do_it_sooner() -> None:
     async def scenario(sim: Simulation) -> tuple[Any, float]:
         buyer = await a_town(sim, a=Courier(1.0), b=Courier(1.1), c=Courier(1.2))
@@ -149,6 +156,7 @@ class Fickle(Courier):
 
 
 @pytest.mark.parametrize(("later", "payment"), [(1.2, 1.85), (1.9, 2.2), (1.99, 2.245)])
+@pytest.mark.usefixtures("old_buyer")
 def test_what_it_saves_is_shared_by_the_weight(later: float, payment: float) -> None:
     """A hybrid bids 1.5 for what costs it 1, and is to get half of the way to the price, 3. Behind another job it would
     cost it 2, and b has become cheaper: half of what that saves is the buyer's."""
@@ -192,6 +200,7 @@ class Picky(Courier):
         pytest.param(3.0, 4.0, ["friend", "stranger"], id="it is refused where it costs more than it is worth"),
     ],
 )
+@pytest.mark.usefixtures("old_buyer")
 def test_who_takes_two_jobs_that_were_offered_once_more(friend: float, stranger: float, done: list[str]) -> None:
     """Both a and b are busy for 4 s when their second job comes up, offer it at the same time, and the friend bids for
     both before it has one: the second costs it twice as much."""
@@ -207,6 +216,7 @@ def test_who_takes_two_jobs_that_were_offered_once_more(friend: float, stranger:
     assert sorted(deals[number].result.courier for number in (1, 3)) == done
 
 
+@pytest.mark.usefixtures("old_buyer")
 def test_what_is_offered_once_more_is_for_the_same_team() -> None:
     told: list[Terms] = []
 
@@ -229,6 +239,7 @@ def test_what_is_offered_once_more_is_for_the_same_team() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("old_buyer")
 def test_so_many_jobs_wait_to_be_offered_and_the_others_are_done() -> None:
     """What waits is looked at again, and refused; the first job, and what there is no room for, are not."""
 
@@ -280,6 +291,7 @@ def test_the_queue_costs_less_where_several_jobs_are_done_at_once() -> None:
 
 
 @pytest.mark.parametrize(("cost", "by", "payment"), [(1.45, "b", 1.45), (1.75, "a", 1.5)])
+@pytest.mark.usefixtures("old_buyer")
 def test_who_works_for_money_passes_nothing_on_for_more_than_it_gets(cost: float, by: str, payment: float) -> None:
     async def scenario(sim: Simulation) -> Any:
         nodes = await nodes_of(sim, a=Half(1.0), b=Fickle(3.0, cost))
@@ -340,6 +352,7 @@ def test_who_would_do_it_fails_and_it_is_done_by_who_has_won_it() -> None:
     assert [deal.winners[0].by for deal in Simulation(seed=5).run(scenario)] == ["a"] * 4
 
 
+@pytest.mark.usefixtures("old_buyer")
 def test_who_would_do_it_dies_and_the_caller_still_has_an_answer() -> None:
     async def scenario(sim: Simulation) -> Any:
         buyer = await a_town(sim, a=Courier(1.0), b=Courier(1.5))
@@ -394,6 +407,7 @@ def test_an_agent_that_is_restarted_still_does_what_waited_to_be_offered(others:
     assert [deal.result.courier for deal in later] == ["a"] * 7
 
 
+@pytest.mark.usefixtures("old_buyer")
 def test_an_agent_that_stops_answers_for_what_it_has_offered() -> None:
     async def scenario(sim: Simulation) -> Any:
         nodes = await nodes_of(sim, a=Courier(1.0), b=Courier(1.5))

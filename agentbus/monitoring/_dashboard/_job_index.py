@@ -4,13 +4,15 @@ The buyer's decision ``done`` or ``not done`` is the outcome of a job. Two cases
 
 * A busy winner may offer its job again. That offer has its own id and outcome, but it is not another job.
 * A buyer's decisions are lost when its process ends, as `agentbus load` does. The bidder's decision ``took it`` then
-  stands in for the outcome, although it does not show whether the job succeeded.
+  stands in for the outcome, although it does not show whether the job succeeded. ``gave it back`` voids it.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from statistics import median
 from typing import Any, NamedTuple
 
 from ..._lowlevel.telemetry import RECENT_JOBS
@@ -32,13 +34,17 @@ class Award(NamedTuple):
 
 
 class Job(NamedTuple):
-    """An ended job. A failed job has a `reason` and no awards. `confirmed` is whether its buyer has reported it."""
+    """An ended job. A failed job has a `reason` and no awards. `confirmed` is whether its buyer has reported it.
+
+    `waited_s` is the time until the job started, which only the buyer of a completed job reports.
+    """
 
     id: str
     at_s: float
     awards: list[Award]
     reason: str
     confirmed: bool
+    waited_s: float | None = None
 
 
 class BidderCopy(NamedTuple):
@@ -72,7 +78,9 @@ class JobType:
                 prices.setdefault(agent, []).append(price)
         total = sum(map(len, prices.values()))
         shown = sorted(prices, key=lambda name: (-len(prices[name]), name))[:MAX_BIDDERS]
+        waits_s = [job.waited_s for job in self.jobs.values() if job.waited_s is not None]
         return {
+            "waited_s": {"median": median(waits_s), "longest": max(waits_s)} if waits_s else None,
             "jobs": [{"at_s": job.at_s, "awards": job.awards} for job in self.jobs.values()],
             "unconfirmed": sum(not job.confirmed for job in self.jobs.values()),
             "bidders": [self._bidder(name, prices[name], total) for name in sorted(shown)],
@@ -127,6 +135,7 @@ def _jobs_by_type(decisions: Sequence[Json]) -> dict[str, dict[str, Job]]:
     original_of = {_text(each, "offered_as"): each["job"] for each in decisions if "offered_as" in each["facts"]}
     running = {_epoch(each["job"]) for each in decisions if each["what"] in ("awarded", "done", "not done")}
     type_of_behavior = {_behavior(each): _text(each, "type") for each in decisions if each["what"] == "bidder"}
+    given_back = Counter((each["job"], _behavior(each)) for each in decisions if each["what"] == "gave it back")
     found: dict[str, dict[str, Job]] = {}
     for decision in decisions:
         what, job_id = decision["what"], original_of.get(decision["job"], decision["job"])
@@ -136,7 +145,11 @@ def _jobs_by_type(decisions: Sequence[Json]) -> dict[str, dict[str, Job]]:
             name, agent = type_of_behavior[_behavior(decision)], decision["agent"]
         else:
             continue
-        job = Job(job_id, decision["at_us"] / 1e6, [], _text(decision, "reason"), confirmed=what != "took it")
+        if what == "took it" and given_back[job_id, _behavior(decision)]:
+            given_back[job_id, _behavior(decision)] -= 1
+            continue
+        waited_s = _number(decision, "waited_s") if "waited_s" in decision["facts"] else None
+        job = Job(job_id, decision["at_us"] / 1e6, [], _text(decision, "reason"), what != "took it", waited_s)
         job = found.setdefault(name, {}).setdefault(job_id, job)  # A job has a decision for each of its winners.
         if what != "not done":
             job.awards.append(Award(agent, _number(decision, "price")))

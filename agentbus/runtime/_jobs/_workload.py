@@ -40,7 +40,6 @@ class HeldJob:
         referable: Whether the buyer holds other bids, and accepts a referral.
         reported: Whether the buyer expects a report when the job starts.
         stale: Whether the agent has won other jobs since its bid, and has not calculated the cost again.
-        late: Whether the job was reported as late.
     """
 
     key: JobKey
@@ -50,7 +49,6 @@ class HeldJob:
     referable: bool
     reported: bool
     stale: bool
-    late: bool = False
     began_s: float = 0.0
 
 

@@ -8,7 +8,6 @@ have too little time left, as long as a request with more time is waiting. The r
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from math import inf
 
 from ...messaging._encoding._inbound_message import Inbound
@@ -19,36 +18,32 @@ MEMORY = 4.0
 """An overload is over if no request was cancelled or skipped for this many timeouts."""
 
 
-@dataclass(slots=True)
 class LoadShedder:
-    """The state of one overload.
+    """The state of one behavior that has been overloaded. `waiting` holds the requests in its queue."""
 
-    Attributes:
-        usual_s: The mean duration of a request.
-        cut_s: The time that was too short for the last cancelled request.
-        until_s: The end of the overload.
-    """
+    __slots__ = ("_needed_s", "_newest_ends_s", "_until_s")
 
-    usual_s: float
-    cut_s: float
-    until_s: float
+    def __init__(self, waiting: Iterable[tuple[Inbound, int]]) -> None:
+        self._needed_s = self._until_s = self._newest_ends_s = 0.0
+        for inbound, _ in waiting:
+            self.arrived(inbound)
 
-    def skips(self, left_s: float, limit_s: float, waiting: Iterable[tuple[Inbound, int]], now: float) -> bool:
-        """Return whether to skip a request that has `left_s` of its timeout `limit_s` left."""
-        needed_s = 1.1 * max(self.usual_s, self.cut_s)
+    def arrived(self, inbound: Inbound) -> None:
+        """Record the deadline of the newest request."""
+        deadlines_ms, asking = inbound.frame.deadlines_ms, inbound.frame.asking
+        can_wait = not deadlines_ms or not deadlines_ms[-1] or (asking is not None and asking.queue_ms)
+        self._newest_ends_s = inf if can_wait else inbound.received_s + deadlines_ms[-1] / 1000
+
+    def cancelled(self, needed_s: float, limit_s: float, now: float) -> None:
+        """Record that a request with the timeout `limit_s` has started too late, and needed about `needed_s`."""
+        self._needed_s, self._until_s = 1.1 * needed_s, now + MEMORY * limit_s
+
+    def skips(self, left_s: float, limit_s: float, now: float) -> bool:
+        """Return whether to skip a request that has `left_s` of its timeout left, while other requests wait."""
         # Durations vary. A margin costs nothing while the queue still holds work for half of the timeout.
-        needed_s = max(needed_s, min(4 * needed_s, limit_s / 2))
+        needed_s = max(self._needed_s, min(4 * self._needed_s, limit_s / 2))
         needed_s = min(needed_s, (1 - MIN_WAIT) * limit_s)
-        if now >= self.until_s or left_s >= needed_s:
+        if now >= self._until_s or not left_s < needed_s <= self._newest_ends_s - now:
             return False
-        if not any(_ends_s(*request) - now >= needed_s for request in waiting):
-            return False
-        self.until_s = now + MEMORY * limit_s
+        self._until_s = now + MEMORY * limit_s
         return True
-
-
-def _ends_s(inbound: Inbound, index: int) -> float:
-    frame = inbound.frame
-    if not frame.deadlines_ms or not frame.deadlines_ms[index] or (frame.asking is not None and frame.asking.queue_ms):
-        return inf
-    return inbound.received_s + frame.deadlines_ms[index] / 1000

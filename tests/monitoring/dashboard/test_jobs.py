@@ -20,7 +20,7 @@ from agentbus.monitoring._dashboard._network import NetworkFacts
 from agentbus.security import Identity
 from agentbus.security.realm._permissions import Layout
 from agentbus.testing import Simulation
-from tests.bidding.cabs import Cab, Ride, Trip
+from tests.bidding.cabs import Cab, Ride, Trip, buy_as_version_0_4
 
 from .couriers import courier, couriers, offer
 from .test_dashboard import opened, view
@@ -79,12 +79,27 @@ async def test_the_backlog_has_the_open_jobs_of_all_copies(start):
 
 
 @simulated
-async def test_a_subcontracted_job_counts_once_also_after_its_buyer_has_stopped(start):
+async def test_jobs_show_how_long_they_waited(start):
+    await start({"near": Cab(10)})
+    buyer = await start({})
+    await asyncio.gather(*(buyer.delegate(Ride(takes_s=2), Trip, deadline_s=30) for _ in range(3)))
+    assert (await first_type(buyer))["waited_s"] == pytest.approx({"median": 2.5, "longest": 4.5}, abs=0.02)
+
+
+@pytest.mark.parametrize("subcontracted", [False, True])
+def test_a_shared_job_counts_once_also_after_its_buyer_has_stopped(monkeypatch, subcontracted):
+    if subcontracted:
+        buy_as_version_0_4(monkeypatch)
+    simulated(lambda start: count_shared_jobs(start, subcontracted))()
+
+
+async def count_shared_jobs(start, subcontracted):
     rank = await start({"near": Cab(10), "far": Cab(11)})
     buyers = [await start({}) for _ in range(4)]
     deals = await asyncio.gather(*(buyer.negotiate(Ride(takes_s=1), Trip, deadline_s=30) for buyer in buyers))
     winners = [deal.winners[0] for deal in deals]
-    assert any(winner.by != winner.agent for winner in winners)
+    assert any(winner.by != winner.agent for winner in winners) == subcontracted
+    assert {winner.by for winner in winners} == {"near", "far"}
     for unconfirmed in (0, 4):
         shown = await first_type(rank)
         assert sorted(job["awards"][0].agent for job in shown["jobs"]) == sorted(winner.by for winner in winners)

@@ -38,3 +38,19 @@ async def test_awards_and_cancellations_reach_the_worker_that_made_the_bid(world
         job.cancel()
         await until(lambda: log == ["start garage--worker2", "cancel garage--worker2"])
         assert [node.statistics().malformed for node in (*workers, buyer)] == [0] * 4
+
+
+async def test_waiting_jobs_move_to_a_worker_that_starts_later(world: World) -> None:
+    log: list[str] = []
+    shared = world.credentials("garage", "agent", ("taxi",))
+    first = Node(identity=Identity(shared), name="garage--worker1", agents={"taxi": Cab(1.0, log)})
+    async with first, world.node("desk", names=()) as buyer:
+        rides = [Ride(takes_s=600.0), Ride(), Ride(), Ride()]
+        endless, *others = (asyncio.create_task(buyer.delegate(ride, Trip, deadline_s=900.0)) for ride in rides)
+        await until(lambda: log)
+        async with world.node("rank", {"taxi": Cab(1.0, log)}, names=("taxi",)) as added:
+            await asyncio.gather(*others)
+            assert log == ["start garage--worker1", *["start rank"] * 3]
+            assert [node.statistics().malformed for node in (first, added, buyer)] == [0] * 3
+        endless.cancel()
+        await until(lambda: "cancel garage--worker1" in log)

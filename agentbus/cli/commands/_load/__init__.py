@@ -9,7 +9,7 @@ rate. If one of them is invalid, the test ends with its results so far and statu
 
 --jobs offers each message as a job, and awards it to the lowest bid. The latency includes the bidding, and --timeout is
 the job's deadline. The report adds the prices, the jobs without a bid, and each bidder's share of the completed jobs.
-Copies of an agent count as one bidder, and a subcontracted job counts for the agent that did it. A job without a bid
+Copies of an agent count as one bidder, and a job that has moved counts for the agent that did it. A job without a bid
 is an error. A job that timed out counts for no bidder.
 
 Test only your own systems. The command needs an extra: pip install "agentbus-network[load]". See

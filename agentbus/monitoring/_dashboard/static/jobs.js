@@ -2,7 +2,7 @@
 
 import { percent, roundUp } from "./charts.js";
 import { h } from "./dom.js";
-import { agentLink, ago, badge, empty, figures, heading, number, plural, searchForm, section, table, time } from "./parts.js";
+import { agentLink, ago, badge, empty, figures, heading, latency, number, plural, searchForm, section, table, time } from "./parts.js";
 
 const COLORS = 8; // The style sheet has the classes series-0 to series-7.
 const SHOWN_FAILURES = 3;
@@ -68,7 +68,7 @@ function failedJobs(failures) {
   );
 }
 
-function jobType({ name, jobs: recent, bidders, more_bidders, failures, unconfirmed }) {
+function jobType({ name, jobs: recent, bidders, more_bidders, failures, unconfirmed, waited_s }) {
   const prices = recent.flatMap(({ awards }) => awards.map(([, value]) => value)).sort((a, b) => a - b);
   const median = prices.length ? (prices[(prices.length - 1) >> 1] + prices[prices.length >> 1]) / 2 : null;
   const colors = new Map(bidders.map((row, index) => [row.name, `series-${index % COLORS}`]));
@@ -83,6 +83,8 @@ function jobType({ name, jobs: recent, bidders, more_bidders, failures, unconfir
           ["Recent jobs", number(recent.length)],
           ["Failed", unconfirmed === recent.length ? "unknown" : number(recent.filter(({ awards }) => !awards.length).length)],
           ["Median price", price(median)],
+          ["Median wait", waited_s ? latency(waited_s.median) : "–"],
+          ["Longest wait", waited_s ? latency(waited_s.longest) : "–"],
           ["Last job", ago(recent.at(-1).at_s)],
         ),
       h(

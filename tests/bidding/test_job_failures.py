@@ -1,0 +1,161 @@
+"""Lost messages, silent bidders, bugs, and jobs that kill their workers."""
+
+import asyncio
+from contextvars import copy_context
+from math import inf
+
+import pytest
+
+from agentbus import Agent, AllFailed, Refused, on, rpc
+from agentbus._support._failure_classification import FailureKind, classify
+
+from .farm import Chore, on_a_farm
+
+
+@pytest.mark.parametrize(("lost", "at_s"), [("call", 0), ("award", 0.4), ("result", 1.4)])
+@on_a_farm
+async def test_lost_message_is_sent_again_and_the_handler_runs_once(farm, lost, at_s):
+    await farm.add("a")
+    await farm.add("b", 2)
+    job = farm.offer(7)
+    if at_s:
+        await asyncio.sleep(at_s)
+    farm.sim.link(loss=1)
+    await asyncio.sleep(0.2)
+    farm.sim.link(loss=0)
+    assert (await asyncio.wait_for(job, 4)).result.number == 7
+    assert farm.runs == [("a", 7)]
+
+
+@on_a_farm
+async def test_result_in_transit_is_not_sent_again(farm):
+    worker, sent = await farm.add("a"), []
+    worker.bus.hand_sealed_to(lambda _, frame: sent.append(frame.type))
+    job = farm.offer()
+    await asyncio.sleep(1)
+    farm.sim.link("a", delay_s=(2, 2))
+    await job
+    await asyncio.sleep(10)
+    assert sent.count("farm.Chore") == 1
+
+
+@on_a_farm
+async def test_job_waits_for_a_paused_bidder_although_another_refuses(farm):
+    await farm.add("a")
+    await farm.add("b", None)
+    await farm.offer(0)
+    farm.sim.pause("a")
+    job = farm.offer(1)
+    await asyncio.sleep(9)
+    farm.sim.resume("a")
+    await job
+    assert farm.shares() == {"a": 2}
+
+
+@pytest.mark.parametrize(
+    ("errors", "kind"),
+    [
+        ((ValueError, KeyError), FailureKind.BUG),
+        ((Refused, Refused), FailureKind.REFUSAL),
+        ((Refused, ValueError), FailureKind.BUG),
+        ((ConnectionError, ValueError), FailureKind.OUTAGE),
+    ],
+)
+@on_a_farm
+async def test_job_keeps_the_kind_of_its_failures(farm, errors, kind):
+    async def fail(job, node):
+        raise errors["ab".index(node)]("on purpose")
+
+    farm.work = fail
+    for name in "ab":
+        await farm.add(name)
+    with pytest.raises(AllFailed) as raised:
+        await farm.offer()
+    assert (classify(raised.value).kind, raised.value.retryable) == (kind, kind is FailureKind.OUTAGE)
+
+
+def poison(farm, after_s=0.1, *, restarts=False):
+    """Let job 0 kill each process that runs it, and return the list of the killed nodes."""
+    killed, outside_nodes = [], copy_context()
+
+    def kill(node):
+        killed.append(node)
+        farm.sim.crash(node)
+        if restarts:
+            farm.sim.supervise(node)
+
+    async def work(job, node):
+        if job.number == 0:
+            asyncio.get_running_loop().call_later(after_s, kill, node, context=outside_nodes)
+        await asyncio.sleep(3)
+
+    farm.work = work
+    return killed
+
+
+@pytest.mark.parametrize(("after_s", "concurrency"), [(0, 1), (2, 1), (0.1, 3)])
+@pytest.mark.parametrize("patience_s", [None, inf])
+@on_a_farm
+async def test_job_kills_three_workers_and_its_batch_survives(farm, after_s, concurrency, patience_s):
+    killed = poison(farm, after_s)
+    for number in range(7):
+        await farm.add(f"w{number}", concurrency=concurrency)
+    bad, *good = (farm.offer(number, patience_s=patience_s) for number in range(12))
+    with pytest.raises(AllFailed, match="3 workers have died") as raised:
+        await bad
+    await asyncio.gather(*good)
+    assert (len(killed), raised.value.retryable) == (3, False)
+
+
+class Broker(Agent):
+    @rpc(Chore, Chore)
+    async def pass_on(self, job, ctx):
+        return await ctx.delegate(job, Chore, deadline_s=60)
+
+
+@pytest.mark.parametrize(("workers", "through_request"), [(5, False), (5, True), (1, False)])
+@on_a_farm
+async def test_stored_work_is_a_dead_letter_after_three_deaths(farm, workers, through_request):
+    class Office(Agent):
+        @on(Chore, durable="chores")
+        async def dispatch(self, job, ctx):
+            if through_request:
+                await ctx.request(job, Chore, to="broker", timeout_s=60)
+            else:
+                await ctx.delegate(job, Chore, deadline_s=60)
+
+    killed = poison(farm)
+    for number in range(workers):
+        await farm.add(f"w{number}")
+    office = await farm.sim.node("office", agents=[Office(), Broker()])
+    await office.publish(Chore(), durable=True)
+    for number in range(8):
+        await asyncio.sleep(8)
+        if len(killed) == workers:
+            workers += 1
+            await farm.add(f"new{number}")
+    assert (len(killed), len(await office.dead_letters.ls())) == (3, 1)
+
+
+@on_a_farm
+async def test_graceful_stops_are_not_deaths(farm):
+    await farm.add("w0")
+    job = farm.offer(size=60)
+    for number in range(4):
+        await asyncio.sleep(2)
+        await farm.add(f"w{number + 1}")
+        await farm.sim.stop(f"w{number}")
+    assert (await job).winners[0].agent == "w4"
+
+
+@on_a_farm
+async def test_disconnections_of_the_buyer_are_not_deaths(farm):
+    for number in range(5):
+        await farm.add(f"w{number}")
+    job = farm.offer(size=60)
+    for _ in range(4):
+        await asyncio.sleep(10)
+        farm.sim.disconnect("buyer")
+        await farm.sim.stop(farm.runs[-1][0])
+        farm.sim.reconnect("buyer")
+    assert len((await job).failures) == 4

@@ -1,0 +1,111 @@
+"""A large batch waits at its buyer, and an overload fails only the excess."""
+
+import asyncio
+
+import pytest
+
+from agentbus import DeadlineExceeded
+from agentbus.bidding import _offer_window
+from agentbus.runtime._jobs import _open_bids
+from bench._figures import job_sharing
+
+from .farm import Chore, on_a_farm
+
+
+@pytest.fixture
+def small_window(monkeypatch):
+    monkeypatch.setattr(_offer_window, "MIN_JOBS", 4)
+
+
+@pytest.mark.parametrize(("limit", "value"), [("MIN_JOBS", 4), ("MAX_BYTES", 4500)])
+@on_a_farm
+async def test_held_back_jobs_keep_their_order_and_their_price(farm, monkeypatch, limit, value):
+    monkeypatch.setattr(_offer_window, limit, value)
+    await farm.add("a", 10, weight=1)
+    batch = farm.batch(20, value=15, photo=bytes(1000))
+    await asyncio.sleep(0.4)
+    assert farm.quotes == 4
+    deals = await batch
+    assert [deal.winners[0].payment for deal in deals] == pytest.approx([11] * 20)
+    assert [deal.waited_s for deal in deals] == pytest.approx([0.5 + number for number in range(20)], abs=0.02)
+
+
+@pytest.mark.usefixtures("small_window")
+@on_a_farm
+async def test_running_jobs_do_not_hold_others_back(farm):
+    await farm.add("a", concurrency=20)
+    assert max(deal.waited_s for deal in await farm.batch(20, size=10)) < 1
+
+
+@pytest.mark.usefixtures("small_window")
+@on_a_farm
+async def test_idle_specialist_gets_its_job_from_behind_the_window(farm):
+    await farm.add("a", lambda job: 1 if job.number < 19 else None)
+    await farm.add("b", lambda job: 1 if job.number == 19 else None)
+    assert (await farm.batch(20))[19].waited_s < 1
+
+
+@pytest.mark.usefixtures("small_window")
+@on_a_farm
+async def test_expired_and_cancelled_jobs_free_the_window(farm):
+    await farm.add("a")
+    batch = farm.batch(20)
+    with pytest.raises(DeadlineExceeded, match="behind earlier jobs"):
+        await farm.offer(20, deadline_s=2)
+    batch.cancel()
+    await asyncio.gather(batch, return_exceptions=True)
+    await asyncio.sleep(0.1)
+    assert (await farm.offer(21)).waited_s == 0
+
+
+@pytest.mark.usefixtures("small_window")
+@on_a_farm
+async def test_batch_survives_a_restart_of_the_broker(farm):
+    for name in "ab":
+        await farm.add(name)
+    batch = farm.batch(20)
+    await asyncio.sleep(2)
+    farm.sim.crash("broker")
+    await asyncio.sleep(5)
+    await farm.sim.restart("broker")
+    await asyncio.wait_for(batch, 20)
+    assert farm.shares().total() == 20
+
+
+@on_a_farm
+async def test_job_is_sent_again_if_its_winner_has_dropped_the_bid(farm, monkeypatch):
+    monkeypatch.setattr(_open_bids, "OPEN", 3)
+    for name in "ab":
+        await farm.add(name)
+    await farm.batch(10)
+    assert farm.shares() == {"a": 5, "b": 5}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("as_requests", [False, True])
+def test_overloaded_workers_deliver_near_their_capacity(as_requests):
+    assert job_sharing.goodput(2.0, seed=1, as_requests=as_requests) > 0.95
+
+
+@pytest.mark.usefixtures("small_window")
+@on_a_farm
+async def test_overload_beyond_the_window_still_delivers(farm):
+    await farm.add("a", concurrency=4)
+    jobs = []
+    for number in range(160):
+        jobs.append(farm.offer(number, deadline_s=3))
+        await asyncio.sleep(0.1)
+    outcomes = await asyncio.gather(*jobs, return_exceptions=True)
+    assert sum(not isinstance(outcome, Exception) for outcome in outcomes) >= 0.85 * 64
+
+
+@on_a_farm
+async def test_idle_worker_tries_work_that_looks_too_long(farm):
+    def request(size, timeout_s):
+        return farm.buyer.request(Chore(size=size), Chore, to="a", timeout_s=timeout_s)
+
+    await farm.add("a")
+    await farm.offer(size=10)
+    assert (await farm.offer(size=0.1, deadline_s=1)).result.size == 0.1
+    replies = await asyncio.gather(request(2, 3), request(2, 3), request(0.1, 3.3), return_exceptions=True)
+    assert [type(reply) for reply in replies] == [Chore, DeadlineExceeded, Chore]
