@@ -274,6 +274,11 @@ class AwardSender(RequestCall, ABC):
         self._port.bus.calls.remove(sent.call)
         self._uncount(bidder, sent)
 
+    def _forget_call(self, request: RequestCall) -> None:
+        if request.sequence < 0:  # A request is registered only when its frame is sent.
+            self._port.bus.end_turn()
+        self._port.bus.calls.remove(request)
+
     def _uncount(self, bidder: str, sent: SentAward) -> None:
         self._records.end(bidder, self)
         self._dequeue(sent)
@@ -372,4 +377,4 @@ class AwardSender(RequestCall, ABC):
         if copy.timeout_s > 0:
             with suppress(AgentBusError):
                 self._transmit(bidder, sent, copy)
-            self._port.bus.calls.remove(copy)
+            self._forget_call(copy)

@@ -82,7 +82,7 @@ class JobMover(AwardSender):
     def _leave_window(self) -> None:
         if self._in_window:
             self._in_window = False
-            self._queue.window.leave(self._size, expired=self._time() >= self._machine.ends_s)
+            self._queue.window.leave(self._size)
 
     # -- reports of workers ----------------------------------------------------------------------------------------
 
@@ -241,7 +241,7 @@ class JobMover(AwardSender):
 
     def _end_later_calls(self) -> None:
         for request in self._later_calls:
-            self._port.bus.calls.remove(request)
+            self._forget_call(request)
         self._later_calls = ()
 
     def answered_again(self, request: LaterCall, kind: str, source: str, payload: bytes) -> None:

@@ -25,11 +25,13 @@ class OfferWindow:
     Attributes:
         round_trip_s: The shortest time from a call to its first answer, since the window was last empty.
         queued: The number of jobs that wait at their winners.
+        overloaded_until_s: Until this time, the newest jobs are offered first, because the oldest are about to expire.
     """
 
     def __init__(self) -> None:
         self.round_trip_s = inf
         self.queued = 0
+        self.overloaded_until_s = -inf
         self._jobs = 0
         self._bytes = 0
         self._held_back: OrderedDict[asyncio.Future[None], int] = OrderedDict()
@@ -55,17 +57,18 @@ class OfferWindow:
                 self.leave(size)
             raise
 
-    def leave(self, size: int, *, expired: bool = False) -> None:
-        """Stop counting a job. After a job has expired, the newest job follows, which still has enough time."""
+    def leave(self, size: int) -> None:
+        """Stop counting a job."""
         self._jobs -= 1
         self._bytes -= size
         if self._held_back:
-            self.admit(newest_first=expired)
+            self.admit()
         elif not self._jobs:
             self.round_trip_s = inf
 
-    def admit(self, *, newest_first: bool = False, starving: bool = False) -> None:
+    def admit(self, *, starving: bool = False) -> None:
         """Let as many jobs continue as fit. `starving` is whether an idle worker needs other jobs."""
+        newest_first = asyncio.get_running_loop().time() < self.overloaded_until_s
         limit = MIN_JOBS
         if starving:
             limit = min(MAX_JOBS, self.queued + MIN_JOBS)

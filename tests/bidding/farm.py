@@ -37,6 +37,8 @@ class Farm:
         async def do_in_chunks(self, job, ctx):
             yield await do(self, job, ctx)
 
+        do.__name__ = do_in_chunks.__name__ = "work"
+
         class Hand(Agent):
             supervision = Supervision(on_failure="resume")
             work = hybrid(Chore, Chore, weight=weight, **options)(do_in_chunks if streams else do)

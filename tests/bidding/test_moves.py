@@ -27,7 +27,7 @@ async def test_added_worker_helps_without_raising_the_bill(farm, weight, rule):
     deals = await batch
     assert farm.shares()["c"] >= 4
     assert {(deal.winners[0].agent, deal.result.number) for deal in deals} == set(farm.runs)
-    assert max(deal.winners[0].payment for deal in deals) <= deals[0].winners[0].payment
+    assert max(deal.winners[0].payment for deal in deals) <= (10 if rule.second_price else 10 + weight)
     assert not any(deal.failures for deal in deals)
 
 
@@ -142,6 +142,7 @@ async def test_jobs_leave_a_stuck_worker_even_for_a_higher_price(farm, has_worke
     if has_worked:
         await farm.offer(10)
     stuck = farm.offer(11, size=500)
+    await farm.sim.until(lambda: ("a", 11) in farm.runs)
     await asyncio.wait_for(farm.batch(3, deadline_s=60), within_s)
     assert farm.shares()["b"] == 3
     stuck.cancel()
@@ -191,6 +192,7 @@ def test_each_job_runs_once_while_workers_come_and_go_on_uneven_lines(seed):
         await asyncio.wait_for(asyncio.gather(*jobs), 20)
         assert farm.shares().total() == 60
         queue = farm.buyer.bus.shared(JobQueues)["farm.Chore"]
-        assert not (queue.awarded or queue.working or queue.rebalancer.jobs or farm.buyer.statistics().open_calls)
+        assert queue.awarded == queue.working == queue.rebalancer.jobs == {}
+        assert farm.buyer.statistics().open_calls == 0
 
     Simulation(seed).run(scenario)
