@@ -129,8 +129,11 @@ class StandingOffer(WeightedNegotiation):
     # -- winners that leave ----------------------------------------------------------------------------------------
 
     def left(self, *, died_running: bool) -> None:
-        """Record that a winner is gone, before its failure is handled. Another agent may have taken its place."""
-        self._winner_has_left = True
+        """Record that a winner is gone, before its failure is handled. Another agent may have taken its place.
+
+        A job that had only one bidder is not repeated after a crash, so its caller decides whether that is safe.
+        """
+        self._winner_has_left |= not died_running or len(self._proposers) > 1
         self.deaths += died_running
 
     def avoid(self, workers: Collection[str]) -> None:

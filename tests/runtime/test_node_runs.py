@@ -112,14 +112,15 @@ def test_call_fails_within_seconds_if_its_node_crashes_and_restarts(call, works_
 
 
 @pytest.mark.parametrize("call", [job, streaming_job])
-def test_job_fails_at_once_if_its_only_bidder_restarts_before_the_award(call):
+def test_job_is_offered_again_at_once_if_its_only_bidder_restarts_before_the_award(call):
     async def scenario(sim):
         await sim.node("bike", agents=[courier := Courier()])
         result = asyncio.create_task(call(await sim.node("desk")))
         await sim.until(lambda: courier.bids)
-        await sim.restart("bike")
-        with pytest.raises(AllFailed, match="NoResponders"):
-            await result
+        await sim.stop("bike")
+        async with second_process(sim, successor := Courier()) as node:
+            successor.finish.set()
+            assert (await result).epoch == node.epoch
         assert sim.now() < 2
 
     Simulation(seed=1).run(scenario)

@@ -45,9 +45,10 @@ async def test_waiting_jobs_move_to_a_worker_that_starts_later(world: World) -> 
     shared = world.credentials("garage", "agent", ("taxi",))
     first = Node(identity=Identity(shared), name="garage--worker1", agents={"taxi": Cab(1.0, log)})
     async with first, world.node("desk", names=()) as buyer:
-        rides = [Ride(takes_s=600.0), Ride(), Ride(), Ride()]
-        endless, *others = (asyncio.create_task(buyer.delegate(ride, Trip, deadline_s=900.0)) for ride in rides)
+        endless = asyncio.create_task(buyer.delegate(Ride(takes_s=600.0), Trip, deadline_s=900.0))
         await until(lambda: log)
+        others = [asyncio.create_task(buyer.delegate(Ride(), Trip, deadline_s=900.0)) for _ in range(3)]
+        await until(lambda: first.cells["taxi"].waiting)
         async with world.node("rank", {"taxi": Cab(1.0, log)}, names=("taxi",)) as added:
             await asyncio.gather(*others)
             assert log == ["start garage--worker1", *["start rank"] * 3]
