@@ -93,7 +93,7 @@ class StandingOffer(WeightedNegotiation):
         if now >= self._reopened_s + self.window_s:
             return [CallAgain()]
         self.phase, self._closes_s = "bidding", min(self._ends_s, self._reopened_s + self.window_s)
-        self._bids, self._awaited, self._winner_has_left = {}, set(), True
+        self._bids, self._awaited, self._winner_has_left = {}, set[str](), True
         return []
 
     def _too_few(self, count: int, now: float) -> list[Effect]:
@@ -218,7 +218,7 @@ class StandingOffer(WeightedNegotiation):
             return []
         if chosen is None:
             return self._call_again(now)
-        self._next = [(holder, *void), *(each for each in self._next if each[0] != chosen[0])]
+        self._next = [(holder, void.bid, void.price), *(each for each in self._next if each[0] != chosen[0])]
         self.answered.add(chosen[0])
         self.refusals.pop(chosen[0], None)
         accept = self._accept(chosen, now)
