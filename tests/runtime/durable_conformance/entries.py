@@ -14,7 +14,6 @@ from .kinds import (
     EVENTS,
     HANDLERS,
     IDEMPOTENT_TOOL,
-    JOB,
     JOBS,
     MODEL_CALL,
     REQUEST,
@@ -82,7 +81,6 @@ RETRY_PUBLISHES_AGAIN = ReleasedRule(
     "If the `retry` middleware repeats a handler, the handler's events are published | for each call | for each call",
 )
 
-WORKERS_ISSUE = Issue(118, "Added workers help: work is bound to a worker only when it starts")
 STOPS_ISSUE = Issue(119, "A planned stop fails nothing, and logs no warning")
 REPETITIONS_ISSUE = Issue(120, "One rule says whether a repeated effect happens once")
 TURNS_ISSUE = Issue(121, "A durable turn finishes its work, and is a good workflow")
@@ -100,23 +98,10 @@ ENTRIES = [
     Entry(columns.http_503, direct(TOOL) + nested([TOOL], CALLS), Outcome.LEFT_TO_MODEL, TOOL_IS_NOT_REPEATED),
     Entry(columns.bug, direct(TOOL, IDEMPOTENT_TOOL), Outcome.LEFT_TO_MODEL, MODEL_GETS_TOOL_ERRORS),
     Entry(columns.bug, nested([TOOL], CALLS), Outcome.LEFT_TO_MODEL, MODEL_GETS_TOOL_ERRORS),
-    Entry(columns.crash, nested([TOOL], [*PLAIN_REQUESTS, STEP]), Outcome.LEFT_TO_MODEL, TOOL_IS_NOT_REPEATED),
+    Entry(columns.crash, nested([TOOL], [*PLAIN_REQUESTS, *JOBS, STEP]), Outcome.LEFT_TO_MODEL, TOOL_IS_NOT_REPEATED),
     Entry(columns.lost_response, nested(HANDLERS, REQUESTS), Outcome.NEW_KEY, NEW_REPLY_IN_EACH_ATTEMPT),
     Entry(columns.sender_takeover, nested(HANDLERS, REQUESTS + JOBS), Outcome.NEW_KEY, NEW_REPLY_IN_EACH_ATTEMPT),
     Entry(columns.retry_middleware, nested([EVENT, SINGLETON_EVENT], EVENTS), Outcome.NEW_KEY, RETRY_PUBLISHES_AGAIN),
-    # Work is bound to a worker before it starts.
-    Entry(columns.added_worker, direct(*JOBS), Outcome.NOT_SHARED, WORKERS_ISSUE),
-    Entry(columns.deployment, direct(*JOBS), Outcome.FAILED, WORKERS_ISSUE),
-    Entry(columns.deployment, nested([STEP], JOBS), Outcome.UNLISTED, WORKERS_ISSUE),
-    Entry(columns.deployment, nested([TOOL], JOBS), Outcome.LEFT_TO_MODEL, WORKERS_ISSUE),
-    # A stopping winner gives up the jobs that its subcontractors are running.
-    Entry(columns.scale_down, direct(JOB), Outcome.REPEATED, WORKERS_ISSUE),
-    # Every failure of a job counts as an outage.
-    Entry(columns.bug, direct(*JOBS) + nested(HANDLERS, JOBS), Outcome.NOT_GIVEN_UP, WORKERS_ISSUE),
-    Entry(columns.crash, direct(*JOBS) + nested(SENDERS, JOBS), Outcome.NOT_GIVEN_UP, WORKERS_ISSUE),
-    # A worker starts work that cannot finish in time, and a buyer does not hold jobs back.
-    Entry(columns.overload, direct(*REQUESTS, *JOBS), Outcome.COLLAPSED, WORKERS_ISSUE),
-    Entry(columns.large_batch, direct(*JOBS), Outcome.FAILED, WORKERS_ISSUE),
     # A stopping copy fails the requests that it has not started.
     Entry(columns.deployment, direct(*PLAIN_REQUESTS), Outcome.FAILED, STOPS_ISSUE),
     Entry(columns.deployment, nested([STEP], PLAIN_REQUESTS), Outcome.UNLISTED, STOPS_ISSUE),
@@ -140,7 +125,7 @@ ENTRIES = [
     Entry(columns.restart, nested([TOOL], [STREAM, *JOBS, STEP]), Outcome.LEFT_TO_MODEL, TURNS_ISSUE),
     # Failed turns are not listed. `Fleet.failures` and `Fleet.retry_failures` must use that list when it exists.
     Entry(columns.bug, direct(STEP, MODEL_CALL) + nested([STEP], CALLS), Outcome.UNLISTED, TURNS_ISSUE),
-    Entry(columns.crash, direct(*TURNS) + nested([STEP], [*REQUESTS, STEP]), Outcome.UNLISTED, TURNS_ISSUE),
+    Entry(columns.crash, direct(*TURNS) + nested([STEP], CALLS), Outcome.UNLISTED, TURNS_ISSUE),
     # Each attempt of a durable handler lets its turn kill ten more processes.
     Entry(columns.crash, nested(HANDLERS, [STEP]), Outcome.NOT_GIVEN_UP, TURNS_ISSUE),
 ]
