@@ -205,9 +205,8 @@ class JobMover(AwardSender):
             is_lost = sent.call.not_started or sent.call.is_lost or self._time() - sent.heartbeat_s >= RESEND_S
             if is_lost and not sent.call.has_reply and isinstance(error, DeadlineExceeded | NoResponders):
                 self._gone(bidder)
-            elif isinstance(error, NoResponders) or (
-                isinstance(error, HandlerFailed) and error.error_type == "Cancelled"
-            ):
+            elif _has_stopped(error) or (sent.call.not_started and not sent.message.movable):
+                # An earlier release reports a stop in the same way as a full mailbox.
                 machine.left(died_running=False)
         self.handle(WinnerFailed(bidder, error))
 
@@ -263,3 +262,7 @@ class JobMover(AwardSender):
         quote = JobQuote() if proposal is None else JobQuote(bid=proposal.bid, weight=proposal.weight, free=1)
         self.job_quoted(key, "", quote)
         self._queue.step_soon()
+
+
+def _has_stopped(error: AgentBusError) -> bool:
+    return isinstance(error, NoResponders) or (isinstance(error, HandlerFailed) and error.error_type == "Cancelled")
