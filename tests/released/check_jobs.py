@@ -5,7 +5,7 @@ import json
 import pytest
 
 from bench._harness.nats_server import NatsServer
-from tests.cli.commands import line_with, python
+from tests.cli.commands import ROOT, line_with, python
 
 from .check_last_release import LAST, package_of
 
@@ -50,7 +50,7 @@ async def test_burst_is_done_once_and_is_shared_if_buyer_and_winner_can_refer_jo
     server = NatsServer(tmp_path).start()
 
     def party(role):
-        env = {"PYTHONPATH": str(package_of(commit).parent)} if role == released else {}
+        env = {"PYTHONPATH": str(package_of(commit).parent if role == released else ROOT)}
         return python("-c", PROGRAM, server.url, role, cwd=tmp_path, env=env)
 
     try:
@@ -81,7 +81,7 @@ async def test_replacing_the_only_worker_by_another_version_fails_no_job(tmp_pat
     ).replace("math, sys", "math, os, sys")
 
     def party(role):
-        env = {"PYTHONPATH": str(package_of(LAST).parent)} if role == released else {}
+        env = {"PYTHONPATH": str(package_of(LAST).parent if role == released else ROOT)}
         return python("-c", program, server.url, role, cwd=tmp_path, env=env)
 
     try:
