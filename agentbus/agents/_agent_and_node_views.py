@@ -130,6 +130,11 @@ class AgentView(Protocol):
         ...
 
     @property
+    def suspended(self) -> bool:
+        """Whether requests are refused until a restart succeeds."""
+        ...
+
+    @property
     def ended(self) -> bool:
         """Whether handlers will never run again."""
         ...

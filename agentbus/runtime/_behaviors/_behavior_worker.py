@@ -232,6 +232,8 @@ class BehaviorWorker(ABC):
                 self.keep(task)
         elif self.host.state == "standby":  # The broker sent these messages before the singleton's term ended.
             self.reject_waiting("its agent has moved to another node")
+        elif self.host.suspended and isinstance(self.spec, RpcSpec):
+            self.reject_waiting("its agent keeps restarting because of an outage")
 
     def keep(self, task: asyncio.Task[None]) -> None:
         """Tracks a task as one of this worker's tasks until it ends."""

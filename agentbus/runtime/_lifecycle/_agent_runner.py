@@ -3,6 +3,7 @@
 The states are new -> starting -> running <-> restarting. Any state can lead to stopping -> stopped, or to failed if
 supervision gives up. An agent whose checkpoints a newer copy has taken over becomes superseded. A restart rebuilds the
 agent from its constructor arguments. The mailboxes and subscriptions are kept, so no message is missed.
+`_suspension` makes the exceptions for restarts that fail.
 
 The runner delegates hooks to `_lifecycle_hooks`, ticks and background tasks to `_background_tasks`, subscriptions to
 `_dispatcher`, and `Context.work` to `_work_executor`.
@@ -53,6 +54,7 @@ from ._dispatcher import Dispatcher, WorkKind
 from ._lifecycle_hooks import UNCLAIMED_S, LifecycleHooks, RunningStarts
 from ._start_order import StartOrder
 from ._start_outages import StartOutages
+from ._suspension import resubscribe, suspend
 
 HOOK_S = 5.0
 """Seconds that a cancelled handler gets to end. Stop hooks and lifespans get this time or `drain_s`, whichever is
@@ -131,7 +133,7 @@ class AgentRunner(AgentHost):
         self.running = state == "running" or draining
         self.ended = state in ("failed", "stopped", "superseded")
         if state not in ("restarting", "starting"):
-            self.waits_out_outage = False
+            self.waits_out_outage = self.suspended = False
         if self.running != ran:
             self._node.agent_changed(self.name)
 
@@ -254,7 +256,13 @@ class AgentRunner(AgentHost):
         self._still_starting()
         return repeat
 
+    @property
+    def _over_limit(self) -> bool:
+        """Whether an outage has caused more restarts than the policy allows for bugs."""
+        return len(self._restarts) > self._policy_after_start.max_restarts
+
     async def _pause_before_retry(self, delay_s: float, error: Exception) -> None:
+        await suspend(self, self._intake, over_limit=self._over_limit)
         await asyncio.sleep(delay_s)
         self._still_starting()
 
@@ -402,10 +410,13 @@ class AgentRunner(AgentHost):
         await self._end_instance()
         if self.ended:  # the last save has found a newer copy
             return
+        if self.waits_out_outage:
+            await suspend(self, self._intake, over_limit=self._over_limit)
         await asyncio.sleep(delay_s)
         self._become("starting")
         with suppress(AgentStopped):
             await self._bring_up(rebuild=True)
+            await resubscribe(self, self._intake)
             if self.unsaved is not None:
                 self._resume_saving(self.unsaved)
             self._run()
