@@ -14,7 +14,7 @@ from ._broker_observer import BrokerObserver
 from ._discovery import Service
 from ._durable_names import DurableStatus
 from ._entity_problems import copy_problems, unheld_problem
-from ._problem_definitions import REPUBLISH_WARNING
+from ._problem_definitions import REPUBLISH_WARNING, RESTARTS_REMEDY
 from ._problem_tracking import Problem
 
 NOTICE_S = 30 * 86400
@@ -168,7 +168,8 @@ def _stalled(durable: DurableStatus, agents: list[Service], now_s: float) -> Ite
     """One long handler is normal, and so is a wait for a retry. Events must be waiting behind the handler."""
     if durable.oldest_s is None or durable.abandoned_types(now_s):
         return
-    if not any(each.queued or each.durables[durable.name].waiting for each in agents):
+    restarting = bool(agents) and all(each.is_restarting for each in agents)  # These agents fetch no events.
+    if not restarting and not any(each.queued or each.durables[durable.name].waiting for each in agents):
         return
     times = (one.busy_s / max(1, one.handled + one.failed) for each in agents for one in each.counters.values())
     since_s, agent, name = max(durable.oldest_s, durable.settled_s), agents[0].name, durable.name
@@ -176,6 +177,7 @@ def _stalled(durable: DurableStatus, agents: list[Service], now_s: float) -> Ite
         yield Problem(
             key=f"stalled/{name}",
             title=f"{agent} finishes no events of {name}",
+            own_remedy=RESTARTS_REMEDY if restarting else "",
             since_s=since_s,
             count=durable.waiting,
             agent=agent,

@@ -10,6 +10,7 @@ from ..entities._model import bucket_name
 from ..observability._counters import EntityStatistics
 from ._discovery import Service
 from ._entities import EntityStatus
+from ._problem_definitions import RESTARTS_REMEDY
 from ._problem_tracking import Problem
 
 
@@ -17,15 +18,17 @@ def unheld_problem(entity: EntityStatus, services: Collection[Service], outages:
     """Describe the partitions without a holder. `outages` are the keys of the broker's problems that can cause that."""
     name = entity.name
     error = "" if entity.copies(services) else "No node hosts it."
+    restarting = any(each.name == name and each.is_restarting for each in services)
     return Problem(
         key=f"entity_unheld/{name}",
         title=f"The entity {name} has partitions without a holder",
         since_s=entity.unheld_s,
         count=entity.unheld,
+        own_remedy=RESTARTS_REMEDY if restarting else "",
         error=f"{error} Waiting events: up to {entity.waiting:,}.".lstrip() if entity.waiting else error,
         agent=name,
         view=("broker", {}),
-        causes=(*outages, f"entity_storage/{name}", f"entity_types/{name}"),
+        causes=(*outages, f"entity_storage/{name}", f"entity_types/{name}", f"restart/{name}/"),
     )
 
 

@@ -33,6 +33,7 @@ from agentbus.transports.nats import _statistics
 from bench._harness.nats_server import NatsServer
 from bench._harness.waiting import until
 from tests.cli.commands import agentbus
+from tests.runtime.test_supervised_outages import Database, Order, writer
 
 from .test_dashboard import act, opened, problems, view
 
@@ -352,6 +353,25 @@ async def test_a_handler_that_hangs_is_a_problem_if_events_wait_behind_it(server
         await view(page, "problems", lambda v: cards(v) == {"stalled/books": []})
         books.free.set()
         await view(page, "problems", lambda v: not v["problems"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "key"), [("ordinary", "stalled/orders"), ("entity", "entity_unheld/writer")])
+async def test_remedy_names_the_restarts_that_hold_up_events(server, tmp_path, monkeypatch, kind, key):
+    def names_restarts(_):
+        facts = page.dashboard.facts
+        found = _broker_problems.broker_problems(facts.broker, facts.fleet.services.values(), time.time())
+        return any(each.key == key and "keeps restarting" in each.remedy for each in found)
+
+    monkeypatch.setattr(_broker_problems, "STALLED_S", 0.0)
+    database = Database()
+    agents = [writer(kind, database, max_backoff_s=0.2)]
+    async with Node(server.url, realm="shop", agents=agents) as node, opened(tmp_path, server.url) as page:
+        database.error = ConnectionRefusedError
+        await node.publish(Order(key="1"), durable=True)
+        await view(page, "problems", names_restarts)
+        database.error = None
+        await until(lambda: database.orders)
 
 
 async def test_a_dead_letter_names_the_own_line_and_survives_a_lone_surrogate():
