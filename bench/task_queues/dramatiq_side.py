@@ -5,6 +5,8 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import dramatiq
@@ -13,7 +15,7 @@ from dramatiq.results import Results
 from dramatiq.results.backends import RedisBackend
 
 from ..child import Channel
-from .client import TIMEOUT_S, serve_rounds
+from .client import TIMEOUT_S, serve_loads, serve_rounds, sleep_for
 
 URL = os.environ["BENCH_REDIS_URL"]
 dramatiq.set_broker(RedisBroker(url=URL, middleware=[Results(backend=RedisBackend(url=URL))]))
@@ -30,3 +32,15 @@ async def client(channel: Channel) -> dict[str, Any]:
         return [message.get_result(block=True, timeout=TIMEOUT_S * 1000) for message in messages]
 
     return await serve_rounds(channel, wave)
+
+
+@dramatiq.actor(store_results=True)
+def work(size_s: float) -> tuple[float, int]:
+    return sleep_for(size_s)
+
+
+async def farm_client(channel: Channel) -> dict[str, Any]:
+    def submit(size_s: float) -> Callable[[], Any]:
+        return partial(work.send(size_s).get_result, block=True, timeout=TIMEOUT_S * 1000)
+
+    return await serve_loads(channel, submit)
