@@ -163,7 +163,7 @@ async def run_part(part: str, options: argparse.Namespace, redis: str, python: s
         address = await start_server(stack, redis, "--bind", "127.0.0.1", "--save", "", "--dir", folder)
         if part == "rates":
             return await compare_rates(ground, f"redis://{address}", rounds)
-        return await farm.compare(ground, f"redis://{address}", part, rounds)
+        return await farm.compare(ground, f"redis://{address}", part, rounds, options.stretch)
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -173,6 +173,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     parser.add_argument("--peers", type=Path, default=ROOT / ".venv-task-queues", help="the peers' virtual environment")
     parser.add_argument("--rounds", type=int, default=5, help="rounds or seeds per comparison (default: 5)")
     parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS, help="the parts to run (default: all)")
+    parser.add_argument("--stretch", type=int, choices=range(1, 9), default=1, help="multiplies the farms' durations")
     parser.add_argument("--release", help="a version or git revision of agentbus to measure instead of this checkout")
     parser.add_argument("--quick", action="store_true", help="smoke test with one short round")
     parser.add_argument("--check", action="store_true", help="exit with status 1 if a figure misses its target")

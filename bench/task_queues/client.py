@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 from ..child import Channel
 
 LIFETIME_S = 3600.0
-TIMEOUT_S = 60
+TIMEOUT_S = 300
 """The timeout for one result. The first wait includes the start of the workers."""
 
 

@@ -18,7 +18,9 @@ from ..child import Channel
 from .client import TIMEOUT_S, serve_loads, serve_rounds, sleep_for
 
 URL = os.environ["BENCH_REDIS_URL"]
-dramatiq.set_broker(RedisBroker(url=URL, middleware=[Results(backend=RedisBackend(url=URL))]))
+# By default, redis-py times out while the client waits for the result of a long task.
+BACKEND = RedisBackend(url=f"{URL}?socket_timeout={TIMEOUT_S}")
+dramatiq.set_broker(RedisBroker(url=URL, middleware=[Results(backend=BACKEND)]))
 
 
 @dramatiq.actor(store_results=True)

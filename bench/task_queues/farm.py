@@ -8,7 +8,7 @@ agentbus knows each job's exact duration through its cost method. A task queue c
 its best if a worker takes a task only when it is free. Celery and Dramatiq therefore have a prefetch of one, and
 Dramatiq polls at least every 10 ms instead of every second. Their tasks are timed until the handler returns, whereas
 a job is timed until the buyer has the result. A calculated queue without overhead shows what further tuning could gain.
-A busy machine slows the task queues more than agentbus, so rely on the ratio to the calculated queue there.
+A busy machine slows the task queues more than agentbus, so use ``--stretch`` there to lengthen the jobs.
 """
 
 from __future__ import annotations
@@ -45,14 +45,14 @@ PEERS = {
 WARM_UP = [Arrival(0.0, 0.2)] * 6
 
 
-def draw_load(pattern: str, jobs: int, speeds: Sequence[float], seed: int) -> list[Arrival]:
+def draw_load(pattern: str, jobs: int, speeds: Sequence[float], seed: int, stretch: int = 1) -> list[Arrival]:
     """Draw the jobs of one round. The sample is scaled, so that every seed has the same total work."""
     rng = Random(seed)
     span_s = jobs * MEAN_SIZE_S / sum(speeds) / UTILIZATION if pattern == "steady" else 0.0
     sizes = [rng.lognormvariate(0.0, 1.0) for _ in range(jobs)]
     scale_s = MEAN_SIZE_S / fmean(sizes)
     times_s = sorted(rng.uniform(0.0, span_s) for _ in range(jobs))
-    return [Arrival(at_s, size * scale_s) for at_s, size in zip(times_s, sizes, strict=True)]
+    return [Arrival(at_s * stretch, size * scale_s * stretch) for at_s, size in zip(times_s, sizes, strict=True)]
 
 
 def shared_queue_times(load: Sequence[Arrival], speeds: Sequence[float]) -> list[float]:
@@ -140,10 +140,12 @@ def figure(farm: str, pattern: str) -> Figure:
     )
 
 
-async def measure(clients: Mapping[str, Child], farm: str, pattern: str, jobs: int, seeds: int) -> Outcome:
+async def measure(
+    clients: Mapping[str, Child], farm: str, pattern: str, jobs: int, seeds: int, stretch: int
+) -> Outcome:
     outcome = Outcome(figure(farm, pattern), runs={name: [] for name in (*clients, CALCULATED)})
     for seed in range(seeds):
-        load = draw_load(pattern, jobs, SPEEDS[farm], seed)
+        load = draw_load(pattern, jobs, SPEEDS[farm], seed, stretch)
         reports = await asyncio.gather(*(run_load(client, load) for client in clients.values()))
         for name, report in zip(clients, reports, strict=True):
             outcome.runs[name].append(summarize(report["times_s"], len(report["errors"])))
@@ -154,7 +156,7 @@ async def measure(clients: Mapping[str, Child], farm: str, pattern: str, jobs: i
     return outcome
 
 
-async def compare(ground: Ground, redis_url: str, farm: str, seeds: int) -> list[Outcome]:
+async def compare(ground: Ground, redis_url: str, farm: str, seeds: int, stretch: int) -> list[Outcome]:
     """Measure both arrival patterns on one of the farms in `SPEEDS`."""
     clients: dict[str, Child] = {}
     async with AsyncExitStack() as stack:
@@ -162,4 +164,7 @@ async def compare(ground: Ground, redis_url: str, farm: str, seeds: int) -> list
             clients[policy], _ = await start_agentbus(stack, ground, policy, SPEEDS[farm])
         for database, name in enumerate(PEERS):
             clients[name] = await start_peer(stack, name, ground.peers(name), f"{redis_url}/{database}", SPEEDS[farm])
-        return [await measure(clients, farm, pattern, ground.count(jobs, 10), seeds) for pattern, jobs in JOBS.items()]
+        return [
+            await measure(clients, farm, pattern, ground.count(jobs, 10), seeds, stretch)
+            for pattern, jobs in JOBS.items()
+        ]
