@@ -28,7 +28,7 @@ from ._pending_reminders import PendingReminders
 from ._simulated_nodes import NodeRegistry
 from ._simulated_process import SimulatedNode
 from ._simulation_event_log import EventLog
-from ._traced_timers import JumpRule, TracedTimer, advance_schedule, is_fast_timer
+from ._traced_timers import JumpRule, TracedTimer, advance_schedule, advance_timers, is_fast_timer
 from ._virtual_time import EPOCH_S, VirtualTimeLoop, elapsed_s
 
 SAMPLE_S = 0.137
@@ -183,9 +183,8 @@ class TimeSkipper:
         handler_tasks = self._handler_tasks()
         self._log.record("skip", "scenario", reason=f"{seconds} s")
         self._loop.epoch_s += seconds
-        for timer in self._timers():
-            if timer.rule(handler_tasks, self._worked_s) is not JumpRule.FROZEN:
-                timer.advance(seconds, self._loop.time())
+        timers = [each for each in self._timers() if each.rule(handler_tasks, self._worked_s) is not JumpRule.FROZEN]
+        advance_timers(timers, seconds, self._loop.time())
         heapify(vars(self._loop)["_scheduled"])
         for source, _ in self._runs():
             advance_schedule(source, seconds)  # A running tick has not set the timer of its successor yet.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from enum import Enum, auto
 from types import FrameType
@@ -15,8 +15,12 @@ from ._simulated_process import process_of
 EXACT_PERIOD_S = 3600.0
 """`@every` timers with a shorter period miss ticks, because they would leave no time to skip."""
 LOOP_WAITS = 100
+LOOP_S = 300.0
 SHORT_WAIT_S = 1800.0
-"""A background task counts as a fast timer after `LOOP_WAITS` waits in a row that are at most this long."""
+"""A background task counts as a fast timer after a series of waits that are at most this long. The series must have
+`LOOP_WAITS` waits, and last for `LOOP_S`."""
+PAUSE_S = 1.5
+"""A series ends if its task waits this long for something other than a timer, such as a queue."""
 MAX_ANCESTORS = 16
 LIVENESS_S = 60.0
 """The timers of agentbus up to this length serve heartbeats, leases and polls, and must not notice a jump."""
@@ -39,18 +43,21 @@ class JumpRule(Enum):
     FROZEN = auto()  # The skipped time does not count for the timer.
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class TaskTrace:
     """What the timers of one task have in common.
 
     Attributes:
         lineage: The numbers of the task, of the task that has started it, and of further ancestors.
-        short_waits: See `LOOP_WAITS`. It is used only if the task has no `awaiting` task.
-        awaiting: The trace of the task that awaits this task, for example through ``gather``.
+        short_waits, began_s, ends_s: The length of the current series of waits, and its first and last loop time.
+        awaiting: The trace of the task that awaits this task, for example through ``gather``. The waits of both
+            tasks belong to one series.
     """
 
     lineage: tuple[int, ...] = ()
     short_waits: int = 0
+    began_s: float = 0.0
+    ends_s: float = 0.0
     awaiting: TaskTrace | None = None
 
     def child(self, number: int, *, is_detached: bool) -> TaskTrace:
@@ -58,28 +65,35 @@ class TaskTrace:
         awaiting = None if is_detached else self.awaiting or self
         return TaskTrace((number, *self.lineage[:MAX_ANCESTORS]), awaiting=awaiting)
 
-    def count_wait(self, delay_s: float) -> bool:
+    def count_wait(self, now: float, delay_s: float) -> bool:
         """Record a wait in the user's code, and return whether the task counts as a fast timer."""
-        trace = self.awaiting or self
-        trace.short_waits = trace.short_waits + 1 if delay_s <= SHORT_WAIT_S else 0
-        return trace.short_waits > LOOP_WAITS
+        if delay_s > SHORT_WAIT_S or now > self.ends_s + PAUSE_S:
+            self.short_waits = 0
+        if not self.short_waits:
+            self.began_s = now
+        self.short_waits += delay_s <= SHORT_WAIT_S
+        self.ends_s = now + delay_s
+        return self.short_waits > LOOP_WAITS and now - self.began_s > LOOP_S
 
 
 class TracedTimer(asyncio.TimerHandle):
     """A timer that knows its origin.
 
     Attributes:
+        is_fast: Whether the timer's task counts as a fast timer. See `SHORT_WAIT_S`.
         lineage: The numbers of the task that has set the timer, and of the tasks that have started that task.
+        owner: The trace of the task that has set the timer, or of the task that awaits that task.
         turn_wait_s: If the timer is one poll of a waiting turn, the rest of the turn's wait. Otherwise, None.
     """
 
-    __slots__ = ("_delay_s", "_is_fast", "_module", "_periodic", "_set_s", "lineage", "turn_wait_s")
+    __slots__ = ("_delay_s", "_module", "_periodic", "_set_s", "is_fast", "lineage", "owner", "turn_wait_s")
 
     def trace(self, frame: FrameType | None, now: float, task: TaskTrace) -> None:
         """Record the origin of a new timer. `frame` is the frame that sets the timer."""
         self._set_s = now
         self._delay_s = self.when() - now
         self.lineage = task.lineage
+        self.owner = task.awaiting or task
         self.turn_wait_s: float | None = None
         self._module = ""  # This stays empty for a task that consists of a wrapper, such as `asyncio.sleep`.
         self._periodic: PeriodicTask | None = None
@@ -96,7 +110,7 @@ class TracedTimer(asyncio.TimerHandle):
                 break
             is_wait = is_wait or module != "asyncio.base_events"
             frame = frame.f_back
-        self._is_fast = is_wait and not self._is_internal and task.count_wait(self._delay_s)
+        self.is_fast = is_wait and not self._is_internal and self.owner.count_wait(now, self._delay_s)
 
     @property
     def _is_internal(self) -> bool:
@@ -124,17 +138,29 @@ class TracedTimer(asyncio.TimerHandle):
         if self._is_internal:
             return JumpRule.LATE
         in_scenario = process_of(getattr(self, "_context")) is None  # noqa: B009 - it has no getter before Python 3.12
-        return fast_rule if self._is_fast and not in_scenario else JumpRule.ON_TIME
+        return fast_rule if self.is_fast and not in_scenario else JumpRule.ON_TIME
 
     def work_due(self) -> float:
         """Return the loop time at which the timer's work is due. A waiting turn can miss all polls but the last."""
         return self.when() if self.turn_wait_s is None else self.when() - self._delay_s + self.turn_wait_s
 
-    def advance(self, seconds: float, now: float) -> None:
-        """Make the timer due that much earlier, but not before `now`. The caller must sort the loop's timers again."""
-        seconds = min(seconds, self.when() - now)
+    def advance(self, seconds: float) -> None:
+        """Make the timer due that much earlier."""
         self._when = self.when() - seconds
         advance_schedule(self._periodic, seconds)
+
+
+def advance_timers(timers: Iterable[TracedTimer], seconds: float, now: float) -> None:
+    """Let a jump pass for these timers. The caller must sort the loop's timers again.
+
+    The timers of one task keep their distances, because a timeout must not expire together with the sleep inside it.
+    """
+    by_task: dict[TaskTrace, float] = {}
+    for timer in sorted(timers):
+        passed_s = min(seconds, timer.when() - now)
+        if timer.is_fast and timer.lineage:
+            passed_s = by_task.setdefault(timer.owner, passed_s)
+        timer.advance(passed_s)
 
 
 def advance_schedule(source: object, seconds: float) -> None:

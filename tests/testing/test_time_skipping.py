@@ -304,6 +304,34 @@ def test_slow_timers_tick_on_time_and_fast_timers_tick_after_each_jump():
     Simulation(limit_s=2000).run(scenario)
 
 
+def test_jump_neither_interrupts_a_background_batch_nor_times_out_a_poll():
+    async def scenario(sim):
+        batches = Journal(sim)
+
+        class Background(Agent):
+            @lifespan
+            async def nightly(self, ctx: Context) -> None:
+                while True:
+                    await asyncio.sleep(DAY_S - 60)
+                    for _ in range(300):
+                        await asyncio.sleep(0.2)
+                    batches.add()
+
+        class Poller(Agent):
+            @lifespan
+            async def poll(self, ctx: Context) -> None:
+                while True:
+                    async with asyncio.timeout(30):
+                        await asyncio.sleep(2)
+
+        await sim.node("a", agents=[Background(), Poller()])
+        await sim.skip(2.5 * DAY_S)
+        assert batches.times == pytest.approx([DAY_S, 2 * DAY_S])
+        assert not warnings(sim)
+
+    Simulation(limit_s=600).run(scenario)
+
+
 def test_long_ticks_do_not_drift():
     async def scenario(sim):
         ticks = Journal(sim)
