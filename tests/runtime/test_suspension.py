@@ -172,6 +172,18 @@ def test_lone_agent_loses_nothing_within_its_limit(kind, policy, outage_s):
     Simulation(seed=1).run(scenario)
 
 
+def test_backlog_is_reported_during_the_outage():
+    async def scenario(sim):
+        database = Database()
+        node = await sim.node("a", agents=[writer("durable", database)])
+        await begin_outage(sim, node, database)
+        await send_all(sim, node, "durable")
+        await sim.sleep(4.0)
+        assert node.statistics().agents["writer"].durables["orders"].waiting == len(KEYS)
+
+    Simulation(seed=1).run(scenario)
+
+
 def test_failed_subscription_is_repeated(monkeypatch):
     async def fail_once(self):
         monkeypatch.undo()
