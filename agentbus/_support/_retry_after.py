@@ -1,7 +1,8 @@
 """Finds out how long an HTTP server has asked its client to wait (RFC 9110, section 10.2.3). Does no I/O.
 
-The code that retries is often far from the HTTP call. The wait is therefore also found in the causes of an error and in
-the members of a group, and it is sent to a caller with the error. Each retry loop applies its own upper limit.
+The code that retries is often far from the HTTP call. This module therefore also searches the causes of an error and
+the members of an exception group, and an error reply carries the delay to the caller. Each retry loop applies its own
+upper limit.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from ..errors import AgentBusError, AllFailed, TooFewReplies
 from ._http_errors import http_failure_of
 
 _LONGEST_S = 86400
-"""No work waits for an outage for more than a day."""
+"""The maximum delay. Work is retried for at most a day during an outage."""
 _ATTRIBUTE = "__agentbus_retry_after__"
 
 

@@ -119,7 +119,7 @@ def on(
             stored order.
         concurrency: how many events are handled at once.
         mailbox: how many events may wait. A durable behavior holds at most 256, including those that it is handling.
-            Within this limit, it fetches only the events that it can start soon.
+            Within this limit, the behavior fetches only the events that it can start soon.
         mailbox_bytes: the total size of the waiting events. An empty mailbox also accepts a larger event.
         overflow: whether a full mailbox drops the new event (``"reject"``, the default) or the oldest
             (``"drop_oldest"``). With `Limits.fair`, this applies to the sender with the most waiting events. A durable

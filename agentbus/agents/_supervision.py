@@ -22,7 +22,7 @@ from .._support._validation import DURATION, THRESHOLD, Above, AtLeast, check_se
 from ..errors import ConfigurationError
 
 LEAST_PAUSE_S = 0.1
-"""The shortest delay, in seconds, between restarts that no limit ends."""
+"""The shortest delay, in seconds, between restarts that do not count against a limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,8 +72,8 @@ class Supervision:
     * After a successful start, an outage such as a refused connection does not count against the default
       `max_restarts`. The restarts slow down instead, and the node is not ready while they fail. Outages do count if you
       pass `max_restarts` or `then="escalate"`.
-    * After a failed restart, the agent leaves its durable events to other agents until a restart succeeds. Beyond
-      `max_restarts`, it also refuses requests and leaves its queue groups.
+    * After a failed restart, the agent leaves its durable events to other agents until a restart succeeds. Once the
+      number of restarts exceeds `max_restarts`, the agent also refuses requests and leaves its queue groups.
 
     Each failure is counted in `Node.statistics`, logged, and published as an event `agentbus.wire.v1.AgentFailed` with
     the agent's name as its topic. Repeated exceptions of one type are logged and published at most once a second.

@@ -1,4 +1,4 @@
-"""Count who did the jobs of a load test, at which prices, and how long they waited, in constant memory."""
+"""Summarize the winners, prices and waiting times of the jobs in a load test, in constant memory."""
 
 from __future__ import annotations
 

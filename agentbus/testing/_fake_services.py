@@ -1,7 +1,7 @@
 """Decides whether a task is waiting for a fake service.
 
 A fake service simulates its latency with `asyncio.sleep`, but a handler also sleeps before a retry. Only the first kind
-of sleep may fail, and users do not mark either. We therefore decide by whose code sleeps:
+of sleep may fail, and users do not mark either. This module therefore checks which code contains the sleep:
 
 1. `ServiceCode` follows the references that lead out of the agents. The objects and functions in their constructors'
    arguments are services, and so are the objects in the global and enclosing variables that their code uses.
@@ -37,9 +37,9 @@ _WRAPPERS = (partial, MethodType, staticmethod, classmethod, property)
 _HTTP_CLIENTS = frozenset({"anthropic", "httpx", "httpx2", "openai"})
 """Tests give the clients of these packages a fake transport."""
 _WAITING_WORDS = re.compile(r"\b(sleep(er)?|wait|pause|delay|retry|acquire|lock)\b")
-"""A helper with such a name is no service, but a service may use it for its latency."""
+"""A helper with such a name is not a service, but a service may use it to simulate latency."""
 _PACING_WORDS = re.compile(r"\b(back ?off|throttler?|limiter|rate limit|token bucket)\b")
-"""A helper with such a name never sleeps for a service."""
+"""A helper with such a name never simulates the latency of a service."""
 
 
 @dataclass(frozen=True, slots=True)

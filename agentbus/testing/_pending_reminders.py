@@ -1,4 +1,4 @@
-"""Finds the reminders of all entities in the simulated broker, even those that no running copy knows."""
+"""Finds the reminders of all entities in the simulated broker, even those that no running copy has loaded."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ from ._fault_kinds import SERVICE_KINDS
 from ._fault_plans import ANY_NODE, TAIL_S, FaultPlanner, PlannedFault, Profile
 
 SERVICE_TURNS = (False, False, True, False, True)
-"""Which plans of each five are aimed at services, if the agents call any."""
+"""The positions, in each group of five plans, of the plans that target services, if the agents call any."""
 VARIANTS = (
     ("service_error", (0.0,)),
     ("service_timeout", (0.0,)),

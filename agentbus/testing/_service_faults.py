@@ -42,7 +42,7 @@ class FailingServices:
     """The service faults of one chaos block.
 
     Args:
-        report: Receives a line of the story for each method that a fault affects after its first call.
+        report: Receives a line of the fault report for each method that a fault affects after its first call.
 
     Attributes:
         last_failure_s: The loop time of the latest error, or 0.

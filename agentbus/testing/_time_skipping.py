@@ -1,8 +1,8 @@
 """Lets a simulation pass days or years without simulating the heartbeats and polls of each idle second.
 
-Advancing the event loop's clock would make every node find the other nodes silent, and every lease stale. A *jump*
-therefore leaves that clock alone, as the suspension of a whole data center would. It advances the wall clocks and
-`Context.now`, ages the stored data, and brings forward the timers that stand for work (see `_traced_timers`).
+Advancing the event loop's clock would make all heartbeats overdue and all leases stale. A *jump* therefore leaves that
+clock unchanged, as if the whole data center had been suspended. A jump advances the wall clocks and `Context.now`, ages
+the stored data, and brings forward the timers that schedule application work (see `_traced_timers`).
 
 A skip alternates between two phases:
 
@@ -32,7 +32,7 @@ from ._traced_timers import JumpRule, TracedTimer, advance_schedule, advance_tim
 from ._virtual_time import EPOCH_S, VirtualTimeLoop, elapsed_s
 
 SAMPLE_S = 0.137
-"""The seconds between two checks for activity. The odd value avoids meeting a periodic timer at each check."""
+"""The seconds between two checks for activity. The odd value keeps the checks out of step with periodic timers."""
 IDLE_SAMPLES = 3
 """Work can be invisible between two of its stages, so a jump needs this many idle samples in a row."""
 LEAD_S = 2.0
@@ -45,7 +45,7 @@ _PEER_PROTOCOLS = tuple(
     f"agentbus.{package}."
     for package in ("aggregation", "blackboard", "detection", "healing", "learning", "membership", "sharding", "votes")
 )
-"""The agents of these packages measure the silence of other nodes with `Context.now`, so it must not jump for them."""
+"""The agents of these packages time the heartbeats of other nodes with `Context.now`, so it must not jump for them."""
 
 
 class TimeSkipper:
@@ -85,7 +85,7 @@ class TimeSkipper:
     async def skip(self, seconds: float) -> None:
         """Let time pass. Raises `ConfigurationError` if another task is skipping."""
         if self._is_skipping:
-            raise ConfigurationError("another task is already in sim.skip. Let all other tasks use sim.sleep.")
+            raise ConfigurationError("another task is already in sim.skip. Use sim.sleep in all other tasks.")
         self._is_skipping = True
         try:
             await self._skip_until(elapsed_s(self._loop) + seconds)

@@ -1,4 +1,4 @@
-"""Records who has set each timer of a simulation, so that `Simulation.skip` can tell work from housekeeping."""
+"""Records the origin of each timer, so that `Simulation.skip` can distinguish application work from housekeeping."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ PAUSE_S = 1.5
 """A series ends if its task waits this long for something other than a timer, such as a queue."""
 MAX_ANCESTORS = 16
 LIVENESS_S = 60.0
-"""The timers of agentbus up to this length serve heartbeats, leases and polls, and must not notice a jump."""
+"""The timers of agentbus up to this length serve heartbeats, leases and polls, so a jump must not affect them."""
 _WRAPPERS = ("asyncio.", "agentbus._concurrency.", "agentbus.testing._simulation")
 """These modules set timers for their callers."""
 _RETRY_MODULES = frozenset({"agentbus.entities._lane_tasks", "agentbus.runtime._singletons._stream_reader"})
@@ -36,7 +36,7 @@ _TURN_MODULE = "agentbus.storage.turns._waiting"
 
 
 class JumpRule(Enum):
-    """What a jump of the clocks does with a timer."""
+    """The effect of a clock jump on a timer."""
 
     ON_TIME = auto()  # The jump ends before the timer is due.
     LATE = auto()  # The timer fires when the jump has passed its time.
@@ -45,7 +45,7 @@ class JumpRule(Enum):
 
 @dataclass(slots=True, eq=False)
 class TaskTrace:
-    """What the timers of one task have in common.
+    """The data that all timers of one task share.
 
     Attributes:
         lineage: The numbers of the task, of the task that has started it, and of further ancestors.
@@ -77,7 +77,7 @@ class TaskTrace:
 
 
 class TracedTimer(asyncio.TimerHandle):
-    """A timer that knows its origin.
+    """A timer that records its origin.
 
     Attributes:
         is_fast: Whether the timer's task counts as a fast timer. See `SHORT_WAIT_S`.

@@ -1,7 +1,7 @@
 """Measures how well ``explore`` finds mistakes that show only under faults.
 
 The mistakes were chosen without knowledge of the fault generator. Do not tune the applications to it.
-Each scenario runs the faulty application, or its corrected twin if ``corrected`` is true.
+Each scenario runs the faulty application, or its corrected version if ``corrected`` is true.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Explores a faulty application and its corrected twin, and replays the failure in another process."""
+"""Explores a faulty application and its corrected version, and replays the failure in another process."""
 
 from __future__ import annotations
 

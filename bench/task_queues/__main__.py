@@ -173,7 +173,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     parser.add_argument("--peers", type=Path, default=ROOT / ".venv-task-queues", help="the peers' virtual environment")
     parser.add_argument("--rounds", type=int, default=5, help="rounds or seeds per comparison (default: 5)")
     parser.add_argument("--only", nargs="+", choices=PARTS, default=PARTS, help="the parts to run (default: all)")
-    parser.add_argument("--stretch", type=int, choices=range(1, 9), default=1, help="multiplies the farms' durations")
+    parser.add_argument("--stretch", type=int, choices=range(1, 9), default=1, help="factor for farm job durations")
     parser.add_argument("--release", help="a version or git revision of agentbus to measure instead of this checkout")
     parser.add_argument("--quick", action="store_true", help="smoke test with one short round")
     parser.add_argument("--check", action="store_true", help="exit with status 1 if a figure misses its target")

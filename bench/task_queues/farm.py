@@ -1,4 +1,4 @@
-"""The 95th percentile of a job's time in a farm of three worker processes, each of which runs one job at a time.
+"""The 95th percentile of the job latency in a farm of three worker processes, each of which runs one job at a time.
 
 The workers have speeds of 1:2:8, or equal speeds. Job sizes are log-normal with sigma 1. Jobs arrive as a Poisson
 process at 60% of the farm's capacity, or in one batch. Each round has its own seed. The handlers sleep, so all systems
@@ -7,8 +7,8 @@ can run the same jobs at the same time, and see the same noise.
 agentbus knows each job's exact duration through its cost method. A task queue cannot use that knowledge, and is at
 its best if a worker takes a task only when it is free. Celery and Dramatiq therefore have a prefetch of one, and
 Dramatiq polls at least every 10 ms instead of every second. Their tasks are timed until the handler returns, whereas
-a job is timed until the buyer has the result. A calculated queue without overhead shows what further tuning could gain.
-A busy machine slows the task queues more than agentbus, so use ``--stretch`` there to lengthen the jobs.
+a job is timed until the buyer has the result. A model of an ideal queue without overhead shows what further tuning
+could gain. A busy machine slows the task queues more than agentbus, so use ``--stretch`` there to lengthen the jobs.
 """
 
 from __future__ import annotations

@@ -4,7 +4,8 @@ The buyer's decision ``done`` or ``not done`` is the outcome of a job. Two cases
 
 * A busy winner may offer its job again. That offer has its own id and outcome, but it is not another job.
 * A buyer's decisions are lost when its process ends, as `agentbus load` does. The bidder's decision ``took it`` then
-  stands in for the outcome, although it does not show whether the job succeeded. ``gave it back`` voids it.
+  stands in for the outcome, although it does not show whether the job succeeded. A later ``gave it back`` cancels that
+  record.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Finds the `Outcome` of a durable handler that has not returned normally.
 
-A cancellation is the hard case. A stop or a restart is not the event's fault, the application's own cancellation counts
-as a failed attempt, and healing stores its verdict before it cancels a handler.
+A cancellation has three possible causes. A stop or a restart is not the event's fault, the application's own
+cancellation counts as a failed attempt, and healing stores its verdict before it cancels a handler.
 """
 
 from __future__ import annotations

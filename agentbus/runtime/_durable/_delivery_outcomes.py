@@ -1,7 +1,7 @@
 """Decides how a delivery of a durable event ends if its handler has not succeeded. Does no I/O.
 
 The other modules report what has happened as an `Outcome`. `DeliveryRules.decide` chooses between another delivery and
-a dead letter, and `_settlement` carries that out.
+a dead letter, and `_settlement` applies the decision.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class Failed:
 
 @dataclass(frozen=True, slots=True)
 class Aborted:
-    """The application has exited or has cancelled the handler. The next delivery makes the dead letter, if any."""
+    """The application has exited or has cancelled the handler. The next delivery may create a dead letter."""
 
     attempts: Attempts
 

@@ -1,8 +1,9 @@
-"""Keeps the events that a durable worker cannot start soon available to the other workers of its consumer.
+"""Limits a durable worker's prefetch, so that other workers can receive the events that it cannot start soon.
 
-`_prefetch` decides how many events the worker wants, and this module passes that number to the transport. If a quick
-handler turns slow, the worker already holds too many. It then returns its waiting events, unless it is alone. A lone
-worker would only fetch them again, and could receive them in another order.
+`_prefetch` decides how many events the worker wants, and this module passes that number to the transport. If a fast
+handler slows down, the worker already holds too many events, and returns the waiting events to the broker. If the
+consumer has no other workers, the worker keeps the events, because it would only fetch them again, and could receive
+them in another order.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from ._prefetch import AHEAD_S, Prefetch
 from ._settlement import Settler
 
 CHECK_S = (AHEAD_S, 1.0)
-"""The usual pause in seconds between two checks of the waiting events, and the longest while nobody needs them."""
+"""The minimum and maximum seconds between checks. The interval grows while no other worker needs the events."""
 MAX_WAIT_S = 10.0
 """Seconds of waiting after which events are returned even though the broker has enough events for the other workers."""
 

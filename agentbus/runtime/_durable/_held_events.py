@@ -29,7 +29,7 @@ class HeldEvents:
         is_shared: Returns whether other members can receive the events. A singleton gets no redeliveries.
 
     Attributes:
-        open: The events that wait in the mailbox or are being handled. Whoever ends a delivery removes its event.
+        open: The events that wait in the mailbox or are being handled. The code that ends a delivery removes the event.
         unsaved: The handled events that no checkpoint contains yet. `Settler` changes it.
         reported_s: The loop time of the last report of progress.
     """

@@ -11,7 +11,7 @@ from collections import deque
 from math import ceil, inf
 
 AHEAD_S = 0.25
-"""The seconds of work that wait in a worker that is close to its broker."""
+"""The seconds of work that a worker prefetches if the latency to its broker is low."""
 WEIGHT = 0.1
 """The weight of the latest event in the moving average of the handler's duration."""
 IDLE_SHARE = 0.05
@@ -23,11 +23,11 @@ MOVE_ROUND_TRIPS = 4
 ROUND_TRIP_SAMPLES = 10
 """The shortest of this many round trips counts, because a busy event loop or an outage lengthens some of them."""
 MAX_ROUND_TRIP_S = 1.0
-"""No line has a longer round trip, so a longer measurement has another cause."""
+"""The longest plausible round-trip time. A longer measurement is not caused by network latency."""
 
 
 class Prefetch:
-    """The pace of one worker and of its line.
+    """Estimates a worker's prefetch from the duration of its handler and the speed of its connection.
 
     Args:
         concurrency: The number of handlers that run at once.
@@ -35,7 +35,7 @@ class Prefetch:
         signed: Whether each event is claimed before it is handled.
 
     Attributes:
-        transfer_s: The time that the line needs for the bytes of one event. The owner sets it.
+        transfer_s: The time that the connection needs to transfer one event. The owner sets it.
     """
 
     def __init__(self, concurrency: int, most: int, *, signed: bool) -> None:

@@ -3,7 +3,7 @@
 The states are new -> starting -> running <-> restarting. Any state can lead to stopping -> stopped, or to failed if
 supervision gives up. An agent whose checkpoints a newer copy has taken over becomes superseded. A restart rebuilds the
 agent from its constructor arguments. The mailboxes and subscriptions are kept, so no message is missed.
-`_suspension` makes the exceptions for restarts that fail.
+`_suspension` describes what happens to the agent's work if its restarts fail.
 
 The runner delegates hooks to `_lifecycle_hooks`, ticks and background tasks to `_background_tasks`, subscriptions to
 `_dispatcher`, and `Context.work` to `_work_executor`.

@@ -1,4 +1,4 @@
-"""Finds out whether another node hosts an agent whose keys hold only within each node."""
+"""Detects copies of an agent on other nodes, which matters if the agent locks its keys only within each node."""
 
 from __future__ import annotations
 

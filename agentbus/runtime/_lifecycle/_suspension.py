@@ -1,8 +1,8 @@
-"""Leaves the work of an agent whose restarts fail to other agents.
+"""Suspends an agent whose restarts fail, so that other agents receive its work.
 
 Durable events are returned after the first failed restart, because the broker keeps them. Requests and the events of
-queue groups would be lost if no other agent takes them, so they wait here until the restarts exceed `max_restarts`.
-A singleton needs none of this, because it gives up its lease and its subscriptions at every restart.
+queue groups would be lost if no other agent takes them, so they stay in the mailbox until the restarts exceed
+`max_restarts`. A singleton needs none of this, because it gives up its lease and its subscriptions at every restart.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Decides which requests an overloaded behavior does not start. No I/O.
+"""Decides which requests an overloaded behavior skips (load shedding). Does no I/O.
 
 In a queue that grows, each request starts just before its deadline, and is cancelled before it finishes. The behavior
 is then fully busy and answers nothing. Once that has happened to one request, the behavior skips the requests that
@@ -13,7 +13,7 @@ from math import inf
 from ...messaging._encoding._inbound_message import Inbound
 
 MIN_WAIT = 0.2
-"""The fraction of its timeout that a request must have spent in the queue to be a victim of an overload."""
+"""A cancelled request indicates an overload if it has spent this fraction of its timeout in the queue."""
 MEMORY = 4.0
 """An overload is over if no request was cancelled or skipped for this many timeouts."""
 
