@@ -109,3 +109,12 @@ async def test_idle_worker_tries_work_that_looks_too_long(farm):
     assert (await farm.offer(size=0.1, deadline_s=1)).result.size == 0.1
     replies = await asyncio.gather(request(2, 3), request(2, 3), request(0.1, 3.3), return_exceptions=True)
     assert [type(reply) for reply in replies] == [Chore, DeadlineExceeded, Chore]
+
+
+@pytest.mark.parametrize(("cost", "concurrency"), [(0, 1), (1, 1), (1, 2)])
+@on_a_farm
+async def test_job_that_looks_too_long_is_tried_if_the_others_have_time(farm, cost, concurrency):
+    await farm.add("a", cost, concurrency=concurrency)
+    await farm.batch(8, size=6)
+    quick, _ = await asyncio.gather(farm.batch(5, size=0.1, deadline_s=5), farm.batch(3, size=6))
+    assert max(deal.waited_s for deal in quick) < 0.5

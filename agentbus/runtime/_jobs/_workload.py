@@ -26,6 +26,8 @@ STUCK_S = 1.0
 """A handler is stuck after `STUCK_FACTOR` times the duration at the slowest recent pace, but not before this time."""
 BLIND_WAIT = 1 / 3
 """The fraction of its time after which a waiting job is late, if nothing shows when the job will start."""
+BACKLOG_MARGIN = 2.0
+"""A job has time to spare if it would meet its deadline even if all jobs took this many times as long as usual."""
 LOOKAHEAD = 8
 """The number of the newest jobs that may overtake a job that has too little time."""
 
@@ -169,13 +171,23 @@ class Workload:
                 start_s += duration_s / self.slots
 
     def should_yield(self, job: HeldJob, now: float) -> bool:
-        """Return whether a job may miss its deadline, while another waiting job has a better chance."""
+        """Return whether a job may miss its deadline, and would endanger a waiting job that has a better chance."""
         if len(self.waiting) < 2 or not self._paces or not (risk := self._risk(job, now)):
             return False
         newest = islice(reversed(self.waiting.values()), LOOKAHEAD)
         # A job of the same batch would only take this job's last chance, unless that chance is already small.
         rivals = (other for other in newest if 2 * risk > len(self._paces) or other.until_s > job.until_s + self.job_s)
-        return any(self._risk(other, now) < risk for other in rivals)
+        if not any(self._risk(other, now) < risk for other in rivals):
+            return False
+        return any(self._risk(other, now) < risk for other in self._endangered(now))
+
+    def _endangered(self, now: float) -> Iterator[HeldJob]:
+        """Yield those of the oldest and the newest jobs that cannot safely wait for the whole backlog."""
+        jobs = self.waiting.values()
+        pace = BACKLOG_MARGIN * sum(self._paces) / len(self._paces)
+        for job in (*islice(jobs, LOOKAHEAD), *islice(reversed(jobs), LOOKAHEAD)):
+            if now + pace * (self._waiting_units / self.slots + (job.bid.own_cost or 1.0)) > job.until_s:
+                yield job
 
     def _risk(self, job: HeldJob, now: float) -> int:
         """Return the number of recent paces at which a job would miss its deadline, if it started now."""
