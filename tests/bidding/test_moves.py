@@ -196,3 +196,16 @@ def test_each_job_runs_once_while_workers_come_and_go_on_uneven_lines(seed):
         assert farm.buyer.statistics().open_calls == 0
 
     Simulation(seed).run(scenario)
+
+
+@pytest.mark.parametrize(
+    ("cost", "rule", "moves"),
+    [(50, lowest_bid(), False), (1, best(lambda bid: float(bid.bidder == "a")), False), (8, lowest_bid(), True)],
+)
+@on_a_farm
+async def test_award_rule_decides_about_jobs_that_can_wait_for_a_stuck_worker(farm, cost, rule, moves):
+    await farm.add("a")
+    await farm.add("b", cost)
+    await farm.offer(10, award=rule)
+    await asyncio.gather(farm.offer(11, size=15, award=rule), farm.batch(3, award=rule))
+    assert farm.shares()["b"] == (3 if moves else 0)

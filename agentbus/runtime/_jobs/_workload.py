@@ -24,6 +24,8 @@ SAMPLES = 16
 STUCK_FACTOR = 3.0
 STUCK_S = 1.0
 """A handler is stuck after `STUCK_FACTOR` times the duration at the slowest recent pace, but not before this time."""
+STUCK_WAIT = 0.05
+"""A waiting job is late once the stuck handlers have run for this fraction of the job's time."""
 BLIND_WAIT = 1 / 3
 """The fraction of its time after which a waiting job is late, if nothing shows when the job will start."""
 BACKLOG_MARGIN = 2.0
@@ -153,11 +155,13 @@ class Workload:
         limit = STUCK_FACTOR * max(self._paces)
         return all(now - job.began_s > limit * (job.bid.own_cost or 1.0) for job in self.running.values())
 
+    def overrun_cost(self, now: float) -> float:
+        """Return the backlog that stuck handlers add. They are assumed to need as long again as they have run."""
+        return self._shortest_run_s(now) / (self._pace() or SHORT_S) if self.is_stuck(now) else 0.0
+
     def late_jobs(self, now: float) -> Iterator[HeldJob]:
         """Yield the waiting jobs that are unlikely to finish in time here, even if the earlier late jobs leave."""
-        if self.is_stuck(now):
-            yield from self.waiting.values()
-            return
+        stuck_s = self._shortest_run_s(now) if self.is_stuck(now) else 0.0
         pace, is_blind = self._pace(), not (self._paces and self.running)
         if self.running and not self._paces:  # The first jobs take at least as long as they have run.
             pace = min((now - job.began_s) / (job.bid.own_cost or 1.0) for job in self.running.values())
@@ -165,7 +169,8 @@ class Workload:
         for job in self.waiting.values():
             duration_s, since_s = pace * (job.bid.own_cost or 1.0), job.order.received_s
             has_waited_long = is_blind and now - since_s > BLIND_WAIT * (job.until_s - since_s)
-            if has_waited_long or start_s + 1.25 * duration_s > job.until_s:
+            is_blocked = stuck_s > STUCK_WAIT * (job.until_s - since_s)
+            if has_waited_long or is_blocked or start_s + 1.25 * duration_s > job.until_s:
                 yield job
             else:
                 start_s += duration_s / self.slots
