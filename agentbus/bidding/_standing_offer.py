@@ -98,6 +98,8 @@ class StandingOffer(WeightedNegotiation):
 
     def _too_few(self, count: int, now: float) -> list[Effect]:
         busy = self.waited and any(isinstance(why, Busy | Refused) and why.retryable for why in self.refusals.values())
+        if (self.failures or self.former_holders) and now < self._closes_s:
+            return []  # The buyer may not know the winner's successor yet.
         if busy or self._winner_has_left:
             return self._call_again(now) if now < self._ends_s else self._late("all bidders were busy")
         if self._awaited or not self.answered:

@@ -209,3 +209,17 @@ async def test_award_rule_decides_about_jobs_that_can_wait_for_a_stuck_worker(fa
     await farm.offer(10, award=rule)
     await asyncio.gather(farm.offer(11, size=15, award=rule), farm.batch(3, award=rule))
     assert farm.shares()["b"] == (3 if moves else 0)
+
+
+@pytest.mark.parametrize("winners", [1, 2])
+@on_a_farm
+async def test_returned_jobs_wait_for_the_bid_of_an_unknown_successor(farm, winners):
+    await farm.add("old")
+    await farm.add("other", 1 if winners == 2 else None)
+    batch = farm.batch(4, award=lowest_bids(winners))
+    await asyncio.sleep(0.8)
+    await farm.add("new")
+    farm.sim.link("new", delay_s=(0.05, 0.05))
+    await farm.sim.stop("old")
+    await batch
+    assert len(farm.runs) == len(set(farm.runs)) == 4 * winners
