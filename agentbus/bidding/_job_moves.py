@@ -179,6 +179,7 @@ class JobMover(AwardSender):
             self._apply(machine.refer(bidder, cheaper, reply.price, self._time()))
             return
         if reply.stopping:
+            self._queue.worker_left_s = self._time()
             self._audience.missed([bidder])
         self._returned(bidder)
 
@@ -212,6 +213,8 @@ class JobMover(AwardSender):
 
     def _gone(self, bidder: str) -> None:
         """Record that a winner's process has ended without a reply."""
+        if self._machine.waited and not self._awards[bidder].started:
+            self._queue.worker_left_s = self._time()
         self._audience.missed([bidder])
         self._machine.avoid(self._queue.suspects)
         self._machine.left(died_running=self._awards[bidder].may_have_crashed_it)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from contextlib import suppress
+from math import inf
 from typing import Protocol
 
 from google.protobuf.message import DecodeError
@@ -54,6 +55,7 @@ class JobQueue:
         working: The number of this node's jobs that each worker has.
         suspects: The number of those jobs whose previous worker has died.
         deaths: The number of dead workers of recent failed jobs, so that a retried handler continues the count.
+        worker_left_s: The last time at which a worker with waiting jobs stopped or died. These jobs set it.
     """
 
     def __init__(self, bus: Bus, type_name: str) -> None:
@@ -63,6 +65,7 @@ class JobQueue:
         self.working: dict[str, int] = {}
         self.suspects: Counter[str] = Counter()
         self.deaths: dict[tuple[str, int], int] = {}
+        self.worker_left_s = -inf
         self._bus = bus
         self._subject = bus.subjects.closed(type_name)
         self._port: Port | None = None

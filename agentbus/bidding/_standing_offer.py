@@ -48,10 +48,12 @@ class StandingOffer(WeightedNegotiation):
         unresponsive: The number of winners that may have died while running the job.
         silence_s: The time for which the job waits for silent bidders.
         former_holders: The agents that have returned the job.
+        worker_left_s: See `JobQueue`. The buyer sets it for a job that has waited.
     """
 
     waited = False
     waits_s: dict[str, float] | None = None
+    worker_left_s = -inf
     deaths = 0
     unresponsive = 0
     silence_s = SILENT_BIDDERS_S
@@ -88,6 +90,16 @@ class StandingOffer(WeightedNegotiation):
         """Record that the buyer cannot receive bids, so that this time does not count as silence."""
         self._silent_since_s, self._repeat_s = now, now
 
+    def _expects_successor(self, now: float) -> bool:
+        return now < min(self.worker_left_s + self.silence_s, (self.worker_left_s + self._ends_s) / 2)
+
+    def await_successor(self, now: float) -> bool:
+        """Return whether a call without subscribers will be repeated, because a worker may be restarting."""
+        if self.phase != "bidding" or not self._expects_successor(now):
+            return False
+        self._winner_has_left = True
+        return True
+
     def _call_again(self, now: float) -> list[Effect]:
         """Ask for new bids, but at most once in a bid window."""
         if now >= self._reopened_s + self.window_s:
@@ -100,7 +112,7 @@ class StandingOffer(WeightedNegotiation):
         busy = self.waited and any(isinstance(why, Busy | Refused) and why.retryable for why in self.refusals.values())
         if (self.failures or self.former_holders) and now < self._closes_s:
             return []  # The buyer may not know the winner's successor yet.
-        if busy or self._winner_has_left:
+        if busy or self._winner_has_left or self._expects_successor(now):
             return self._call_again(now) if now < self._ends_s else self._late("all bidders were busy")
         if self._awaited or not self.answered:
             if self._silent_since_s is None:

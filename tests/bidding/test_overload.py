@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from agentbus import DeadlineExceeded
+from agentbus import AllFailed, DeadlineExceeded, NoBids
 from agentbus.bidding import _offer_window
 from agentbus.runtime._jobs import _open_bids
 from bench._figures import job_sharing
@@ -118,3 +118,31 @@ async def test_job_that_looks_too_long_is_tried_if_the_others_have_time(farm, co
     await farm.batch(8, size=6)
     quick, _ = await asyncio.gather(farm.batch(5, size=0.1, deadline_s=5), farm.batch(3, size=6))
     assert max(deal.waited_s for deal in quick) < 0.5
+
+
+@pytest.mark.usefixtures("small_window")
+@pytest.mark.parametrize("has_refuser", [False, True])
+@on_a_farm
+async def test_batch_waits_for_the_restart_of_its_only_worker(farm, has_refuser):
+    await farm.add("old")
+    if has_refuser:
+        await farm.add("refuser", None)
+    batch = farm.batch(10)
+    await asyncio.sleep(1)
+    await farm.sim.stop("old")
+    await asyncio.sleep(8)
+    await farm.add("new")
+    await batch
+    assert farm.shares() == {"old": 1, "new": 9}
+
+
+@pytest.mark.usefixtures("small_window")
+@on_a_farm
+async def test_whole_batch_fails_ten_seconds_after_its_only_worker_has_left(farm):
+    await farm.add("a")
+    jobs = [farm.offer(number) for number in range(20)]
+    await asyncio.sleep(1)
+    await farm.sim.stop("a")
+    _, *errors = await asyncio.gather(*jobs, return_exceptions=True)
+    assert {type(error) for error in errors} == {AllFailed, NoBids}
+    assert 11 <= farm.sim.now() < 12
