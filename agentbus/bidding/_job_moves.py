@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError, Message
 
@@ -34,15 +33,13 @@ from ._codec import (
     Referral,
 )
 from ._contract_net import (
+    CallAgain,
     Declined,
     Effect,
     WinnerFailed,
 )
 from ._move_planning import WaitingJob
 from ._weighted_negotiation import key_of, name_of
-
-if TYPE_CHECKING:
-    pass
 
 REPEATED_BYTES = 64 << 10
 """A larger call is not repeated while bidders are silent, because it may still be in transit."""
@@ -190,6 +187,17 @@ class JobMover(AwardSender):
         self._void(holder)
         self._apply(self._machine.returned(holder, target, self._time()))
 
+    def _pass_over(self, winner: str) -> None:
+        self._queue.without_room[self] = None
+        self._apply(self._machine.pass_over(winner, self._time()))
+
+    def call_early(self) -> bool:
+        """Call for bids now if the job waits for its next call, and return whether it did."""
+        if not self._machine.is_between_calls:
+            return False
+        self._apply([CallAgain()])
+        return True
+
     # -- failures --------------------------------------------------------------------------------------------------
 
     def failed(self, bidder: str, error: AgentBusError) -> None:
@@ -200,6 +208,11 @@ class JobMover(AwardSender):
         if self._is_quarantined(bidder):
             self._set_aside("discarded", bidder, "it was quarantined before it finished the job")
         elif sent is not None and self._call.movable and not self._port.bus.closed:
+            is_full = sent.call.not_started and sent.message.movable and isinstance(error, Busy)
+            if is_full and (machine.waited or self._queue.working[bidder] > 1 or self._queue.without_room):
+                self._void(bidder)
+                self._pass_over(bidder)
+                return
             if sent.call.not_started and (machine.waited or sent.is_queued) and isinstance(error, Busy | NotConnected):
                 self._returned(bidder)
                 return

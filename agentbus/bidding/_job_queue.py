@@ -46,6 +46,8 @@ class QueuedJob(Protocol):
 
     def recall(self, holder: str) -> None: ...
 
+    def call_early(self) -> bool: ...
+
 
 class JobQueue:
     """The jobs of one type.
@@ -55,6 +57,7 @@ class JobQueue:
         working: The number of this node's jobs that each worker has.
         suspects: The number of those jobs whose previous worker has died.
         deaths: The number of dead workers of recent failed jobs, so that a retried handler continues the count.
+        without_room: The jobs for which a winner had no room, oldest first. Each job adds and removes itself.
         worker_left_s: The last time at which a worker with waiting jobs stopped or died. These jobs set it.
     """
 
@@ -65,6 +68,7 @@ class JobQueue:
         self.working: dict[str, int] = {}
         self.suspects: Counter[str] = Counter()
         self.deaths: dict[tuple[str, int], int] = {}
+        self.without_room: dict[QueuedJob, None] = {}
         self.worker_left_s = -inf
         self._bus = bus
         self._subject = bus.subjects.closed(type_name)
@@ -99,6 +103,12 @@ class JobQueue:
             if not reports and self.rebalancer.jobs:
                 self.rebalancer.presume_idle(worker)
                 self.step_soon()
+
+    def offer_room(self) -> None:
+        """Give the place of a job that has ended to the oldest job that has found none."""
+        for job in tuple(self.without_room):
+            if job.call_early():
+                return
 
     def remember_deaths(self, job: tuple[str, int], deaths: int) -> None:
         self.deaths[job] = deaths

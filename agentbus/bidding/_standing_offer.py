@@ -74,6 +74,11 @@ class StandingOffer(WeightedNegotiation):
         """The bids that can replace a winner, best first."""
         return self._next
 
+    @property
+    def is_between_calls(self) -> bool:
+        """Whether the job only waits for the time of its next call."""
+        return self.phase == "bidding" and self._winner_has_left
+
     # -- calling again ---------------------------------------------------------------------------------------------
 
     def open(self, expected: Collection[str], now: float) -> None:
@@ -237,6 +242,18 @@ class StandingOffer(WeightedNegotiation):
         self.refusals.pop(chosen[0], None)
         accept = self._accept(chosen, now)
         return [Move(accept.ranked, accept.timeout_s)]
+
+    def pass_over(self, winner: str, now: float) -> list[Effect]:
+        """Void the award of a winner that has no room for the job now. Try the next candidate, or call again."""
+        if not self._next or winner in self.failures or winner not in self._until or now >= self._ends_s:
+            return self.returned(winner, None, now)
+        del self._until[winner]
+        void = self._accepted.pop(winner)
+        self.waited = True
+        bidder, bid, price = self._next.pop(0)
+        if self._rule.second_price:  # The last candidate's own price is the job's whole value.
+            price = max(bid.bid, void.price)
+        return [self._accept((bidder, bid, price), now)]
 
     def _other_bids(self, worker: str) -> list[float]:
         bids = [bid.bid for key, bid, _ in self._next if key != worker and key not in self._ranked_last]

@@ -146,3 +146,13 @@ async def test_whole_batch_fails_ten_seconds_after_its_only_worker_has_left(farm
     _, *errors = await asyncio.gather(*jobs, return_exceptions=True)
     assert {type(error) for error in errors} == {AllFailed, NoBids}
     assert 11 <= farm.sim.now() < 12
+
+
+@pytest.mark.parametrize(("costs", "size"), [((1,), 0.02), ((1, 1), 0.3), ((1, 50), 0.3)])
+@on_a_farm
+async def test_batch_waits_for_room_in_small_mailboxes(farm, costs, size):
+    for number, cost in enumerate(costs):
+        await farm.add(f"w{number}", cost, mailbox=2)
+    await farm.batch(20, size=size)
+    assert farm.shares().total() == 20
+    assert farm.sim.now() < 0.6 + 1.2 * 20 * size / len(costs)
