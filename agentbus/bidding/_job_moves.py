@@ -39,6 +39,7 @@ from ._contract_net import (
     WinnerFailed,
 )
 from ._move_planning import WaitingJob
+from ._standing_offer import MAX_DEATHS
 from ._weighted_negotiation import key_of, name_of
 
 REPEATED_BYTES = 64 << 10
@@ -119,7 +120,7 @@ class JobMover(AwardSender):
             self._proposals.setdefault(worker, Proposal(node=node, movable=True))
             if worker not in self._audience.known:
                 self._audience.heard(worker)
-        if worker not in self._awards and self._is_quarantined(worker):
+        if worker not in self._awards and (self._is_quarantined(worker) or self._must_avoid(worker)):
             quote.ClearField("bid")
         for sent in self._awards.values():
             if sent.waiting is not None:
@@ -223,6 +224,13 @@ class JobMover(AwardSender):
                 # An earlier release reports a stop in the same way as a full mailbox.
                 machine.left(died_running=False)
         self.handle(WinnerFailed(bidder, error))
+
+    def _must_avoid(self, worker: str) -> bool:
+        """Return whether this is the job's last try, and the worker has another job that may have caused the crashes."""
+        machine = self._machine
+        if machine.deaths + machine.unresponsive < MAX_DEATHS - 1 or worker not in self._queue.suspects:
+            return False
+        return self._time() < machine.ends_s - self.timeout_s / 2
 
     def _gone(self, bidder: str) -> None:
         """Record that a winner's process has ended without a reply."""

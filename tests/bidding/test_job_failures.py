@@ -159,3 +159,17 @@ async def test_disconnections_of_the_buyer_are_not_deaths(farm):
         await farm.sim.stop(farm.runs[-1][0])
         farm.sim.reconnect("buyer")
     assert len((await job).failures) == 4
+
+
+@pytest.mark.parametrize("patience_s", [None, inf])
+@pytest.mark.parametrize("workers", [4, 5])
+@on_a_farm
+async def test_healthy_jobs_do_not_share_their_last_try_with_a_fatal_job(farm, workers, patience_s):
+    killed = poison(farm)
+    for number in range(workers):
+        await farm.add(f"w{number}", concurrency=16)
+    bad, *good = (farm.offer(number, patience_s=patience_s) for number in range(12))
+    with pytest.raises(AllFailed, match="3 workers have died"):
+        await bad
+    await asyncio.gather(*good)
+    assert len(killed) == 3
