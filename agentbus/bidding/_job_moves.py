@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from abc import abstractmethod
 from contextlib import suppress
 
@@ -19,6 +20,7 @@ from ..errors import (
 )
 from ..messaging._requests._pending_calls import RequestCall
 from ._awarding import RESEND_S, AwardSender
+from ._bid_probe import BidProbe
 from ._codec import (
     ANY_BIDDER,
     PROPOSAL,
@@ -31,6 +33,7 @@ from ._codec import (
     JobReturned,
     Proposal,
     Referral,
+    rejection,
 )
 from ._contract_net import (
     CallAgain,
@@ -251,6 +254,23 @@ class JobMover(AwardSender):
         self._later_calls += (request,)
         with suppress(AgentBusError):  # The call is repeated, as if the bidders were silent.
             port.ask(port.route_of_calls(self._job, message, Award, hops), message, request, request.timeout_s, cause)
+
+    async def _probe(self, workers: frozenset[str]) -> bool:
+        """Return whether one of these workers bids for the job. All bids are rejected, so nobody keeps the job."""
+        port = self._port
+        hops, cause = self._cause
+        message = CallForProposals(waited=True)
+        message.MergeFrom(self._call)
+        probe = BidProbe(port.bus, self.what, workers)
+        try:
+            with suppress(AgentBusError):  # The job waits for its turn.
+                port.ask(port.route_of_calls(self._job, message, Award, hops), message, probe, probe.timeout_s, cause)
+                await asyncio.wait([probe.future], timeout=probe.timeout_s)
+        finally:
+            self._forget_call(probe)
+            if probe.sequence > 0:
+                self._send(port.bus.subjects.closed(self._name), rejection(probe.sequence, None))
+        return probe.has_bid
 
     def _repeat_call(self) -> None:
         """Repeat a call that has not been answered."""

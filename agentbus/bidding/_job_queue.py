@@ -152,6 +152,7 @@ class JobQueue:
                 job.recall(effect.job.holder)
         if rebalancer.starving:
             self.window.admit(starving=True)
+        self.window.probe_for(rebalancer.specialists())
         if bool(rebalancer.jobs) != self._announced:
             self._announce()
         if rebalancer.jobs and not self._ticking:

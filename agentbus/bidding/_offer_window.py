@@ -2,12 +2,17 @@
 
 Every bidder stores a job that is on offer, and both sides monitor it. A job that is held back costs nothing, so the
 window bounds the memory of the bidders, the buyer's send buffer, and the CPU time for each job.
+
+A full window must not hide work from an idle worker that refuses the jobs on offer. While there is such a specialist,
+each held-back job is probed once. It passes the others if the specialist bids, and otherwise keeps its place.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
 from math import inf
 
 MIN_JOBS = 128
@@ -17,6 +22,19 @@ JOBS_PER_S = 5000
 """The rate that the window allows on a distant line."""
 MAX_BYTES = 16 << 20
 """The total size of the jobs on offer. Two jobs are allowed whatever their size."""
+MAX_PROBES = 64
+"""The number of jobs that are probed at a time."""
+PROBE_FACTOR = 2
+"""Probes, and the jobs that they admit, may fill the window to this multiple of its limits."""
+
+
+@dataclass(eq=False, slots=True)
+class _HeldBackJob:
+    """The window sets `wakeup` when it has admitted the job, or wants it to be probed."""
+
+    size: int
+    admitted: bool = False
+    wakeup: asyncio.Event = field(default_factory=asyncio.Event)
 
 
 class OfferWindow:
@@ -34,7 +52,10 @@ class OfferWindow:
         self.overloaded_until_s = -inf
         self._jobs = 0
         self._bytes = 0
-        self._held_back: OrderedDict[asyncio.Future[None], int] = OrderedDict()
+        self._held_back: OrderedDict[_HeldBackJob, None] = OrderedDict()
+        self._unprobed: OrderedDict[_HeldBackJob, None] = OrderedDict()
+        self._probing: dict[_HeldBackJob, frozenset[str]] = {}  # the workers that each probe asks
+        self._specialists: frozenset[str] = frozenset()
 
     def enter(self, size: int) -> bool:
         """Count a job if it may be offered now, and return whether it may."""
@@ -44,18 +65,41 @@ class OfferWindow:
         self._bytes += size
         return True
 
-    async def wait(self, size: int) -> None:
-        """Wait until a job may be offered, and count it."""
-        turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._held_back[turn] = size
+    async def wait(self, size: int, probe: Callable[[frozenset[str]], Awaitable[bool]]) -> None:
+        """Wait until a job may be offered, and count it. `probe` returns whether one of some workers bids for it."""
+        job = _HeldBackJob(size)
+        self._held_back[job] = None
+        self._unprobed[job] = None
         self.admit()
         try:
-            await turn
-        except asyncio.CancelledError:
-            self._held_back.pop(turn, None)
-            if not turn.cancelled():
+            await job.wakeup.wait()
+            if not job.admitted:
+                job.wakeup.clear()
+                if await probe(self._probing[job]) and not job.admitted:
+                    self._specialists = frozenset()  # They have work until they report otherwise.
+                    self._admit(job)
+                del self._probing[job]
+                self.probe_for(self._specialists)
+                await job.wakeup.wait()
+        except BaseException:
+            self._held_back.pop(job, None)
+            self._unprobed.pop(job, None)
+            if job.admitted:
                 self.leave(size)
             raise
+        finally:
+            self._probing.pop(job, None)
+
+    def probe_for(self, specialists: frozenset[str]) -> None:
+        """Show further held-back jobs to the idle workers that refuse the jobs on offer."""
+        self._specialists = specialists
+        while specialists and self._unprobed and len(self._probing) < MAX_PROBES:
+            size = self._bytes + sum(job.size for job in self._probing)
+            if self._jobs >= PROBE_FACTOR * MAX_JOBS or size >= PROBE_FACTOR * MAX_BYTES:
+                return
+            job, _ = self._unprobed.popitem(last=False)
+            self._probing[job] = specialists
+            job.wakeup.set()
 
     def leave(self, size: int) -> None:
         """Stop counting a job."""
@@ -75,14 +119,18 @@ class OfferWindow:
         elif self.queued < MIN_JOBS and self.round_trip_s < inf:
             limit = min(MAX_JOBS, max(MIN_JOBS, int(JOBS_PER_S * self.round_trip_s)))
         while self._held_back:
-            turn = next(reversed(self._held_back) if newest_first else iter(self._held_back))
-            if not self._fits(self._held_back[turn], limit):
+            job = next(reversed(self._held_back) if newest_first else iter(self._held_back))
+            if not self._fits(job.size, limit):
                 return
-            size = self._held_back.pop(turn)
-            if not turn.cancelled():
-                self._jobs += 1
-                self._bytes += size
-                turn.set_result(None)
+            self._admit(job)
+
+    def _admit(self, job: _HeldBackJob) -> None:
+        del self._held_back[job]
+        self._unprobed.pop(job, None)
+        self._jobs += 1
+        self._bytes += job.size
+        job.admitted = True
+        job.wakeup.set()
 
     def _fits(self, size: int, limit: int) -> bool:
         return self._jobs < limit and (self._jobs < 2 or self._bytes + size <= MAX_BYTES)

@@ -163,6 +163,13 @@ class Rebalancer:
             self._recheck(now)
         return [*effects, *self._offer_urgent(working, now), *self._offer_to_idle(now)]
 
+    def specialists(self) -> frozenset[str]:
+        """Return the workers that the last step has left idle, and that have refused the oldest or the newest job."""
+        if not self.starving:
+            return frozenset()
+        jobs = (next(iter(self.jobs)), next(reversed(self.jobs)))
+        return frozenset(worker for job in jobs for worker in job.offer.refusers() if worker in self._idle)
+
     def _is_available(self, job: WaitingJob) -> bool:
         return self.jobs[job] is None and job.holder not in self._silent
 

@@ -6,6 +6,7 @@ import pytest
 
 from agentbus import AllFailed, DeadlineExceeded, NoBids
 from agentbus.bidding import _offer_window
+from agentbus.bidding._job_queue import JobQueues
 from agentbus.runtime._jobs import _open_bids
 from bench._figures import job_sharing
 
@@ -156,3 +157,20 @@ async def test_batch_waits_for_room_in_small_mailboxes(farm, costs, size):
     await farm.batch(20, size=size)
     assert farm.shares().total() == 20
     assert farm.sim.now() < 0.6 + 1.2 * 20 * size / len(costs)
+
+
+@pytest.mark.usefixtures("small_window")
+@pytest.mark.parametrize(("limit", "value"), [("MAX_JOBS", 4), ("MAX_BYTES", 4500)])
+@on_a_farm
+async def test_full_window_hides_no_job_from_an_idle_specialist(farm, monkeypatch, limit, value):
+    monkeypatch.setattr(_offer_window, limit, value)
+    await farm.add("a", lambda job: None if job.number in (12, 30) else 1)
+    await farm.add("b", lambda job: 1 if job.number in (12, 30) else None)
+    batch = farm.batch(20, photo=bytes(1000))
+    await asyncio.sleep(3)
+    assert len(farm.buyer.bus.shared(JobQueues)["farm.Chore"].rebalancer.jobs) == 4
+    assert (await farm.offer(30)).waited_s < 0.6
+    assert (await batch)[12].waited_s < 1
+    order = [number for node, number in farm.runs if node == "a"]
+    assert order == sorted(order)
+    assert farm.buyer.statistics().open_calls == 0
