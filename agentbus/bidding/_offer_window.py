@@ -4,7 +4,7 @@ Every bidder stores a job that is on offer, and both sides monitor it. A job tha
 window bounds the memory of the bidders, the buyer's send buffer, and the CPU time for each job.
 
 A full window must not hide work from an idle worker that refuses the jobs on offer. While there is such a specialist,
-each held-back job is probed once. It passes the others if the specialist bids, and otherwise keeps its place.
+each held-back job is probed once for it. The job goes ahead if the specialist bids, and otherwise keeps its place.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ PROBE_FACTOR = 2
 class _HeldBackJob:
     """The window sets `wakeup` when it has admitted the job, or wants it to be probed."""
 
+    number: int
     size: int
     admitted: bool = False
     wakeup: asyncio.Event = field(default_factory=asyncio.Event)
@@ -52,8 +53,9 @@ class OfferWindow:
         self.overloaded_until_s = -inf
         self._jobs = 0
         self._bytes = 0
-        self._held_back: OrderedDict[_HeldBackJob, None] = OrderedDict()
-        self._unprobed: OrderedDict[_HeldBackJob, None] = OrderedDict()
+        self._held_back: OrderedDict[int, _HeldBackJob] = OrderedDict()
+        self._next_number = 0
+        self._cursors: dict[str, int] = {}  # the number of the first job that each specialist has not seen
         self._probing: dict[_HeldBackJob, frozenset[str]] = {}  # the workers that each probe asks
         self._specialists: frozenset[str] = frozenset()
 
@@ -67,13 +69,13 @@ class OfferWindow:
 
     async def wait(self, size: int, probe: Callable[[frozenset[str]], Awaitable[bool]]) -> None:
         """Wait until a job may be offered, and count it. `probe` returns whether one of some workers bids for it."""
-        job = _HeldBackJob(size)
-        self._held_back[job] = None
-        self._unprobed[job] = None
+        job = _HeldBackJob(self._next_number, size)
+        self._next_number += 1
+        self._held_back[job.number] = job
         self.admit()
         try:
             await job.wakeup.wait()
-            if not job.admitted:
+            while not job.admitted:
                 job.wakeup.clear()
                 if await probe(self._probing[job]) and not job.admitted:
                     self._specialists = frozenset()  # They have work until they report otherwise.
@@ -82,8 +84,7 @@ class OfferWindow:
                 self.probe_for(self._specialists)
                 await job.wakeup.wait()
         except BaseException:
-            self._held_back.pop(job, None)
-            self._unprobed.pop(job, None)
+            self._held_back.pop(job.number, None)
             if job.admitted:
                 self.leave(size)
             raise
@@ -93,13 +94,25 @@ class OfferWindow:
     def probe_for(self, specialists: frozenset[str]) -> None:
         """Show further held-back jobs to the idle workers that refuse the jobs on offer."""
         self._specialists = specialists
-        while specialists and self._unprobed and len(self._probing) < MAX_PROBES:
-            size = self._bytes + sum(job.size for job in self._probing)
-            if self._jobs >= PROBE_FACTOR * MAX_JOBS or size >= PROBE_FACTOR * MAX_BYTES:
+        if not specialists or not self._held_back:
+            return
+        oldest = next(iter(self._held_back))
+        ahead = {worker: cursor for worker, cursor in self._cursors.items() if cursor > oldest}
+        self._cursors = dict.fromkeys(specialists, oldest) | ahead
+        for number in range(min(self._cursors[worker] for worker in specialists), self._next_number):
+            job = self._held_back.get(number)
+            if job in self._probing or not self._may_probe():
                 return
-            job, _ = self._unprobed.popitem(last=False)
-            self._probing[job] = specialists
-            job.wakeup.set()
+            workers = frozenset(worker for worker in specialists if self._cursors[worker] == number)
+            self._cursors.update(dict.fromkeys(workers, number + 1))
+            if job is not None:
+                self._probing[job] = workers
+                job.wakeup.set()
+
+    def _may_probe(self) -> bool:
+        if len(self._probing) >= MAX_PROBES or self._jobs >= PROBE_FACTOR * MAX_JOBS:
+            return False
+        return self._bytes + sum(job.size for job in self._probing) < PROBE_FACTOR * MAX_BYTES
 
     def leave(self, size: int) -> None:
         """Stop counting a job."""
@@ -119,14 +132,14 @@ class OfferWindow:
         elif self.queued < MIN_JOBS and self.round_trip_s < inf:
             limit = min(MAX_JOBS, max(MIN_JOBS, int(JOBS_PER_S * self.round_trip_s)))
         while self._held_back:
-            job = next(reversed(self._held_back) if newest_first else iter(self._held_back))
+            jobs = self._held_back.values()
+            job = next(reversed(jobs) if newest_first else iter(jobs))
             if not self._fits(job.size, limit):
                 return
             self._admit(job)
 
     def _admit(self, job: _HeldBackJob) -> None:
-        del self._held_back[job]
-        self._unprobed.pop(job, None)
+        del self._held_back[job.number]
         self._jobs += 1
         self._bytes += job.size
         job.admitted = True

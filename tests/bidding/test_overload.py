@@ -174,3 +174,17 @@ async def test_full_window_hides_no_job_from_an_idle_specialist(farm, monkeypatc
     order = [number for node, number in farm.runs if node == "a"]
     assert order[4:] == sorted(order)[4:]
     assert farm.buyer.statistics().open_calls == 0
+
+
+@pytest.mark.usefixtures("small_window")
+@on_a_farm
+async def test_each_specialist_sees_a_held_back_job_once(farm, monkeypatch):
+    seen = []
+    monkeypatch.setattr(_offer_window, "MAX_JOBS", 4)
+    await farm.add("a", lambda job: None if job.number == 19 else 1)
+    await farm.add("b", lambda job: seen.append(job.number))
+    batch = farm.batch(20)
+    await asyncio.sleep(4)
+    assert seen.count(19) == 1
+    await farm.add("c", lambda job: 1 if job.number == 19 else None)
+    assert (await batch)[19].waited_s < 6
