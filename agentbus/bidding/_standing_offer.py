@@ -49,11 +49,13 @@ class StandingOffer(WeightedNegotiation):
         silence_s: The time for which the job waits for silent bidders.
         former_holders: The agents that have returned the job.
         worker_left_s: See `JobQueue`. The buyer sets it for a job that has waited.
+        incomplete_until_s: See `KnownBidders`. The buyer sets it when it sends the first call.
     """
 
     waited = False
     waits_s: dict[str, float] | None = None
     worker_left_s = -inf
+    incomplete_until_s = -inf
     deaths = 0
     unresponsive = 0
     silence_s = SILENT_BIDDERS_S
@@ -119,6 +121,9 @@ class StandingOffer(WeightedNegotiation):
             return []  # The buyer may not know the winner's successor yet.
         if busy or self._winner_has_left or self._expects_successor(now):
             return self._call_again(now) if now < self._ends_s else self._late("all bidders were busy")
+        if not self._awaited and now < min(self.incomplete_until_s, self._closes_s):
+            self._closes_s = min(self.incomplete_until_s, self._closes_s)
+            return []
         if self._awaited or not self.answered:
             if self._silent_since_s is None:
                 self._silent_since_s, self._repeat_s = now, now

@@ -6,7 +6,7 @@ from math import inf
 
 import pytest
 
-from agentbus import Agent, AllFailed, Refused, on, rpc
+from agentbus import Agent, AllFailed, NoBids, Refused, on, rpc
 from agentbus._support._failure_classification import FailureKind, classify
 
 from .farm import Chore, on_a_farm
@@ -173,3 +173,15 @@ async def test_healthy_jobs_do_not_share_their_last_try_with_a_fatal_job(farm, w
         await bad
     await asyncio.gather(*good)
     assert len(killed) == 3
+
+
+@on_a_farm
+async def test_refused_job_waits_briefly_for_unknown_bidders_after_a_pause(farm):
+    await farm.add("a", lambda job: 1 if job.number == 0 else None)
+    await farm.offer(0)
+    await farm.add("b", lambda job: 1 if job.number == 1 else None)
+    farm.sim.link("b", delay_s=(0.02, 0.02))
+    assert (await farm.offer(1)).winners[0].agent == "b"
+    for within_s in (0.25, 0.1):
+        with pytest.raises(NoBids):
+            await asyncio.wait_for(farm.offer(2), within_s)
