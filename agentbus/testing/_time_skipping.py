@@ -29,7 +29,7 @@ from ._simulated_nodes import NodeRegistry
 from ._simulated_process import SimulatedNode
 from ._simulation_event_log import EventLog
 from ._traced_timers import JumpRule, TracedTimer, advance_schedule, advance_timers, is_fast_timer
-from ._virtual_time import EPOCH_S, VirtualTimeLoop, elapsed_s
+from ._virtual_time import VirtualTimeLoop, elapsed_s
 
 SAMPLE_S = 0.137
 """The seconds between two checks for activity. The odd value keeps the checks out of step with periodic timers."""
@@ -75,12 +75,12 @@ class TimeSkipper:
         self._worked_s = -inf  # the loop time shortly after the start of the skip, or after its latest reminder
         self._in_flight_s = 0.0  # for how long only messages in flight have prevented a jump
         self._is_skipping = False
-        vars(loop)["_skipped_s"] = self._skipped_s  # See `Context.now`.
+        vars(loop)["_skipped_for"] = self._skipped_s  # See `Context.now`.
 
     def _skipped_s(self, agent: type) -> float:
         if any(base.__module__.startswith(_PEER_PROTOCOLS) for base in agent.__mro__):
             return 0.0
-        return self._loop.epoch_s - EPOCH_S
+        return self._loop.skipped_s
 
     async def skip(self, seconds: float) -> None:
         """Let time pass. Raises `ConfigurationError` if another task is skipping."""
@@ -183,6 +183,7 @@ class TimeSkipper:
         handler_tasks = self._handler_tasks()
         self._log.record("skip", "scenario", reason=f"{seconds} s")
         self._loop.epoch_s += seconds
+        self._loop.skipped_s += seconds
         timers = [each for each in self._timers() if each.rule(handler_tasks, self._worked_s) is not JumpRule.FROZEN]
         advance_timers(timers, seconds, self._loop.time())
         heapify(vars(self._loop)["_scheduled"])

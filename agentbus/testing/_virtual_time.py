@@ -188,7 +188,8 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
             first.
     """
 
-    epoch_s = EPOCH_S  # The Unix time is this plus the loop's time. Only `Simulation.skip` changes it.
+    epoch_s = EPOCH_S  # The broker's Unix time is this plus the loop's time.
+    skipped_s = 0.0  # the seconds that `Simulation.skip` has jumped over
     hears_signals = False
     computes_inline = True  # `Context.work` runs its functions on the loop
 
@@ -305,7 +306,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
 
 def elapsed_s(loop: VirtualTimeLoop) -> float:
     """Return the loop's time plus the seconds that `Simulation.skip` has jumped over."""
-    return loop.time() + (loop.epoch_s - EPOCH_S)
+    return loop.time() + loop.skipped_s
 
 
 def tasks_of(process: Process) -> list[asyncio.Task[Any]]:
