@@ -341,6 +341,12 @@ class AwardSender(RequestCall, ABC):
         has_heartbeat = award_call.responders is not None and sent.heartbeat_s >= self._checked_s
         if self._patient and (sent.blind_s == now or has_heartbeat or award_call.arriving):
             self.heard(bidder)
+        answered, replied_s = self._queue.last_replies.get(bidder, (inf, 0.0))
+        if answered < award_call.sequence and award_call.responders is None and replied_s >= self._checked_s:
+            # Replies to earlier awards are still arriving, so this one is probably behind them.
+            sent.resend_s = replied_s + RESEND_S
+            if self._patient:
+                self.heard(bidder)
         is_due = now >= max(sent.heartbeat_s + RESEND_S, sent.resend_s)
         if is_due and sent.message.movable and not award_call.arriving:
             self._resend(bidder, sent, now)
@@ -377,4 +383,4 @@ class AwardSender(RequestCall, ABC):
         if copy.timeout_s > 0:
             with suppress(AgentBusError):
                 self._transmit(bidder, sent, copy)
-            self._forget_call(copy)
+            self._port.bus.loop.call_soon(self._forget_call, copy)  # The copies of a batch share a frame.

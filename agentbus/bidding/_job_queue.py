@@ -55,7 +55,8 @@ class JobQueue:
     Attributes:
         awarded: The jobs that have a winner, by the sequence number of their first call.
         working: The number of this node's jobs that each worker has.
-        suspects: The number of those jobs whose previous worker has died.
+        last_replies: For each of those workers, the number of the award that it has last answered, and the time.
+        suspects: The number of each worker's jobs whose previous worker has died.
         deaths: The number of dead workers of recent failed jobs, so that a retried handler continues the count.
         without_room: The jobs for which a winner had no room, oldest first. Each job adds and removes itself.
         worker_left_s: The last time at which a worker with waiting jobs stopped or died. These jobs set it.
@@ -66,6 +67,7 @@ class JobQueue:
         self.rebalancer = Rebalancer()
         self.awarded: dict[int, QueuedJob] = {}
         self.working: dict[str, int] = {}
+        self.last_replies: dict[str, tuple[int, float]] = {}
         self.suspects: Counter[str] = Counter()
         self.deaths: dict[tuple[str, int], int] = {}
         self.without_room: dict[QueuedJob, None] = {}
@@ -100,6 +102,7 @@ class JobQueue:
         self.working[worker] -= 1
         if not self.working[worker]:
             del self.working[worker]
+            self.last_replies.pop(worker, None)
             if not reports and self.rebalancer.jobs:
                 self.rebalancer.presume_idle(worker)
                 self.step_soon()

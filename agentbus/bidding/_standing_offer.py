@@ -50,12 +50,14 @@ class StandingOffer(WeightedNegotiation):
         former_holders: The agents that have returned the job.
         worker_left_s: See `JobQueue`. The buyer sets it for a job that has waited.
         incomplete_until_s: See `KnownBidders`. The buyer sets it when it sends the first call.
+        bidders_have_work: Whether other jobs of the node had winners during the current call. The buyer sets it.
     """
 
     waited = False
     waits_s: dict[str, float] | None = None
     worker_left_s = -inf
     incomplete_until_s = -inf
+    bidders_have_work = False
     deaths = 0
     unresponsive = 0
     silence_s = SILENT_BIDDERS_S
@@ -87,6 +89,7 @@ class StandingOffer(WeightedNegotiation):
         """Start a new bid window, and forget the earlier answers."""
         self.phase, self.waited = "bidding", True
         self.answered = set()
+        self.bidders_have_work = False
         self.refusals, self._bids, self._next, self.waits_s = {}, {}, [], None
         self._awaited = set(expected)
         self._closes_s = min(now + self.window_s, (now + self._ends_s) / 2)
@@ -134,6 +137,8 @@ class StandingOffer(WeightedNegotiation):
                     return []
                 self._repeat_s = now + max(self.window_s, now - self._silent_since_s)
                 return [CallAgain(keep_answers=True)]
+            if self.waited and self.bidders_have_work and not self.answered and now + self.window_s < self._ends_s:
+                return self._call_again(now)
         return self._all_failed() if self.failures else super()._too_few(count, now)
 
     def _nobody(self, hint: str) -> list[Effect]:

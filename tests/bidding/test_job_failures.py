@@ -185,3 +185,42 @@ async def test_refused_job_waits_briefly_for_unknown_bidders_after_a_pause(farm)
     for within_s in (0.25, 0.1):
         with pytest.raises(NoBids):
             await asyncio.wait_for(farm.offer(2), within_s)
+
+
+def record_awards(farm):
+    """Return a list that receives the number of awards in each frame of the buyer."""
+    counts = []
+
+    def record(_, frame):
+        if frame.type.endswith(".Award"):
+            counts.append(len(frame.payloads))
+
+    farm.buyer.bus.hand_sealed_to(record)
+    return counts
+
+
+@on_a_farm
+async def test_lost_awards_of_a_batch_are_sent_again_together(farm):
+    await farm.add("a")
+    batch = farm.batch(20, size=0)
+    await asyncio.sleep(0.4)
+    farm.sim.link(loss=1)
+    await asyncio.sleep(0.2)
+    farm.sim.link(loss=0)
+    awards = record_awards(farm)
+    await batch
+    assert sum(awards) == 20
+    assert len(awards) <= 2
+
+
+@on_a_farm
+async def test_award_is_not_sent_again_while_earlier_results_arrive(farm):
+    await farm.add("a")
+    awards = record_awards(farm)
+    farm.sim.uplink("a", bytes_per_s=20_000)
+    batch = farm.batch(20, size=0.01, photo=bytes(200))
+    await asyncio.sleep(0.49)
+    farm.sim.uplink("a", bytes_per_s=1500)
+    await batch
+    assert farm.sim.now() > 4
+    assert sum(awards) == 20

@@ -188,3 +188,19 @@ async def test_each_specialist_sees_a_held_back_job_once(farm, monkeypatch):
     assert seen.count(19) == 1
     await farm.add("c", lambda job: 1 if job.number == 19 else None)
     assert (await batch)[19].waited_s < 6
+
+
+@pytest.mark.usefixtures("small_window")
+@on_a_farm
+async def test_held_back_job_outlasts_the_silence_of_a_busy_worker(farm):
+    await farm.add("a")
+    first = farm.offer(10, size=5)
+    await asyncio.sleep(1)
+    cancelled, *jobs = (farm.offer(number) for number in range(6))
+    await asyncio.sleep(1)
+    farm.sim.pause("a")
+    cancelled.cancel()
+    await asyncio.sleep(15)
+    farm.sim.resume("a")
+    await asyncio.gather(first, *jobs)
+    assert {number for _, number in farm.runs} >= {1, 2, 3, 4, 5}
