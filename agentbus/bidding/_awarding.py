@@ -74,6 +74,8 @@ class SentAward:
         waiting: The job's entry in the queue, while the job is known to wait.
         blind_s: The last time at which the buyer was disconnected or blocked.
         resend_s: The earliest time for the next copy.
+        is_gone: Whether the winner seemed to have ended without a reply.
+        counts_as_death: Whether that was counted among the deaths that the job may have caused.
     """
 
     call: AwardCall | StreamingAwardCall
@@ -85,6 +87,8 @@ class SentAward:
     waiting: WaitingJob | None = None
     blind_s: float = -inf
     resend_s: float = 0.0
+    is_gone: bool = False
+    counts_as_death: bool = False
 
     @property
     def heartbeat_s(self) -> float:

@@ -19,6 +19,7 @@ from ..errors import (
     SchemaMismatch,
 )
 from ..messaging._requests._pending_calls import RequestCall
+from ._award_replies import AwardCall
 from ._awarding import RESEND_S, AwardSender
 from ._bid_probe import BidProbe
 from ._codec import (
@@ -237,11 +238,31 @@ class JobMover(AwardSender):
 
     def _gone(self, bidder: str) -> None:
         """Record that a winner's process has ended without a reply."""
-        if self._machine.waited and not self._awards[bidder].started:
+        sent = self._awards[bidder]
+        if self._machine.waited and not sent.started:
             self._queue.worker_left_s = self._time()
         self._audience.missed([bidder])
         self._machine.avoid(self._queue.suspects)
-        self._machine.left(died_running=self._awards[bidder].may_have_crashed_it)
+        sent.is_gone = True
+        sent.counts_as_death = sent.may_have_crashed_it
+        self._machine.left(died_running=sent.counts_as_death)
+
+    def _resume_award(self, winner: str) -> None:
+        """Wait again for a winner that was only disconnected. It may still have the job, or its result."""
+        sent = self._awards.get(winner)
+        if sent is None or not (sent.is_gone and sent.message.movable and isinstance(sent.call, AwardCall)):
+            return
+        now = self._time()
+        if not self._machine.reinstate(winner, now, counted_as_death=sent.counts_as_death):
+            return
+        call = AwardCall(self, self.future, winner, sent.call.what, self._machine.ends_s - now)
+        call.port = self._port
+        self._port.bus.calls.add(sent.call.sequence, call)
+        sent.call.end()
+        sent.call = call
+        sent.sent_s = now
+        sent.is_gone = False
+        self._resend(winner, sent, now)
 
     # -- later calls -----------------------------------------------------------------------------------------------
 
@@ -291,6 +312,7 @@ class JobMover(AwardSender):
         """Handle the answer to a later call. Only bidders of earlier releases answer an inquiry in this way."""
         machine, key = self._machine, key_of(source, self._port.bus.calls.sender_epoch)
         if key in machine.accepted:
+            self._resume_award(key)
             self.handle(Declined(key, Refused("it has had this job already")))
             return
         proposal = None

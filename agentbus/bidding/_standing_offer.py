@@ -165,6 +165,21 @@ class StandingOffer(WeightedNegotiation):
         self._winner_has_left |= not died_running or len(self._proposers) > 1
         self.deaths += died_running
 
+    def reinstate(self, winner: str, now: float, *, counted_as_death: bool) -> bool:
+        """Undo the failure of a winner that has come back, if the job still needs one. Return whether it does."""
+        if self.phase != "bidding" or winner not in self.failures:
+            return False
+        del self.failures[winner]
+        self._dead.pop(winner, None)
+        self._until[winner] = self._patient_until(now)
+        self.deaths -= counted_as_death
+        self.answered.add(winner)
+        self._awaited.discard(winner)
+        if self._vacancies() <= 0:
+            self.phase = "doing"
+            self._winner_has_left = False
+        return True
+
     def avoid(self, workers: Collection[str]) -> None:
         """Make these workers the last choice. Jobs that ran together during a crash must not all get the blame."""
         self._next.sort(key=lambda candidate: candidate[0] in workers or candidate[0] in self._ranked_last)

@@ -224,3 +224,21 @@ async def test_award_is_not_sent_again_while_earlier_results_arrive(farm):
     await batch
     assert farm.sim.now() > 4
     assert sum(awards) == 20
+
+
+@pytest.mark.parametrize("names", ["a", "ab"])
+@on_a_farm
+async def test_waiting_jobs_return_to_a_worker_that_was_disconnected(farm, names):
+    for name in names:
+        await farm.add(name)
+    jobs = [farm.offer(number) for number in range(20)]
+    for name in names:
+        await asyncio.sleep(1.2)
+        farm.sim.disconnect(name)
+        await asyncio.sleep(6)
+        farm.sim.reconnect(name)
+    outcomes = await asyncio.gather(*jobs, return_exceptions=True)
+    failures = sum(isinstance(outcome, Exception) for outcome in outcomes)
+    assert failures == (1 if names == "a" else 0)  # A running job fails with its only bidder.
+    assert len(farm.runs) == len(set(farm.runs))
+    assert farm.buyer.statistics().open_calls == 0
