@@ -172,7 +172,8 @@ class JobQueue:
     def _announce(self) -> None:
         assert self._port is not None
         self._announced = bool(self.rebalancer.jobs)
-        demand = JobDemand(waiting=self._announced, round_trip_s=self.rebalancer.round_trip_s)
+        round_trip_s = self.rebalancer.round_trip_s or self.window.round_trip_s
+        demand = JobDemand(waiting=self._announced, round_trip_s=round_trip_s if round_trip_s < inf else 0.0)
         with suppress(AgentBusError):  # The next announcement replaces this one.
             self._port.notify(self._subject, Rejection(demand=demand), lambda: None)
 

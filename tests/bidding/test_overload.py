@@ -204,3 +204,10 @@ async def test_held_back_job_outlasts_the_silence_of_a_busy_worker(farm):
     farm.sim.resume("a")
     await asyncio.gather(first, *jobs)
     assert {number for _, number in farm.runs} >= {1, 2, 3, 4, 5}
+
+
+@pytest.mark.parametrize("workers", [1, 2])
+def test_overloaded_workers_allow_for_a_distant_buyer(workers):
+    jobs = job_sharing.arrivals(80 * workers, 4 * workers, seed=1)
+    load = job_sharing.Load([job_sharing.Machine(takes_s=0.5)] * workers, jobs, deadline_s=5, delay_s=0.2)
+    assert sum(10 < end_s <= 20 for end_s in job_sharing.simulate(load, seed=1)) >= 0.85 * 20 * workers

@@ -19,6 +19,7 @@ MAX_BUYERS = 1024
 class _BuyerDemand:
     until_s: float
     reserved_s: float
+    round_trip_s: float
     notified: bool = False
 
 
@@ -38,7 +39,12 @@ class WaitingBuyers:
         """Record that a buyer has waiting jobs."""
         if buyer in self.demands or len(self.demands) < MAX_BUYERS:
             reserved_s = min(DEMAND_VALID_S, RESERVED_S + 4 * max(0.0, round_trip_s))
-            self.demands[buyer] = _BuyerDemand(now + DEMAND_VALID_S, reserved_s)
+            self.demands[buyer] = _BuyerDemand(now + DEMAND_VALID_S, reserved_s, max(0.0, round_trip_s))
+
+    def round_trip_s(self, buyer: str) -> float:
+        """Return the round trip that a buyer has announced, or 0."""
+        demand = self.demands.get(buyer)
+        return 0.0 if demand is None else demand.round_trip_s
 
     def withdraw(self, buyer: str) -> None:
         """Record that a buyer has no waiting jobs."""

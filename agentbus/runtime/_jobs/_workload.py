@@ -40,7 +40,7 @@ class HeldJob:
 
     Attributes:
         order: The job as a message for the mailbox.
-        until_s: The event loop time at which the buyer stops waiting.
+        until_s: The event loop time by which the result must be sent to reach the buyer in time.
         referable: Whether the buyer holds other bids, and accepts a referral.
         reported: Whether the buyer expects a report when the job starts.
         stale: Whether the agent has won other jobs since its bid, and has not calculated the cost again.
