@@ -346,7 +346,7 @@ class AwardSender(RequestCall, ABC):
         if self._patient and (sent.blind_s == now or has_heartbeat or award_call.arriving):
             self.heard(bidder)
         answered, replied_s = self._queue.last_replies.get(bidder, (inf, 0.0))
-        if answered < award_call.sequence and award_call.responders is None and replied_s >= self._checked_s:
+        if answered < award_call.sequence and replied_s >= self._checked_s:
             # Replies to earlier awards are still arriving, so this one is probably behind them.
             sent.resend_s = replied_s + RESEND_S
             if self._patient:

@@ -135,6 +135,8 @@ class JobMover(AwardSender):
         sent = self._awards[bidder]
         if sent.started or not sent.call.responders:
             return
+        if sent.waiting is not None and sent.heartbeat_s <= sent.sent_s and not sent.is_queued:
+            return  # The buyer monitors a winner that has sent no heartbeat.
         if not sent.is_queued:
             self.job_started(bidder)
         elif sent.message.movable and all(each.queued for each in sent.call.responders.values()):
