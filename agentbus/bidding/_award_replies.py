@@ -64,6 +64,18 @@ class AwardCall(RequestCall):
         self._buyer.failed(self._bidder, error)
 
 
+class RepeatedAwardCall(RequestCall):
+    """The request that carries a further copy of an award. Its outcome must not end the job."""
+
+    __slots__ = ()
+
+    def answer(self, kind: str, source: str, payload: bytes) -> None:
+        """The winner replies to the first copy."""
+
+    def fail(self, error: AgentBusError) -> None:
+        """The monitoring of the first copy detects a winner that is gone."""
+
+
 class StreamingAwardCall(StreamingCall):
     """The pending request that carries the award of a streaming job."""
 

@@ -35,7 +35,7 @@ from ..messaging._requests._accepted_request_tracking import BEAT_S
 from ..messaging._requests._heartbeat_monitor import SILENCE_S
 from ..messaging._requests._pending_calls import RequestCall
 from ..messaging._requests._quarantine import is_quarantined, quarantine_error
-from ._award_replies import AwardCall, ResultStream, StreamingAwardCall
+from ._award_replies import AwardCall, RepeatedAwardCall, ResultStream, StreamingAwardCall
 from ._buyer_decisions import BuyerDecisions
 from ._codec import (
     CANCELLATION,
@@ -382,8 +382,7 @@ class AwardSender(RequestCall, ABC):
     def _resend(self, bidder: str, sent: SentAward, now: float, *, reply_lost: bool = False) -> None:
         sent.resend_s = now + (now - max(sent.heartbeat_s, sent.blind_s)) / 2
         sent.message.repeats, sent.message.reply_lost = sent.call.sequence, reply_lost
-        # The winner replies to the first copy, so nothing waits for a reply to this one.
-        copy = RequestCall(self.future, sent.call.what, sent.call.timeout_s - (now - sent.sent_s))
+        copy = RepeatedAwardCall(self.future, sent.call.what, sent.call.timeout_s - (now - sent.sent_s))
         if copy.timeout_s > 0:
             with suppress(AgentBusError):
                 self._transmit(bidder, sent, copy)
