@@ -340,7 +340,9 @@ class AwardSender(RequestCall, ABC):
             self._award_by_name(bidder)
             return
         if not bus.transport.connected or now - max(self._checked_s, sent_s) > 2 * LOOK_S:
-            sent.blind_s = sent.resend_s = now
+            sent.blind_s = now
+            # A node that was blocked has lost nothing, and must first read the messages that have arrived.
+            sent.resend_s = now + RESEND_S if bus.transport.connected else now
         # Silence does not count while this node is disconnected or blocked.
         has_heartbeat = award_call.responders is not None and sent.heartbeat_s >= self._checked_s
         if self._patient and (sent.blind_s == now or has_heartbeat or award_call.arriving):
@@ -348,7 +350,7 @@ class AwardSender(RequestCall, ABC):
         answered, replied_s = self._queue.last_replies.get(bidder, (inf, 0.0))
         if answered < award_call.sequence and replied_s >= self._checked_s:
             # Replies to earlier awards are still arriving, so this one is probably behind them.
-            sent.resend_s = replied_s + RESEND_S
+            sent.resend_s = max(sent.resend_s, replied_s + RESEND_S)
             if self._patient:
                 self.heard(bidder)
         is_due = now >= max(sent.heartbeat_s + RESEND_S, sent.resend_s)

@@ -232,7 +232,7 @@ class JobMover(AwardSender):
         self.handle(WinnerFailed(bidder, error))
 
     def _must_avoid(self, worker: str) -> bool:
-        """Return whether this is the job's last try, and the worker has another job that may have caused the crashes."""
+        """Return whether this is the job's last try, and the worker has another job that may have caused a crash."""
         machine = self._machine
         if machine.deaths + machine.unresponsive < MAX_DEATHS - 1 or worker not in self._queue.suspects:
             return False

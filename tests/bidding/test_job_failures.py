@@ -242,3 +242,17 @@ async def test_waiting_jobs_return_to_a_worker_that_was_disconnected(farm, names
     assert failures == (1 if names == "a" else 0)  # A running job fails with its only bidder.
     assert len(farm.runs) == len(set(farm.runs))
     assert farm.buyer.statistics().open_calls == 0
+
+
+@on_a_farm
+async def test_blocked_buyer_reads_its_messages_before_it_repeats_an_award(farm):
+    await farm.add("a")
+    awards = record_awards(farm)
+    batch = farm.batch(5)
+    await asyncio.sleep(0.6)
+    farm.sim.link("a", delay_s=(1.5, 1.5))
+    farm.sim.pause("buyer")
+    await asyncio.sleep(1.6)
+    farm.sim.resume("buyer")
+    await batch
+    assert sum(awards) == 5
