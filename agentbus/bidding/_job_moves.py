@@ -48,6 +48,8 @@ from ._weighted_negotiation import key_of, name_of
 
 REPEATED_BYTES = 64 << 10
 """A larger call is not repeated while bidders are silent, because it may still be in transit."""
+ISOLATION_WAIT = 0.05
+"""The fraction of its remaining time for which a job's last try waits for a worker without other interrupted jobs."""
 
 
 class LaterCall(RequestCall):
@@ -76,6 +78,7 @@ class JobMover(AwardSender):
     _size: int
     _in_window = False
     _was_offline = False
+    _avoids_until_s: float | None = None
     _later_calls: tuple[LaterCall, ...] = ()
 
     @abstractmethod
@@ -236,7 +239,10 @@ class JobMover(AwardSender):
         machine = self._machine
         if machine.deaths + machine.unresponsive < MAX_DEATHS - 1 or worker not in self._queue.suspects:
             return False
-        return self._time() < machine.ends_s - self.timeout_s / 2
+        now = self._time()
+        if self._avoids_until_s is None:
+            self._avoids_until_s = now + ISOLATION_WAIT * (machine.ends_s - now)
+        return now < self._avoids_until_s
 
     def _gone(self, bidder: str) -> None:
         """Record that a winner's process has ended without a reply."""

@@ -180,9 +180,9 @@ class StandingOffer(WeightedNegotiation):
             self._winner_has_left = False
         return True
 
-    def avoid(self, workers: Collection[str]) -> None:
-        """Make these workers the last choice. Jobs that ran together during a crash must not all get the blame."""
-        self._next.sort(key=lambda candidate: candidate[0] in workers or candidate[0] in self._ranked_last)
+    def avoid(self, suspects: Mapping[str, int]) -> None:
+        """Prefer the workers with the fewest interrupted jobs, so that these jobs do not all get the blame."""
+        self._next.sort(key=lambda candidate: (candidate[0] in self._ranked_last, suspects.get(candidate[0], 0)))
 
     def _failed(self, bidder: str, why: AgentBusError, now: float) -> list[Effect]:
         if self.deaths < MAX_DEATHS and not hasattr(why, FATAL):

@@ -256,3 +256,15 @@ async def test_blocked_buyer_reads_its_messages_before_it_repeats_an_award(farm)
     farm.sim.resume("buyer")
     await batch
     assert sum(awards) == 5
+
+
+@on_a_farm
+async def test_healthy_jobs_are_spread_and_meet_their_deadline_after_two_crashes(farm):
+    for name in "abc":
+        await farm.add(name, 0, concurrency=16)
+    batch = farm.batch(10, size=25, deadline_s=40)
+    for name in "ab":
+        await asyncio.sleep(5 if name == "b" else 2)
+        farm.sim.crash(name)
+    await batch
+    assert sum(node == "b" for node, _ in farm.runs) == 5

@@ -206,6 +206,7 @@ async def test_held_back_job_outlasts_the_silence_of_a_busy_worker(farm):
     assert {number for _, number in farm.runs} >= {1, 2, 3, 4, 5}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 2])
 def test_overloaded_workers_allow_for_a_distant_buyer(workers):
     jobs = job_sharing.arrivals(80 * workers, 4 * workers, seed=1)
