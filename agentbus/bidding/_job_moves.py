@@ -237,7 +237,8 @@ class JobMover(AwardSender):
     def _must_avoid(self, worker: str) -> bool:
         """Return whether this is the job's last try, and the worker has another job that may have caused a crash."""
         machine = self._machine
-        if machine.deaths + machine.unresponsive < MAX_DEATHS - 1 or worker not in self._queue.suspects:
+        silent = sum(self._awards[each].may_have_crashed_it for each in machine.doing if each in machine.failures)
+        if machine.deaths + silent < MAX_DEATHS - 1 or worker not in self._queue.suspects:
             return False
         now = self._time()
         if self._avoids_until_s is None:
