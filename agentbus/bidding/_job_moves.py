@@ -272,6 +272,8 @@ class JobMover(AwardSender):
         sent.sent_s = now
         sent.is_gone = False
         self._resend(winner, sent, now)
+        if self._machine.waited and not sent.counts_as_death:
+            self.job_waits(winner)
 
     # -- later calls -----------------------------------------------------------------------------------------------
 

@@ -268,3 +268,18 @@ async def test_healthy_jobs_are_spread_and_meet_their_deadline_after_two_crashes
         farm.sim.crash(name)
     await batch
     assert sum(node == "b" for node, _ in farm.runs) == 5
+
+
+@on_a_farm
+async def test_waiting_jobs_survive_repeated_disconnections_of_their_only_worker(farm):
+    await farm.add("a")
+    running = farm.offer(10, size=30)
+    await asyncio.sleep(1)
+    batch = farm.batch(4)
+    for _ in range(3):
+        await asyncio.sleep(0.6)
+        farm.sim.disconnect("a")
+        await asyncio.sleep(6)
+        farm.sim.reconnect("a")
+    await asyncio.gather(running, return_exceptions=True)
+    assert len(await batch) == 4
