@@ -40,7 +40,8 @@ class AwardCall(RequestCall):
         self._bidder = bidder
 
     def answer(self, kind: str, source: str, payload: bytes) -> None:
-        self.over = self.has_reply = True
+        self.over = True
+        self.has_reply = True
         if kind == FAILURE_TYPE:
             self.not_started = isinstance(as_error(payload), Busy) and is_rejected(payload)
         self._buyer.replied(self._bidder, arriving=self.arriving)
@@ -109,7 +110,8 @@ class ResultStream(ChunkQueue):
         super().put(item)
         if isinstance(item[2], AgentBusError):
             self.error = item[2]
-        buyer, self._buyer = self._buyer, None
+        buyer = self._buyer
+        self._buyer = None
         if buyer is not None:
             buyer.replied(self._bidder, arriving=False)
             buyer.first_chunk(self._bidder, item[1], item[2])

@@ -196,7 +196,8 @@ class AwardSender(RequestCall, ABC):
         award_call.port = port
         self._started_s = self._time()
         message = self._encode(effect, inbox)
-        sent = self._awards[bidder] = SentAward(award_call, inbox, self._started_s, effect, message)
+        sent = SentAward(award_call, inbox, self._started_s, effect, message)
+        self._awards[bidder] = sent
         self._records.begin(bidder, self)
         self._queue.award_sent(bidder, suspect=message.report_start)
         try:
@@ -210,7 +211,8 @@ class AwardSender(RequestCall, ABC):
         number = self._call_numbers.get((bidder, isinstance(effect, Move)), self.sequence)
         message = award(number, effect.ranked, name_of(bidder), patient=self._patient)
         if isinstance(effect, Move):
-            message.moved = message.referred = True
+            message.moved = True
+            message.referred = True
         elif bidder in machine.referred:
             message.referred = True
         elif not self._terms.again:
@@ -383,7 +385,8 @@ class AwardSender(RequestCall, ABC):
 
     def _resend(self, bidder: str, sent: SentAward, now: float, *, reply_lost: bool = False) -> None:
         sent.resend_s = now + (now - max(sent.heartbeat_s, sent.blind_s)) / 2
-        sent.message.repeats, sent.message.reply_lost = sent.call.sequence, reply_lost
+        sent.message.repeats = sent.call.sequence
+        sent.message.reply_lost = reply_lost
         copy = RepeatedAwardCall(self.future, sent.call.what, sent.call.timeout_s - (now - sent.sent_s))
         if copy.timeout_s > 0:
             with suppress(AgentBusError):

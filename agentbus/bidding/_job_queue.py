@@ -75,7 +75,9 @@ class JobQueue:
         self._bus = bus
         self._subject = bus.subjects.closed(type_name)
         self._port: Port | None = None
-        self._stepping = self._ticking = self._announced = False
+        self._stepping = False
+        self._ticking = False
+        self._announced = False
 
     def add(self, job: WaitingJob, port: Port) -> None:
         """Record that a job waits at its winner."""

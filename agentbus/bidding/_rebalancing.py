@@ -110,11 +110,13 @@ class Rebalancer:
             del current.quotes[job]
             current.awaited.pop(job, None)
             if moved and job.target is not None and (worker := current.workers.get(job.target[0])):
-                worker.free, worker.batch = worker.free - 1, 0
+                worker.free = worker.free - 1
+                worker.batch = 0
 
     def late(self, job: WaitingJob) -> None:
         """Record that a job's holder is stuck, or cannot finish the job in time."""
-        job.urgent, job.declined = True, job.offer.refusers()
+        job.urgent = True
+        job.declined = job.offer.refusers()
         self._urgent[job] = None
 
     def idle(self, worker: str, free: int, jobs_per_s: float) -> None:
@@ -140,7 +142,8 @@ class Rebalancer:
         if not current.awaited[job]:
             del current.awaited[job]
         if worker == job.holder:
-            current.round_trip_s = self.round_trip_s = now - current.began_s
+            current.round_trip_s = now - current.began_s
+            self.round_trip_s = current.round_trip_s
             current.due_s = now + QUOTE_S
         elif worker in current.workers:
             current.workers[worker].free = min(quote.free, MAX_BATCH)
@@ -219,7 +222,8 @@ class Rebalancer:
         if not rivals:
             return []
         self.jobs[job] = current
-        current.quotes[job], current.awaited[job] = {}, {job.holder, *rivals}
+        current.quotes[job] = {}
+        current.awaited[job] = {job.holder, *rivals}
         return [AskForQuotes(job, (job.holder, *rivals))]
 
     def _decide(self, current: _QuoteRound, working: Collection[str], now: float) -> list[RecallJob]:
@@ -229,7 +233,8 @@ class Rebalancer:
             for worker in missing & current.workers.keys():
                 current.workers[worker].free = 0
         current.awaited.clear()
-        current.recalling, current.due_s = True, now + HOLDER_S
+        current.recalling = True
+        current.due_s = now + HOLDER_S
         plan = MovePlan(current.wanted, [key for key in working if key not in self._held], current.round_trip_s, now)
         for job, quotes in tuple(current.quotes.items()):
             job.target = plan.assign(job, quotes) if job.holder in quotes else None
@@ -253,7 +258,8 @@ class Rebalancer:
                 self._idle[key] = worker
 
     def _recheck(self, now: float) -> None:
-        self._recheck_s, self._rechecks = now + RECHECK_S, self._rechecks + 1
+        self._recheck_s = now + RECHECK_S
+        self._rechecks = self._rechecks + 1
         if self._rechecks % (2 * HOLDER_S // RECHECK_S) == 0:  # The holder's quote may only have been lost.
             self._silent.clear()
         job = next(islice(self.jobs, self._rechecks % len(self.jobs), None))

@@ -87,18 +87,25 @@ class StandingOffer(WeightedNegotiation):
 
     def open(self, expected: Collection[str], now: float) -> None:
         """Start a new bid window, and forget the earlier answers."""
-        self.phase, self.waited = "bidding", True
+        self.phase = "bidding"
+        self.waited = True
         self.answered = set()
         self.bidders_have_work = False
-        self.refusals, self._bids, self._next, self.waits_s = {}, {}, [], None
+        self.refusals = {}
+        self._bids = {}
+        self._next = []
+        self.waits_s = None
         self._awaited = set(expected)
         self._closes_s = min(now + self.window_s, (now + self._ends_s) / 2)
         self._latest_close_s = (now + self._ends_s) / 2
-        self._silent_since_s, self._winner_has_left, self._reopened_s = None, False, now
+        self._silent_since_s = None
+        self._winner_has_left = False
+        self._reopened_s = now
 
     def disconnected(self, now: float) -> None:
         """Record that the buyer cannot receive bids, so that this time does not count as silence."""
-        self._silent_since_s, self._repeat_s = now, now
+        self._silent_since_s = now
+        self._repeat_s = now
 
     def _expects_successor(self, now: float) -> bool:
         return now < min(self.worker_left_s + self.silence_s, (self.worker_left_s + self._ends_s) / 2)
@@ -114,8 +121,11 @@ class StandingOffer(WeightedNegotiation):
         """Ask for new bids, but at most once in a bid window."""
         if now >= self._reopened_s + self.window_s:
             return [CallAgain()]
-        self.phase, self._closes_s = "bidding", min(self._ends_s, self._reopened_s + self.window_s)
-        self._bids, self._awaited, self._winner_has_left = {}, set[str](), True
+        self.phase = "bidding"
+        self._closes_s = min(self._ends_s, self._reopened_s + self.window_s)
+        self._bids = {}
+        self._awaited = set[str]()
+        self._winner_has_left = True
         return []
 
     def _too_few(self, count: int, now: float) -> list[Effect]:
@@ -129,7 +139,8 @@ class StandingOffer(WeightedNegotiation):
             return []
         if self._awaited or not self.answered:
             if self._silent_since_s is None:
-                self._silent_since_s, self._repeat_s = now, now
+                self._silent_since_s = now
+                self._repeat_s = now
             until_s = min(self._silent_since_s + self.silence_s, self._latest_close_s)
             if now < until_s:
                 self._closes_s = min(now + self.window_s, until_s)

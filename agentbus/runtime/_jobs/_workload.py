@@ -88,7 +88,8 @@ class Workload:
             self._waiting_cost = max(0.0, self._waiting_cost - job.bid.own_cost)
             self._waiting_units -= job.bid.own_cost or 1.0
         else:  # Rounding errors must not accumulate.
-            self._waiting_cost = self._waiting_units = 0.0
+            self._waiting_cost = 0.0
+            self._waiting_units = 0.0
 
     def start(self, job: HeldJob, now: float) -> None:
         self.remove(job)
@@ -100,7 +101,8 @@ class Workload:
         del self.running[job.key]
         took_s = now - job.began_s
         is_short = took_s <= SHORT_S
-        self.is_quick, self._last_was_short = is_short or self._last_was_short, is_short
+        self.is_quick = is_short or self._last_was_short
+        self._last_was_short = is_short
         pace = took_s / (job.bid.own_cost or 1.0)
         if (succeeded and now < job.until_s) or (self._paces and pace > self._pace()):
             self._paces.append(pace)

@@ -36,11 +36,13 @@ class LoadShedder:
 
     def __init__(self, newest_ends_s: float) -> None:
         self.newest_ends_s = newest_ends_s
-        self._needed_s = self._until_s = 0.0
+        self._needed_s = 0.0
+        self._until_s = 0.0
 
     def cancelled(self, needed_s: float, limit_s: float, now: float) -> None:
         """Record that a request with the timeout `limit_s` has started too late, and needed about `needed_s`."""
-        self._needed_s, self._until_s = 1.1 * needed_s, now + MEMORY * limit_s
+        self._needed_s = 1.1 * needed_s
+        self._until_s = now + MEMORY * limit_s
 
     def skips(self, left_s: float, limit_s: float, rival_ends_s: Callable[[], float], now: float) -> bool:
         """Return whether to skip a request that has `left_s` of its timeout left.
