@@ -4,7 +4,7 @@ A bidder is identified by its key (see `_weighted_negotiation`). Its award, its 
 is alive go to the inbox of its node. Bidders of earlier releases do not name their node, and are addressed by name.
 
 If the heartbeats for an award are missing, the award or the reply may be lost, so the award is sent again. A winner
-recognizes the copy, and repeats its reply instead of the work.
+recognizes the copy, and resends its reply without running the job again.
 """
 
 from __future__ import annotations

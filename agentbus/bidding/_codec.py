@@ -88,7 +88,7 @@ JOB_RETURNED: str = full_name(JobReturned)
 WORKER_REPORT: str = full_name(WorkerReport)
 
 ANY_BIDDER = "*"
-"""Stands for all candidates in a referral."""
+"""A wildcard that matches all candidates in a referral."""
 
 
 class DecodedCall(NamedTuple):

@@ -324,7 +324,7 @@ class JobMover(AwardSender):
         machine, key = self._machine, key_of(source, self._port.bus.calls.sender_epoch)
         if key in machine.accepted:
             self._resume_award(key)
-            self.handle(Declined(key, Refused("it has had this job already")))
+            self.handle(Declined(key, Refused("it has already had this job")))
             return
         proposal = None
         if kind == PROPOSAL:

@@ -1,6 +1,6 @@
 """Chooses the waiting jobs that move, from the current quotes of their holders and of other workers. No I/O.
 
-The buyer's award rule compares the quotes as it compares bids, so each of them includes the backlog in front of the
+The buyer's award rule compares the quotes as it compares bids, so each quote includes the backlog ahead of the
 job. The backlog decides only who gets the job. The new winner is paid its bid for the job alone.
 """
 

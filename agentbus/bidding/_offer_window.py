@@ -17,9 +17,9 @@ from math import inf
 
 MIN_JOBS = 128
 MAX_JOBS = 1024
-"""The window's size. It grows on a distant line, and while a worker can take none of the jobs on offer."""
+"""The window's size. It grows with the latency, and while a worker can take none of the jobs on offer."""
 JOBS_PER_S = 5000
-"""The rate that the window allows on a distant line."""
+"""The rate that the window allows on a connection with high latency."""
 MAX_BYTES = 16 << 20
 """The total size of the jobs on offer. Two jobs are allowed whatever their size."""
 MAX_PROBES = 64

@@ -4,7 +4,7 @@
 
 * A winner can return a job that it has not started. The award is then void, and the job goes to the agent that the
   buyer has chosen for the move, or else to a new call for proposals.
-* The buyer also calls again while bidders are silent or only busy, and after its last candidate has left.
+* The buyer also calls for bids again while bidders are unresponsive or busy, and after its last candidate has left.
 * A job is not awarded again after `MAX_DEATHS` workers have died while running it.
 
 Under `second_price()`, a price must not depend on the winner's own bid, and sharing must not raise the bill of equal
@@ -42,7 +42,8 @@ class StandingOffer(WeightedNegotiation):
     Most jobs start at once, so the attributes have class defaults, and the collections are replaced when they change.
 
     Attributes:
-        waited: Whether the job was held back, or has waited at a winner. Busy bidders cannot fail such a job.
+        waited: Whether the job was held back, or has waited at a winner. Such a job keeps waiting if all bidders are
+            busy.
         waits_s: For each busy bidder, the estimated time until it could start the job.
         deaths: The number of workers that have died while running the job.
         unresponsive: The number of winners that may have died while running the job.
@@ -158,7 +159,7 @@ class StandingOffer(WeightedNegotiation):
         if self.phase != "bidding":
             return []
         for holder in sorted(self.former_holders):
-            self.failures.setdefault(holder, Busy("it has stopped before it started the job"))
+            self.failures.setdefault(holder, Busy("it stopped before starting the job"))
         return self._all_failed()
 
     def _ranking(self) -> tuple[list[Candidate], Mapping[str, AgentBusError]]:

@@ -1,4 +1,4 @@
-"""What a bidder remembers about jobs: its open bids, and the replies that it may have to send again. No I/O."""
+"""Stores a bidder's open bids, and the replies that it may have to send again. No I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Answers a buyer that asks what a waiting job would cost now."""
+"""Computes the current price of a waiting job when its buyer asks for a quote."""
 
 from __future__ import annotations
 

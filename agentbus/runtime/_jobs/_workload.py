@@ -1,7 +1,7 @@
 """The jobs that wait or run in one behavior, and estimates of when they will finish. No I/O.
 
-A cost need not be a duration, so the behavior learns its pace, in seconds for a unit of cost, from its recent jobs.
-An estimate can move or postpone a job, but it never fails one.
+A cost need not be a duration, so the behavior learns its pace, in seconds per unit of cost, from its recent jobs.
+An estimate can move or postpone a job, but never causes a job to fail.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from ...messaging._encoding._inbound_message import Inbound
 from ._open_bids import OpenBid
 
 SHORT_S = 0.0015
-"""The approximate time that passing a job on takes. Sharing cannot speed up jobs that end at shorter intervals."""
+"""The approximate time needed to move a job. Sharing cannot speed up jobs that end at shorter intervals."""
 SAMPLES = 16
 """The number of jobs from which the pace is estimated."""
 STUCK_FACTOR = 3.0
@@ -27,7 +27,7 @@ STUCK_S = 1.0
 STUCK_WAIT = 0.05
 """A waiting job is late once the stuck handlers have run for this fraction of the job's time."""
 BLIND_WAIT = 1 / 3
-"""The fraction of its time after which a waiting job is late, if nothing shows when the job will start."""
+"""If a waiting job's start cannot be estimated, the job counts as late after this fraction of its time limit."""
 BACKLOG_MARGIN = 2.0
 """A job has time to spare if it would meet its deadline even if all jobs took this many times as long as usual."""
 LOOKAHEAD = 8
