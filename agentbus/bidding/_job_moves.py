@@ -253,7 +253,8 @@ class JobMover(AwardSender):
         self._audience.missed([bidder])
         self._machine.avoid(self._queue.suspects)
         sent.is_gone = True
-        sent.counts_as_death = sent.may_have_crashed_it
+        has_stopped = (bidder, self.sequence) in self._queue.withdrawn_bids
+        sent.counts_as_death = sent.may_have_crashed_it and not has_stopped
         self._machine.left(died_running=sent.counts_as_death)
 
     def _resume_award(self, winner: str) -> None:

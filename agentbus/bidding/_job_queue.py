@@ -7,7 +7,7 @@ permissions of a bidder allow it only to publish to inboxes.
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from contextlib import suppress
 from math import inf
 from typing import Protocol
@@ -28,7 +28,7 @@ from ._weighted_negotiation import key_of
 DEMAND_S = 0.25
 """Seconds between two announcements."""
 MAX_REMEMBERED = 4096
-"""The number of jobs whose dead workers are remembered."""
+"""The number of jobs whose dead workers or withdrawn bids are remembered."""
 
 
 class QueuedJob(Protocol):
@@ -58,6 +58,7 @@ class JobQueue:
         last_replies: For each of those workers, the number of the award that it has last answered, and the time.
         suspects: The number of each worker's jobs whose previous worker has died.
         deaths: The number of dead workers of recent failed jobs, so that a retried handler continues the count.
+        withdrawn_bids: The workers and calls of recent bids whose agents began to stop before any award.
         without_room: The jobs for which a winner had no room, oldest first. Each job adds and removes itself.
         worker_left_s: The last time at which a worker with waiting jobs stopped or died. These jobs set it.
     """
@@ -70,6 +71,7 @@ class JobQueue:
         self.last_replies: dict[str, tuple[int, float]] = {}
         self.suspects: Counter[str] = Counter()
         self.deaths: dict[tuple[str, int], int] = {}
+        self.withdrawn_bids: deque[tuple[str, int]] = deque(maxlen=MAX_REMEMBERED)
         self.without_room: dict[QueuedJob, None] = {}
         self.worker_left_s = -inf
         self._bus = bus
@@ -123,6 +125,7 @@ class JobQueue:
     def receive(self, worker: str, report: WorkerReport) -> None:
         """Handle a worker's report."""
         self.rebalancer.responded(worker)
+        self.withdrawn_bids.extend((worker, call) for call in report.waiting if call not in self.awarded)
         for calls, late in ((report.waiting, False), (report.late, True)):
             for job in filter(None, map(self.awarded.get, calls)):
                 job.job_waits(worker, late=late)

@@ -283,3 +283,17 @@ async def test_waiting_jobs_survive_repeated_disconnections_of_their_only_worker
         farm.sim.reconnect("a")
     await asyncio.gather(running, return_exceptions=True)
     assert len(await batch) == 4
+
+
+@pytest.mark.parametrize("stop_s", [0.2, 0.25, 0.3, 0.35, 0.4, 0.45, 0.5, 0.55])
+@on_a_farm
+async def test_awards_that_cross_the_stop_of_the_only_bidder_go_to_its_successor(farm, stop_s):
+    await farm.add("old")
+    farm.sim.link(delay_s=(0.05, 0.05))
+    batch = farm.batch(3)
+    await asyncio.sleep(0.15)
+    started = asyncio.create_task(farm.add("new"))
+    await asyncio.sleep(stop_s - 0.15)
+    await farm.sim.stop("old")
+    await asyncio.gather(started, batch)
+    assert farm.shares().total() == 3

@@ -24,7 +24,7 @@ class OpenBid(NamedTuple):
     """A bid that is waiting for a decision.
 
     `awards` is the number of jobs that the agent had won when it bid. `quote` is the bid that applies if the job moves
-    here from another agent.
+    here from another agent. `inbox` belongs to the buyer's node, and is empty unless that node reads reports.
     """
 
     job: bytes
@@ -37,6 +37,7 @@ class OpenBid(NamedTuple):
     awards: int
     cause: str = ""
     quote: OpenBid | None = None
+    inbox: str = ""
 
 
 class OpenBids:
