@@ -223,3 +223,19 @@ async def test_returned_jobs_wait_for_the_bid_of_an_unknown_successor(farm, winn
     await farm.sim.stop("old")
     await batch
     assert len(farm.runs) == len(set(farm.runs)) == 4 * winners
+
+
+@pytest.mark.parametrize("weight", [0, 0.5])
+@on_a_farm
+async def test_bid_stays_valid_when_a_stalled_buyer_repeats_its_call(farm, weight):
+    await farm.add("a", weight=weight)
+    await farm.offer(99)
+    farm.sim.link(delay_s=(0.01, 0.01))
+    first = farm.batch(3, size=5)
+    await asyncio.sleep(0.005)
+    second = asyncio.gather(*(farm.offer(number) for number in range(3, 6)))
+    await asyncio.sleep(0.018)  # The first jobs are awarded, and the bids for the others are in transit.
+    farm.sim.freeze("buyer")
+    await asyncio.sleep(1)
+    farm.sim.thaw("buyer")
+    assert not any(deal.failures for deal in [*await first, *await second])
