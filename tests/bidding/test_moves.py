@@ -8,6 +8,7 @@ import pytest
 from agentbus import lowest_bid, second_price
 from agentbus.awards import best, lowest_bids
 from agentbus.bidding._job_queue import JobQueues
+from agentbus.runtime._jobs._job_holder import JobHolder
 from agentbus.testing import Simulation
 from bench._figures import job_sharing
 from bench._figures.job_sharing import Load, Machine
@@ -239,3 +240,20 @@ async def test_bid_stays_valid_when_a_stalled_buyer_repeats_its_call(farm, weigh
     await asyncio.sleep(1)
     farm.sim.thaw("buyer")
     assert not any(deal.failures for deal in [*await first, *await second])
+
+
+@on_a_farm
+async def test_quick_jobs_with_free_handlers_are_not_reported_on_a_busy_loop(farm, monkeypatch):
+    hold, held = JobHolder.hold, []
+
+    def hold_slowly(self, job):
+        hold(self, job)
+        held.append(job)
+        asyncio.get_running_loop().virtual.now += 0.005
+
+    await farm.add("a", takes_s=0, concurrency=64)
+    await farm.batch(2)
+    await asyncio.sleep(1)
+    monkeypatch.setattr(JobHolder, "hold", hold_slowly)
+    await farm.batch(16)
+    assert [job.reported for job in held] == [False] * 16
