@@ -246,20 +246,14 @@ async def test_bid_stays_valid_when_a_stalled_buyer_repeats_its_call(farm, weigh
 async def test_quick_jobs_with_free_handlers_are_not_reported_on_a_busy_loop(farm, monkeypatch):
     hold, held = JobHolder.hold, []
 
-    def record(self, job):
+    def hold_and_check(self, job):
         hold(self, job)
         held.append(job)
+        self._starts = 0
+        self._report_waiting(farm.sim.now())  # Unlike the simulation, uvloop can run a due timer before new tasks.
 
-    async def compute(job, name):
-        asyncio.get_running_loop().virtual.now += 0.0012
-
-    farm.work = compute
-    await farm.add("a", concurrency=64)
+    await farm.add("a", takes_s=0, concurrency=64)
     await farm.batch(2)
-    await asyncio.sleep(1)
-    monkeypatch.setattr(JobHolder, "hold", record)
-    batch = farm.batch(16)
-    while not batch.done():
-        asyncio.get_running_loop().virtual.now += 0.02  # Other agents use this much time in each loop iteration.
-        await asyncio.sleep(0)
+    monkeypatch.setattr(JobHolder, "hold", hold_and_check)
+    await farm.batch(16)
     assert [job.reported for job in held] == [False] * 16
