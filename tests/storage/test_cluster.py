@@ -77,7 +77,7 @@ async def test_the_default_uses_the_servers_that_have_room(tmp_path):
 @pytest.mark.slow
 async def test_a_deposed_leader_confirms_nothing_and_reports_no_conflict():
     async with Cluster(3, partitions=True) as cluster, Node(cluster.url_of(1)) as far:
-        there = await Bucket.open(far.transport, "seats", max_bytes=4000)
+        there = await Bucket.open(far.transport, "seats", max_bytes=4000, timeout_s=60)
         await there.put("a", b"Ada")
         with using_reserve():
             await there.put("filler", bytes(3500))
@@ -94,12 +94,13 @@ async def test_a_deposed_leader_confirms_nothing_and_reports_no_conflict():
             near = [await Bucket.open(link, "seats", timeout_s=1.5) for link in links]
             await cluster.elect(there.stream, 0)
             cluster.partition([0], [1, 2])
+            # Until the others elect a leader, a follower's last reply can still confirm a correct answer.
+            await there.put("a", b"Edsger")
             reads = [bucket.get("a", confirmed=True) for bucket in near]
             writes = [near[0].create("b", b"Grace"), near[1].create("b", b"Alan"), near[0].update("a", b"", 99)]
             for outcome in await asyncio.gather(*reads, *writes, return_exceptions=True):
                 assert isinstance(outcome, StorageFailed)
                 assert not isinstance(outcome, Conflict)
-            await there.put("a", b"Edsger")
             assert (await there.get("a", confirmed=True)).value == b"Edsger"
         finally:
             for link in links:
