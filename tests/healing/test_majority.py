@@ -245,6 +245,7 @@ async def test_a_node_whose_server_is_a_deposed_leader_cannot_store() -> None:
         await cluster.elect(node.streams.seen, 0)
         assert await _can_store(host.context, 20.0)
         cluster.partition({0}, {1, 2})
+        await _can_store(host.context, 1.5)  # A follower's last reply may still reach the leader.
         assert not await _can_store(host.context, 1.5)
         cluster.heal()
 
