@@ -15,7 +15,8 @@ from google.protobuf.message import Message
 from agentbus._inspection._queries import unfinished
 from agentbus.agents._streamed_replies import Answer
 from agentbus.errors import DeadlineExceeded
-from agentbus.messaging._encoding._request_ids import chosen_request_id, identified
+from agentbus.messaging._encoding._causes._model import identified
+from agentbus.messaging._encoding._idempotency import chosen_request_id
 from agentbus.messaging._ports._reply_stream_reader import IN_TIME, ChunkQueue, StreamingCall
 from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node

@@ -26,8 +26,6 @@ MAX_REPLY_BYTES = 512 << 10
 """The limit of a reply in a receipt."""
 RECEIPT_WRITES = 3
 """The most writes that the receipts of one partition add to a commit."""
-OUTBOX_TAG = "outbox"
-"""The `Cause.tab` of an event that is stored exactly once, and therefore needs no receipt."""
 NO_KEY = ""
 """Stands for the key of events without a usable key, so that exactly one copy makes them dead letters."""
 TYPES_KEY = "types"

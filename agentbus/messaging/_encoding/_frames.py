@@ -101,7 +101,7 @@ class Frame:
         parts: For streaming replies, the number of each chunk, from 1. A `LastPart` has the number 0.
         node: For streaming replies, the node that sends them.
         causes: The causes of the messages, run-length encoded as pairs of a cause and a count.
-        stable_id: For a durable event, the digest from `_stable_ids` that identifies it, or empty.
+        stable_id: For a durable event, the digest from `_idempotency` that identifies it, or empty.
     """
 
     __slots__ = (

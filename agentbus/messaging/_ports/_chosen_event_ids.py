@@ -24,9 +24,9 @@ from ...errors import AgentBusError, Conflict, PayloadTooLarge, SchemaMismatch, 
 from ...transports._interface import Stored, StoredMessage
 from .._bus import Bus
 from .._encoding._caller_scope import CallerScope
+from .._encoding._idempotency import chosen_id, derived_id, scoped_event_id
 from .._encoding._inbound_message import Inbound
 from .._encoding._serialization import LARGE_TYPE, Frame
-from .._encoding._stable_ids import chosen_id, derived_id, scoped_event_id
 from .._pipeline._batching import MessageBatch
 from .._pipeline._large_message_receiver import read_large
 

@@ -95,7 +95,7 @@ class DurableEventPort(PortBase):
     ) -> Stored:
         """Publish a durable event in a frame of its own, and return when the stream has stored it.
 
-        `lane` provides the subject, the type and the sender. `stable_id` comes from `_stable_ids`.
+        `lane` provides the subject, the type and the sender. `stable_id` comes from `_idempotency`.
 
         Raises:
             StorageFailed, NotConnected, PayloadTooLarge, HopLimitExceeded.

@@ -1,0 +1,41 @@
+"""Converts several fields of a `Cause` to and from the one string ``tab`` that they share on the wire. Does no I/O.
+
+A message has at most one of these meanings. The strings are part of stored receipts and of idempotency keys, so they
+must never change.
+"""
+
+from __future__ import annotations
+
+from ._model import Cause
+
+_OUTBOX = "outbox"
+_RETRY = "retry "
+_CHOOSING_KEY = f"{_RETRY}key "
+"""It extends `_RETRY`, because entities that run 0.4.0 include only strings with that prefix in their receipts."""
+_MAX_DIGITS = 20
+
+
+def encode_tab(cause: Cause) -> str:
+    """Return the string for the wire, which is empty for most messages."""
+    if cause.from_outbox:
+        return _OUTBOX
+    return cause.tab or cause.calling_key or id_namespace(cause)
+
+
+def id_namespace(cause: Cause) -> str:
+    """Return the string that distinguishes an event from other events with the same stable id, if it has one."""
+    if cause.choosing_key:
+        return _CHOOSING_KEY + cause.choosing_key
+    return f"{_RETRY}{cause.letter_retry}" if cause.letter_retry else ""
+
+
+def decode_tab(cause: Cause) -> Cause:
+    """Move the string from the wire, which is in `cause.tab`, to the field for its meaning."""
+    text = cause.tab
+    if text == _OUTBOX:
+        return cause._replace(tab="", from_outbox=True)
+    if text.startswith(_CHOOSING_KEY):
+        return cause._replace(tab="", choosing_key=text.removeprefix(_CHOOSING_KEY))
+    if text.startswith(_RETRY) and (number := text.removeprefix(_RETRY)).isdecimal() and len(number) <= _MAX_DIGITS:
+        return cause._replace(tab="", letter_retry=int(number))
+    return cause if "." in text else cause._replace(tab="", calling_key=text)
