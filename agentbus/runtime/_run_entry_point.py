@@ -173,8 +173,10 @@ def _trace_if_configured(node: Node) -> None:
             node.log.info("no traces are recorded", why=str(error))
 
 
-async def until_stopped(work: Coroutine[Any, Any, None], name: str) -> bool:
+async def until_stopped(work: Coroutine[Any, Any, None], name: str, *, hurry: Callable[[], None] | None = None) -> bool:
     """Runs `work` until it ends, or until SIGTERM or SIGINT cancels it. Exceptions from `work` are raised.
+
+    Each further signal calls `hurry`.
 
     Returns:
         Whether a signal arrived.
@@ -186,6 +188,8 @@ async def until_stopped(work: Coroutine[Any, Any, None], name: str) -> bool:
         signals.append(1)
         if len(signals) == 1:  # further signals must not interrupt the stop
             task.cancel()
+        elif hurry is not None:
+            hurry()
 
     remove_signal_handler = on_signal(stop)
     try:

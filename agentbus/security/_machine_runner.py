@@ -8,7 +8,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from .._concurrency._tasks import background, cancel_and_wait, spawn
+from .._concurrency._tasks import background, cancel_and_wait, race, spawn
 from ..errors import ConfigurationError
 from ..observability._loggers import get_logger
 from ..runtime._store_reporter import StoreReporter
@@ -33,6 +33,8 @@ from .realm._store_repair import FINDING, StoreRepair
 
 POLL_S = 1.0
 """Seconds between two checks whether the machine file has changed."""
+ENROLLER_STOP_S = 3.0
+"""Seconds for which a stopping server waits for its enroller. Together with lame-duck mode, this stays below 15 s."""
 _READ_AT_START = (f"enroller/{DEMANDS}", "enroller/roles/enroller.nk", "machine.pem")
 """The enroller reads its other files whenever it needs them."""
 
@@ -67,6 +69,7 @@ class Machine:
         repair = StoreRepair(self.data, lambda: self.file, lambda: self._unpack(self.file), allow_damaged=allow_damaged)
         self._server = MachineServer(self.data, repair)
         self._enrolling: asyncio.Task[None] | None = None
+        self._hurried = asyncio.Event()
         self._log = get_logger("agentbus.machine")
 
     async def run(self, started: Callable[[int], None]) -> None:
@@ -104,8 +107,22 @@ class Machine:
                 await self._follow_file()
             serving.result()
         finally:
-            await cancel_and_wait(self._enrolling)
-            await cancel_and_wait(serving, repeat_s=POLL_S)
+            try:
+                await race(self._wind_down(), self._hurried.wait(), name="machine stop")
+            finally:
+                await cancel_and_wait(serving, repeat_s=POLL_S)
+                await cancel_and_wait(self._enrolling, repeat_s=POLL_S / 10)
+
+    def hurry(self) -> None:
+        """Let a cancelled `run` stop the server at once, without waiting for its clients."""
+        self._hurried.set()
+
+    async def _wind_down(self) -> None:
+        """Stop the enroller while its server can still store data. Then move the server's work to the other servers."""
+        if self._enrolling:
+            self._enrolling.cancel()
+            await asyncio.wait([self._enrolling], timeout=ENROLLER_STOP_S)
+        await self._server.hand_over(self.file, restart=False)
 
     def _newest(self, given: MachineFile) -> MachineFile:
         if (used := newer_file(given, self.data)) is None:

@@ -165,6 +165,7 @@ class NatsTransport(DomainAccess):
             restricted=restricted,
         )
         self._links.sent = lambda: self._sent
+        self._links.moved = self._link_moved
         self._attach(JetStream(self))
         self._monitor = StorageMonitor(self._stream, self._links, self._visit, self._rng, self._failed_writes)
 
@@ -344,6 +345,11 @@ class NatsTransport(DomainAccess):
         for consumption in list(self._consumptions):
             consumption.resume()
 
+    def _link_moved(self) -> None:
+        for consumption in list(self._consumptions):
+            if isinstance(consumption, OrderedConsumer):
+                consumption.relocate()
+
     def _link_down(self) -> None:
         self._stream.lose()
 
@@ -437,7 +443,10 @@ class NatsTransport(DomainAccess):
             raise self._links.no_link()
         try:
             async with asyncio.timeout(timeout_s):
+                other = self._interests.other  # During a move, messages arrive on two connections.
                 await link.ping()
+                if other is not None:
+                    await asyncio.wait((other.ping(),))
         except TimeoutError:
             raise NotConnected(f"{link.where} did not answer within {timeout_s:g} s: is it overloaded?") from None
         if self._links.overfull:
