@@ -158,7 +158,7 @@ def assistant(message_type, script, tools, **options):
     return Assistant
 
 
-def tool_user(message_type, handle, hints=None, **options):
+def tool_user(message_type, handle, tool_options=None, **options):
     async def script(messages, tools):
         """Call the tool, and repeat the call after a timeout, as models do."""
         last = messages[-1]
@@ -169,7 +169,7 @@ def tool_user(message_type, handle, hints=None, **options):
         return "That is all."
 
     class ToolUser(assistant(message_type, script, ["work"], **options)):
-        @tool(annotations=hints or {})
+        @tool(**tool_options or {})
         async def work(self, key: str, ctx: Context) -> str:
             """Does the work."""
             await handle(message_type(key=key), ctx)
@@ -262,7 +262,9 @@ ENTITY_EVENT = Kind("entity_event", partial(subscriber, base=Keyed), publish)
 REMINDER = Kind("reminder", reminded_entity, publish)
 STEP = Kind("step", workflow, start_turn)
 TOOL = Kind("tool", tool_user, start_turn)
-IDEMPOTENT_TOOL = Kind("idempotent_tool", partial(tool_user, hints={"idempotentHint": True}), start_turn)
+IDEMPOTENT_TOOL = Kind(
+    "idempotent_tool", partial(tool_user, tool_options={"annotations": {"idempotentHint": True}}), start_turn
+)
 MODEL_CALL = Kind("model_call", model_user, start_turn)
 
 REQUESTS = (REQUEST, STREAM, ENTITY_REQUEST)
