@@ -96,6 +96,10 @@ class EntityRelease:
         adds = any(each not in record.types for each in self.handled(record) if each != ALL_KEPT)
         return self._retires(record) or adds or self._declaration not in self._history(record)
 
+    def has_started(self, record: EntityTypes) -> bool:
+        """Return whether this release has run before."""
+        return self._declaration in self._history(record)
+
     def is_reversible(self, record: EntityTypes) -> bool:
         """Return whether the previous release could return unchanged and with all its data, at most after `rm-type`."""
         fences = [each for each in self.handled(record) if each.startswith((STATE, KEYS))]
@@ -198,7 +202,9 @@ class EntityRelease:
         rollback = self._declaration in history
         fields = merged(self.stored_fields(record), self._fields, self.retired_fields, rollback=rollback)
         kept = [each for each in record.methods if each.kept and missing_types([each.entry], self.entries)]
+        added = missing_types(self.entries, record.types) if record.state else ()
         changed = EntityTypes(
+            unused=sorted({*record.unused, *added}),
             types=sorted({*self.handled(record), *(KEPT + each.entry for each in kept)} - {ALL_KEPT}),
             state=full_name(self.state),
             files=described((), [self.state, *self.reminders]).files.SerializeToString(),
@@ -207,7 +213,7 @@ class EntityRelease:
             fields=fields,
             methods=[*self.methods, *kept],
         )
-        for name in "types", "fields", "methods":
+        for name in "types", "fields", "methods", "unused":
             record.ClearField(name)
         record.MergeFrom(changed)
 
