@@ -26,7 +26,7 @@ from ._send_methods_base import explain_deadline
 R = TypeVar("R", bound=Message)
 
 Ask = Callable[[ChunkQueue], list[StreamingCall]]
-Delegate = Callable[[], Awaitable[tuple[StreamingCall, Deal[Any]]]]
+Delegate = Callable[[], Awaitable[tuple[StreamingCall, Deal[Any], Callable[[], None]]]]
 
 
 class _LargeChunk(NamedTuple):
@@ -73,7 +73,7 @@ class _ReplyStream(Generic[R]):
             raise Closed("this reply was already read. Send a new request.")
         self._reading = ChunkQueue(self._port.bus.loop)
         if self._delegated is not None:
-            call, self._deal = await self._delegated()
+            call, self._deal, self._release_id = await self._delegated()
             self._calls, self._reading = [call], call.reading
         elif self._ask is not None:
             self._calls = self._ask(self._reading)

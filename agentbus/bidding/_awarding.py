@@ -122,6 +122,8 @@ class AwardSender(RequestCall, ABC):
     _result_type: type[Message]
     _terms: Terms
     _cause: tuple[int, Cause | str]
+    _work_id: str
+    _seat: int
     _patient: bool
     _stream_timeouts: tuple[float, float] | None
     _began_s: float
@@ -210,6 +212,9 @@ class AwardSender(RequestCall, ABC):
         machine, bidder = self._machine, effect.ranked.bid.bidder
         number = self._call_numbers.get((bidder, isinstance(effect, Move)), self.sequence)
         message = award(number, effect.ranked, name_of(bidder), patient=self._patient)
+        message.seat = self._seat or machine.seats[bidder]
+        if self._work_id:
+            message.work_id = self._work_id
         if isinstance(effect, Move):
             message.moved = True
             message.referred = True

@@ -107,16 +107,9 @@ ENTRIES = [
     Entry(columns.deployment, nested([STEP], PLAIN_REQUESTS), Outcome.UNLISTED, STOPS_ISSUE),
     Entry(columns.deployment, nested([TOOL], PLAIN_REQUESTS), Outcome.LEFT_TO_MODEL, STOPS_ISSUE),
     Entry(columns.scale_down, direct(*PLAIN_REQUESTS), Outcome.FAILED, STOPS_ISSUE),
-    # Each award of a job has a new key.
-    Entry(columns.lost_response, direct(*JOBS) + nested(SENDERS, JOBS), Outcome.NEW_KEY, REPETITIONS_ISSUE),
-    Entry(columns.sender_takeover, nested([STEP, TOOL], JOBS), Outcome.NEW_KEY, REPETITIONS_ISSUE),
     # An equal step or tool call has a new key, even after an unknown outcome.
     Entry(columns.lost_response, direct(STEP, TOOL) + nested(SENDERS, [STEP]), Outcome.NEW_KEY, REPETITIONS_ISSUE),
     Entry(columns.lost_response, nested([STEP, TOOL], REQUESTS), Outcome.NEW_KEY, REPETITIONS_ISSUE),
-    # The id of a signed event depends on the name of the agent that has taken over.
-    Entry(columns.sender_takeover, nested([EVENT], EVENTS), Outcome.NEW_KEY, REPETITIONS_ISSUE, only_signed=True),
-    # `retry()` does not restart the numbering of equal requests.
-    Entry(columns.retry_middleware, nested(HANDLERS, CALLS), Outcome.NEW_KEY, REPETITIONS_ISSUE),
     # An outage ends a turn whose caller has left.
     Entry(columns.restart, nested([STEP], CALLS), Outcome.UNLISTED, TURNS_ISSUE),
     Entry(columns.http_503, direct(STEP, MODEL_CALL) + nested([STEP], CALLS), Outcome.UNLISTED, TURNS_ISSUE),

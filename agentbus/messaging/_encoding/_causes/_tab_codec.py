@@ -1,17 +1,19 @@
 """Converts several fields of a `Cause` to and from the one string ``tab`` that they share on the wire. Does no I/O.
 
-A message has at most one of these meanings. The strings are part of stored receipts and of idempotency keys, so they
-must never change.
+A message has at most one of these meanings, except that `letter_retry` implies a shared automatic id. The strings are
+part of stored receipts and of idempotency keys, so they must never change.
 """
 
 from __future__ import annotations
 
-from ._model import Cause
+from ._model import AutomaticId, Cause
 
 _OUTBOX = "outbox"
 _RETRY = "retry "
 _CHOOSING_KEY = f"{_RETRY}key "
 """It extends `_RETRY`, because entities that run 0.4.0 include only strings with that prefix in their receipts."""
+_AUTOMATIC = "automatic "
+_AUTOMATIC_IDS: dict[str, AutomaticId] = {_AUTOMATIC + kind: kind for kind in ("own", "shared", "strict")}
 _MAX_DIGITS = 20
 
 
@@ -19,6 +21,8 @@ def encode_tab(cause: Cause) -> str:
     """Return the string for the wire, which is empty for most messages."""
     if cause.from_outbox:
         return _OUTBOX
+    if cause.automatic_id and not cause.letter_retry:
+        return _AUTOMATIC + cause.automatic_id
     return cause.tab or cause.calling_key or id_namespace(cause)
 
 
@@ -34,8 +38,10 @@ def decode_tab(cause: Cause) -> Cause:
     text = cause.tab
     if text == _OUTBOX:
         return cause._replace(tab="", from_outbox=True)
+    if kind := _AUTOMATIC_IDS.get(text):
+        return cause._replace(tab="", automatic_id=kind)
     if text.startswith(_CHOOSING_KEY):
         return cause._replace(tab="", choosing_key=text.removeprefix(_CHOOSING_KEY))
     if text.startswith(_RETRY) and (number := text.removeprefix(_RETRY)).isdecimal() and len(number) <= _MAX_DIGITS:
-        return cause._replace(tab="", letter_retry=int(number))
+        return cause._replace(tab="", letter_retry=int(number), automatic_id="shared")
     return cause if "." in text else cause._replace(tab="", calling_key=text)
