@@ -11,6 +11,8 @@ from agentbus.testing import Simulation
 
 from .wallets import DEBIT, Debit, Order, Wallets, balance, checkout, publish
 
+pytestmark = pytest.mark.slow
+
 AFTER_THE_WINDOW_S = 130
 
 
