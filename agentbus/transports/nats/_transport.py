@@ -167,7 +167,9 @@ class NatsTransport(DomainAccess):
         self._links.sent = lambda: self._sent
         self._links.moved = self._link_moved
         self._attach(JetStream(self))
-        self._monitor = StorageMonitor(self._stream, self._links, self._visit, self._rng, self._failed_writes)
+        self._monitor = StorageMonitor(
+            self._stream, self._links, self._visit, self._rng, self._failed_writes, self._faults
+        )
 
     # properties
 
@@ -668,9 +670,9 @@ class NatsTransport(DomainAccess):
         self._sent += len(subjects)
         return True
 
-    def note(self, kind: str, text: str, *, error: BaseException | None = None) -> None:
+    def note(self, kind: str, text: str, *, error: BaseException | None = None, expected: bool = False) -> None:
         """Log a transport error, and count it under `kind` in `statistics`."""
-        self._faults.note(kind, text, error=error)
+        self._faults.note(kind, text, error=error, expected=expected)
 
     def _receiver_failed(self, interest: ParserSubscription, error: Exception) -> None:
         self._links.receiver_failed(interest, error)
