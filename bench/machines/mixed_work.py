@@ -15,6 +15,7 @@ from pathlib import Path
 
 from agentbus import Agent, AgentBusError, Context, Message, cooperative, lifespan, on, rpc
 from agentbus.entities import Entity
+from agentbus.storage import CheckpointedAgent
 
 WORKERS = 3
 CONCURRENCY = 2
@@ -48,6 +49,10 @@ class Render(Message, package="stops"):
 
 
 class Ordered(Message, package="stops"):
+    number: int
+
+
+class Paid(Message, package="stops"):
     number: int
 
 
@@ -87,7 +92,7 @@ async def _handle(kind: str, number: int, duration_s: float = HANDLER_S) -> Coun
 
 
 class Worker(Agent):
-    """Handles every kind of work that needs no entity."""
+    """Handles every kind of work that needs no state."""
 
     @rpc(Ping, Count, concurrency=64)
     async def ping(self, ping: Ping, ctx: Context) -> Count:
@@ -141,6 +146,26 @@ class Accounts(Entity):
         await _handle("entity event", event.number)
 
 
+class Till(CheckpointedAgent):
+    """Handles one event at a time, so its handler is shorter than the others."""
+
+    singleton = True
+
+    def __init__(self) -> None:
+        self._payments = Count()
+
+    def snapshot(self) -> Count:
+        return self._payments
+
+    def restore(self, state: bytes) -> None:
+        self._payments = Count.FromString(state)
+
+    @on(Paid, durable="till")
+    async def book(self, event: Paid, ctx: Context) -> None:
+        self._payments.value += 1
+        await _handle("singleton event", event.number, HANDLER_S / SLOTS)
+
+
 class Caller(Agent):
     """Sends each kind of work at a constant rate, and never retries."""
 
@@ -179,6 +204,7 @@ def _senders(ctx: Context) -> dict[str, Sender]:
         "stream": lambda number: stream(Download(number=number), receiver(number)),
         "job": lambda number: ctx.delegate(Render(number=number), Count, deadline_s=DEADLINE_S),
         "durable event": lambda number: store(Ordered(number=number)),
+        "singleton event": lambda number: store(Paid(number=number)),
         "entity request": lambda number: request(Deposit(number=number, key=f"saver{number % SLOTS}"), "accounts"),
         "entity event": lambda number: store(Charged(number=number, key=f"buyer{number % SLOTS}")),
         "turn": lambda number: stream(Checkout(number=number), "worker"),

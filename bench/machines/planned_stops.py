@@ -86,9 +86,13 @@ class Installation:
         await asyncio.sleep(SETTLE_S)
 
     async def deploy(self) -> None:
+        """Stop an old worker whenever a new one is ready. As in Kubernetes, the next one starts during that stop."""
+        stopping: list[Command] = []
         for _ in range(self._options.deployments * mixed_work.WORKERS):
             self._workers.append(await self._start_worker())
-            await self._workers.pop(0).stop()
+            stopping.append(self._workers.pop(0))
+            stopping[-1].process.terminate()
+        await asyncio.gather(*(worker.stop() for worker in stopping))
         await asyncio.sleep(SETTLE_S)
 
     async def restart_servers(self) -> None:
@@ -143,7 +147,7 @@ class Installation:
         return await self._start_service("server", f"server prod/127.0.0.1-{number}.server")
 
     async def _start_worker(self) -> Command:
-        agents = f"{mixed_work.__name__}:Worker {mixed_work.__name__}:Accounts"
+        agents = " ".join(f"{mixed_work.__name__}:{agent}" for agent in ("Worker", "Accounts", "Till"))
         return await self._start_node("worker", f"{agents} {self._options.run_options}")
 
     async def _start_node(self, name: str, arguments: str) -> Command:

@@ -32,7 +32,7 @@ from ._broker_url import Endpoint, servers
 from ._jetstream import STREAM_MISSING, ApiError, JetStream
 from ._quorum import Leadership
 from ._reconnect import ConnectionSupervisor
-from ._statistics import FailedWrites
+from ._statistics import FailedWrites, FaultLog
 
 INTERVAL_S = 5.0
 """Seconds between two probes while storage works."""

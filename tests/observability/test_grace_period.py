@@ -1,0 +1,45 @@
+"""A short interruption is logged as info, and a lasting one as a warning."""
+
+import pytest
+
+from agentbus.observability._grace_period import GracePeriod
+from agentbus.storage import CheckpointedAgent
+from agentbus.testing import Simulation
+
+
+def test_grace_period_starts_again_after_a_quiet_time_or_a_reset():
+    async def scenario(sim):
+        grace = GracePeriod(10, quiet_s=8)
+        for pause_s, tolerated in [(0, True), (6, True), (6, False), (9, True), (6, True), (6, False)]:
+            await sim.sleep(pause_s)
+            assert grace.tolerates() == tolerated
+        grace.reset()
+        assert grace.tolerates()
+
+    Simulation(seed=1).run(scenario)
+
+
+class Changing(CheckpointedAgent):
+    checkpoint_every_s = 1.0
+    saves = 0
+
+    def snapshot(self):
+        self.saves += 1
+        return str(self.saves).encode()
+
+    def restore(self, state):
+        self.saves = int(state)
+
+
+@pytest.mark.parametrize(("outage_s", "warnings"), [(10, set()), (40, {"link", "checkpoint not saved"})])
+def test_lost_connection_warns_only_if_it_lasts(outage_s, warnings):
+    async def scenario(sim):
+        await sim.node("shop", agents=[Changing()])
+        for _ in range(2):
+            sim.disconnect("shop")
+            await sim.sleep(outage_s)
+            sim.reconnect("shop")
+            await sim.sleep(20)
+        assert {line["event"] for line in sim.logs if line["level"] in ("warning", "error")} == warnings
+
+    Simulation(seed=1).run(scenario)
