@@ -3,7 +3,6 @@
 import pytest
 
 from agentbus.observability._grace_period import GracePeriod
-from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Simulation
 
 
@@ -19,22 +18,10 @@ def test_grace_period_starts_again_after_a_quiet_time_or_a_reset():
     Simulation(seed=1).run(scenario)
 
 
-class Changing(CheckpointedAgent):
-    checkpoint_every_s = 1.0
-    saves = 0
-
-    def snapshot(self):
-        self.saves += 1
-        return str(self.saves).encode()
-
-    def restore(self, state):
-        self.saves = int(state)
-
-
-@pytest.mark.parametrize(("outage_s", "warnings"), [(10, set()), (40, {"link", "checkpoint not saved"})])
+@pytest.mark.parametrize(("outage_s", "warnings"), [(10, set()), (40, {"link"})])
 def test_lost_connection_warns_only_if_it_lasts(outage_s, warnings):
     async def scenario(sim):
-        await sim.node("shop", agents=[Changing()])
+        await sim.node("shop")
         for _ in range(2):
             sim.disconnect("shop")
             await sim.sleep(outage_s)

@@ -25,7 +25,6 @@ from ...agents._agent import Agent, is_singleton
 from ...agents._decorators import every, on_start, on_stop
 from ...agents._handler_context import Context, bus_of, host_of
 from ...errors import AgentBusError, CheckpointInvalid, Conflict, NotConnected, StorageFailed
-from ...observability._grace_period import GracePeriod, is_interruption
 from ...runtime._lifecycle._lifecycle_hooks import last_save
 from ...runtime._singletons._ownership_check import OwnershipCheck
 from ...runtime._singletons._stream_position import Progress
@@ -91,7 +90,6 @@ class CheckpointedAgent(Agent):
     __saved: bytes | None = None
     __saved_at: float = 0.0
     __reconnects: int = 0
-    __outage: GracePeriod | None = None  # exists while periodic saves fail
 
     def snapshot(self) -> bytes | Message:
         """See `Checkpointed.snapshot`."""
@@ -206,11 +204,7 @@ class CheckpointedAgent(Agent):
         except Conflict:
             raise
         except AgentBusError as error:  # Supervision would treat this as a refusal, which is not logged as an error.
-            self.__outage = self.__outage or GracePeriod()
-            if is_interruption(error) and self.__outage.tolerates():
-                log = ctx.log.info
-            else:
-                log = ctx.log.warning if isinstance(error, StorageFailed | NotConnected) else ctx.log.error
+            log = ctx.log.warning if isinstance(error, StorageFailed | NotConnected) else ctx.log.error
             log("checkpoint not saved", error=str(error))
             if self.__unsaved is not None:
                 self.__unsaved.save_error = str(error)
@@ -271,7 +265,6 @@ class CheckpointedAgent(Agent):
             self.__give_way(ctx)
             raise
         self.__saved_at = ctx.now()
-        self.__outage = None
         unsaved.next_save_s = bus_of(ctx).loop.time() + self.checkpoint_every_s
         unsaved.save_error = ""
 
