@@ -122,7 +122,7 @@ class Machine:
         if self._enrolling:
             self._enrolling.cancel()
             await asyncio.wait([self._enrolling], timeout=ENROLLER_STOP_S)
-        await self._server.hand_over(self.file, restart=False)
+        await self._server.stop(self.file, restart=False)
 
     def _newest(self, given: MachineFile) -> MachineFile:
         if (used := newer_file(given, self.data)) is None:
@@ -140,7 +140,8 @@ class Machine:
         """Apply a changed file. A file that cannot be used, for example during a copy, changes nothing."""
         if (stamp := file_stamp(self._path)) == self._stamp:
             return
-        self._stamp, old = stamp, self.file.files
+        self._stamp, running = stamp, self.file
+        old = running.files
         try:
             changed = self._newest(MachineFile.load(self._path))
             if changed == self.file:
@@ -153,7 +154,10 @@ class Machine:
             return
         self.file, new = changed, changed.files
         if any(old.get(name) != text for name, text in new.items() if "/" not in name):
-            self._server.reload(restart=needs_restart(old["server.conf"], new["server.conf"]))
+            if needs_restart(old["server.conf"], new["server.conf"]):
+                await self._server.stop(running, restart=True)
+            else:
+                self._server.reload()
         if self._enrolling and any(old.get(name) != new.get(name) for name in _READ_AT_START):
             await cancel_and_wait(self._enrolling)
             self._start_enroller()

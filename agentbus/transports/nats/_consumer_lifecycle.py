@@ -80,6 +80,10 @@ class ConsumerLifecycle(ABC):
         return self._outage.tolerates()
 
     @abstractmethod
+    def server_left(self) -> None:
+        """React to a server that is stopping or has left the cluster. It may have hosted or led this consumer."""
+
+    @abstractmethod
     def _check(self, silent_s: float) -> None:
         """Check the consumer, from which nothing has arrived for `silent_s` seconds."""
 

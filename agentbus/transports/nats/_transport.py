@@ -166,6 +166,7 @@ class NatsTransport(DomainAccess):
         )
         self._links.sent = lambda: self._sent
         self._links.moved = self._link_moved
+        self._links.server_left = self._server_left
         self._attach(JetStream(self))
         self._monitor = StorageMonitor(
             self._stream, self._links, self._visit, self._rng, self._failed_writes, self._faults
@@ -346,6 +347,11 @@ class NatsTransport(DomainAccess):
         self._monitor.start()
         for consumption in list(self._consumptions):
             consumption.resume()
+
+    def _server_left(self) -> None:
+        self._stream.server_left_s = asyncio.get_running_loop().time()
+        for consumption in list(self._consumptions):
+            consumption.server_left()
 
     def _link_moved(self) -> None:
         for consumption in list(self._consumptions):
