@@ -8,7 +8,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from .._concurrency._tasks import background, cancel_and_wait, race, spawn
+from .._concurrency._tasks import background, cancel, cancel_and_wait, race, spawn
 from ..errors import ConfigurationError
 from ..observability._loggers import get_logger
 from ..runtime._store_reporter import StoreReporter
@@ -107,20 +107,21 @@ class Machine:
                 await self._follow_file()
             serving.result()
         finally:
+            cancel(self._enrolling)
             try:
                 await race(self._wind_down(), self._hurried.wait(), name="machine stop")
             finally:
                 await cancel_and_wait(serving, repeat_s=POLL_S)
-                await cancel_and_wait(self._enrolling, repeat_s=POLL_S / 10)
+                if self._enrolling:
+                    await asyncio.wait([self._enrolling])  # A second cancellation would interrupt its cleanup.
 
     def hurry(self) -> None:
         """Let a cancelled `run` stop the server at once, without waiting for its clients."""
         self._hurried.set()
 
     async def _wind_down(self) -> None:
-        """Stop the enroller while its server can still store data. Then move the server's work to the other servers."""
+        """Let the enroller end while its server can store data. Then move the server's work to the other servers."""
         if self._enrolling:
-            self._enrolling.cancel()
             await asyncio.wait([self._enrolling], timeout=ENROLLER_STOP_S)
         await self._server.stop(self.file, restart=False)
 

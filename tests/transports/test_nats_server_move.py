@@ -110,14 +110,29 @@ async def test_move_keeps_the_order_of_sent_messages_if_the_old_route_is_slower(
         assert await received(heard, sent) == sent
 
 
-@pytest.mark.parametrize("slow_route", [(1, 2), (2, 0)], ids=["new subscriptions", "old messages"])
-async def test_move_keeps_received_messages_if_a_route_is_slow(slow_route, connect):
+@pytest.mark.parametrize("slow_route", [(1, 2), (2, 0), (2, 1)], ids=["subscriptions", "old messages", "new messages"])
+async def test_move_keeps_received_messages_if_a_route_is_slow(slow_route, connect, monkeypatch):
     async with Cluster(partitions=True) as cluster:
         mover, peer = await connect_to_first(connect, cluster), await connect(cluster.url_of(2))
         plain, grouped = await listen(mover, peer, "plain"), await listen(mover, peer, "grouped", "group")
-        cluster.partition(slow_route[:1], slow_route[1:], one_way=True)
+        if slow_route == (2, 1):  # The new server receives the messages even before the move.
+            await listen(await connect(cluster.url_of(1)), peer, "plain")
+        begin = _server_move.ServerMove.begin
+
+        async def delay_the_route(move):
+            """Hold the route from shortly before the new connection subscribes until shortly afterwards."""
+            cluster.partition(slow_route[:1], slow_route[1:], one_way=True)
+            await begin(move)
+            asyncio.get_running_loop().call_later(0.1, cluster.heal)
+
         async with numbers(peer, "plain", "grouped") as sent:
-            asyncio.get_running_loop().call_later(0.2, cluster.heal)
+            if slow_route == (2, 1):
+                cluster.partition([2], [1], one_way=True)
+                count = len(plain.bodies)
+                await until(lambda: len(plain.bodies) > count + 2, "the old connection is ahead")
+                asyncio.get_running_loop().call_later(0.1, cluster.heal)
+            else:
+                monkeypatch.setattr(_server_move.ServerMove, "begin", delay_the_route)
             await mover.renew(timeout_s=60)
         assert await received(plain, sent) == sent
         assert sorted(await received(grouped, sent)) == sent
@@ -146,6 +161,29 @@ async def test_consumers_at_another_server_continue_and_repeat_lost_acknowledgem
         async with asyncio.timeout(60):
             while (await transport.consumer_position("work", "c", timeout_s=30)).unsettled:
                 await transport.flush(timeout_s=30)
+
+
+async def test_move_drops_a_late_copy_but_delivers_a_later_equal_message(connect, monkeypatch):
+    monkeypatch.setattr(_server_move, "PROPAGATION_S", 0.1)
+    monkeypatch.setattr(_server_move, "REPLIES_S", 0.1)
+    async with FakeBroker() as one, FakeBroker(info={"server_id": "G"}) as two:
+        transport, heard = await connect(f"{one.where},{two.where}"), Heard()
+        message = b"MSG a %d 1\r\n%%b\r\n" % transport.subscribe("a", heard).number
+        old, new = (one, two) if transport._links.link.where == one.where else (two, one)
+        begin = _server_move.ServerMove.begin
+
+        async def begin_with_messages(move):
+            old.say(message % b"x" + message % b"y")
+            await begin(move)
+            await move._old.ping()
+            new.say(message % b"x")
+
+        monkeypatch.setattr(_server_move.ServerMove, "begin", begin_with_messages)
+        old.say(NOTICE)
+        await until(lambda: b"UNSUB" in b"".join(old.lines), "the old connection has unsubscribed")
+        new.say(message % b"y" + message % b"z")
+        await until(lambda: b"z" in heard.bodies, "the last message has arrived")
+        assert heard.bodies == [b"x", b"y", b"y", b"z"]
 
 
 async def test_transport_stays_until_another_server_accepts(connect):

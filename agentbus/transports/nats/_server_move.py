@@ -11,8 +11,9 @@ cross the cluster:
 4. For `REPLIES_S`, the old connection still receives. If a request has passed through an account import, as all
    JetStream requests of an identity do, its replies return through the server that has accepted the request.
 
-Order is preserved, except in queue groups, whose messages take either route during the first step. Messages that have
-equal bytes and arrive during a move may be mistaken for copies, but two different frames never have equal bytes.
+Order is preserved, except in queue groups, whose messages take either route during the first step. Copies are
+recognized by their bytes. That is exact for frames, which are unique, and approximate in a rapid series of equal
+messages from another client.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ _Key = tuple[int, str, int, str, str]
 
 
 class ServerMove:
-    """One move between two connections. Create it before the new connection subscribes.
+    """One move between two connections. Await `begin` before the new connection subscribes.
 
     Args:
         interests: The transport's subscriptions.
@@ -60,10 +61,18 @@ class ServerMove:
         self._failed = failed
         # For each message, the number of its arrivals on the old connection minus those on the new connection.
         self._balance: dict[_Key, int] = {}
+        self._unmatched: dict[_Key, int] = {}  # the positive balances at the end of step 1
         # The new connection's plain messages during step 1. They could overtake a message that only the old one gets.
         self._held: list[tuple[int, str, bytes, str, Headers | None]] | None = []
         old.reader.listen(RedirectedSubscriptions(interests.table, self._came_by_old))
         new.reader.listen(RedirectedSubscriptions(interests.table, self._came_by_new))
+
+    async def begin(self) -> None:
+        """Record the old connection's messages for a while, because their copies may still be going to the new server.
+
+        That server receives them for its other clients, and would also deliver them to the new subscriptions.
+        """
+        await asyncio.wait((self._old.gone,), timeout=TRANSIT_S)
 
     async def until_propagated(self) -> None:
         """Wait for step 1, or until one of the connections is lost."""
@@ -77,6 +86,7 @@ class ServerMove:
         try:
             self._old.post(self._interests.ends(groups_only=True))
             self._release()
+            self._unmatched = {key: balance for key, balance in self._balance.items() if balance > 0}
             await _round_trip(self._old, ORDER_S)
             await asyncio.sleep(TRANSIT_S)
         finally:
@@ -85,7 +95,11 @@ class ServerMove:
     async def finish(self) -> None:
         """Perform step 4, and wait for the second copies of the old connection's last messages."""
         await asyncio.wait((self._old.gone,), timeout=REPLIES_S)
-        self._interests.other = None
+        self._interests.forget(self._old)
+        # The earliest messages have no copies, and must not suppress later messages that have equal bytes.
+        for key, count in self._unmatched.items():
+            if (balance := self._balance.get(key, 0)) > 0:
+                self._balance[key] = max(0, balance - count)
         self._old.post(self._interests.ends())
         await _round_trip(self._old, ROUND_TRIP_S)
         await asyncio.sleep(TRANSIT_S)
