@@ -115,9 +115,10 @@ class _ReplyStream(Generic[R]):
         """The request's id, for ``agentbus why``. It is empty until the request has been sent."""
         if not self._calls:
             return ""
-        if self._calls[0].sequence < 0:
+        call = self._calls[0]
+        if call.sequence < 0:
             self._port.bus.end_turn()
-        return str(MessageId(self._port.source, self._port.bus.epoch, self._calls[0].sequence))
+        return str(MessageId(self._port.source, self._port.bus.epoch, call.first_sequence or call.sequence))
 
     async def _more(self) -> bool:
         """Waits until an item has arrived. Returns False if no more will arrive."""

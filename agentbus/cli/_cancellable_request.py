@@ -17,6 +17,7 @@ from agentbus.agents._streamed_replies import Answer
 from agentbus.errors import DeadlineExceeded
 from agentbus.messaging._encoding._causes._model import identified
 from agentbus.messaging._encoding._idempotency import chosen_request_id
+from agentbus.messaging._ports._redelivered_stream import RedeliveredStream
 from agentbus.messaging._ports._reply_stream_reader import IN_TIME, ChunkQueue, StreamingCall
 from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node
@@ -58,7 +59,7 @@ class RequesterNode(Node):
         self._tell(state, why)
 
 
-class _Request(StreamingCall):
+class _Request(RedeliveredStream):
     """A streaming call that does not fail when heartbeats are missing."""
 
     strict = False
@@ -104,7 +105,7 @@ async def parts_of(
     def ask(reading: ChunkQueue) -> list[StreamingCall]:
         route = port.route_to(request, reply, agent or None, 0, IN_TIME)
         call = _Request(port, reading, route.what, of=route.to, timeout_s=LONGEST_S)
-        port.ask(route, request, call, LONGEST_S, cause)
+        call.start(port, route, request, cause)
         calls.append(call)
         return [call]
 

@@ -103,6 +103,7 @@ _WRAPPERS = {str: "StringValue", bytes: "BytesValue", bool: "BoolValue", int: "I
 """The google.protobuf wrapper message for each Python scalar type."""
 
 M = TypeVar("M", bound=Message)
+E = TypeVar("E", bound=AgentBusError)
 
 
 def is_message_type(kind: object) -> bool:
@@ -143,7 +144,7 @@ class Rejected(Busy):
 
 
 class NotStarted(Rejected):
-    """A singleton's term has ended before the request's handler started. The caller receives a plain `Busy`."""
+    """A copy hands a request back, as in a stop. The caller receives a plain `Busy` if no other copy takes it."""
 
 
 class Returned(Rejected):
@@ -158,6 +159,20 @@ def is_returned(failure: bytes) -> bool:
 def is_not_started(failure: bytes) -> bool:
     """Return whether a valid serialized `Failure` was made from `NotStarted`."""
     return Failure.FromString(failure).not_started
+
+
+_INTERRUPTED = "__agentbus_interrupted__"
+
+
+def as_interruption(error: E) -> E:
+    """Mark an error with which agentbus, and not the handler, ends a request. Callers do not pass the mark on."""
+    setattr(error, _INTERRUPTED, True)
+    return error
+
+
+def is_interrupted(failure: bytes) -> bool:
+    """Return whether a valid serialized `Failure` was made from the result of `as_interruption`."""
+    return Failure.FromString(failure).interrupted
 
 
 def is_rejected(failure: bytes) -> bool:
@@ -193,6 +208,8 @@ def to_failure(error: BaseException, room: int = 1 << 20) -> Failure:
         failure.needs_stream = True
     if isinstance(error, NotStarted):
         failure.not_started = True
+    if getattr(error, _INTERRUPTED, False):
+        failure.interrupted = True
     if kind == "HandlerFailed" and classify(error).kind is FailureKind.REFUSAL:
         failure.refusal = True
     if getattr(error, IN_CYCLE, False):

@@ -6,7 +6,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Frame(_message.Message):
-    __slots__ = ("type", "source", "epoch", "hops", "sequence", "time_us", "payloads", "deadlines_ms", "traces", "answers", "sources", "signs", "parts", "node", "causes", "queue_ms", "window", "one", "stable_id", "reply_type", "returnable")
+    __slots__ = ("type", "source", "epoch", "hops", "sequence", "time_us", "payloads", "deadlines_ms", "traces", "answers", "sources", "signs", "parts", "node", "causes", "queue_ms", "window", "one", "stable_id", "reply_type", "returnable", "first_sequence")
     TYPE_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -28,6 +28,7 @@ class Frame(_message.Message):
     STABLE_ID_FIELD_NUMBER: _ClassVar[int]
     REPLY_TYPE_FIELD_NUMBER: _ClassVar[int]
     RETURNABLE_FIELD_NUMBER: _ClassVar[int]
+    FIRST_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     type: str
     source: str
     epoch: int
@@ -49,10 +50,11 @@ class Frame(_message.Message):
     stable_id: bytes
     reply_type: str
     returnable: bool
-    def __init__(self, type: _Optional[str] = ..., source: _Optional[str] = ..., epoch: _Optional[int] = ..., hops: _Optional[int] = ..., sequence: _Optional[int] = ..., time_us: _Optional[int] = ..., payloads: _Optional[_Iterable[bytes]] = ..., deadlines_ms: _Optional[_Iterable[int]] = ..., traces: _Optional[_Iterable[str]] = ..., answers: _Optional[_Iterable[int]] = ..., sources: _Optional[_Iterable[str]] = ..., signs: bool = ..., parts: _Optional[_Iterable[int]] = ..., node: _Optional[str] = ..., causes: _Optional[_Iterable[_Union[Cause, _Mapping]]] = ..., queue_ms: _Optional[int] = ..., window: _Optional[int] = ..., one: bool = ..., stable_id: _Optional[bytes] = ..., reply_type: _Optional[str] = ..., returnable: bool = ...) -> None: ...
+    first_sequence: int
+    def __init__(self, type: _Optional[str] = ..., source: _Optional[str] = ..., epoch: _Optional[int] = ..., hops: _Optional[int] = ..., sequence: _Optional[int] = ..., time_us: _Optional[int] = ..., payloads: _Optional[_Iterable[bytes]] = ..., deadlines_ms: _Optional[_Iterable[int]] = ..., traces: _Optional[_Iterable[str]] = ..., answers: _Optional[_Iterable[int]] = ..., sources: _Optional[_Iterable[str]] = ..., signs: bool = ..., parts: _Optional[_Iterable[int]] = ..., node: _Optional[str] = ..., causes: _Optional[_Iterable[_Union[Cause, _Mapping]]] = ..., queue_ms: _Optional[int] = ..., window: _Optional[int] = ..., one: bool = ..., stable_id: _Optional[bytes] = ..., reply_type: _Optional[str] = ..., returnable: bool = ..., first_sequence: _Optional[int] = ...) -> None: ...
 
 class OneMessage(_message.Message):
-    __slots__ = ("type", "source", "epoch", "hops", "sequence", "time_us", "payload", "deadline_ms", "answer", "signs", "queue_ms", "window", "reply_type")
+    __slots__ = ("type", "source", "epoch", "hops", "sequence", "time_us", "payload", "deadline_ms", "answer", "signs", "queue_ms", "window", "reply_type", "first_sequence")
     TYPE_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -66,6 +68,7 @@ class OneMessage(_message.Message):
     QUEUE_MS_FIELD_NUMBER: _ClassVar[int]
     WINDOW_FIELD_NUMBER: _ClassVar[int]
     REPLY_TYPE_FIELD_NUMBER: _ClassVar[int]
+    FIRST_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     type: str
     source: str
     epoch: int
@@ -79,7 +82,8 @@ class OneMessage(_message.Message):
     queue_ms: int
     window: int
     reply_type: str
-    def __init__(self, type: _Optional[str] = ..., source: _Optional[str] = ..., epoch: _Optional[int] = ..., hops: _Optional[int] = ..., sequence: _Optional[int] = ..., time_us: _Optional[int] = ..., payload: _Optional[bytes] = ..., deadline_ms: _Optional[int] = ..., answer: _Optional[int] = ..., signs: bool = ..., queue_ms: _Optional[int] = ..., window: _Optional[int] = ..., reply_type: _Optional[str] = ...) -> None: ...
+    first_sequence: int
+    def __init__(self, type: _Optional[str] = ..., source: _Optional[str] = ..., epoch: _Optional[int] = ..., hops: _Optional[int] = ..., sequence: _Optional[int] = ..., time_us: _Optional[int] = ..., payload: _Optional[bytes] = ..., deadline_ms: _Optional[int] = ..., answer: _Optional[int] = ..., signs: bool = ..., queue_ms: _Optional[int] = ..., window: _Optional[int] = ..., reply_type: _Optional[str] = ..., first_sequence: _Optional[int] = ...) -> None: ...
 
 class Cause(_message.Message):
     __slots__ = ("message", "first", "budget", "count", "owner", "turn", "keeper", "since_s", "signature", "tab", "user", "scoped_ids", "request_id", "id_for_turns", "resends", "id_optional", "repeat_handler", "repeat_id")

@@ -81,7 +81,6 @@ RETRY_PUBLISHES_AGAIN = ReleasedRule(
     "If the `retry` middleware repeats a handler, the handler's events are published | for each call | for each call",
 )
 
-STOPS_ISSUE = Issue(119, "A planned stop fails nothing, and logs no warning")
 REPETITIONS_ISSUE = Issue(120, "One rule says whether a repeated effect happens once")
 TURNS_ISSUE = Issue(121, "A durable turn finishes its work, and is a good workflow")
 
@@ -102,11 +101,6 @@ ENTRIES = [
     Entry(columns.lost_response, nested(HANDLERS, REQUESTS), Outcome.NEW_KEY, NEW_REPLY_IN_EACH_ATTEMPT),
     Entry(columns.sender_takeover, nested(HANDLERS, REQUESTS + JOBS), Outcome.NEW_KEY, NEW_REPLY_IN_EACH_ATTEMPT),
     Entry(columns.retry_middleware, nested([EVENT, SINGLETON_EVENT], EVENTS), Outcome.NEW_KEY, RETRY_PUBLISHES_AGAIN),
-    # A stopping copy fails the requests that it has not started.
-    Entry(columns.deployment, direct(*PLAIN_REQUESTS), Outcome.FAILED, STOPS_ISSUE),
-    Entry(columns.deployment, nested([STEP], PLAIN_REQUESTS), Outcome.UNLISTED, STOPS_ISSUE),
-    Entry(columns.deployment, nested([TOOL], PLAIN_REQUESTS), Outcome.LEFT_TO_MODEL, STOPS_ISSUE),
-    Entry(columns.scale_down, direct(*PLAIN_REQUESTS), Outcome.FAILED, STOPS_ISSUE),
     # An equal step or tool call has a new key, even after an unknown outcome.
     Entry(columns.lost_response, direct(STEP, TOOL) + nested(SENDERS, [STEP]), Outcome.NEW_KEY, REPETITIONS_ISSUE),
     Entry(columns.lost_response, nested([STEP, TOOL], REQUESTS), Outcome.NEW_KEY, REPETITIONS_ISSUE),
