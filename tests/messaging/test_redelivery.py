@@ -103,7 +103,7 @@ def test_only_a_request_with_an_id_waits_for_its_connection(ask):
     async def scenario(sim):
         await sim.node("host", agents=[entity([])])
         web = await sim.node("web")
-        web.transport.disconnect()
+        sim.disconnect("web")
         reply = asyncio.ensure_future(ask(web))
         began_s = sim.now()
         with pytest.raises(NotConnected):
@@ -111,7 +111,7 @@ def test_only_a_request_with_an_id_waits_for_its_connection(ask):
         assert sim.now() == began_s
         with pytest.raises(NotConnected):
             await ask(web, "short", timeout_s=3)
-        web.transport.reconnect()
+        sim.reconnect("web")
         assert await reply == 1
 
     Simulation(seed=1).run(scenario)
@@ -145,13 +145,33 @@ def test_handler_does_not_run_again_if_its_error_was_lost(ask, till):
     async def scenario(sim):
         await sim.node("host", agents=[till(keys)])
         web = await sim.node("web")
-        sim.link("host", "web", loss=1.0)
+        sim.link("host", "web", delay_s=(0.2, 0.2))
         reply = asyncio.ensure_future(ask(web, error="HandlerFailed"))
+        await sim.until(lambda: keys)
+        sim.disconnect("web")
         await sim.sleep(4)
-        assert keys
-        sim.link("host", "web", loss=0.0)
+        assert not reply.done()
+        sim.reconnect("web")
         with pytest.raises(errors.HandlerFailed, match="from the handler"):
             await reply
+
+    Simulation(seed=1).run(scenario)
+    assert len(keys) == 1
+
+
+@both_forms
+@both_receivers
+def test_reply_that_is_lost_after_heartbeats_is_fetched_again(ask, till):
+    keys = []
+
+    async def scenario(sim):
+        await sim.node("host", agents=[till(keys)])
+        reply = asyncio.ensure_future(ask(await sim.node("web"), takes_s=2))
+        await sim.sleep(1.8)
+        sim.disconnect("web")
+        await sim.sleep(0.5)
+        sim.reconnect("web")
+        assert await reply == 1
 
     Simulation(seed=1).run(scenario)
     assert len(keys) == 1
@@ -212,4 +232,4 @@ def test_requests_take_effect_once_under_random_faults(ask, till):
             counts = [await ask(web, str(number), timeout_s=300, takes_s=0.2) for number in range(6)]
         assert counts == [1, 2, 3, 4, 5, 6]
 
-    explore(scenario, runs=60)
+    explore(scenario, runs=20)

@@ -5,9 +5,10 @@ import asyncio
 import pytest
 from structlog.testing import capture_logs
 
-from agentbus import Agent, Context, Message, rpc
+from agentbus import Agent, Context, Message, Node, rpc
 from agentbus.errors import Busy, DeadlineExceeded, HandlerFailed
 from agentbus.testing import Simulation
+from bench._harness.waiting import until
 
 
 class Quote(Message, package="tests.redirected"):
@@ -142,7 +143,7 @@ def test_request_that_crosses_the_stop_does_not_start_there(ask):
         web = await sim.node("web")
         running = send_all(ask, web, 1, 2.0)
         await sim.sleep(0.1)
-        sim.link("web", "old", latency_s=1.0)
+        sim.link("web", "old", delay_s=(1.0, 1.0))
         crossing = asyncio.ensure_future(ask(web, Quote(number=1, takes_s=3), to="shop"))
         await sim.sleep(0.1)
         await sim.node("new", agents=[shop(runs)])
@@ -153,20 +154,16 @@ def test_request_that_crosses_the_stop_does_not_start_there(ask):
     assert runs == [("old", 0), ("new", 1)]
 
 
-def test_large_request_that_is_still_being_fetched_is_redirected():
+async def test_large_request_that_is_still_being_fetched_is_redirected(url):
     runs = []
-
-    async def scenario(sim):
-        old = await sim.node("old", agents=[shop(runs)])
-        web = await sim.node("web")
-        sim.link("web", "old", latency_s=1.0)
-        reply = asyncio.ensure_future(request(web, Quote(number=1, data=bytes(1_200_000)), to="shop", timeout_s=30))
-        await sim.until(lambda: old.bus.arrivals.waiting)
-        await sim.node("new", agents=[shop(runs)])
-        await sim.stop("old")
-        assert await reply == 1
-
-    Simulation(seed=1).run(scenario)
+    async with Node(url) as web, Node(url, name="old", agents=[shop(runs)]) as old:
+        await old.bus.arrivals._turn.acquire()  # The transfer waits, as it does behind other large messages.
+        quote = Quote(number=1, data=bytes(web.transport.max_payload + 1))
+        reply = asyncio.ensure_future(request(web, quote, to="shop", timeout_s=60))
+        await until(lambda: old.bus.arrivals.waiting)
+        async with Node(url, name="new", agents=[shop(runs)]):
+            await old.stop()
+            assert await reply == 1
     assert runs == [("new", 1)]
 
 
@@ -181,7 +178,7 @@ def test_redirected_turn_keeps_the_id_that_its_caller_has_read(signed):
     async def scenario(sim):
         old = await sim.node("old", agents=[Writer()])
         web = await sim.node("web")
-        sim.link("web", "old", latency_s=1.0)
+        sim.link("web", "old", delay_s=(1.0, 1.0))
         async with web.stream(Quote(), Quote, to="writer") as answer:
             turn = answer.id
             await sim.sleep(0.1)
