@@ -38,17 +38,18 @@ class ServerRetired(Exception):
 async def run_enroller(folder: Path, number: int, valid_s: int) -> None:
     """Run an enroller beside the machine's server until that server is retired. Restart it after each failure."""
     log, loop, failures = get_logger("agentbus.machine"), asyncio.get_running_loop(), 0
-    outage = GracePeriod(STARTUP_S)
+    forming = GracePeriod(STARTUP_S)
+    started = asyncio.Event()  # A running enroller outlasts an outage, so its failure is never routine.
     while True:
         began_s = loop.time()
         try:
-            await _run_once(folder, number, valid_s, outage.reset, own_server=failures < 2)
+            await _run_once(folder, number, valid_s, started.set, own_server=failures < 2)
         except ServerRetired:
             remedy = "stop agentbus server on this machine, and delete its machine file and data folder"
             log.error("this server was retired, so its enroller has stopped", remedy=remedy)
             return
         except AgentBusError as error:
-            write = log.info if error.retryable and outage.tolerates() else log.warning
+            write = log.info if error.retryable and not started.is_set() and forming.tolerates() else log.warning
             write("the enroller failed and will be restarted", why=str(error))
         except Exception as error:  # The server must keep running.
             log.error("the enroller failed and will be restarted", error=type(error).__name__, **traced(error))

@@ -4,6 +4,7 @@ import pytest
 
 from agentbus.observability._grace_period import GracePeriod
 from agentbus.testing import Simulation
+from agentbus.transport import Repeated
 
 
 def test_grace_period_starts_again_after_a_quiet_time_or_a_reset():
@@ -28,5 +29,17 @@ def test_lost_connection_warns_only_if_it_lasts(outage_s, warnings):
             sim.reconnect("shop")
             await sim.sleep(20)
         assert {line["event"] for line in sim.logs if line["level"] in ("warning", "error")} == warnings
+
+    Simulation(seed=1).run(scenario)
+
+
+@pytest.mark.parametrize(("pause_s", "levels"), [(10, {"info"}), (1, {"info", "warning"})])
+def test_skipped_repetitions_warn_only_if_they_keep_arriving(pause_s, levels):
+    async def scenario(sim):
+        node = await sim.node("shop")
+        for _ in range(20):
+            node.bus.refuse("default.log.Paid", Repeated("it was completed before"))
+            await sim.sleep(pause_s)
+        assert {line["level"] for line in sim.logs if line["event"] == "repeated event skipped"} == levels
 
     Simulation(seed=1).run(scenario)
