@@ -99,7 +99,7 @@ class Receipt:
 
     Attributes:
         digest: The result of `receipt_digest`.
-        content: A hash of a request whose `digest` does not cover its content.
+        content: A hash of a request whose `digest` does not cover its content, or the time of a published event.
         reply: The serialized reply to a request, which is a `Failure` if the request has `failed`.
         size: An upper bound of the serialized size.
     """

@@ -12,7 +12,7 @@ from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Agent, Context, Node, StreamLimits, Supervision, on, rpc
 from agentbus.errors import ConfigurationError, HandlerFailed
-from agentbus.messaging._durable._delivery_attempt_store import PAGES
+from agentbus.messaging._durable._event_pages import PAGES
 from agentbus.messaging._durable._retry_policy import decode_page
 from agentbus.testing import Simulation
 from agentbus.transports.memory._transport import MemoryBroker, MemoryTransport

@@ -47,6 +47,7 @@ class BusCounters:
         lost: Messages that could not be sent after the sender's call had returned, incoming large messages that
             could not be fetched, and durable events that the outbox of a hub or a site dropped before they were copied.
         unheard: Messages that were sent to an agent that is not running.
+        skipped_repetitions: The total of all ports.
     """
 
     frames_sent: int = 0
@@ -55,6 +56,7 @@ class BusCounters:
     malformed: int = 0
     lost: int = 0
     unheard: int = 0
+    skipped_repetitions: int = 0
 
 
 class FrameSender:

@@ -38,17 +38,23 @@ MARKER_S = 1.0
 
 @dataclass(frozen=True, slots=True)
 class ChosenEvent:
-    """An event with a chosen id. `shared_id` is the result of `chosen_id`."""
+    """An event with a chosen id. `shared_id` is the result of `chosen_id`.
+
+    `on_changed` receives what happens to the event if the same caller has used its id for another event.
+    """
 
     shared_id: bytes
     payload: bytes
     sender: str
     scope: CallerScope
+    on_changed: Callable[[str], None]
 
     @classmethod
-    def of(cls, name: object, lane: MessageBatch, payload: bytes, scope: CallerScope) -> ChosenEvent:
+    def of(
+        cls, name: object, lane: MessageBatch, payload: bytes, scope: CallerScope, on_changed: Callable[[str], None]
+    ) -> ChosenEvent:
         """Describe the event of ``publish(id=name)``. Raises `ConfigurationError`."""
-        return cls(chosen_id(name, lane.subject), payload, lane.source, scope)
+        return cls(chosen_id(name, lane.subject), payload, lane.source, scope, on_changed)
 
     @property
     def stable_id(self) -> bytes:
@@ -145,10 +151,17 @@ class _Write:
             return not signed and not self.event.scope.owner
         own = self._open(self.body)
         is_equal = (first.type, content_of(first)) == (own.type, content_of(own))
+        is_repetition = is_equal
         if signed:
             ids = (self.event.shared_id, derived_id(self.event.shared_id, self.event.payload))
-            return is_equal and first.source == own.source and first.stable_id in ids
-        return is_equal or self.event.scope.owns(self.bus.users.scope(Inbound(first, self.subject, "", 0.0), 0).owner)
+            is_repetition = is_equal and first.source == own.source and first.stable_id in ids
+        if is_repetition or not self._is_same_caller(first):
+            return is_repetition
+        self.event.on_changed("stored as a new event" if signed else "skipped")
+        return not signed
+
+    def _is_same_caller(self, first: Frame) -> bool:
+        return self.event.scope.owns(self.bus.users.scope(Inbound(first, self.subject, "", 0.0), 0).owner)
 
     async def _read(self, stored: Stored) -> Frame | None:
         """Return a stored event of our subject, or None if it is gone, invalid or unreadable for this node."""

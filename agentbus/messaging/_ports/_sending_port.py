@@ -52,6 +52,7 @@ class Port(EventPort, DurableEventPort, RequestPort, ReplyPort):
         "bus",
         "events",
         "routes",
+        "skipped_repetitions",
         "source",
         "writers",
     )
@@ -68,6 +69,12 @@ class Port(EventPort, DurableEventPort, RequestPort, ReplyPort):
         self._lanes = EMPTY_CACHE
         self._pacers: dict[str, SendWindow] | None = None
         self.routes = EMPTY_CACHE
+        self.skipped_repetitions = 0
+
+    def count_repetition(self) -> None:
+        """Count a repeated message that this port's agent has skipped, as its sender or as its receiver."""
+        self.skipped_repetitions += 1
+        self.bus.counters.skipped_repetitions += 1
 
     def named(self, source: str) -> Port:
         """Return a port of the same node for another sender."""

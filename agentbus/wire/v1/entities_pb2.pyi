@@ -56,7 +56,7 @@ class EntityPartition(_message.Message):
     def __init__(self, holder: _Optional[str] = ..., position: _Optional[int] = ..., time_s: _Optional[float] = ..., open: _Optional[_Iterable[_Union[EntityOpenKey, _Mapping]]] = ..., commit: _Optional[int] = ..., outbox: _Optional[_Iterable[_Union[EntityEvent, _Mapping]]] = ..., types: _Optional[_Iterable[str]] = ..., restores: _Optional[_Iterable[float]] = ..., epoch: _Optional[int] = ..., position_s: _Optional[float] = ..., oldest: _Optional[int] = ..., oldest_s: _Optional[float] = ..., handled_s: _Optional[float] = ...) -> None: ...
 
 class EntityOpenKey(_message.Message):
-    __slots__ = ("key", "first", "last", "unverified", "attempted", "attempts", "charged", "first_attempt_s", "crashes", "running", "cancelled", "time_s")
+    __slots__ = ("key", "first", "last", "unverified", "attempted", "attempts", "charged", "first_attempt_s", "crashes", "running", "cancelled", "time_s", "sent")
     KEY_FIELD_NUMBER: _ClassVar[int]
     FIRST_FIELD_NUMBER: _ClassVar[int]
     LAST_FIELD_NUMBER: _ClassVar[int]
@@ -69,6 +69,7 @@ class EntityOpenKey(_message.Message):
     RUNNING_FIELD_NUMBER: _ClassVar[int]
     CANCELLED_FIELD_NUMBER: _ClassVar[int]
     TIME_S_FIELD_NUMBER: _ClassVar[int]
+    SENT_FIELD_NUMBER: _ClassVar[int]
     key: str
     first: int
     last: int
@@ -81,7 +82,8 @@ class EntityOpenKey(_message.Message):
     running: bool
     cancelled: bool
     time_s: float
-    def __init__(self, key: _Optional[str] = ..., first: _Optional[int] = ..., last: _Optional[int] = ..., unverified: _Optional[_Iterable[int]] = ..., attempted: _Optional[int] = ..., attempts: _Optional[int] = ..., charged: _Optional[int] = ..., first_attempt_s: _Optional[float] = ..., crashes: _Optional[int] = ..., running: bool = ..., cancelled: bool = ..., time_s: _Optional[float] = ...) -> None: ...
+    sent: bytes
+    def __init__(self, key: _Optional[str] = ..., first: _Optional[int] = ..., last: _Optional[int] = ..., unverified: _Optional[_Iterable[int]] = ..., attempted: _Optional[int] = ..., attempts: _Optional[int] = ..., charged: _Optional[int] = ..., first_attempt_s: _Optional[float] = ..., crashes: _Optional[int] = ..., running: bool = ..., cancelled: bool = ..., time_s: _Optional[float] = ..., sent: _Optional[bytes] = ...) -> None: ...
 
 class EntityEvent(_message.Message):
     __slots__ = ("subject", "frame")
