@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from math import inf
 
 from ..messaging._durable._retry_policy import Attempts, RetryPolicy
-from ..messaging._durable._sent._codec import decode_sent, encode_sent
-from ..messaging._durable._sent._model import SentRecord
+from ..messaging._encoding._sent._codec import decode_sent, encode_sent
+from ..messaging._encoding._sent._model import SentRecord
 
 FAILED_KEYS = 64
 FAILED_S = 60.0

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 from unittest.mock import patch
 
 from agentbus import Agent, Node, on
-from agentbus.messaging._durable._sent import _expiry
+from agentbus.messaging._durable import _receipt_expiry
 from bench._harness.waiting import until
 
 from .journal import Journal, Ring, lines
@@ -34,7 +34,7 @@ async def expired_letter(url, realm):
             retried.append(ring.text)
 
     async with Node(url, realm=realm, agents={"journal": Forgetful(), "clerk": Clerk()}) as node:
-        with patch.object(_expiry, "PING_S", 60):  # A slow machine must not cause the default retention.
+        with patch.object(_receipt_expiry, "PING_S", 60):  # A slow machine must not cause the default retention.
             for text in ("refund", "harmless"):
                 await node.publish(Ring(text=text), durable=True)
             await until(lambda: node.agent_statistics("clerk").behaviors["ring"].dead_lettered == 2)

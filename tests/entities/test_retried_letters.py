@@ -9,8 +9,15 @@ import pytest
 from agentbus import Agent, HandlerFailed, Message, Refused, on, rpc
 from agentbus.entities import Entity, reminder
 from agentbus.errors import NoResponders
-from agentbus.messaging._durable._sent._codec import SENT_HEADER, encode_sent, sent_header, sent_in
-from agentbus.messaging._durable._sent._model import CONSTANT, MAX_EVENTS, NOTHING_SENT, UNLISTED, SentEvent, SentRecord
+from agentbus.messaging._encoding._sent._codec import SENT_HEADER, encode_sent, sent_header, sent_in
+from agentbus.messaging._encoding._sent._model import (
+    CONSTANT,
+    MAX_EVENTS,
+    NOTHING_SENT,
+    UNLISTED,
+    SentEvent,
+    SentRecord,
+)
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Simulation
 
@@ -186,8 +193,13 @@ def test_late_retry_publishes_only_the_missing_events_although_it_reads_the_deli
     assert run(scenario, work, signed, kind=kind) == ["refund", "chosen", "refund"]
 
 
-def test_event_that_was_in_transit_during_the_failure_is_skipped():
-    assert run(late_retry, partial(fail_meanwhile, publish_refund)) == ["refund"]
+def test_event_of_a_task_that_outlives_its_failed_handler_is_skipped():
+    async def work(ctx, number):
+        await asyncio.sleep(0.01)
+        if number in (1, 4):
+            await publish_refund(ctx, number)
+
+    assert run(late_retry, partial(fail_meanwhile, work), strict=True) == ["refund"]
 
 
 def test_event_without_an_acknowledgement_is_published_again_and_makes_the_letter_expire():

@@ -11,7 +11,7 @@ from ...transports._interface import Job
 from .._bus import Bus
 from ._event_pages import EventPages, PageFormat, event_of
 from ._retry_policy import Attempts, decode_page, encode_page
-from ._sent._store import SentStore
+from ._sent_store import SentStore
 
 LONG_AGO = 50
 """After this many deliveries, an event without an entry is assumed to have been pushed off its page."""

@@ -6,13 +6,13 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
-from ....errors import AgentBusError
-from ....transports._interface import Job
-from ..._bus import Bus
-from .._event_pages import EventPages, PageFormat, event_of
-from .._retry_policy import Event
-from ._codec import byte_limit, decode_sent, decode_sent_page, encode_sent, encode_sent_page
-from ._model import NOTHING_SENT, SentRecord
+from ...errors import AgentBusError
+from ...transports._interface import Job
+from .._bus import Bus
+from .._encoding._sent._codec import byte_limit, decode_sent, decode_sent_page, encode_sent, encode_sent_page
+from .._encoding._sent._model import NOTHING_SENT, SentRecord
+from ._event_pages import EventPages, PageFormat, event_of
+from ._retry_policy import Event
 
 SAVE_S = 1.0
 """The longest time for which saving a record delays a handler or a stop."""

@@ -8,7 +8,6 @@ from collections.abc import Mapping
 from google.protobuf.message import DecodeError
 
 from ....wire.v1.durable_pb2 import SentMessages, SentPage
-from .._retry_policy import Event
 from ._model import NOTHING_SENT, ReceiptTimes, RequestTarget, SentEvent, SentRecord
 
 SENT_HEADER = "Agentbus-Dead-Sent"
@@ -64,7 +63,7 @@ def sent_in(headers: Mapping[str, str] | None) -> SentRecord:
         return NOTHING_SENT
 
 
-def encode_sent_page(page: dict[Event, bytes]) -> bytes:
+def encode_sent_page(page: dict[tuple[int, bytes], bytes]) -> bytes:
     """Serialize a page of serialized records."""
     wire = SentPage()
     for (sequence, digest), record in page.items():
@@ -72,7 +71,7 @@ def encode_sent_page(page: dict[Event, bytes]) -> bytes:
     return wire.SerializeToString()
 
 
-def decode_sent_page(stored: bytes) -> dict[Event, bytes]:
+def decode_sent_page(stored: bytes) -> dict[tuple[int, bytes], bytes]:
     """Parse the result of `encode_sent_page`."""
     try:
         return {(each.sequence, each.digest): each.sent for each in SentPage.FromString(stored).entries}
