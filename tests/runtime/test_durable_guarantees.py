@@ -136,7 +136,8 @@ def test_attempts_at_events_that_are_settled_are_not_kept() -> None:
         await order(node, *map(str, range(4 * PAGES)))
         await sim.until(lambda: node.agent_statistics("j").behaviors["handle"].handled == 4 * PAGES)
         stream = "agentbus_default_seen"
-        pages = [await node.transport.last(stream, name) for name in await node.transport.subjects(stream, ">")]
+        names = await node.transport.subjects(stream, "default.seen.*.attempts.>")
+        pages = [await node.transport.last(stream, name) for name in names]
         assert [len(decode_page(page.body)) for page in pages if page is not None] == [1] * PAGES
 
     Simulation(seed=3, limit_s=1e6).run(scenario)
