@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import asdict
 from typing import Any
 
 from google.protobuf import descriptor_pool, message_factory
@@ -26,7 +27,21 @@ from ...wire.v1.turns_pb2 import (
     WakeTurn,
     WithdrawTurn,
 )
-from ._machine import Entry, HeldSession, PartEntry, StepFinished, StepId, StepStarted, SubTurn, TurnClaimed, TurnEnded
+from ._machine import (
+    Detail,
+    Entry,
+    HeldSession,
+    PartEntry,
+    StepCalled,
+    StepFailed,
+    StepFinished,
+    StepId,
+    StepStarted,
+    SubTurn,
+    ToolCalled,
+    TurnClaimed,
+    TurnEnded,
+)
 
 __all__ = [
     "HEAD",
@@ -77,7 +92,32 @@ def encode(entry: Entry) -> bytes:
             wire.ended.SetInParent()
             if entry.failure is not None:
                 wire.ended.failure.CopyFrom(to_failure(entry.failure))
+            if entry.cause is not None:
+                wire.ended.cause.CopyFrom(_step(entry.cause))
+        case _:
+            wire.taken.SetInParent()
+            _write_detail(wire, entry)
     return TurnRecord(entries=[wire]).SerializeToString()
+
+
+def _write_detail(wire: TurnRecord.Entry, entry: Detail) -> None:
+    match entry:
+        case StepCalled():
+            called = wire.called
+            called.step.name, called.step.number = entry.step
+            called.digest = entry.digest
+            called.overlaps = entry.overlaps
+            called.reused_key = entry.reused_key
+            if entry.retries is not None:
+                called.retries = entry.retries
+        case StepFailed():
+            wire.failed.step.CopyFrom(_step(entry.step))
+            wire.failed.is_unknown = entry.is_unknown
+            wire.failed.is_followed = entry.is_followed
+            if entry.cause is not None:
+                wire.failed.cause.CopyFrom(_step(entry.cause))
+        case ToolCalled():
+            wire.tool_called.CopyFrom(TurnRecord.ToolCalled(**asdict(entry)))
 
 
 def encode_owner(owner: str, *, chosen: bool) -> bytes:
@@ -173,26 +213,51 @@ def failure_in(outcome: bytes) -> AgentBusError | None:
     return _error(read.reported) if read.HasField("reported") else None
 
 
+def not_retryable(error: Exception) -> AgentBusError:
+    """Return an error as its readers receive it, but without the advice to try again."""
+    failure = to_failure(error)
+    failure.retryable = False
+    return _error(failure)
+
+
 def _step(step: StepId) -> TurnRecord.Step:
     return TurnRecord.Step(name=step.name, number=step.number)
 
 
+def _step_id(wire: TurnRecord.Step) -> StepId:
+    return StepId(wire.name, wire.number)
+
+
+def _cause(wire: TurnRecord.Failed | TurnRecord.Ended) -> StepId | None:
+    return _step_id(wire.cause) if wire.HasField("cause") else None
+
+
 def _entry(wire: TurnRecord.Entry, what: str) -> Entry:
-    match wire.WhichOneof("kind"):
+    match wire.WhichOneof("detail") or wire.WhichOneof("kind"):
+        case "called":
+            called = wire.called
+            retries = called.retries if called.HasField("retries") else None
+            return StepCalled(_step_id(called.step), called.digest, called.overlaps, called.reused_key, retries)
+        case "failed":
+            failed = wire.failed
+            return StepFailed(_step_id(failed.step), failed.is_unknown, failed.is_followed, _cause(failed))
+        case "tool_called":
+            call = wire.tool_called
+            return ToolCalled(call.own_key, call.path, call.digest, call.first_key, call.awaits_retry)
         case "taken":
             return TurnClaimed(wire.taken.event, wire.taken.node)
         case "part":
             return PartEntry(wire.part)
         case "begun":
-            return StepStarted(StepId(wire.begun.name, wire.begun.number))
+            return StepStarted(_step_id(wire.begun))
         case "done" if wire.done.sub_turn:
-            return SubTurn(StepId(wire.done.step.name, wire.done.step.number), wire.done.sub_turn)
+            return SubTurn(_step_id(wire.done.step), wire.done.sub_turn)
         case "done" if wire.done.session:
             return HeldSession(wire.done.session, wire.done.session_kind)
         case "done":
-            return StepFinished(StepId(wire.done.step.name, wire.done.step.number), wire.done.outcome)
+            return StepFinished(_step_id(wire.done.step), wire.done.outcome)
         case "ended":
-            return TurnEnded(_error(wire.ended.failure) if wire.ended.HasField("failure") else None)
+            return TurnEnded(_error(wire.ended.failure) if wire.ended.HasField("failure") else None, _cause(wire.ended))
         case _:
             raise CheckpointInvalid(f"{what}: its journal has an entry that this release does not know")
 

@@ -1,8 +1,8 @@
 """Makes the concurrent steps of a turn return in the same order in every run.
 
-A step is identified by its index among the steps with the same name. If concurrent branches of a handler advanced in a
-different order during a replay, they would get each other's results and idempotency keys. Steps therefore return one at
-a time, in journal order, and the handler gets time to react to each result.
+Calls that are equal or not comparable are matched to their steps by position. If concurrent branches of a handler
+advanced in a different order during a replay, they could get each other's results and idempotency keys. Steps therefore
+return one at a time, in journal order, and the handler gets time to react to each result.
 
 A result is never held back for a step that the handler has not reached, because a replay skips nested steps, and a new
 release may have removed a step.

@@ -86,7 +86,7 @@ class OneMessage(_message.Message):
     def __init__(self, type: _Optional[str] = ..., source: _Optional[str] = ..., epoch: _Optional[int] = ..., hops: _Optional[int] = ..., sequence: _Optional[int] = ..., time_us: _Optional[int] = ..., payload: _Optional[bytes] = ..., deadline_ms: _Optional[int] = ..., answer: _Optional[int] = ..., signs: bool = ..., queue_ms: _Optional[int] = ..., window: _Optional[int] = ..., reply_type: _Optional[str] = ..., first_sequence: _Optional[int] = ...) -> None: ...
 
 class Cause(_message.Message):
-    __slots__ = ("message", "first", "budget", "count", "owner", "turn", "keeper", "since_s", "signature", "tab", "user", "scoped_ids", "request_id", "id_for_turns", "resends", "id_optional", "repeat_handler", "repeat_id")
+    __slots__ = ("message", "first", "budget", "count", "owner", "turn", "keeper", "since_s", "signature", "tab", "user", "scoped_ids", "request_id", "id_for_turns", "resends", "id_optional", "repeat_handler", "repeat_id", "wants_effect_note")
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     FIRST_FIELD_NUMBER: _ClassVar[int]
     BUDGET_FIELD_NUMBER: _ClassVar[int]
@@ -105,6 +105,7 @@ class Cause(_message.Message):
     ID_OPTIONAL_FIELD_NUMBER: _ClassVar[int]
     REPEAT_HANDLER_FIELD_NUMBER: _ClassVar[int]
     REPEAT_ID_FIELD_NUMBER: _ClassVar[int]
+    WANTS_EFFECT_NOTE_FIELD_NUMBER: _ClassVar[int]
     message: str
     first: str
     budget: str
@@ -123,7 +124,8 @@ class Cause(_message.Message):
     id_optional: bool
     repeat_handler: str
     repeat_id: bytes
-    def __init__(self, message: _Optional[str] = ..., first: _Optional[str] = ..., budget: _Optional[str] = ..., count: _Optional[int] = ..., owner: _Optional[str] = ..., turn: _Optional[str] = ..., keeper: _Optional[str] = ..., since_s: _Optional[int] = ..., signature: _Optional[bytes] = ..., tab: _Optional[str] = ..., user: _Optional[bytes] = ..., scoped_ids: bool = ..., request_id: _Optional[bytes] = ..., id_for_turns: bool = ..., resends: _Optional[int] = ..., id_optional: bool = ..., repeat_handler: _Optional[str] = ..., repeat_id: _Optional[bytes] = ...) -> None: ...
+    wants_effect_note: bool
+    def __init__(self, message: _Optional[str] = ..., first: _Optional[str] = ..., budget: _Optional[str] = ..., count: _Optional[int] = ..., owner: _Optional[str] = ..., turn: _Optional[str] = ..., keeper: _Optional[str] = ..., since_s: _Optional[int] = ..., signature: _Optional[bytes] = ..., tab: _Optional[str] = ..., user: _Optional[bytes] = ..., scoped_ids: bool = ..., request_id: _Optional[bytes] = ..., id_for_turns: bool = ..., resends: _Optional[int] = ..., id_optional: bool = ..., repeat_handler: _Optional[str] = ..., repeat_id: _Optional[bytes] = ..., wants_effect_note: bool = ...) -> None: ...
 
 class LastPart(_message.Message):
     __slots__ = ("parts",)
@@ -134,20 +136,22 @@ class LastPart(_message.Message):
 class Signs(_message.Message):
     __slots__ = ("node", "waiting", "begun", "parts", "notes")
     class Note(_message.Message):
-        __slots__ = ("request", "turn", "waits_for", "status", "awaited_turn", "question_id")
+        __slots__ = ("request", "turn", "waits_for", "status", "awaited_turn", "had_effect", "question_id")
         REQUEST_FIELD_NUMBER: _ClassVar[int]
         TURN_FIELD_NUMBER: _ClassVar[int]
         WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
         STATUS_FIELD_NUMBER: _ClassVar[int]
         AWAITED_TURN_FIELD_NUMBER: _ClassVar[int]
+        HAD_EFFECT_FIELD_NUMBER: _ClassVar[int]
         QUESTION_ID_FIELD_NUMBER: _ClassVar[int]
         request: int
         turn: Signs.Turn
         waits_for: str
         status: str
         awaited_turn: str
+        had_effect: bool
         question_id: str
-        def __init__(self, request: _Optional[int] = ..., turn: _Optional[_Union[Signs.Turn, _Mapping]] = ..., waits_for: _Optional[str] = ..., status: _Optional[str] = ..., awaited_turn: _Optional[str] = ..., question_id: _Optional[str] = ...) -> None: ...
+        def __init__(self, request: _Optional[int] = ..., turn: _Optional[_Union[Signs.Turn, _Mapping]] = ..., waits_for: _Optional[str] = ..., status: _Optional[str] = ..., awaited_turn: _Optional[str] = ..., had_effect: bool = ..., question_id: _Optional[str] = ...) -> None: ...
     class Turn(_message.Message):
         __slots__ = ("id", "behavior", "type", "pending", "repeatable", "detached")
         ID_FIELD_NUMBER: _ClassVar[int]

@@ -67,13 +67,14 @@ class CallTool(_message.Message):
     def __init__(self, name: _Optional[str] = ..., arguments: _Optional[str] = ..., session: _Optional[str] = ..., user: _Optional[_Union[CallTool.User, _Mapping]] = ..., key: _Optional[str] = ..., durable: bool = ..., turn: _Optional[str] = ..., turn_event: _Optional[str] = ..., was_submitted: bool = ..., turn_age_s: _Optional[int] = ...) -> None: ...
 
 class ToolResult(_message.Message):
-    __slots__ = ("text", "waits_for", "failed", "question_id", "structured", "not_called", "pending_s", "pending_approval")
+    __slots__ = ("text", "waits_for", "failed", "question_id", "structured", "not_called", "outcome_unknown", "pending_s", "pending_approval")
     TEXT_FIELD_NUMBER: _ClassVar[int]
     WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
     FAILED_FIELD_NUMBER: _ClassVar[int]
     QUESTION_ID_FIELD_NUMBER: _ClassVar[int]
     STRUCTURED_FIELD_NUMBER: _ClassVar[int]
     NOT_CALLED_FIELD_NUMBER: _ClassVar[int]
+    OUTCOME_UNKNOWN_FIELD_NUMBER: _ClassVar[int]
     PENDING_S_FIELD_NUMBER: _ClassVar[int]
     PENDING_APPROVAL_FIELD_NUMBER: _ClassVar[int]
     text: str
@@ -82,9 +83,10 @@ class ToolResult(_message.Message):
     question_id: str
     structured: str
     not_called: bool
+    outcome_unknown: bool
     pending_s: float
     pending_approval: str
-    def __init__(self, text: _Optional[str] = ..., waits_for: _Optional[str] = ..., failed: bool = ..., question_id: _Optional[str] = ..., structured: _Optional[str] = ..., not_called: bool = ..., pending_s: _Optional[float] = ..., pending_approval: _Optional[str] = ...) -> None: ...
+    def __init__(self, text: _Optional[str] = ..., waits_for: _Optional[str] = ..., failed: bool = ..., question_id: _Optional[str] = ..., structured: _Optional[str] = ..., not_called: bool = ..., outcome_unknown: bool = ..., pending_s: _Optional[float] = ..., pending_approval: _Optional[str] = ...) -> None: ...
 
 class ToolApproval(_message.Message):
     __slots__ = ("origin", "arguments")

@@ -18,7 +18,6 @@ from .kinds import (
     MODEL_CALL,
     REQUEST,
     REQUESTS,
-    SENDERS,
     SINGLETON_EVENT,
     STEP,
     STREAM,
@@ -81,7 +80,6 @@ RETRY_PUBLISHES_AGAIN = ReleasedRule(
     "If the `retry` middleware repeats a handler, the handler's events are published | for each call | for each call",
 )
 
-REPETITIONS_ISSUE = Issue(120, "One rule says whether a repeated effect happens once")
 TURNS_ISSUE = Issue(121, "A durable turn finishes its work, and is a good workflow")
 
 PLAIN_REQUESTS = (REQUEST, STREAM)
@@ -101,9 +99,6 @@ ENTRIES = [
     Entry(columns.lost_response, nested(HANDLERS, REQUESTS), Outcome.NEW_KEY, NEW_REPLY_IN_EACH_ATTEMPT),
     Entry(columns.sender_takeover, nested(HANDLERS, REQUESTS + JOBS), Outcome.NEW_KEY, NEW_REPLY_IN_EACH_ATTEMPT),
     Entry(columns.retry_middleware, nested([EVENT, SINGLETON_EVENT], EVENTS), Outcome.NEW_KEY, RETRY_PUBLISHES_AGAIN),
-    # An equal step or tool call has a new key, even after an unknown outcome.
-    Entry(columns.lost_response, direct(STEP, TOOL) + nested(SENDERS, [STEP]), Outcome.NEW_KEY, REPETITIONS_ISSUE),
-    Entry(columns.lost_response, nested([STEP, TOOL], REQUESTS), Outcome.NEW_KEY, REPETITIONS_ISSUE),
     # An outage ends a turn whose caller has left.
     Entry(columns.restart, nested([STEP], CALLS), Outcome.UNLISTED, TURNS_ISSUE),
     Entry(columns.http_503, direct(STEP, MODEL_CALL) + nested([STEP], CALLS), Outcome.UNLISTED, TURNS_ISSUE),

@@ -132,11 +132,14 @@ def workflow(message_type, handle, **options):
         async def take(self, message, ctx):
             yield Reply()
             try:
-                await ctx.step("work", handle, message, ctx)
+                await ctx.step("work", self.work, message, ctx)
             except HandlerFailed as error:
                 if error.error_type != "TimeoutError":
                     raise
-                await ctx.step("work", handle, message, ctx)  # Programs repeat a step after a timeout.
+                await ctx.step("work", self.work, message, ctx)  # Programs repeat a step after a timeout.
+
+        async def work(self, message, ctx):
+            await handle(message, ctx)
 
     return Workflow
 

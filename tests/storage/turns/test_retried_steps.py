@@ -1,0 +1,162 @@
+"""An equal call after an unknown outcome keeps its key, and a reopened turn repeats the right steps."""
+
+import asyncio
+from contextlib import suppress
+from functools import partial
+from urllib.error import HTTPError
+
+import pytest
+
+from agentbus import AgentBusError, Refused
+
+from .banking import Bank, credit, run
+
+
+async def insist(ctx, function, *args):
+    for _ in range(2):
+        with suppress(AgentBusError):
+            return await ctx.step("pay", function, *args)
+    return await ctx.step("pay", function, *args)
+
+
+async def pay_twice(ctx, pay):
+    for _ in range(2):
+        await insist(ctx, pay, ctx, "ann")
+
+
+@pytest.mark.parametrize("crash_at_call", [0, 2, 3, 4])
+def test_retries_share_a_key_and_a_call_after_a_success_has_a_new_key(crash_at_call):
+    bank = Bank(ann=[TimeoutError, HTTPError("", 500, "", {}, None)])
+    run(pay_twice, bank, crash_at_call=crash_at_call)
+    assert bank.paid == ["ann", "ann"]
+
+
+@pytest.mark.parametrize("strict", [None, True])
+def test_reopened_retry_loop_keeps_its_key_without_a_warning(strict):
+    bank = Bank(ann=[TimeoutError] * 3)
+    assert run(pay_twice, bank, strict=strict, requests=2) == ("None", [])
+    assert bank.paid == ["ann", "ann"]
+
+
+@pytest.mark.parametrize(("error", "argument"), [(Refused, 1), (ValueError, 1), (TimeoutError, object())])
+def test_call_has_a_new_key_after_a_known_outcome_or_if_it_is_not_comparable(error, argument):
+    bank = Bank(ann=[error])
+    _, warnings = run(lambda ctx, pay: insist(ctx, pay, ctx, "ann", argument), bank)
+    assert len(warnings) == (error is TimeoutError)
+    assert bank.paid == ["ann", "ann"]
+
+
+def test_timeout_around_a_step_is_an_unknown_outcome():
+    async def work(ctx, pay):
+        for payee, timeout_s in (("ann", 0.5), ("bob", 2), ("ann", 2)):
+            with suppress(TimeoutError):
+                await asyncio.wait_for(ctx.step("pay", pay, ctx, payee), timeout_s)
+
+    bank = Bank()
+    run(work, bank)
+    assert bank.paid == ["ann", "bob"]
+
+
+async def credit_and_pay(ctx, pay):
+    await credit(ctx, 5)
+    await ctx.step("credit", credit, ctx, 5)
+    await insist(ctx, pay, ctx, "ann")
+    await ctx.step("pay", pay, ctx, "bob")
+
+
+@pytest.mark.parametrize("crash_at_call", [0, 5])
+def test_retry_repeats_the_ids_of_its_requests_and_the_keys_of_its_inner_steps(crash_at_call):
+    async def work(ctx, pay):
+        await insist(ctx, credit_and_pay, ctx, pay)
+        return await credit(ctx, 0)
+
+    bank = Bank(ann=[TimeoutError], bob=[TimeoutError])
+    assert run(work, bank, crash_at_call=crash_at_call) == ("10", [])
+    assert bank.paid == ["ann", "bob"]
+
+
+def test_step_that_polls_an_entity_gets_new_replies():
+    async def poll(ctx):
+        if not await credit(ctx, 0):
+            raise TimeoutError("not yet")
+
+    async def work(ctx, pay):
+        with suppress(AgentBusError):
+            await ctx.step("poll", poll, ctx)
+        await credit(ctx, 5)
+        await ctx.step("poll", poll, ctx)
+
+    assert run(work, Bank()) == ("None", [])
+
+
+async def saga(ctx, pay, wraps=False):
+    await ctx.step("flight", pay, ctx, "flight")
+    try:
+        await ctx.step("hotel", pay, ctx, "hotel")
+    except AgentBusError as error:
+        await ctx.step("undo", pay, ctx, "undo")
+        if wraps:
+            raise ConnectionError(error.text) from error
+        raise
+
+
+async def nested_saga(ctx, pay):
+    await ctx.step("trip", saga, ctx, pay)
+
+
+def test_step_that_has_undone_its_inner_steps_starts_over():
+    bank = Bank(hotel=[ConnectionError])
+    run(lambda ctx, pay: insist(ctx, saga, ctx, pay), bank)
+    assert bank.paid.count("flight") == 2
+
+
+@pytest.mark.parametrize("work", [saga, nested_saga])
+@pytest.mark.parametrize(("undo", "crash_at_call"), [([ConnectionError], 0), ([], 3)])
+def test_strict_saga_completes_its_compensation_and_then_fails_for_good(work, undo, crash_at_call):
+    bank = Bank(hotel=[ConnectionError], undo=list(undo))
+    error, warnings = run(work, bank, strict=True, requests=3, crash_at_call=crash_at_call)
+    assert (error.retryable, warnings) == (False, [])
+    assert bank.calls == ["flight", "hotel", "undo", "undo"]
+
+
+@pytest.mark.parametrize(("work", "strict", "warnings"), [(saga, None, 1), (nested_saga, None, 1), (saga, False, 0)])
+def test_other_saga_repeats_the_step_that_has_ended_it(work, strict, warnings):
+    bank = Bank(hotel=[ConnectionError])
+    _, logged = run(work, bank, strict=strict, requests=2)
+    assert bank.calls == ["flight", "hotel", "undo", "hotel"]
+    assert ["strict_idempotency" in entry["event"] for entry in logged] == [True] * warnings
+
+
+def test_followed_error_is_kept_although_the_error_of_the_turn_has_the_same_text():
+    bank = Bank(hotel=[ConnectionError("down")])
+    run(partial(saga, wraps=True), bank, requests=2)
+    assert bank.calls == ["flight", "hotel", "undo"]
+
+
+@pytest.mark.parametrize("strict", [None, True])
+def test_reopened_turn_repeats_all_failed_steps_of_a_fan_out(strict):
+    async def later(ctx, pay, payee):
+        await asyncio.sleep(2 * "abcd".index(payee))
+        await ctx.step("inner", pay, ctx, payee)
+
+    async def work(ctx, pay):
+        steps = [ctx.step("pay", later, ctx, pay, payee) for payee in "abcd"]
+        for result in await asyncio.gather(*steps, return_exceptions=True):
+            if result:
+                raise result
+
+    bank = Bank(a=[ConnectionError], c=[ConnectionError])
+    assert run(work, bank, strict=strict, requests=2) == ("None", [])
+    assert (bank.calls, bank.paid) == (list("abcdac"), list("abcd"))
+
+
+@pytest.mark.parametrize(("payees", "expected_runs"), [("a", 1), ("", 2)])
+def test_error_outside_the_steps_of_a_strict_turn_is_final_after_a_step(payees, expected_runs):
+    runs = []
+
+    async def work(ctx, pay):
+        runs.append([await ctx.step("pay", pay, ctx, payee) for payee in payees])
+        raise ConnectionError
+
+    run(work, Bank(), strict=True, requests=2)
+    assert len(runs) == expected_runs
