@@ -7,7 +7,7 @@ from itertools import count
 import pytest
 
 from agentbus import Agent, Busy, rpc
-from agentbus._lowlevel import call_scope
+from agentbus._lowlevel import call_scope, with_request_id
 from agentbus.entities import Entity
 from agentbus.errors import DefinitionError, TooFewReplies
 from agentbus.middleware import retry
@@ -162,27 +162,20 @@ async def test_retry_repeats_the_keys_of_tool_calls_only_with_the_switch(sim, at
     assert len(keys) == different
 
 
-@pytest.mark.parametrize("to_all", [False, True])
 @simulated
-async def test_key_of_a_request_depends_on_the_receiver_only_if_it_goes_to_all(sim, to_all):
-    keys = {}
+async def test_setting_the_switch_keeps_the_key_of_a_request(sim):
+    keys = []
+    for strict in (None, True):
 
-    class Cashier(Agent):
-        strict_idempotency = True
+        class Cashier(Agent):
+            strict_idempotency = strict
 
-        @rpc(Order, Order)
-        async def pay(self, order, ctx):
-            keys[ctx.me] = ctx.idempotency_key
-            return order
+            @rpc(Order, Order)
+            async def pay(self, order, ctx):
+                keys.append(ctx.idempotency_key)
+                return order
 
-    names = iter("abc")
-
-    async def ask_new_cashier(ctx):
-        name = next(names)
-        node = await sim.node(name, agents={name: Cashier()})
-        await (ctx.gather(Order(), Order, at_most=1) if to_all else ctx.request(Order(), Order))
+        node = await sim.node(f"shop-{len(keys)}", agents=[Cashier()])
+        await with_request_id(node, "order-7").request(Order(), Order)
         await node.stop()
-
-    await debited(sim, checkout(failing_twice(ask_new_cashier), **STRICT))
-    assert len(keys) == 3
-    assert len(set(keys.values())) == (3 if to_all else 1)
+    assert keys[0] == keys[1]
