@@ -12,17 +12,17 @@ from typing import Any
 from google.protobuf.message import DecodeError, Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from ...agents._agent_and_node_views import AgentView
-from ...declared._descriptor_compatibility import is_repeated, map_fields
-from ...errors import SchemaMismatch, Unauthorized
-from ...messaging._encoding._serialization import full_name
-from ...storage._declarations import Refusal
-from ...transports._interface import StoredMessage
-from .._codec import EntityField, EntityPartition, EntityTypes
-from .._events import CommittedJob
-from .._store import EntityStore
-from ._entries import is_event, patterns_of, type_of
-from ._fields import message_changes
+from ..agents._agent_and_node_views import AgentView
+from ..declared._descriptor_compatibility import is_repeated, map_fields
+from ..errors import SchemaMismatch, Unauthorized
+from ..messaging._encoding._serialization import full_name
+from ..storage._declarations import Refusal
+from ..transports._interface import StoredMessage
+from ._codec import EntityField, EntityPartition, EntityTypes
+from ._events import CommittedJob
+from ._releases._entries import is_event, patterns_of, type_of
+from ._releases._fields import message_changes
+from ._store import EntityStore
 
 MAX_EVENTS = 100
 """For each pattern, only this many blocked keys and this many unread events are examined."""
