@@ -76,6 +76,19 @@ async def test_automatic_ids_and_requests_are_counted_without_a_warning(sim):
 
 
 @simulated
+async def test_turn_that_chooses_its_id_counts_repeated_requests(sim):
+    class Writer(Agent):
+        @rpc(Ring, Ring, durable=lambda ring: ring.text, join=lambda parts: parts[-1])
+        async def write(self, ring, ctx):
+            yield ring
+
+    node = await sim.node("a", agents=[Writer()])
+    for text in "aba":
+        await node.request(Ring(text=text), Ring)
+    assert skipped(node, "writer") == 1
+
+
+@simulated
 async def test_dedupe_counts_without_a_warning(sim):
     class Reader(Agent):
         @on(Note, durable="reader")

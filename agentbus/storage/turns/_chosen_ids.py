@@ -31,25 +31,25 @@ def _derived(turn: str, owner: str) -> str:
     return f"{turn} {owner or 'unscoped'}"
 
 
-async def reserve_turn(bus: Bus, bucket: Bucket, agent: str, chosen: str, scope: CallerScope) -> str:
-    """Create or find a caller's journal for a chosen id, and return the id of its turn."""
+async def reserve_turn(bus: Bus, bucket: Bucket, agent: str, chosen: str, scope: CallerScope) -> tuple[str, bool]:
+    """Create or find a caller's journal for a chosen id. Return the id of its turn, and whether it already existed."""
     if scope.is_client:
         earlier = _derived(chosen, ANY_CLIENT)
         if (owner := await _owner_of(bus, bucket, agent, earlier, scope)) and scope.owns(owner):
-            return earlier
+            return earlier, True
     while True:
         # The derived id comes first, because its journal can outlive the first caller's journal.
         derived = _derived(chosen, scope.owner)
         while (owner := await _owner_of(bus, bucket, agent, derived, scope)) is not None:
             if owner == scope.owner:
-                return derived
+                return derived, True
             derived = _derived(derived, scope.owner)
         owner = await _owner_of(bus, bucket, agent, chosen, scope)
         if owner is not None and scope.owns(owner):
-            return chosen
+            return chosen, True
         for turn in (chosen, derived) if owner is None else (derived,):
             if await TurnJournal(bucket, key_of(agent, turn), turn).reserve(scope):
-                return turn
+                return turn, False
 
 
 async def _owner_of(bus: Bus, bucket: Bucket, agent: str, turn: str, scope: CallerScope) -> str | None:
