@@ -33,7 +33,7 @@ from .._support._subjects import node_of, worker_number
 from ..errors import AgentBusError, ConfigurationError, NotYetTrusted, Unauthorized
 from ..limits import FORGED, INVALID, Watcher
 from ..runtime._node_state import nodes
-from ..transports._interface import ExpiredFrame, Job, Opened, Transport
+from ..transports._interface import EventBeforeStart, ExpiredFrame, Job, Opened, Transport
 from ._checked_header import MICRO, CheckedHeader, VerifiedEnrolment
 from ._enrolment_codec import decode_enrolment
 from ._enrolment_model import Enrolment
@@ -42,7 +42,7 @@ from ._graylist_flood_check import GraylistSampler
 from ._nkeys import SIGNATURE_BYTES, KeyPair, verified
 from ._pending_claim import PendingClaim
 from ._replay_claim_store import ClaimStore
-from ._replay_protection import CAPACITY, ReplayDetector
+from ._replay_protection import BEFORE_BOOT, CAPACITY, ReplayDetector, ReplayVerdict
 from ._shared_signatures import MAX_LEAVES, ROOT_DOMAIN, RootVerifier, merkle_tree
 from ._signed_frame_format import (
     DOMAIN,
@@ -454,7 +454,7 @@ class Guard:
             verdict = self._replays.judge(key, stream, number, issued_us, begins=header.begins)
             if verdict.refusal:
                 counters.replayed += 1
-                raise Unauthorized(f"a frame of {source!r} on {subject!r} is a replay: {verdict.refusal}")
+                raise _replay_error(verdict, source, subject)
             counters.skipped += verdict.skipped
             counters.late += verdict.late
             _, skipped, late = verdict
@@ -616,3 +616,9 @@ def _microseconds(clock: Callable[[], float]) -> Callable[[], int]:
 def _valid_s(signed: bytes) -> float:
     """Return a time at which the unverified enrolment claims to be valid."""
     return float(decode_enrolment(signed[SIGNATURE_BYTES:]).issued_s)
+
+
+def _replay_error(verdict: ReplayVerdict, source: str, subject: str) -> Unauthorized:
+    text = f"a frame of {source!r} on {subject!r} is a replay: {verdict.refusal}"
+    is_event = subject.partition(".")[2].startswith("ev.")
+    return EventBeforeStart(text) if is_event and verdict is BEFORE_BOOT else Unauthorized(text)

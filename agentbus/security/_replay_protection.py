@@ -120,6 +120,7 @@ class ReplayWindow:
 
 _NEXT = ReplayVerdict()
 _LATE = ReplayVerdict("", 0, True)
+BEFORE_BOOT = ReplayVerdict("it was issued before this node's boot")
 _FORGOTTEN = ReplayVerdict("its stream was forgotten after it was issued: it may have come before")
 
 
@@ -166,7 +167,7 @@ class ReplayDetector:
             begins: The sender had forgotten the stream and continues from a higher number, so nothing was skipped.
         """
         if issued_us < self._boot_us:
-            return ReplayVerdict("it was issued before this node's boot")
+            return BEFORE_BOOT
         speaker = self._speakers.get(key)
         known = speaker.streams.get(stream) if speaker else None
         if speaker is None or known is None:

@@ -14,7 +14,7 @@ from itertools import count
 from pathlib import Path
 
 from agentbus import Agent, AgentBusError, Context, Message, cooperative, lifespan, on, rpc
-from agentbus.entities import Entity
+from agentbus.entities import Entity, EntityContext
 from agentbus.storage import CheckpointedAgent
 
 WORKERS = 3
@@ -75,7 +75,7 @@ class Tick(Message, package="stops"):
 
 
 class Count(Message, package="stops"):
-    value: int
+    value: int = 0
 
 
 def _record(stage: str, kind: str, number: int, **more: object) -> None:
@@ -136,12 +136,12 @@ class Accounts(Entity):
     state = Count
 
     @rpc(Deposit, Count, key="key")
-    async def deposit(self, deposit: Deposit, ctx: Context) -> Count:
+    async def deposit(self, deposit: Deposit, ctx: EntityContext[Count]) -> Count:
         ctx.state.value += 1
         return await _handle("entity request", deposit.number)
 
     @on(Charged, key="key")
-    async def charge(self, event: Charged, ctx: Context) -> None:
+    async def charge(self, event: Charged, ctx: EntityContext[Count]) -> None:
         ctx.state.value += 1
         await _handle("entity event", event.number)
 
