@@ -6,14 +6,17 @@ part of stored receipts and of idempotency keys, so they must never change.
 
 from __future__ import annotations
 
-from ._model import AutomaticId, Cause
+from ._model import Cause
 
 _OUTBOX = "outbox"
 _RETRY = "retry "
 _CHOOSING_KEY = f"{_RETRY}key "
 """It extends `_RETRY`, because entities that run 0.4.0 include only strings with that prefix in their receipts."""
 _AUTOMATIC = "automatic "
-_AUTOMATIC_IDS: dict[str, AutomaticId] = {_AUTOMATIC + kind: kind for kind in ("own", "shared", "strict")}
+_CONSTANTS = {
+    _OUTBOX: Cause(from_outbox=True),
+    **{_AUTOMATIC + kind: Cause(automatic_id=kind) for kind in ("own", "shared", "strict")},
+}
 _MAX_DIGITS = 20
 
 
@@ -33,15 +36,12 @@ def id_namespace(cause: Cause) -> str:
     return f"{_RETRY}{cause.letter_retry}" if cause.letter_retry else ""
 
 
-def decode_tab(cause: Cause) -> Cause:
-    """Move the string from the wire, which is in `cause.tab`, to the field for its meaning."""
-    text = cause.tab
-    if text == _OUTBOX:
-        return cause._replace(tab="", from_outbox=True)
-    if kind := _AUTOMATIC_IDS.get(text):
-        return cause._replace(tab="", automatic_id=kind)
+def decode_tab(text: str) -> Cause:
+    """Return an otherwise empty cause with the fields that a string from the wire stands for."""
+    if constant := _CONSTANTS.get(text):
+        return constant
     if text.startswith(_CHOOSING_KEY):
-        return cause._replace(tab="", choosing_key=text.removeprefix(_CHOOSING_KEY))
+        return Cause(choosing_key=text.removeprefix(_CHOOSING_KEY))
     if text.startswith(_RETRY) and (number := text.removeprefix(_RETRY)).isdecimal() and len(number) <= _MAX_DIGITS:
-        return cause._replace(tab="", letter_retry=int(number), automatic_id="shared")
-    return cause if "." in text else cause._replace(tab="", calling_key=text)
+        return Cause(letter_retry=int(number), automatic_id="shared")
+    return Cause(tab=text) if "." in text else Cause(calling_key=text)
