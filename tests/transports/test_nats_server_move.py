@@ -3,6 +3,7 @@
 import asyncio
 import signal
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 
 import pytest
 
@@ -10,6 +11,8 @@ from agentbus._concurrency._tasks import background
 from agentbus.testing import Cluster
 from agentbus.transports._interface import ConsumerSpec, LinkState, StreamSpec
 from agentbus.transports.nats import _connection, _ordered_consumer, _server_move
+from agentbus.transports.nats._broker_url import servers
+from agentbus.transports.nats._dialer import _advertised
 from agentbus.transports.nats._transport import Endpoint
 
 from .nats_world import FakeBroker, Heard, Proxy, Watched, until
@@ -236,3 +239,42 @@ async def test_interrupted_move_leaves_at_most_one_connection(event, step, conne
         )
         open_connections()[0].write(b"MSG a %d 1\r\nx\r\n" % number * 2)
         await until(lambda: heard.bodies == [b"x", b"x"], "equal messages arrive")
+
+
+@pytest.mark.parametrize(
+    ("host", "peer", "certified"),
+    [("a.test", "127.0.0.2", "a.test"), ("a.test", "b.test", ""), ("127.0.0.1", "[::1]", "")],
+)
+def test_advertised_server_inherits_tls_and_credentials(host, peer, certified):
+    endpoint = Endpoint(url=f"tls://user:secret@{host}:1")
+    link = SimpleNamespace(cluster_addresses=[f"{host}:1", "bad:port", f"{peer}:2"])
+    [(server, settings)] = _advertised(link, servers(endpoint), endpoint)
+    assert (server.url, server.password, settings.tls_hostname) == (f"tls://{peer}:2", "secret", certified)
+
+
+@pytest.fixture
+async def follower(nats_server, connect):
+    transport = await connect(nats_server.url)
+    await transport.ensure_stream(StreamSpec(name="work", subjects=("w.>",)))
+    return await transport.follow("work", ("w.>",), print, after=0)
+
+
+@pytest.mark.parametrize("lasting", [False, True])
+async def test_follower_leaves_a_silent_replica_only_after_a_second_check(lasting, follower, monkeypatch):
+    monkeypatch.setattr(_ordered_consumer, "HEARTBEAT_S", 0.0)
+    answers = asyncio.Queue()
+    answers.put_nowait(True)
+    answers.put_nowait(lasting)
+    await follower._leave_stopped_replica(SimpleNamespace(replica_has_stopped=answers.get))
+    assert ("may be damaged" in follower._wire.statistics().last_error) == lasting
+
+
+async def test_follower_retries_quickly_only_if_a_server_has_left_a_fast_cluster(follower):
+    jetstream = follower._stream
+    assert jetstream.consumer_creation_s > 0
+    jetstream.window.lag_s, jetstream.consumer_creation_s = float, 0.0
+    assert follower._create_s(0) == _ordered_consumer.CREATE_S
+    follower._wire._server_left()
+    assert follower._create_s(0) == _ordered_consumer.QUICK_S
+    jetstream.consumer_creation_s = 1.0
+    assert follower._create_s(0) == _ordered_consumer.CREATE_S
