@@ -69,15 +69,15 @@ MODEL_GETS_TOOL_ERRORS = ReleasedRule(
     "conversations.md", "Validation errors and exceptions are returned to the model as text."
 )
 TOOL_IS_NOT_REPEATED = ReleasedRule(
-    "idempotency.md", "The model receives the error, because a repetition is not known to be safe."
+    "../idempotency-rules.md", "The model receives the error, because a repetition is not known to be safe."
 )
 NEW_REPLY_IN_EACH_ATTEMPT = ReleasedRule(
-    "idempotency.md",
-    "`stable_request_ids` is off by default, because two kinds of handlers need new replies in each attempt.",
+    "../idempotency-rules.md",
+    "Two kinds of handlers need new replies in each attempt.",
 )
 RETRY_PUBLISHES_AGAIN = ReleasedRule(
     "events.md",
-    "If the `retry` middleware repeats a handler, the handler's events are published | for each call | for each call",
+    "without [`strict_idempotency`](idempotency.md), the handler's events are published | for each call | for each call",
 )
 
 TURNS_ISSUE = Issue(121, "A durable turn finishes its work, and is a good workflow")
