@@ -24,6 +24,7 @@ SNAPSHOT = "[WRN] Failed to install snapshot for 'A > log > orders' [C-R3F-a]: "
         (ROUTE.format(60), ERROR, ERROR, ERROR),
         ("[WRN] JetStream has not established contact with a meta leader", INFO, WARNING, WARNING),
         ("[WRN] JetStream cluster stream 'A > log' has NO quorum, stalled", WARNING, WARNING, WARNING),
+        ("[WRN] RAFT [a - _meta_] Falling behind in health check, commit 9 != applied 8", INFO, WARNING, WARNING),
         (SNAPSHOT + "store is closed", WARNING, WARNING, INFO),
         (SNAPSHOT + "no space left on device", WARNING, WARNING, WARNING),
         ("[ERR] JetStream out of File resources, will be DISABLED", ERROR, ERROR, ERROR),

@@ -35,14 +35,18 @@ _HARMLESS = _any_of(
     r"Did not receive all (consumer|stream) info results for .*",
     # The removal of an unused temporary consumer has coincided with an election.
     r"Consumer assignment for '[^']*' not cleaned up, retrying",
+    # This line reports a recovery.
+    r"RAFT \[[^]]*\] Health check OK, no longer falling behind",
 )
 _HARMLESS_AT_START = _any_of(
     r"Waiting for routing to be established\.\.\.",
-    # These are results of a health check, which runs after the start and then once an hour.
+    # These are results of health checks, which run at the start, after 30 s, and then once an hour.
     r"JetStream has not established contact with a meta leader",
     r"JetStream is not current with the meta leader",
     r"JetStream is still recovering meta layer",
     r"JetStream (stream|consumer) '[^']*' is not current: (group node unhealthy|stream catching up)",
+    r"RAFT \[[^]]*\] Falling behind in health check, commit \d+ != applied \d+",
+    # The server compacts the Raft log that it has just replayed.
     r"Metalayer blocking snapshot (starting|took .*)",
 )
 _HARMLESS_AT_STOP = _any_of(
