@@ -177,8 +177,8 @@ class Frame:
 
     def cause(self, index: int) -> Cause:
         """Return the cause of the message at `index`; `NO_CAUSE` if it starts a chain."""
-        if not index and self.causes:  # The first message needs no index of the runs.
-            return self.causes[0][0]
+        if not index:  # The first message needs no index of the runs.
+            return self.causes[0][0] if self.causes else NO_CAUSE
         ends = self._run_ends or self._index_runs()
         run = bisect_right(ends, index)
         return self.causes[run][0] if run < len(ends) else NO_CAUSE

@@ -17,7 +17,8 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
+from typing import NamedTuple
 
 from ..._support._storage_defaults import IMPOSSIBLE_SEQUENCE
 from ...errors import AgentBusError, Conflict, PayloadTooLarge, SchemaMismatch, StorageFailed, Unauthorized
@@ -36,8 +37,7 @@ MARKER_S = 1.0
 """Seconds to wait for a marker's acknowledgement, which never arrives if the marker's subject is not permitted."""
 
 
-@dataclass(frozen=True, slots=True)
-class ChosenEvent:
+class ChosenEvent(NamedTuple):
     """An event with a chosen id. `shared_id` is the result of `chosen_id`.
 
     `on_changed` receives what happens to the event if the same caller has used its id for another event.
@@ -71,8 +71,7 @@ def content_of(frame: Frame) -> Sequence[object]:
     return [read_large(each).root for each in frame.payloads] if frame.type == LARGE_TYPE else frame.payloads
 
 
-@dataclass(frozen=True, slots=True)
-class _Write:
+class _Write(NamedTuple):
     event: ChosenEvent
     bus: Bus
     subject: str
