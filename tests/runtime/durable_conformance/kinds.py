@@ -161,11 +161,12 @@ def assistant(message_type, script, tools, **options):
     return Assistant
 
 
-def tool_user(message_type, handle, tool_options=None, **options):
+def tool_user(message_type, handle, tool_options=None, repeats_any_error=False, **options):
     async def script(messages, tools):
         """Call the tool, and repeat the call after a timeout, as models do."""
         last = messages[-1]
-        if last["role"] == "user" or "TimeoutError" in last["content"]:
+        repeats = last["content"] != "done" if repeats_any_error else "TimeoutError" in last["content"]
+        if last["role"] == "user" or repeats:
             return {"name": "work", "arguments": {"key": messages[0]["content"]}}
         if last["content"] != "done":
             TURN.get().log.warning(MODEL_GAVE_UP, error=last["content"])

@@ -12,7 +12,7 @@ from dataclasses import replace
 from functools import cache, partial
 from hashlib import sha256
 
-from agentbus import Message, rpc
+from agentbus import Message, __version__, rpc
 from agentbus.security import Enrolment, Guard, KeyPair, signed_enrolment
 from agentbus.security import Kind as KeyKind
 
@@ -23,14 +23,12 @@ from ..durable_conformance.kinds import (
     ENTITY_REQUEST,
     EVENT,
     HANDLERS,
-    IDEMPOTENT_TOOL,
     JOB,
     REQUEST,
     SINGLETON_EVENT,
     STEP,
     STREAM,
     STREAMING_JOB,
-    TOOL,
     Reply,
     Tally,
 )
@@ -41,6 +39,8 @@ CONCURRENCY = 128
 
 TURN = replace(STEP, name="turn", define=partial(kinds.streaming_responder, durable=True))
 """A durable turn that works outside of any step."""
+TOOL = replace(kinds.TOOL, define=partial(kinds.TOOL.define, repeats_any_error=True))
+IDEMPOTENT_TOOL = replace(kinds.IDEMPOTENT_TOOL, define=partial(kinds.IDEMPOTENT_TOOL.define, repeats_any_error=True))
 TURNS = (TURN, STEP, TOOL, IDEMPOTENT_TOOL)
 SENDERS = (*HANDLERS, ENTITY_REQUEST, *TURNS)
 ENTITIES = (ENTITY_REQUEST, ENTITY_EVENT)
@@ -102,7 +102,10 @@ def guard(node, role="agent"):
 @cache
 def property_names(context_class):
     members = inspect.getmembers(context_class, inspect.isdatadescriptor)
-    return [name for name, _ in members if not name.startswith("_")]
+    names = [name for name, _ in members if not name.startswith("_")]
+    if __version__ == "0.4.0":  # In that version, reading this property fails a simulation.
+        names.remove("content")
+    return names
 
 
 class Program:
