@@ -93,7 +93,7 @@ def test_durable_event_is_treated_as_after_a_plain_cancellation(kind):
 
         async def handle(ctx):
             await (work(ctx) if fails else asyncio.sleep(60 if ctx.node == "old" else 0))
-            handled.append((ctx.node, ctx.delivery.attempt))
+            handled.append((ctx.node, ctx.delivery.attempt, ctx.now()))
 
         class Reader(Agent):
             singleton = kind == "singleton"
@@ -111,11 +111,12 @@ def test_durable_event_is_treated_as_after_a_plain_cancellation(kind):
 
         async def send(web):
             await web.publish(Work(node="a"), durable=True)
-            await asyncio.sleep(20)
+            with capture_logs() as logs:
+                await asyncio.sleep(20)
+            return [each["event"] for each in logs if each["log_level"] == "error"]
 
-        with capture_logs() as logs:
-            deploy_during(KeyedReader if kind == "entity" else Reader, send)
-        assert [node for node, _ in handled] == ["new"]
-        return handled, [each["event"] for each in logs if each["log_level"] == "error"]
+        errors = deploy_during(KeyedReader if kind == "entity" else Reader, send)
+        assert [node for node, *_ in handled] == ["new"]
+        return handled, errors
 
     assert outcome(fails=True) == outcome(fails=False)
