@@ -38,12 +38,17 @@ class CompletionOrder:
         self._waiters: list[tuple[int, int, asyncio.Future[None]]] = []  # a heap by position, and then by arrival
         self._settling = False
 
-    async def finished(self, step: StepId) -> None:
-        """Wait until a step whose result has just been stored may return."""
+    async def finished(self, step: StepId, *, is_alone: bool) -> None:
+        """Wait until a step whose result has just been stored may return.
+
+        Args:
+            is_alone: Whether the handler's own task awaits the step and no other work is open. The handler then
+                receives the result at once, and needs no time to react.
+        """
         self._positions[step] = next(self._counter)
         if self._settling:
             await self.wait(step)
-        else:
+        elif not is_alone:
             self._settle(SETTLE_ITERATIONS)
 
     async def wait(self, step: StepId) -> None:

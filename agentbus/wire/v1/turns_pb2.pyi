@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class TurnAsked(_message.Message):
-    __slots__ = ("format", "id", "request", "sender", "sender_key", "sender_epoch", "request_prefix", "request_blob", "receipt")
+    __slots__ = ("format", "id", "request", "sender", "sender_key", "sender_epoch", "request_prefix", "request_blob", "receipt", "reports_effects")
     FORMAT_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     REQUEST_FIELD_NUMBER: _ClassVar[int]
@@ -17,6 +17,7 @@ class TurnAsked(_message.Message):
     REQUEST_PREFIX_FIELD_NUMBER: _ClassVar[int]
     REQUEST_BLOB_FIELD_NUMBER: _ClassVar[int]
     RECEIPT_FIELD_NUMBER: _ClassVar[int]
+    REPORTS_EFFECTS_FIELD_NUMBER: _ClassVar[int]
     format: int
     id: str
     request: bytes
@@ -26,7 +27,8 @@ class TurnAsked(_message.Message):
     request_prefix: str
     request_blob: str
     receipt: TurnReceipt
-    def __init__(self, format: _Optional[int] = ..., id: _Optional[str] = ..., request: _Optional[bytes] = ..., sender: _Optional[str] = ..., sender_key: _Optional[bytes] = ..., sender_epoch: _Optional[int] = ..., request_prefix: _Optional[str] = ..., request_blob: _Optional[str] = ..., receipt: _Optional[_Union[TurnReceipt, _Mapping]] = ...) -> None: ...
+    reports_effects: bool
+    def __init__(self, format: _Optional[int] = ..., id: _Optional[str] = ..., request: _Optional[bytes] = ..., sender: _Optional[str] = ..., sender_key: _Optional[bytes] = ..., sender_epoch: _Optional[int] = ..., request_prefix: _Optional[str] = ..., request_blob: _Optional[str] = ..., receipt: _Optional[_Union[TurnReceipt, _Mapping]] = ..., reports_effects: bool = ...) -> None: ...
 
 class TurnReceipt(_message.Message):
     __slots__ = ("place", "turn", "content", "key", "reopens", "first_event", "id_for_turns")
