@@ -77,7 +77,7 @@ NEW_REPLY_IN_EACH_ATTEMPT = ReleasedRule(
 )
 RETRY_PUBLISHES_AGAIN = ReleasedRule(
     "events.md",
-    "without [`strict_idempotency`](idempotency.md), the handler's events are published | for each call | for each call",
+    "without `strict_idempotency`, the handler's events are published | for each call | for each call",
 )
 
 TURNS_ISSUE = Issue(121, "A durable turn finishes its work, and is a good workflow")
