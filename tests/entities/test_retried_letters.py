@@ -348,13 +348,14 @@ async def ask(message, to, ctx, _):
     ("work", "strict", "hours"),
     [
         (request_refund, False, None),
-        (partial(ask, Ring(), "desk"), True, None),
+        (partial(ask, Ring(), "desk"), False, None),
+        (partial(ask, Ring(), "desk"), True, 24),
         (partial(ask, Ring(), "nobody"), True, None),
         (partial(ask, Cancel(), "desk"), False, 24),
     ],
-    ids=["no id", "ordinary rpc", "absent agent", "turn"],
+    ids=["no id", "ordinary rpc", "ordinary rpc that may pass its key on", "absent agent", "turn"],
 )
-def test_letter_expires_only_if_its_receiver_keeps_a_receipt(work, strict, hours):
+def test_letter_expires_only_if_its_request_may_have_left_a_receipt(work, strict, hours):
     letter = run(Office.letter, work, strict=strict)
     assert (round((letter.receipts_until_s - letter.time_s) / 3600) if letter.receipts_until_s else None) == hours
 
