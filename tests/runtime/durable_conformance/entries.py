@@ -57,7 +57,6 @@ class Entry:
     rows: list
     outcome: Outcome
     cause: Inherent | ReleasedRule | Issue
-    only_signed: bool = False
 
 
 ONE_ACTIVE_COPY = Inherent("Only one copy of a singleton runs at a time.")
