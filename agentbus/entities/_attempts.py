@@ -24,7 +24,7 @@ class AttemptHistory:
         running: Whether the last attempt has no result yet.
         crashes: How many holders have ended without a release while the key was open.
         suspect_until: The key's last event at the takeover. Once it is handled, the key has caused no crash.
-        sent: The serialized record of the requests of `attempts`.
+        sent: The serialized record of the requests that `attempts` have sent.
     """
 
     attempts: Attempts | None = None

@@ -23,7 +23,7 @@ OVERDUE_S = 5.0
 UNSERVED_S = 3.0
 """A copy that lacks a type warns when no copy has accepted partitions for this many seconds."""
 DEPLOYMENT_S = 300.0
-"""It also warns after this many seconds beside the other release, because a deployment should have ended by then."""
+"""The copy also warns after both releases have run for this many seconds, which is longer than a deployment."""
 _TYPES_REMEDY = (
     "If the release that you want to keep handles these types, stop this copy and run that release. Otherwise, stop "
     "the other release and remove the types with `agentbus entity rm-type --keep`."

@@ -11,7 +11,7 @@ from ._model import OutgoingEvent
 from ._partition_header import CommitFence
 
 MAX_SENT_BYTES = 64 << 10
-"""The room in a record for the requests of failed attempts. Only the holder's memory has those of further keys."""
+"""The space in a record for the requests of failed attempts. Requests that do not fit are kept only in memory."""
 
 
 def encode_record(partition: Partition, holder: EntityPartition) -> bytes:

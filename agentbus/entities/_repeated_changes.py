@@ -1,8 +1,8 @@
 """Warns when a retried handler without `strict_idempotency` changes an entity again.
 
-The sender cannot know this, because its earlier attempt may have failed before the request, and because a request may
-only read. Its messages therefore carry a `RepeatCheck`, and the entity remembers the checks of its recent changes. The
-memory is not stored, so a repetition is missed if the key has moved to another copy in between.
+The sender cannot detect the repetition, because its earlier attempt may have failed before the request, and because a
+request may only read. Its messages therefore carry a `RepeatCheck`, and the entity remembers the checks of its recent
+changes. The checks are kept only in memory, so a repetition is missed if the key has moved to another copy in between.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Counts the events that an entity skips, and warns about chosen ids that are used in a surprising way.
+"""Counts the events that an entity skips, and warns about chosen ids that are used in a way that suggests a bug.
 
-The receipt of an event covers its sender and its content, so it cannot show that only the id is known. A second receipt
-for each event would halve the capacity for the sake of a warning. A copy therefore remembers the latest ids in memory,
-and stores a *marker*, which is a receipt for the id alone, for about one event a second. The markers survive a
-takeover. They cover all ids at a low rate, and a sample at a high rate.
+The receipt of an event covers its sender and its content, so the receipt cannot reveal that a different event has
+reused the id. A second receipt for each event would halve the capacity for the sake of a warning. A copy therefore
+remembers the latest ids in memory, and stores a *marker*, which is a receipt for the id alone, for about one event a
+second. The markers survive a takeover. They cover all ids at a low rate, and a sample at a high rate.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ WINDOW_S = StreamLimits().duplicate_window_s
 
 
 class RepetitionReports:
-    """The reports of one copy, whose receipts last for `keep_s`."""
+    """Reports the repeated events of one copy. `keep_s` is the retention period of its receipts."""
 
     def __init__(self, host: AgentView, keep_s: float) -> None:
         self._host = host
@@ -35,7 +35,7 @@ class RepetitionReports:
         self._next_marker_s = float("-inf")
 
     def skipped_incoming(self, key: str, inbound: Inbound) -> None:
-        """Report an event that has a receipt. The broker has stored it, so its window did not cover the event."""
+        """Report an event that already has a receipt, and that the broker did not drop as a duplicate."""
         self._host.port.count_repetition()
         if not inbound.frame.cause(0).automatic_id:
             self._warnings.reused(self._host.log, self._host.name, inbound.frame.type, key)

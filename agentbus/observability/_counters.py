@@ -261,8 +261,9 @@ class AgentStatistics:
         durables: The backlog of each durable name.
         turns: The oldest 64 of its running turns.
         entity: The partitions and the backlog of an entity, or None for other agents.
-        skipped_repetitions: The repeated events and requests that it has received but not handled again, and the
-            repeated durable events that it has published but that were not stored again.
+        skipped_repetitions: The number of repeated messages that were skipped. It includes the events and requests that
+            the agent received but did not handle again, and the durable events that the agent published but that were
+            not stored again.
     """
 
     name: str

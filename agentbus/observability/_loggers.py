@@ -173,7 +173,7 @@ class LogRateLimiter:
 
     Args:
         loop: The event loop, which provides the clock.
-        every_s: The least time between two reports of one key.
+        every_s: The minimum time between two reports of one key.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, every_s: float = EVERY_S) -> None:

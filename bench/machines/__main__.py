@@ -50,8 +50,8 @@ def arguments(argv: Sequence[str] | None) -> argparse.Namespace:
     add("--valid", type=int, default=VALID_S, metavar="SECONDS", help=f"validity of identities (default: {VALID_S})")
     add = parser.add_argument_group("planned stops").add_argument
     add("--planned-stops", action="store_true", help="measure deployments and server restarts instead of the parts")
-    add("--deployments", type=int, default=20, metavar="N", help="how often all workers are replaced (default: 20)")
-    add("--restarts", type=int, default=5, metavar="N", help="how often all servers are restarted (default: 5)")
+    add("--deployments", type=int, default=20, metavar="N", help="number of rolling deployments (default: 20)")
+    add("--restarts", type=int, default=5, metavar="N", help="number of rolling server restarts (default: 5)")
     add("--run-options", default="", metavar="OPTIONS", help="options for the workers, as in --run-options=--heal")
     add("--web", action="store_true", help="also run a dashboard and a gateway, and check their logs")
     add("--reference", metavar="VERSION", help="afterwards, measure this version too, such as 0.4.0")

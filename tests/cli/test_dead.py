@@ -77,7 +77,7 @@ async def test_letter_with_an_expired_receipt_is_retried_only_by_force(server: N
     [
         (("ls", "3"), "agentbus dead show 3"),
         (("show",), "show needs the number of one dead letter"),
-        (("drop", "1", "--force"), "--force goes with retry"),
+        (("drop", "1", "--force"), "--force applies only to retry"),
         (("retry",), "agentbus dead retry --all"),
         (("drop", "1", "--all"), "agentbus dead drop --all"),
         (("ls", "--all"), "--all goes with retry and drop"),

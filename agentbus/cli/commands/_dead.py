@@ -4,8 +4,8 @@
 
 'retry' delivers each event again, but only to the durable subscription in which it failed. Fix the handler first. If
 the event's key has been cut or revoked, the letter is kept unless you pass --accept. Durable events that the handler
-has already published are skipped. If the receipt of one of its requests has expired, the letter is kept unless you pass
---force.
+has already published are skipped. If the receipt for one of the handler's requests has expired, the letter is kept
+unless you pass --force. That request can then take effect twice.
 
 'drop' deletes dead letters permanently.
 
@@ -96,7 +96,7 @@ def execute(arguments: Namespace) -> int:
     if arguments.accept and what != "retry":
         raise UsageError("--accept goes with retry: agentbus dead retry N --accept")
     if arguments.force and what != "retry":
-        raise UsageError("--force goes with retry: agentbus dead retry N --force")
+        raise UsageError("--force applies only to retry. Run `agentbus dead retry N --force`.")
     asyncio.run({"ls": ls, "show": show, "retry": retry, "drop": drop}[what](arguments))
     return 0
 

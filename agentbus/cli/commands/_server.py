@@ -3,8 +3,8 @@
 With FILE, the command runs the nats-server and the enroller for one machine of a secure realm. The command restarts
 either one after a failure, and applies changes to FILE while it runs.
 
-A member of a cluster stops in lame-duck mode: it exits when its clients and leaderships have moved to the other
-servers, and after 15 s at the latest. A second signal stops it at once.
+A cluster member stops in lame-duck mode. The server exits when its clients and leader roles have moved to the other
+servers, or after 15 s at the latest. A second signal stops the server at once.
 
 The command verifies the checksums in DIR/jetstream before each start. With FILE, it repeats this check every minute, or
 every 200 s per GB in a larger store. It also reacts to storage errors in nats-server's log, and compares its replicas

@@ -82,7 +82,7 @@ def differences(
 def message_changes(stored: Sequence[EntityField], root: Any) -> Iterator[tuple[EntityField, Refusal]]:
     """Like `differences`, for a reminder or an event.
 
-    Such a message is soon gone, so the mere removal of a field is harmless. A field that disappears while another one
+    Such a message is short-lived, so removing a field is harmless. A field that disappears while another one
     appears counts as renamed.
     """
     old = {tuple(each.numbers): each for each in stored}

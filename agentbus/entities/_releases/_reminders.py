@@ -1,6 +1,7 @@
 """Refuses a release that would misread pending reminders, which have no conversion.
 
-Unlike a state, a reminder is soon gone. A change is therefore harmless if no pending reminder has the affected values.
+Unlike a state, a reminder is short-lived. A change is therefore harmless if no pending reminder has the affected
+values.
 """
 
 from __future__ import annotations

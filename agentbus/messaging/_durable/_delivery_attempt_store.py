@@ -1,6 +1,6 @@
 """Stores the attempts at durable events in the stream ``agentbus_{realm}_seen``, for all nodes of a durable name.
 
-If a full page forgets an event, that event may be tried more often than its limit, but never less often.
+If a full page evicts an event, that event may be tried more often than its limit, but never less often.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class AttemptStore:
         ensure: Creates the stream if it does not exist.
 
     Attributes:
-        sent: What the attempts have sent.
+        sent: The store for the messages that the attempts have sent.
     """
 
     def __init__(self, bus: Bus, stream: str, consumer: str, ensure: Callable[[], Awaitable[None]]) -> None:

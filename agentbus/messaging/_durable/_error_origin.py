@@ -19,7 +19,7 @@ _UNQUOTED = punctuation.replace("%", "") + " "
 
 
 def origin_headers(error: BaseException, limit: int) -> dict[str, str]:
-    """Return the headers that say where an error was raised, each with at most `limit` bytes."""
+    """Return the headers that describe where an error was raised, each with at most `limit` bytes."""
     stack = error_fields(error)["stack"] if error.__traceback__ else ""
     while isinstance(error, BaseExceptionGroup):  # All errors of a `TaskGroup` would share one line of asyncio.
         error = cast("BaseExceptionGroup[BaseException]", error).exceptions[0]

@@ -1,7 +1,7 @@
 """Stores a value for each unsettled event of a consumer, in the stream ``agentbus_{realm}_seen``.
 
 A consumer has `PAGES` pages, and an event's sequence number selects its page. A node writes a page under its own name,
-with compare-and-set across all nodes, so the newest version includes what every node has written. A full page forgets
+with compare-and-set across all nodes, so the newest version includes what every node has written. A full page evicts
 the event that was written least recently.
 """
 
@@ -33,7 +33,7 @@ ENTRIES = 128
 ATTEMPT_S = 5.0
 """The timeout of a read or write. It is short, because the event is delivered again after a failure."""
 TRIES = 64
-"""How often a write is tried while other nodes write first."""
+"""The maximum number of attempts at a write that conflicts with the writes of other nodes."""
 
 
 @dataclass(frozen=True)

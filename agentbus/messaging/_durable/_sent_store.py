@@ -1,4 +1,4 @@
-"""Stores the records of a consumer's failing events, so that the node that gives up knows about all attempts."""
+"""Stores which messages the failed attempts at an event have sent, so that its dead letter covers all attempts."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ MAX_UNSAVED = 1024
 
 
 class SentStore:
-    """The records of one consumer. The arguments are those of `EventPages`."""
+    """Stores the records of one consumer. See `EventPages` for the arguments."""
 
     def __init__(self, bus: Bus, stream: str, consumer: str, ensure: Callable[[], Awaitable[None]]) -> None:
         self._limit = byte_limit(bus.transport.max_payload)

@@ -144,7 +144,7 @@ class Rejected(Busy):
 
 
 class NotStarted(Rejected):
-    """A copy hands a request back, as in a stop. The caller receives a plain `Busy` if no other copy takes it."""
+    """A copy returned a request unhandled, as in a stop. The caller gets `Busy` if no other copy accepts it."""
 
 
 class Returned(Rejected):

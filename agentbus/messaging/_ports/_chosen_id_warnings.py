@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 EVERY_S = 60.0
 REUSED = "an event is skipped, because its id was used before"
-CHANGED = "an event has a known id, but another sender or content"
+CHANGED = "an event has a known id, but a different sender or different content"
 _USE_A_REQUEST = "To change an entity once, send request(id=...) with the same content each time."
 
 
@@ -23,9 +23,9 @@ class ChosenIdWarnings:
         self._limiter = LogRateLimiter(bus.loop, EVERY_S)
 
     def reused(self, log: FilteringBoundLogger, agent: str, type_name: str, key: str) -> None:
-        """Report that an entity skips an event that the broker's window does not cover."""
+        """Report that an entity skips an event after the broker's duplicate window has ended."""
         if count := self._limiter.due((REUSED, agent, type_name)):
-            remedy = f"If this is a new event, give it an id of its own. {_USE_A_REQUEST}"
+            remedy = f"If this is a new event, give it a new id. {_USE_A_REQUEST}"
             log.warning(REUSED, type=type_name, key=key, count=count, remedy=remedy)
 
     def changed(self, log: FilteringBoundLogger, agent: str, type_name: str, effect: str, **fields: str) -> None:

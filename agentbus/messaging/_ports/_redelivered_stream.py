@@ -1,8 +1,8 @@
 """Applies `_redelivery` to a streaming request to one agent, until its first chunk has arrived.
 
-The reader and the gateways hold on to the call, so one call object makes all attempts. Each attempt is a new message,
-because a realm with identities drops a replayed one. The caller may have stored `Answer.id` to follow a durable turn,
-so later attempts carry the first sequence number, and the turn takes its id from that number.
+The reader and the gateways keep a reference to the call, so one call object makes all attempts. Each attempt is a new
+message, because a realm with identities drops a replayed message. The caller may have stored `Answer.id` to follow a
+durable turn, so later attempts carry the first sequence number, and the turn takes its id from that number.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class RedeliveredStream(StreamingCall):
     _is_between_attempts = False
 
     def start(self, port: Port, route: RequestRoute[Any], message: Message, cause: Cause | str) -> None:
-        """Send the request. Raises as `Port.ask` does."""
+        """Send the request. Raises the same errors as `Port.ask`."""
         self._sender = port
         self._route = route
         self._kind = type(message)

@@ -1,6 +1,7 @@
 """Applies `_resending_call` to streaming calls, which gateways and ``agentbus call`` use for every request.
 
-A resend passes on only a whole reply, as the transactions of entities send it. Chunks of two attempts thus never mix.
+A resend forwards only a non-streaming reply, such as the reply of an entity's transaction. The chunks of two attempts
+are therefore never mixed.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Decides whether a failed request is sent again, and when. Whole and streaming requests share these rules.
+"""Decides whether a failed request is sent again, and when. Ordinary and streaming requests share these rules.
 
 Any request may be sent again if no handler has started:
 
-* A stopping copy has handed the request back. The copy has unsubscribed, so the broker chooses another one.
+* A stopping copy has handed the request back. The copy has unsubscribed, so the broker chooses another copy.
 * The broker has no subscriber, but a standby of the singleton is about to take over.
 
 A request with an explicit id takes effect once, and a receiver without receipts never starts it. Such a request is
@@ -36,7 +36,7 @@ def outlasts_outages(cause: Cause | str, timeout_s: float) -> bool:
 
 
 class Redelivery:
-    """The attempts of one request, from its first failure on.
+    """Tracks the attempts of one request after its first failure.
 
     Args:
         cause: The cause of the first attempt.

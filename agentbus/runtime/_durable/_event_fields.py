@@ -1,8 +1,8 @@
 """Warns if a release changes the fields of a durable handler's event, so that the handler may misread stored events.
 
-A single event cannot reveal this, because a renamed field looks like one added field and one zero value. Each handler
-therefore records its fields in ``{realm}.seen.{node}.reader.fields.{consumer}``, and compares them with the newest
-record of any node. Any member can write such a record, so a difference never prevents a start.
+A single event cannot reveal such a change, because a renamed field looks like one added field and one zero value. Each
+handler therefore records its fields in ``{realm}.seen.{node}.reader.fields.{consumer}``, and compares them with the
+newest record of any node. Any member can write such a record, so a difference never prevents a start.
 """
 
 from __future__ import annotations

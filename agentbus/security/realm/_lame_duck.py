@@ -1,11 +1,12 @@
-"""Stops a cluster's server after its leaderships and its clients have moved to the other servers.
+"""Stops a cluster's server after its leader roles and its clients have moved to the other servers.
 
-At SIGUSR2, nats-server enters lame-duck mode. It closes its client port, gives up its leaderships, waits for a second,
-and stops JetStream. It exits if it has no clients by then. Otherwise it notifies them, waits for ten seconds, and then
-spends up to another second on each of them, even if they have all left. We therefore end the server ourselves.
+On SIGUSR2, nats-server enters lame-duck mode. The server closes its client port, gives up its leader roles, waits for a
+second, and stops JetStream. It exits if it has no clients by then. Otherwise, it notifies the clients, waits for ten
+seconds, and then spends up to another second on each client, even if all clients have left. This module therefore
+terminates the server earlier.
 
-A machine has no credentials for the system account, and the server has no monitoring port. The kernel's table of
-sockets shows whether clients remain. On systems without that table, the server gets its full time.
+A machine has no credentials for the system account, and the server has no monitoring port. The kernel's socket table
+shows whether clients remain. On systems without that table, the server stays in lame-duck mode for the maximum time.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from ._machine_files import MachineFile
 from ._server_config import listens
 
 LEADERS_S = 2.0
-"""Seconds in which nats-server hands over its leaderships and notifies its clients."""
+"""Seconds in which nats-server transfers its leader roles and notifies its clients."""
 LEAVE_S = 11.0
 """The longest stay in lame-duck mode, in seconds. At about this time, nats-server starts to close connections."""
 POLL_S = 0.25
@@ -35,7 +36,7 @@ _ESTABLISHED = "01"
 
 async def leave_cluster(process: ChildProcess, machine: MachineFile) -> None:
     """Put a server into lame-duck mode, and make it exit when it is no longer needed or when this call is cancelled."""
-    get_logger("agentbus.machine").info("the server is moving its clients and leaderships to the other servers")
+    get_logger("agentbus.machine").info("the server is moving its clients and leader roles to the other servers")
     process.send_signal(signal.SIGUSR2)
     try:
         with suppress(TimeoutError):

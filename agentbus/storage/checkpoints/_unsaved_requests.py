@@ -14,7 +14,7 @@ _REMEDY = (
 
 
 class UnsavedRequests:
-    """Derives the number from the counters of the workers, so that a request costs nothing.
+    """Derives the number of unsaved requests from the workers' counters, which adds no cost to a request.
 
     The state is opaque, so a request that has only read the state counts too.
 

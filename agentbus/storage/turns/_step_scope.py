@@ -1,4 +1,4 @@
-"""The running step of a durable turn. It is in a context variable, which the step's tasks and threads inherit."""
+"""Stores the running step of a durable turn in a context variable, which the step's tasks and threads inherit."""
 
 from __future__ import annotations
 

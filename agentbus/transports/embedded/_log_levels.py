@@ -1,7 +1,8 @@
-"""Chooses the log level for each line of nats-server.
+"""Chooses the log level for each log line of nats-server.
 
 nats-server reports many routine events as warnings or errors. The lines listed here become ``info``, and every other
-line keeps its level. A pattern must match the whole message, because other messages quote the text of clients.
+line keeps its level. A pattern must match the whole message, because other messages can contain text that clients have
+sent.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Relay the log of a nats-server in the format of our own log, and notice the storage errors in it.
+"""Relay the log of a nats-server in the log format of agentbus, and detect the storage errors that it reports.
 
 Polling the free space misses a quota, and a disk that is full only for a moment. Checksums miss a block that the server
 has already cut off. The log is the only other source that needs neither the system account nor a monitoring port.

@@ -1,7 +1,8 @@
 """Repeats the acknowledgements that a consumer's change of leader may have lost.
 
-The broker does not confirm an acknowledgement. It drops those that arrive while the consumer has no leader, or that the
-old leader has not yet replicated, and delivers their events again. A repeated acknowledgement has no further effect.
+The broker does not confirm an acknowledgement. It drops acknowledgements that arrive while the consumer has no leader,
+or that the old leader has not yet replicated, and delivers their events again. A repeated acknowledgement has no
+further effect.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Moves a transport to another server of its cluster without losing or duplicating messages.
 
-A handover at one server can rely on pings, because that server orders both connections. Between two servers, a ping
-proves little. A subscription takes time to reach the other servers, a message may still be on its way to the old
-server, and NATS confirms neither. Both connections therefore stay subscribed for much longer than a message needs to
-cross the cluster:
+A handover between two connections to the same server can rely on pings, because that server orders both connections.
+Between two servers, a ping does not prove delivery. A subscription takes time to reach the other servers, a message may
+still be on its way to the old server, and NATS confirms neither. Both connections therefore stay subscribed for much
+longer than a message needs to cross the cluster:
 
 1. For `PROPAGATION_S`, the transport still sends on the old connection, which also receives every plain message.
 2. The old connection leaves its queue groups. Its server forwards any late message to another member of the group.
@@ -11,9 +11,9 @@ cross the cluster:
 4. For `REPLIES_S`, the old connection still receives. If a request has passed through an account import, as all
    JetStream requests of an identity do, its replies return through the server that has accepted the request.
 
-Order is preserved, except in queue groups, whose messages take either route during the first step. Copies are
-recognized by their bytes. That is exact for frames, which are unique, and approximate in a rapid series of equal
-messages from another client.
+Order is preserved, except in queue groups, whose messages take either route during the first step. Duplicates are
+detected by comparing their bytes. The comparison is exact for frames, which are unique, and approximate in a rapid
+series of equal messages from another client.
 """
 
 from __future__ import annotations

@@ -60,7 +60,7 @@ UNLISTED = RequestTarget("", "", turns_only=False)
 
 @dataclass(frozen=True)
 class SentRecord:
-    """What one or more attempts have sent.
+    """The messages that one or more attempts have sent.
 
     Attributes:
         events: The events by the prefixes of their ids, oldest first.
@@ -77,7 +77,7 @@ class SentRecord:
 
     @cached_property
     def varying_kinds(self) -> frozenset[int]:
-        """The types of which two attempts have each published an event that no other attempt has published.
+        """The event types for which two attempts have each published an event that no other attempt has published.
 
         An attempt that merely gets further than another attempt does not make a type vary.
         """
