@@ -86,9 +86,9 @@ async def test_winners_have_different_keys_if_their_buyer_assigns_no_seats(sim, 
     assert len({key for _, _, key in runs}) == 2
 
 
-async def dispatch(sim, act):
+async def dispatch(sim, act, strict=True):
     class Dispatcher(Agent):
-        strict_idempotency = True
+        strict_idempotency = strict
 
         @on(Chore, durable="dispatch")
         async def take(self, chore, ctx):
@@ -96,6 +96,27 @@ async def dispatch(sim, act):
 
     await (await sim.node("buyer", agents=[Dispatcher()])).publish(Chore(), durable=True)
     await sim.sleep(20)
+
+
+@pytest.mark.parametrize(("strict", "expected"), [(True, ["a", "b"]), (None, ["a", "c"])])
+@simulated
+async def test_slow_winner_and_its_replacement_supply_one_result_to_a_strict_buyer(sim, strict, expected):
+    async def work(job, ctx):
+        await asyncio.sleep({"a": 3, "b": 10, "c": 3}[ctx.me])
+        finished.append(ctx.me)
+
+    async def act(ctx):
+        deal = await ctx.negotiate(Chore(), Chore, award=lowest_bids(2), deadline_s=60, patience_s=2)
+        winners.extend(winner.agent for winner in deal.winners)
+
+    runs = []
+    finished = []
+    winners = []
+    await add_workers(sim, "abc", runs, work)
+    await dispatch(sim, act, strict)
+    keys = {name: key for name, _, key in runs}
+    assert keys["c"] == keys["a"] != keys["b"]
+    assert winners == finished == expected
 
 
 @pytest.mark.parametrize("way", ["move", "subcontract"])
