@@ -27,21 +27,6 @@ OPTIONS = [
     pytest.param("signed short_window", marks=pytest.mark.extended),
     pytest.param("stable_request_ids", marks=pytest.mark.extended),
 ]
-FIRST_PUBLISHED = {
-    "event-event-waiting",
-    "entity_event-event-waiting",
-    "event_to_entity_event-event-waiting",
-    "event_to_entity_event-event-unreceived",
-    "event_to_entity_event-singleton_event-waiting",
-    "event_to_entity_event-step-unreceived",
-}
-"""The orders for which an ordinary agent publishes its first events after the upgrade, as ``ROUTE-SENDER-STATE``."""
-LATE_REPETITIONS = {
-    "event-event-interrupted",
-    "event-event-unreceived",
-    "event_to_entity_event-event-interrupted",
-    "event_to_entity_event-event-unreceived",
-}
 
 pytestmark = pytest.mark.timeout(600)
 
@@ -72,7 +57,7 @@ def begun(request, tmp_path_factory):
         after.seen = {order: {*keys, *before.seen[order]} for order, keys in after.seen.items()}
         return after
 
-    return SimpleNamespace(options=options, finish=finish, reference=finish(RELEASE))
+    return SimpleNamespace(finish=finish, reference=finish(RELEASE))
 
 
 def wrong_balances(balances):
@@ -80,27 +65,11 @@ def wrong_balances(balances):
     return {order for order, paid in balances.items() if paid != PAYMENTS * (2 if "second_call" in order else 1)}
 
 
-def test_begun_work_keeps_its_ids_and_keys(begun):
-    upgraded = begun.finish(ROOT)
+@pytest.mark.parametrize("added_options", [[], ["strict_idempotency"]], ids=["unchanged", "strict"])
+def test_begun_work_keeps_its_ids_and_keys(begun, added_options):
+    upgraded = begun.finish(ROOT, *added_options)
     reference = begun.reference
     assert all(reference.seen.values())
     assert [order for order, keys in upgraded.seen.items() if keys != reference.seen[order]] == []
     assert upgraded.runs == reference.runs
     assert not wrong_balances(upgraded.balances)
-
-
-def test_begun_work_keeps_its_ids_and_keys_if_the_upgrade_sets_the_switch(begun):
-    """The switch removes an ordinary publisher's name from its receivers' keys.
-
-    That is harmless for an event that is published for the first time. It repeats an effect only for the late
-    repetition that docs/idempotency-rules.md describes under "Set the switch in a running system".
-    """
-    upgraded = begun.finish(ROOT, "strict_idempotency")
-    reference = begun.reference
-    repeated = LATE_REPETITIONS if "short_window" in begun.options else set()
-    assert {order for order, keys in upgraded.seen.items() if len(keys) != len(reference.seen[order])} == repeated
-    for order, keys in upgraded.seen.items():
-        changed = {key.split()[0] for key in keys ^ reference.seen[order]}
-        assert not changed or (changed == {"receiver"} and order in FIRST_PUBLISHED | repeated), order
-    assert upgraded.runs == reference.runs
-    assert wrong_balances(upgraded.balances) == repeated & upgraded.balances.keys()
