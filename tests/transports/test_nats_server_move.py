@@ -11,8 +11,6 @@ from agentbus._concurrency._tasks import background
 from agentbus.testing import Cluster
 from agentbus.transports._interface import ConsumerSpec, LinkState, StreamSpec
 from agentbus.transports.nats import _connection, _ordered_consumer, _server_move
-from agentbus.transports.nats._broker_url import servers
-from agentbus.transports.nats._dialer import _advertised
 from agentbus.transports.nats._transport import Endpoint
 
 from .nats_world import FakeBroker, Heard, Proxy, Watched, until
@@ -67,25 +65,28 @@ async def received(heard, sent):
     return heard.bodies
 
 
-async def connect_to_first(connect, cluster):
+async def connect_to_first(connect, cluster, **options):
     """Return a transport at the first server, whose next connection goes to the second server."""
     first = [cluster.url_of(0)]
 
     async def resolve():
         return Endpoint(url=first[0])
 
-    transport = await connect(first[0], resolve=resolve)
+    transport = await connect(first[0], resolve=resolve, **options)
     first[0] = cluster.url_of(1)
     return transport
 
 
-@pytest.mark.parametrize("route", ["advertised address", "load balancer"])
+@pytest.mark.parametrize("route", ["listed address", "load balancer"])
 async def test_move_keeps_all_messages_in_both_directions(route, connect):
     async with Cluster(settings=PATIENT) as cluster, Proxy(cluster._ports[0]) as balancer:
         url, watched = cluster.url_of(0), Watched()
         if route == "load balancer":
             url = f"{url.rpartition(':')[0]}:{balancer.port}"
-        mover, peer = await connect(url, watcher=watched), await connect(cluster.url_of(2))
+            mover = await connect(url, watcher=watched)
+        else:
+            mover = await connect_to_first(connect, cluster, watcher=watched)
+        peer = await connect(cluster.url_of(2))
         balancer._target = cluster._ports[1]
         plain, grouped = await listen(mover, peer, "plain"), await listen(mover, peer, "grouped", "group")
         outgoing = await listen(peer, mover, "out")
@@ -189,7 +190,7 @@ async def test_move_drops_a_late_copy_but_delivers_a_later_equal_message(connect
         assert heard.bodies == [b"x", b"y", b"y", b"z"]
 
 
-async def test_transport_stays_until_another_server_accepts(connect):
+async def test_transport_stays_until_a_server_in_its_url_accepts(connect):
     async with FakeBroker() as old, FakeBroker(info={"server_id": "G"}) as new, Proxy(old.port) as first:
         urls, attempts = [f"127.0.0.1:{first.port}"], []
 
@@ -199,10 +200,11 @@ async def test_transport_stays_until_another_server_accepts(connect):
 
         transport = await connect(urls[0], resolve=resolve)
         first._cut = True  # The open connection stays.
-        old.say(NOTICE)
-        await until(lambda: len(attempts) > 3, "the transport has tried repeatedly")
+        old.say(b'INFO {"ldm": true, "connect_urls": ["%b"]}\r\n' % new.where.encode())
+        await until(lambda: new.connections or len(attempts) > 3, "the transport has tried repeatedly")
         await transport.flush(timeout_s=60)
         assert transport.statistics().reconnects == 0
+        assert not new.connections, "an advertised address must not get the credentials"
         urls.append(new.where)
         await until(lambda: transport._links.link.where == new.where, "the transport has moved")
         assert transport.statistics().errors == {}
@@ -239,17 +241,6 @@ async def test_interrupted_move_leaves_at_most_one_connection(event, step, conne
         )
         open_connections()[0].write(b"MSG a %d 1\r\nx\r\n" % number * 2)
         await until(lambda: heard.bodies == [b"x", b"x"], "equal messages arrive")
-
-
-@pytest.mark.parametrize(
-    ("host", "peer", "certified"),
-    [("a.test", "127.0.0.2", "a.test"), ("a.test", "b.test", ""), ("127.0.0.1", "[::1]", "")],
-)
-def test_advertised_server_inherits_tls_and_credentials(host, peer, certified):
-    endpoint = Endpoint(url=f"tls://user:secret@{host}:1")
-    link = SimpleNamespace(cluster_addresses=[f"{host}:1", "bad:port", f"{peer}:2"])
-    [(server, settings)] = _advertised(link, servers(endpoint), endpoint)
-    assert (server.url, server.password, settings.tls_hostname) == (f"tls://{peer}:2", "secret", certified)
 
 
 @pytest.fixture

@@ -1,16 +1,18 @@
-"""Chooses the server for a transport's next connection, and tries the others if that server does not accept."""
+"""Chooses the server for a transport's next connection, and tries the others if that server does not accept.
+
+Only the servers in the endpoint's URL get the credentials. The addresses that a cluster advertises are never used,
+because a server sends that list before TLS begins, and a valid certificate for a forged name would prove nothing.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import random
 import ssl
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from dataclasses import replace
-from ipaddress import ip_address
+from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from ...errors import AgentBusError, ConfigurationError, NotConnected, Unauthorized
+from ...errors import AgentBusError, NotConnected, Unauthorized
 from ._broker_url import Endpoint, EndpointServer, servers
 from ._connection import ConnectionOwner, NatsConnection
 from ._handshake import TlsRefused, open_link
@@ -74,7 +76,7 @@ class Dialer:
             prepare: Receives a new connection and a timeout. If it raises `NotConnected`, the next server is tried.
             near: The address to try first.
             avoid: A connection whose server is stopping. Its address is tried after the others, because it may belong
-                to a load balancer. The last resort is one of the addresses that this server advertises.
+                to a load balancer.
 
         Raises:
             NotConnected, Unauthorized: No server has accepted the connection.
@@ -83,14 +85,11 @@ class Dialer:
         found = list(servers(endpoint))
         self._rng.shuffle(found)
         found.sort(key=lambda server: (avoid is not None and server.where == avoid.where, server.where != near))
-        routes = [(server, endpoint) for server in found]
-        if avoid is not None and (advertised := list(_advertised(avoid, found, endpoint))):
-            routes.append(self._rng.choice(advertised))  # Only one, because a firewall may let each attempt time out.
-        timeout_s = max(min(1.0, timeout_s), timeout_s / len(routes))
+        timeout_s = max(min(1.0, timeout_s), timeout_s / len(found))
         refusals: list[NotConnected | Unauthorized] = []
-        for server, settings in routes:
+        for server in found:
             try:
-                prepared = await prepare(await self._connect(server, settings, timeout_s), timeout_s)
+                prepared = await prepare(await self._connect(server, endpoint, timeout_s), timeout_s)
                 self.rejection = ""
                 return prepared
             except (NotConnected, Unauthorized) as error:
@@ -107,28 +106,3 @@ class Dialer:
         return await open_link(
             server, endpoint, self._subscriptions, self._owner, name=self._name, context=context, timeout_s=timeout_s
         )
-
-
-def _advertised(
-    link: NatsConnection, listed: Sequence[EndpointServer], endpoint: Endpoint
-) -> Iterator[tuple[EndpointServer, Endpoint]]:
-    """Yield the servers that only the cluster lists. They get the credentials and TLS settings of the last listed."""
-    model = listed[-1]
-    for address in link.cluster_addresses:
-        try:
-            peer = servers(Endpoint(url=address))[0]
-        except ConfigurationError:
-            continue
-        if all(peer.where != each.where for each in listed):
-            # By default, a cluster advertises IP addresses, whereas its certificates contain the name in the URL.
-            name = model.host if _is_ip_address(peer.host) and not _is_ip_address(model.host) else ""
-            settings = replace(endpoint, tls_hostname=endpoint.tls_hostname or name)
-            yield replace(model, host=peer.host, port=peer.port), settings
-
-
-def _is_ip_address(host: str) -> bool:
-    try:
-        ip_address(host)
-    except ValueError:
-        return False
-    return True
