@@ -154,12 +154,15 @@ class Machine:
             self._log.warning("the changed machine file was not applied", why=str(error))
             return
         self.file, new = changed, changed.files
+        stops_enroller = any(old.get(name) != new.get(name) for name in _READ_AT_START)
         if any(old.get(name) != text for name, text in new.items() if "/" not in name):
             if needs_restart(old["server.conf"], new["server.conf"]):
+                stops_enroller = True  # It uses only this server, which would wait for it to leave.
+                await cancel_and_wait(self._enrolling)
                 await self._server.stop(running, restart=True)
             else:
                 self._server.reload()
-        if self._enrolling and any(old.get(name) != new.get(name) for name in _READ_AT_START):
+        if self._enrolling and stops_enroller:
             await cancel_and_wait(self._enrolling)
             self._start_enroller()
         self._log.info("the changed machine file was applied", file=str(self._path))
