@@ -28,6 +28,14 @@ from ._shutdown_signals import SIGNALS, on_signal
 
 __all__ = ["SIGNALS", "host", "on_best_loop", "run", "until_stopped"]
 
+CLOCK_MARGIN_S = 0.25
+"""Seconds between the start of a program's replay protection and the start of its agents.
+
+A node refuses signed messages that are dated before its start. During this pause, the broker gives the requests that
+are in transit, and those of a sender whose clock is slightly behind, to other copies. The node could not hand such a
+request back, because it may be a replay of a request that has run.
+"""
+
 _STANDARD_ERROR = 2
 """The highest file descriptor of the standard streams."""
 _importing = ContextVar("agentbus_importing", default=False)
@@ -154,6 +162,7 @@ async def host(node: Node, started: Callable[[], None] = lambda: None) -> None:
 
     async def hosting() -> None:
         _trace_if_configured(node)
+        node._clock_margin_s = CLOCK_MARGIN_S  # pyright: ignore[reportPrivateUsage]
         async with node:
             with short_pauses():
                 started()

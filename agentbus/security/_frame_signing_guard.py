@@ -120,8 +120,9 @@ class Guard:
     request gets no reply, which could otherwise fail the real sender's call.
 
     To detect replays, the guard remembers the last 4,096 frame numbers of each sender and subject, and refuses lower
-    numbers. Live frames from before its start are refused, so a sender whose clock is 1 s slow is refused for a second.
-    If that clock is 1 s fast, a receiver that restarts within that second can accept a replay.
+    numbers. Live frames from before its start are refused, except replies to its own requests. A sender whose clock is
+    1 s slow is therefore refused for a second. If that clock is 1 s fast, a receiver that restarts within that second
+    can accept a replay.
 
     A durable event's position is stored as a *claim* in the stream ``agentbus_{realm}_seen``, and copies at other
     positions are refused.
@@ -319,9 +320,11 @@ class Guard:
 
     def _restart(self, boot_us: int) -> None:
         self._begun += 1
+        self._boot_us = boot_us
         self._replays = ReplayDetector(boot_us, capacity=self._capacity)
         self._numbers: OrderedDict[tuple[str, int, str], int] = OrderedDict()
         self._floor = 0
+        self._inbox: str | None = None
         self._positions: ClaimStore | None = None
 
     def _believed(self, pair: KeyPair, signed: bytes, issuers: Issuers) -> tuple[KeyPair, bytes, VerifiedEnrolment]:
@@ -450,8 +453,10 @@ class Guard:
             skipped, late = 0, False
         else:
             topic = subject if len(subject) <= SHORT else sha256(subject.encode()).hexdigest()
-            stream = (ear, epoch, source, topic)
-            verdict = self._replays.judge(key, stream, number, issued_us, begins=header.begins)
+            slack_us = self._skew_us if issued_us < self._boot_us and self._is_for_this_run(subject) else 0
+            verdict = self._replays.judge(
+                key, (ear, epoch, source, topic), number, issued_us, begins=header.begins, slack_us=slack_us
+            )
             if verdict.refusal:
                 counters.replayed += 1
                 raise _replay_error(verdict, source, subject)
@@ -477,6 +482,13 @@ class Guard:
             enrolment.node,
         )
         return body, new_tuple(Opened, facts)
+
+    def _set_inbox(self, inbox: str) -> None:
+        """Record the subject on which only this run of the node receives replies. The bus calls this after `begin`."""
+        self._inbox = inbox
+
+    def _is_for_this_run(self, subject: str) -> bool:
+        return self._inbox is not None and (subject == self._inbox or subject.startswith(f"{self._inbox}_"))
 
     def _check(self, sealed: bytes, *, durable: bool) -> CheckedHeader:
         """Parse a header, and make the cheap checks. Raises `Unauthorized`."""
