@@ -19,6 +19,7 @@ from agentbus.messaging._encoding._causes._model import identified
 from agentbus.messaging._encoding._idempotency import chosen_request_id
 from agentbus.messaging._ports._redelivered_stream import RedeliveredStream
 from agentbus.messaging._ports._reply_stream_reader import IN_TIME, ChunkQueue, StreamingCall
+from agentbus.messaging._ports._resending_stream import ResendingStream
 from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node
 from agentbus.transports._interface import LinkState
@@ -65,6 +66,12 @@ class _Request(RedeliveredStream):
     strict = False
 
 
+class _RequestWithId(ResendingStream):
+    """A `_Request` that is sent again if its receiver is silent."""
+
+    strict = False
+
+
 @asynccontextmanager
 async def asker(arguments: Namespace, name: str = NAME) -> AsyncGenerator[RequesterNode]:
     """Run a requester node for the duration of the block. Raises the errors of `Node.start`."""
@@ -104,7 +111,8 @@ async def parts_of(
 
     def ask(reading: ChunkQueue) -> list[StreamingCall]:
         route = port.route_to(request, reply, agent or None, 0, IN_TIME)
-        call = _Request(port, reading, route.what, of=route.to, timeout_s=LONGEST_S)
+        kind = _Request if request_id is None else _RequestWithId
+        call = kind(port, reading, route.what, of=route.to, timeout_s=LONGEST_S)
         call.start(port, route, request, cause)
         calls.append(call)
         return [call]

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from agentbus import Agent, Context, Message, errors, rpc
+from agentbus.cli._cancellable_request import parts_of
 from agentbus.entities import Entity, EntityContext
 from agentbus.errors import AgentBusError, DeadlineExceeded, NoResponders, NotConnected, SchemaMismatch
 from agentbus.testing import Simulation, explore
@@ -60,11 +61,17 @@ async def stream(web, name="one", timeout_s=120, to="till", **fields):
     return total.count
 
 
+async def command(web, to="till", **fields):
+    [total] = [each async for each in parts_of(web, Add(key="a", **fields), Total, to or "", "", 120, "one")]
+    return total.count
+
+
+with_command = pytest.mark.parametrize("ask", [request, stream, command])
 both_forms = pytest.mark.parametrize("ask", [request, stream])
 both_receivers = pytest.mark.parametrize("till", [entity, turn])
 
 
-@both_forms
+@with_command
 @pytest.mark.parametrize("to", ["till", None])
 @pytest.mark.parametrize("crashes", [False, True])
 def test_interrupted_request_waits_for_the_next_copy(ask, to, crashes):
@@ -83,7 +90,7 @@ def test_interrupted_request_waits_for_the_next_copy(ask, to, crashes):
     Simulation(seed=1, signed=to is None).run(scenario)
 
 
-@both_forms
+@with_command
 @both_receivers
 def test_request_outlasts_a_partition_that_drops_all_early_resends(ask, till):
     async def scenario(sim):
@@ -137,7 +144,7 @@ def test_errors_of_the_handler_and_an_unknown_name_fail_at_once(ask, till):
     assert len(keys) == 4
 
 
-@both_forms
+@with_command
 @both_receivers
 def test_handler_does_not_run_again_if_its_error_was_lost(ask, till):
     keys = []
@@ -159,7 +166,7 @@ def test_handler_does_not_run_again_if_its_error_was_lost(ask, till):
     assert len(keys) == 1
 
 
-@both_forms
+@with_command
 @both_receivers
 def test_reply_that_is_lost_after_heartbeats_is_fetched_again(ask, till):
     keys = []
@@ -175,6 +182,52 @@ def test_reply_that_is_lost_after_heartbeats_is_fetched_again(ask, till):
 
     Simulation(seed=1).run(scenario)
     assert len(keys) == 1
+
+
+@both_receivers
+@pytest.mark.parametrize("fault", ["stop", "crash", "lost request", "lost reply"])
+def test_stream_without_a_deadline_outlasts_a_short_outage(till, fault):
+    keys = []
+
+    async def scenario(sim):
+        await sim.node("old", agents=[till(keys)])
+        web = await sim.node("web")
+        if fault == "lost request":
+            sim.partition({"web"}, {"old"})
+        reply = asyncio.ensure_future(stream(web, timeout_s=None, takes_s=8))
+        await sim.sleep(2)
+        sim.heal()
+        await sim.node("new", agents=[till(keys)])
+        if fault == "stop":
+            await sim.stop("old")
+        elif fault == "crash":
+            sim.crash("old")
+        elif fault == "lost reply":
+            await sim.sleep(5)
+            sim.disconnect("web")
+            await sim.sleep(2)
+            sim.reconnect("web")
+        assert await reply == 1
+
+    Simulation(seed=1).run(scenario)
+    assert len(set(keys)) == 1
+
+
+@pytest.mark.parametrize(("till", "fault"), [(entity, "crash"), (entity, "partition"), (turn, "partition")])
+def test_stream_without_a_deadline_does_not_wait_forever(till, fault):
+    async def scenario(sim):
+        await sim.node("old", agents=[till([])])
+        web = await sim.node("web")
+        if fault == "partition":
+            sim.partition({"web"}, {"old"})
+        reply = asyncio.ensure_future(stream(web, timeout_s=None, takes_s=8))
+        await sim.sleep(2)
+        if fault == "crash":
+            sim.crash("old")
+        await sim.sleep(45)
+        assert isinstance(reply.exception(), DeadlineExceeded)
+
+    Simulation(seed=1).run(scenario)
 
 
 class WithoutReceipts(Agent):

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 from structlog.testing import capture_logs
 
-from agentbus import Agent, Context, Message, Node, rpc
-from agentbus.errors import Busy, DeadlineExceeded, HandlerFailed
+from agentbus import Agent, Context, Message, Node, on_start, rpc
+from agentbus.errors import Busy, DeadlineExceeded, HandlerFailed, NoResponders
 from agentbus.testing import Simulation
 from bench._harness.waiting import until
 
@@ -86,6 +86,44 @@ def test_without_another_copy_the_caller_gets_busy_at_once(ask, to):
         await sim.stop("old")
         assert [type(each) for each in await replies] == [int, Busy]
         assert sim.now() - began_s < 1
+
+    Simulation(seed=1).run(scenario)
+
+
+@both_forms
+@both_routes
+def test_new_requests_wait_for_the_standby_of_a_singleton(ask, to):
+    runs = []
+
+    class SlowStarter(type(shop(runs, is_singleton=True))):
+        @on_start
+        async def load(self, ctx):
+            await asyncio.sleep(1)
+
+    async def scenario(sim):
+        for name in ("old", "new"):
+            await sim.node(name, agents={"shop": SlowStarter()})
+            await sim.sleep(2)
+        web = await sim.node("web")
+        await ask(web, Quote(), to=to)
+        await sim.stop("old")
+        assert await send_all(ask, web, 3, 0, to=to) == [0, 1, 2]
+
+    Simulation(seed=1, signed=True).run(scenario)
+    assert [node for node, _ in runs] == ["old", "new", "new", "new"]
+
+
+@both_forms
+def test_requests_stop_waiting_for_an_agent_that_has_dropped_their_type(ask):
+    async def scenario(sim):
+        await sim.node("old", agents=[shop([])])
+        web = await sim.node("web")
+        await ask(web, Quote())
+        await sim.node("new", agents={"shop": Agent()})
+        await sim.stop("old")
+        for limit_s in (6, 0.1):
+            with pytest.raises(NoResponders):
+                await asyncio.wait_for(ask(web, Quote()), limit_s)
 
     Simulation(seed=1).run(scenario)
 

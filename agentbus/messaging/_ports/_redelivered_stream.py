@@ -60,12 +60,14 @@ class RedeliveredStream(StreamingCall):
             return error
         if self._is_between_attempts:
             return None if error is self.interruption else error
+        # A call without a deadline, as a gateway makes it, searches for a receiver only for a limited time.
+        patience_s = CONTACT_S if self.timeout_s == inf else inf
         redelivery = self._redelivery = self._redelivery or Redelivery(
             self._cause,
-            persistent=outlasts_outages(self._cause, self.timeout_s),
-            is_known=bool(self._route.outcomes.responder),
+            persistent=outlasts_outages(self._cause, min(self.timeout_s, patience_s)),
+            outcomes=self._route.outcomes,
             ends_s=self._stop_s,
-            patience_s=CONTACT_S if self.timeout_s == inf else inf,
+            patience_s=patience_s,
         )
         may_repeat = redelivery.failed(self, error)
         self.not_started &= not redelivery.may_have_started

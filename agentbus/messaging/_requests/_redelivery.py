@@ -3,7 +3,8 @@
 Any request may be sent again if no handler has started:
 
 * A stopping copy has handed the request back. The copy has unsubscribed, so the broker chooses another copy.
-* The broker has no subscriber, but a standby of the singleton is about to take over.
+* The broker has no subscriber, but a standby of the singleton is about to take over. A request without ``to=`` asks
+  for a standby of the agent that has last answered its type.
 
 A request with an explicit id takes effect once, and a receiver without receipts never starts it. Such a request is
 therefore also sent again after an interruption, while this node is disconnected, and while a known receiver is absent.
@@ -20,6 +21,7 @@ from math import inf
 
 from ...errors import AgentBusError, Busy, NoResponders, NotConnected
 from .._encoding._serialization import Cause
+from ._call_outcomes import TargetOutcomes
 from ._request_call import RequestCall
 from ._resending_call import refuses_id
 
@@ -41,7 +43,7 @@ class Redelivery:
     Args:
         cause: The cause of the first attempt.
         persistent: See `outlasts_outages`.
-        is_known: Whether the receiver has ever responded to this node. A misspelt name must fail at once.
+        outcomes: Shows which receiver has responded to this node. A misspelt name must fail at once.
         ends_s: The loop time after which no attempt starts.
         patience_s: The longest search for a receiver. It restarts when the request comes back from a queue.
 
@@ -54,18 +56,18 @@ class Redelivery:
     error: AgentBusError
 
     def __init__(
-        self, cause: Cause | str, *, persistent: bool, is_known: bool, ends_s: float, patience_s: float
+        self, cause: Cause | str, *, persistent: bool, outcomes: TargetOutcomes, ends_s: float, patience_s: float
     ) -> None:
         self.cause = cause
         self.may_have_started = False
         self._persistent = persistent
-        self._expects_receiver = persistent and is_known
+        self._expects_receiver = persistent and bool(outcomes.responder)
         self._ends_s = ends_s
         self._patience_s = patience_s
         self._now = asyncio.get_running_loop().time
         self._since_s = self._now()  # the start of the current search for a receiver
         self._failures = 0
-        self._receiver = ""  # the agent that was addressed, or that has last had the request
+        self._receiver = outcomes.expected_responder  # the agent that was addressed, or that has last responded
         self._needs_standby = False
         self._standby_until_s = -inf
         self._skips_pause = False
