@@ -230,6 +230,26 @@ def test_stream_without_a_deadline_does_not_wait_forever(till, fault):
     Simulation(seed=1).run(scenario)
 
 
+@both_forms
+@pytest.mark.parametrize(("first", "second"), [("till", None), (None, "till"), ("another type", "till")])
+def test_request_waits_for_an_agent_that_has_responded_on_another_route(ask, first, second):
+    async def scenario(sim):
+        await sim.node("old", agents=[entity([])])
+        web = await sim.node("web")
+        if first == "another type":
+            with pytest.raises(SchemaMismatch):
+                await web.request(Total(), Total, to="till")
+        else:
+            await ask(web, to=first)
+        await sim.stop("old")
+        reply = asyncio.ensure_future(ask(web, to=second))
+        await sim.sleep(3)
+        await sim.node("new", agents=[entity([])])
+        assert await reply == 1
+
+    Simulation(seed=1).run(scenario)
+
+
 class WithoutReceipts(Agent):
     @rpc(Add, Total)
     async def add(self, add: Add, ctx: Context) -> Total:

@@ -65,7 +65,8 @@ class RedeliveredStream(StreamingCall):
         redelivery = self._redelivery = self._redelivery or Redelivery(
             self._cause,
             persistent=outlasts_outages(self._cause, min(self.timeout_s, patience_s)),
-            outcomes=self._route.outcomes,
+            is_known=self.bus.calls.outcomes.has_responded(self._route.outcomes),
+            expected=self._route.outcomes.expected_responder,
             ends_s=self._stop_s,
             patience_s=patience_s,
         )

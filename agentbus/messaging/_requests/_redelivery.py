@@ -21,7 +21,6 @@ from math import inf
 
 from ...errors import AgentBusError, Busy, NoResponders, NotConnected
 from .._encoding._serialization import Cause
-from ._call_outcomes import TargetOutcomes
 from ._request_call import RequestCall
 from ._resending_call import refuses_id
 
@@ -43,7 +42,8 @@ class Redelivery:
     Args:
         cause: The cause of the first attempt.
         persistent: See `outlasts_outages`.
-        outcomes: Shows which receiver has responded to this node. A misspelt name must fail at once.
+        is_known: Whether the receiver has ever responded to this node. A misspelt name must fail at once.
+        expected: See `TargetOutcomes.expected_responder`.
         ends_s: The loop time after which no attempt starts.
         patience_s: The longest search for a receiver. It restarts when the request comes back from a queue.
 
@@ -56,18 +56,18 @@ class Redelivery:
     error: AgentBusError
 
     def __init__(
-        self, cause: Cause | str, *, persistent: bool, outcomes: TargetOutcomes, ends_s: float, patience_s: float
+        self, cause: Cause | str, *, persistent: bool, is_known: bool, expected: str, ends_s: float, patience_s: float
     ) -> None:
         self.cause = cause
         self.may_have_started = False
         self._persistent = persistent
-        self._expects_receiver = persistent and bool(outcomes.responder)
+        self._expects_receiver = persistent and is_known
         self._ends_s = ends_s
         self._patience_s = patience_s
         self._now = asyncio.get_running_loop().time
         self._since_s = self._now()  # the start of the current search for a receiver
         self._failures = 0
-        self._receiver = outcomes.expected_responder  # the agent that was addressed, or that has last responded
+        self._receiver = expected  # the agent that was addressed, or that has last responded
         self._needs_standby = False
         self._standby_until_s = -inf
         self._skips_pause = False
