@@ -43,3 +43,17 @@ def test_skipped_repetitions_warn_only_if_they_keep_arriving(pause_s, levels):
         assert {line["level"] for line in sim.logs if line["event"] == "repeated event skipped"} == levels
 
     Simulation(seed=1).run(scenario)
+
+
+@pytest.mark.parametrize(("connected_s", "warnings"), [(4, 2), (150, 0)])
+def test_short_losses_warn_only_if_they_are_frequent(connected_s, warnings):
+    async def scenario(sim):
+        await sim.node("shop")
+        for _ in range(6):
+            sim.disconnect("shop")
+            await sim.sleep(10)
+            sim.reconnect("shop")
+            await sim.sleep(connected_s)
+        assert [line["event"] for line in sim.logs if line["level"] == "warning"] == ["link"] * warnings
+
+    Simulation(seed=1).run(scenario)

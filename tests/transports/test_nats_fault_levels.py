@@ -3,9 +3,11 @@
 import pytest
 from structlog.testing import capture_logs
 
+from agentbus.errors import StorageFailed, Unauthorized
 from agentbus.observability._grace_period import GracePeriod
 from agentbus.testing import Cluster
-from agentbus.transports.nats import _jetstream, _statistics
+from agentbus.transports.nats import _jetstream, _reconnect, _statistics
+from agentbus.transports.nats._gap_filler import GapFiller
 from bench._harness.waiting import poll_until
 
 from .test_nats_durable import STREAM, Jobs, api, consumer
@@ -64,3 +66,22 @@ async def test_stream_without_responders_warns_only_if_it_is_gone(deleted, level
         await api(transport, "STREAM.DELETE.log")
     await transport._stream._make_again_for("log.a", float("inf"))
     assert levels(logs, "stream") == [level]
+
+
+@pytest.mark.parametrize(("stable_s", "second"), [(600, "warning"), (0, "info")])
+async def test_connection_that_breaks_again_soon_warns(stable_s, second, logs, nats_server, connect, monkeypatch):
+    monkeypatch.setattr(_reconnect, "STABLE_S", stable_s)
+    transport = await connect(nats_server.url)
+    for _ in range(2):
+        await poll_until(lambda: transport.connected)
+        transport._links.link.lose("the cable was pulled")
+    assert levels(logs, "link_lost")[:2] == ["info", second]
+
+
+@pytest.mark.parametrize(("error", "first"), [(StorageFailed, "info"), (Unauthorized, "warning")])
+async def test_gap_check_warns_if_it_keeps_failing_or_is_denied(error, first, logs, nats_server, connect):
+    transport = await connect(nats_server.url)
+    filler = GapFiller(transport._stream, None, "log", (), 0, None)
+    filler._failed(error("no other replica answers"))
+    await poll_until(lambda: filler._failed(error("again")) or "warning" in levels(logs, "follower"))
+    assert levels(logs, "follower")[0] == first
