@@ -28,8 +28,9 @@ from ..messaging._encoding._serialization import (
     RequestOptions,
 )
 from ..messaging._ports._port_base import with_room
-from ..messaging._ports._port_requests import TIMED, RequestRoute
+from ..messaging._ports._port_requests import TIMED
 from ..messaging._ports._reply_stream_reader import IN_PARTS, IN_TIME, StreamingCall
+from ..messaging._ports._request_route import RequestRoute
 from ..messaging._ports._sending_port import Port
 from ..messaging._requests._accepted_request_tracking import BEAT_S
 from ..messaging._requests._heartbeat_monitor import SILENCE_S

@@ -16,8 +16,8 @@ from ..._concurrency._tasks import spawn
 from ...errors import AgentBusError, NotConnected
 from .._encoding._serialization import Cause, serialize
 from .._requests._redelivery import Redelivery, outlasts_outages
-from ._port_requests import RequestRoute
 from ._reply_stream_reader import CONTACT_S, ResponderStream, StreamingCall
+from ._request_route import RequestRoute
 from ._sending_port import Port
 
 

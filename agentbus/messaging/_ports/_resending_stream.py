@@ -13,9 +13,9 @@ from google.protobuf.message import Message
 from .._encoding._serialization import Cause
 from .._requests._request_call import Responder
 from .._requests._resending_call import ResendingCall, is_resendable
-from ._port_requests import RequestRoute
 from ._redelivered_stream import RedeliveredStream
 from ._reply_stream_reader import CONTACT_S, ChunkQueue, StreamingCall
+from ._request_route import RequestRoute
 from ._sending_port import Port
 
 
