@@ -23,7 +23,8 @@ from langchain_core.tools import BaseTool
 from langgraph.errors import GraphInterrupt
 from langgraph.types import Command
 
-from ..._support._failure_classification import FailureKind, classify, has_unknown_outcome
+from ..._support._failure_classification import FailureKind, classify
+from ..._support._unknown_outcomes import has_unknown_outcome
 from ...errors import AgentBusError
 from ..tools._direct_call_approval import RecordedCall
 from ..tools._outages import ToolOutage

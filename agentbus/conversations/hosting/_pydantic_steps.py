@@ -11,7 +11,7 @@ from pydantic_ai import messages as native
 from pydantic_ai.exceptions import ApprovalRequired, ModelRetry, ToolFailed
 
 from ..._lowlevel.storage import call_digest
-from ..._support._failure_classification import has_unknown_outcome
+from ..._support._unknown_outcomes import has_unknown_outcome
 from ._pydantic_messages import MESSAGES
 from ._turn import HostedTurn
 

@@ -16,6 +16,7 @@ from google.protobuf.message import DecodeError, EncodeError, Message
 
 from ..._support._failure_classification import FATAL, REMOTE_REFUSAL, FailureKind, classify, is_fatal
 from ..._support._retry_after import RetryAfter, retry_after_of
+from ..._support._unknown_outcomes import INCONCLUSIVE, UNKNOWN_OUTCOME, has_unknown_outcome, is_inconclusive
 from ..._text._strings import clip
 from ...errors import (
     FINER,
@@ -223,6 +224,10 @@ def to_failure(error: BaseException, room: int = 1 << 20) -> Failure:
         failure.retry_at_s = wait.until_s
     if is_fatal(error):
         failure.fatal = True
+    if not retryable and has_unknown_outcome(error):
+        failure.outcome_unknown = True
+    if not retryable and is_inconclusive(error):
+        failure.inconclusive = True
     return failure
 
 
@@ -247,6 +252,10 @@ def as_error(payload: bytes) -> AgentBusError:
         setattr(error, ID_ACCEPTED, True)
     if failure.fatal:
         setattr(error, FATAL, True)
+    if failure.outcome_unknown:
+        setattr(error, UNKNOWN_OUTCOME, True)
+    if failure.inconclusive:
+        setattr(error, INCONCLUSIVE, True)
     if failure.in_cycle:
         setattr(error, IN_CYCLE, True)
     if isinstance(error, SchemaMismatch):

@@ -94,6 +94,8 @@ def encode(entry: Entry) -> bytes:
                 wire.ended.failure.CopyFrom(to_failure(entry.failure))
             if entry.cause is not None:
                 wire.ended.cause.CopyFrom(_step(entry.cause))
+            if entry.is_final is not None:
+                wire.ended.is_final = entry.is_final
         case _:
             wire.taken.SetInParent()
             _write_detail(wire, entry)
@@ -217,6 +219,7 @@ def not_retryable(error: Exception) -> AgentBusError:
     """Return an error as its readers receive it, but without the advice to try again."""
     failure = to_failure(error)
     failure.retryable = False
+    failure.ClearField("outcome_unknown")
     return _error(failure)
 
 
@@ -257,7 +260,9 @@ def _entry(wire: TurnRecord.Entry, what: str) -> Entry:
         case "done":
             return StepFinished(_step_id(wire.done.step), wire.done.outcome)
         case "ended":
-            return TurnEnded(_error(wire.ended.failure) if wire.ended.HasField("failure") else None, _cause(wire.ended))
+            ended = wire.ended
+            failure = _error(ended.failure) if ended.HasField("failure") else None
+            return TurnEnded(failure, _cause(ended), ended.is_final if ended.HasField("is_final") else None)
         case _:
             raise CheckpointInvalid(f"{what}: its journal has an entry that this release does not know")
 

@@ -144,12 +144,14 @@ class TurnRecord(_message.Message):
         session_kind: str
         def __init__(self, step: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., outcome: _Optional[bytes] = ..., sub_turn: _Optional[str] = ..., session: _Optional[str] = ..., session_kind: _Optional[str] = ...) -> None: ...
     class Ended(_message.Message):
-        __slots__ = ("failure", "cause")
+        __slots__ = ("failure", "cause", "is_final")
         FAILURE_FIELD_NUMBER: _ClassVar[int]
         CAUSE_FIELD_NUMBER: _ClassVar[int]
+        IS_FINAL_FIELD_NUMBER: _ClassVar[int]
         failure: _failure_pb2.Failure
         cause: TurnRecord.Step
-        def __init__(self, failure: _Optional[_Union[_failure_pb2.Failure, _Mapping]] = ..., cause: _Optional[_Union[TurnRecord.Step, _Mapping]] = ...) -> None: ...
+        is_final: bool
+        def __init__(self, failure: _Optional[_Union[_failure_pb2.Failure, _Mapping]] = ..., cause: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., is_final: bool = ...) -> None: ...
     FORMAT_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from agentbus import Agent, AgentBusError, Message, rpc
+from agentbus import Agent, AgentBusError, Message, cooperative, rpc
 from agentbus.entities import Entity
 from agentbus.testing import Simulation
 
@@ -53,6 +53,39 @@ class Bank:
         return receipt
 
 
+class Transfer(Message, package="banking"):
+    payee: str
+
+
+class Teller(Agent):
+    def __init__(self, bank):
+        self.bank = bank
+
+    @rpc(Payout, Payout)
+    async def pay(self, payout, ctx):
+        return Payout(text=await self.bank.pay(ctx, payout.text))
+
+    @cooperative(Transfer, Payout)
+    async def transfer(self, transfer, ctx):
+        return Payout(text=await self.bank.pay(ctx, transfer.payee))
+
+    @transfer.cost
+    def cost(self, _):
+        return 1.0
+
+
+async def by_request(ctx, pay, payee):
+    return (await ctx.request(Payout(text=payee), Payout, to="teller")).text
+
+
+async def by_job(ctx, pay, payee):
+    return (await ctx.delegate(Transfer(payee=payee), Payout)).text
+
+
+async def by_step(ctx, pay, payee):
+    return await ctx.step(payee, pay, ctx, payee)
+
+
 def office(work, bank, strict=None):
     class Office(Agent):
         strict_idempotency = strict
@@ -67,7 +100,7 @@ def office(work, bank, strict=None):
     return Office()
 
 
-def run(work, bank, *, strict=None, crash_at_call=0, requests=1):
+def run(work, bank, *, strict=None, crash_at_call=0, requests=1, teller=False):
     """Repeat a request until it succeeds. Return the last reply or error, and the warnings about steps.
 
     The node "old" crashes during the bank's call number `crash_at_call`, and the node "new" takes over.
@@ -86,7 +119,7 @@ def run(work, bank, *, strict=None, crash_at_call=0, requests=1):
         return failure
 
     async def scenario(sim):
-        web = await sim.node("web", agents=[Wallets()])
+        web = await sim.node("web", agents=[Teller(bank) if teller else Wallets()])
         await sim.node("old", agents=[office(work, bank, strict)])
         bank.on_call = lambda: len(bank.calls) == crash_at_call and sim.crash("old")
         reply = asyncio.create_task(request(web))

@@ -9,7 +9,7 @@ import pytest
 
 from agentbus import AgentBusError, Refused
 
-from .banking import Bank, credit, run
+from .banking import Bank, by_job, by_request, by_step, credit, run
 
 
 async def insist(ctx, function, *args):
@@ -44,6 +44,43 @@ def test_call_has_a_new_key_after_a_known_outcome_or_if_it_is_not_comparable(err
     _, warnings = run(lambda ctx, pay: insist(ctx, pay, ctx, "ann", argument), bank)
     assert len(warnings) == (error is TimeoutError)
     assert bank.paid == ["ann", "ann"]
+
+
+def http(status):
+    return HTTPError("", status, "", {}, None)
+
+
+@pytest.mark.parametrize(
+    ("errors", "crash_at_call", "keys"),
+    [
+        ([asyncio.IncompleteReadError(b"", 1)], 0, 1),
+        ([ExceptionGroup("", [ValueError(), TimeoutError()])], 0, 1),
+        ([TimeoutError, http(401)], 0, 1),
+        ([TimeoutError, http(402)], 0, 2),
+        ([http(409)], 0, 2),
+        ([http(409)], 1, 1),
+    ],
+)
+def test_key_is_kept_until_the_outcome_is_known(errors, crash_at_call, keys):
+    bank = Bank(ann=list(errors))
+    run(lambda ctx, pay: insist(ctx, pay, ctx, "ann"), bank, crash_at_call=crash_at_call)
+    assert len(bank.paid) == keys
+
+
+@pytest.mark.parametrize("send", [by_request, by_job, by_step])
+def test_unknown_outcome_is_passed_on_to_the_calling_step(send):
+    bank = Bank(ann=[http(500), http(409)])
+    assert run(lambda ctx, pay: insist(ctx, send, ctx, pay, "ann"), bank, teller=True) == ("ann", [])
+    assert bank.paid == ["ann"]
+
+
+def test_retry_whose_argument_has_changed_causes_a_warning():
+    async def post(ctx, pay, body):
+        body["key"] = ctx.idempotency_key
+        await pay(ctx, "ann")
+
+    _, (warning,) = run(lambda ctx, pay: insist(ctx, post, ctx, pay, {}), Bank(ann=[TimeoutError]))
+    assert "gets a new idempotency key" in warning["event"]
 
 
 def test_timeout_around_a_step_is_an_unknown_outcome():

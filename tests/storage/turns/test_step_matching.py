@@ -1,6 +1,7 @@
 """A replayed call finds its own step by its arguments, or else by its position."""
 
 import asyncio
+import contextvars
 from contextlib import suppress
 from functools import partial
 
@@ -82,6 +83,41 @@ def test_overlapping_calls_that_are_not_equal_are_matched_by_position_with_one_w
     reply, (warning,) = run(partial(fan_out, step=step, slots=2), bank, crash_at_call=4)
     assert (reply, bank.paid) == ("True", PAYEES)
     assert (warning["behavior"], warning["step"]) == ("pay", "pay")
+
+
+def test_call_whose_step_was_given_to_another_call_fails_a_strict_turn_or_causes_a_warning():
+    async def work(ctx, pay):
+        for payee in "abc" if ctx.node == "old" else "cab":
+            await with_arguments(ctx, pay, payee)
+
+    bank = Bank()
+    error, _ = run(work, bank, strict=True, crash_at_call=2, requests=2)
+    assert "in another order" in str(error)
+    assert bank.calls == ["a", "b"]
+    _, (warning,) = run(work, Bank(), crash_at_call=2)
+    assert "in another order" in warning["event"]
+
+
+def test_strict_fan_out_that_cannot_be_replayed_causes_a_warning_in_its_first_run():
+    _, (warning,) = run(partial(fan_out, step=with_object), Bank(), strict=True)
+    assert "will fail if it is replayed" in warning["event"]
+
+
+def test_key_of_the_turn_in_a_closure_causes_a_warning():
+    async def work(ctx, pay):
+        key = ctx.idempotency_key
+        await ctx.step("a", lambda: key)
+        await ctx.step("b", lambda key=key: key)
+
+    assert len(run(work, Bank())[1]) == 1
+
+
+def test_strict_step_cannot_read_its_key_without_its_context_variables():
+    async def work(ctx, pay):
+        await ctx.step("pay", contextvars.Context().run, lambda: ctx.idempotency_key)
+
+    assert "asyncio.to_thread" in str(run(work, Bank(), strict=True)[0])
+    assert run(work, Bank())[0] == "None"
 
 
 def test_strict_turn_fails_if_a_semaphore_holds_back_the_recorded_calls_even_if_the_error_is_caught():
