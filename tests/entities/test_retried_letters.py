@@ -33,6 +33,10 @@ class Claim(Message, package="journal"):
 class Brief(Journal):
     keep_receipts_s = KEEP_S
 
+    @rpc(Claim, Claim, key="key")
+    async def fail(self, claim, ctx):
+        raise KeyError("a bug")
+
 
 class Desk(Agent):
     @rpc(Ring, Ring)
@@ -352,8 +356,9 @@ async def ask(message, to, ctx, _):
         (partial(ask, Ring(), "desk"), True, 24),
         (partial(ask, Ring(), "nobody"), True, None),
         (partial(ask, Cancel(), "desk"), False, 24),
+        (partial(ask, Claim(key="k"), "journal"), True, 24),
     ],
-    ids=["no id", "ordinary rpc", "ordinary rpc that may pass its key on", "absent agent", "turn"],
+    ids=["no id", "ordinary rpc", "ordinary rpc that may pass its key on", "absent agent", "turn", "failed entity"],
 )
 def test_letter_expires_only_if_its_request_may_have_left_a_receipt(work, strict, hours):
     letter = run(Office.letter, work, strict=strict)

@@ -48,10 +48,10 @@ __all__ = [
     "CancelTurn",
     "JoinTurn",
     "KeptTurn",
-    "TurnReceipt",
     "TurnAsked",
     "TurnCancelled",
     "TurnJoined",
+    "TurnReceipt",
     "TurnWoken",
     "WaitingTurn",
     "WakeTurn",
@@ -246,7 +246,7 @@ def _entry(wire: TurnRecord.Entry, what: str) -> Entry:
             return StepFailed(_step_id(failed.step), failed.is_unknown, failed.is_followed, _cause(failed))
         case "tool_called":
             call = wire.tool_called
-            return ToolCalled(call.own_key, call.path, call.digest, call.first_key, call.awaits_retry)
+            return ToolCalled(call.own_key, call.path, call.digest, call.first_key, call.awaits_retry, call.arguments)
         case "taken":
             return TurnClaimed(wire.taken.event, wire.taken.node)
         case "part":

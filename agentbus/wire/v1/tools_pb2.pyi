@@ -36,7 +36,7 @@ class OfferedTool(_message.Message):
     def __init__(self, name: _Optional[str] = ..., description: _Optional[str] = ..., schema: _Optional[str] = ..., timeout_s: _Optional[float] = ..., annotations: _Optional[str] = ..., output_schema: _Optional[str] = ..., approval_s: _Optional[float] = ...) -> None: ...
 
 class CallTool(_message.Message):
-    __slots__ = ("name", "arguments", "session", "user", "key", "durable", "turn", "turn_event", "was_submitted", "turn_age_s", "shared_key")
+    __slots__ = ("name", "arguments", "session", "user", "key", "durable", "turn", "turn_event", "was_submitted", "turn_age_s", "shared_key", "stable_ids")
     class User(_message.Message):
         __slots__ = ("issuer", "subject")
         ISSUER_FIELD_NUMBER: _ClassVar[int]
@@ -55,6 +55,7 @@ class CallTool(_message.Message):
     WAS_SUBMITTED_FIELD_NUMBER: _ClassVar[int]
     TURN_AGE_S_FIELD_NUMBER: _ClassVar[int]
     SHARED_KEY_FIELD_NUMBER: _ClassVar[int]
+    STABLE_IDS_FIELD_NUMBER: _ClassVar[int]
     name: str
     arguments: str
     session: str
@@ -66,7 +67,8 @@ class CallTool(_message.Message):
     was_submitted: bool
     turn_age_s: int
     shared_key: bool
-    def __init__(self, name: _Optional[str] = ..., arguments: _Optional[str] = ..., session: _Optional[str] = ..., user: _Optional[_Union[CallTool.User, _Mapping]] = ..., key: _Optional[str] = ..., durable: bool = ..., turn: _Optional[str] = ..., turn_event: _Optional[str] = ..., was_submitted: bool = ..., turn_age_s: _Optional[int] = ..., shared_key: bool = ...) -> None: ...
+    stable_ids: bool
+    def __init__(self, name: _Optional[str] = ..., arguments: _Optional[str] = ..., session: _Optional[str] = ..., user: _Optional[_Union[CallTool.User, _Mapping]] = ..., key: _Optional[str] = ..., durable: bool = ..., turn: _Optional[str] = ..., turn_event: _Optional[str] = ..., was_submitted: bool = ..., turn_age_s: _Optional[int] = ..., shared_key: bool = ..., stable_ids: bool = ...) -> None: ...
 
 class ToolResult(_message.Message):
     __slots__ = ("text", "waits_for", "failed", "question_id", "structured", "not_called", "outcome_unknown", "pending_s", "pending_approval")

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from agentbus.wire.v1 import failure_pb2 as agentbus_dot_wire_dot_v1_dot_failure__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1c\x61gentbus/wire/v1/turns.proto\x12\x10\x61gentbus.wire.v1\x1a\x1e\x61gentbus/wire/v1/failure.proto\"\xe9\x01\n\tTurnAsked\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\n\n\x02id\x18\x02 \x01(\t\x12\x0f\n\x07request\x18\x03 \x01(\x0c\x12\x0e\n\x06sender\x18\x04 \x01(\t\x12\x12\n\nsender_key\x18\x05 \x01(\x0c\x12\x14\n\x0csender_epoch\x18\x06 \x01(\x04\x12\x16\n\x0erequest_prefix\x18\x07 \x01(\t\x12\x14\n\x0crequest_blob\x18\x08 \x01(\t\x12.\n\x07receipt\x18\t \x01(\x0b\x32\x1d.agentbus.wire.v1.TurnReceipt\x12\x17\n\x0freports_effects\x18\x14 \x01(\x08\"\x84\x01\n\x0bTurnReceipt\x12\r\n\x05place\x18\x01 \x01(\t\x12\x0c\n\x04turn\x18\x02 \x01(\t\x12\x0f\n\x07\x63ontent\x18\x03 \x01(\x0c\x12\x0b\n\x03key\x18\x04 \x01(\t\x12\x0f\n\x07reopens\x18\x05 \x01(\t\x12\x13\n\x0b\x66irst_event\x18\x06 \x01(\t\x12\x14\n\x0cid_for_turns\x18\x07 \x01(\x08\"7\n\x08KeptTurn\x12\x0c\n\x04turn\x18\x01 \x01(\t\x12\x0f\n\x07until_s\x18\x02 \x01(\x01\x12\x0c\n\x04size\x18\x03 \x01(\x04\"\x98\n\n\nTurnRecord\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x33\n\x07\x65ntries\x18\x02 \x03(\x0b\x32\".agentbus.wire.v1.TurnRecord.Entry\x12\r\n\x05owner\x18\x03 \x01(\t\x12\x0e\n\x06\x63hosen\x18\x04 \x01(\x08\x12\x0e\n\x06joined\x18\t \x01(\t\x1a\xa8\x03\n\x05\x45ntry\x12\x33\n\x05taken\x18\x01 \x01(\x0b\x32\".agentbus.wire.v1.TurnRecord.TakenH\x00\x12\x0e\n\x04part\x18\x02 \x01(\x0cH\x00\x12\x32\n\x05\x62\x65gun\x18\x03 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.StepH\x00\x12\x31\n\x04\x64one\x18\x04 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.DoneH\x00\x12\x33\n\x05\x65nded\x18\x05 \x01(\x0b\x32\".agentbus.wire.v1.TurnRecord.EndedH\x00\x12\x35\n\x06\x63\x61lled\x18\x06 \x01(\x0b\x32#.agentbus.wire.v1.TurnRecord.CalledH\x01\x12\x35\n\x06\x66\x61iled\x18\x07 \x01(\x0b\x32#.agentbus.wire.v1.TurnRecord.FailedH\x01\x12>\n\x0btool_called\x18\x08 \x01(\x0b\x32\'.agentbus.wire.v1.TurnRecord.ToolCalledH\x01\x42\x06\n\x04kindB\x08\n\x06\x64\x65tail\x1a\x91\x01\n\x06\x43\x61lled\x12/\n\x04step\x18\x01 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x12\x0e\n\x06\x64igest\x18\x02 \x01(\x0c\x12\x10\n\x08overlaps\x18\x03 \x01(\x08\x12\x12\n\nreused_key\x18\x04 \x01(\t\x12\x14\n\x07retries\x18\x05 \x01(\rH\x00\x88\x01\x01\x42\n\n\x08_retries\x1a\x94\x01\n\x06\x46\x61iled\x12/\n\x04step\x18\x01 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x12\x12\n\nis_unknown\x18\x02 \x01(\x08\x12\x13\n\x0bis_followed\x18\x03 \x01(\x08\x12\x30\n\x05\x63\x61use\x18\x04 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x1a\x64\n\nToolCalled\x12\x0f\n\x07own_key\x18\x01 \x01(\t\x12\x0c\n\x04path\x18\x02 \x01(\t\x12\x0e\n\x06\x64igest\x18\x03 \x01(\x0c\x12\x11\n\tfirst_key\x18\x04 \x01(\t\x12\x14\n\x0c\x61waits_retry\x18\x05 \x01(\x08\x1a$\n\x05Taken\x12\r\n\x05\x65vent\x18\x01 \x01(\t\x12\x0c\n\x04node\x18\x02 \x01(\t\x1a$\n\x04Step\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06number\x18\x02 \x01(\r\x1a\x81\x01\n\x04\x44one\x12/\n\x04step\x18\x01 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x12\x0f\n\x07outcome\x18\x02 \x01(\x0c\x12\x10\n\x08sub_turn\x18\x03 \x01(\t\x12\x0f\n\x07session\x18\x08 \x01(\t\x12\x14\n\x0csession_kind\x18\t \x01(\t\x1a\x89\x01\n\x05\x45nded\x12*\n\x07\x66\x61ilure\x18\x01 \x01(\x0b\x32\x19.agentbus.wire.v1.Failure\x12\x30\n\x05\x63\x61use\x18\x02 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x12\x15\n\x08is_final\x18\x03 \x01(\x08H\x00\x88\x01\x01\x42\x0b\n\t_is_final\"\xf3\x01\n\x0bStepOutcome\x12\x0e\n\x04json\x18\x01 \x01(\tH\x00\x12\r\n\x03raw\x18\x02 \x01(\x0cH\x00\x12\x38\n\x07message\x18\x03 \x01(\x0b\x32%.agentbus.wire.v1.StepOutcome.WrittenH\x00\x12,\n\x07\x66\x61ilure\x18\x04 \x01(\x0b\x32\x19.agentbus.wire.v1.FailureH\x00\x12+\n\x08reported\x18\x05 \x01(\x0b\x32\x19.agentbus.wire.v1.Failure\x1a(\n\x07Written\x12\x0c\n\x04type\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\x0c\x42\x06\n\x04kind\"\x18\n\nCancelTurn\x12\n\n\x02id\x18\x01 \x01(\t\"\x1a\n\x0cWithdrawTurn\x12\n\n\x02id\x18\x01 \x01(\t\"\x1f\n\rTurnCancelled\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\"(\n\x08JoinTurn\x12\n\n\x02id\x18\x01 \x01(\t\x12\x10\n\x08\x62\x65havior\x18\x02 \x01(\t\"\x1c\n\nTurnJoined\x12\x0e\n\x06\x61nswer\x18\x01 \x01(\x0c\"\x16\n\x08WakeTurn\x12\n\n\x02id\x18\x01 \x01(\t\"\x0b\n\tTurnWoken\"\x94\x01\n\x0bWaitingTurn\x12\n\n\x02id\x18\x01 \x01(\t\x12\x10\n\x08\x62\x65havior\x18\x02 \x01(\t\x12\x10\n\x08sequence\x18\x03 \x01(\x04\x12\x12\n\ndeliveries\x18\x04 \x01(\r\x12\x0f\n\x07\x61\x64\x64ress\x18\x05 \x01(\t\x12\x0f\n\x07until_s\x18\x06 \x01(\x01\x12\r\n\x05woken\x18\x07 \x01(\x08\x12\x10\n\x08probed_s\x18\x08 \x01(\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1c\x61gentbus/wire/v1/turns.proto\x12\x10\x61gentbus.wire.v1\x1a\x1e\x61gentbus/wire/v1/failure.proto\"\xe9\x01\n\tTurnAsked\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\n\n\x02id\x18\x02 \x01(\t\x12\x0f\n\x07request\x18\x03 \x01(\x0c\x12\x0e\n\x06sender\x18\x04 \x01(\t\x12\x12\n\nsender_key\x18\x05 \x01(\x0c\x12\x14\n\x0csender_epoch\x18\x06 \x01(\x04\x12\x16\n\x0erequest_prefix\x18\x07 \x01(\t\x12\x14\n\x0crequest_blob\x18\x08 \x01(\t\x12.\n\x07receipt\x18\t \x01(\x0b\x32\x1d.agentbus.wire.v1.TurnReceipt\x12\x17\n\x0freports_effects\x18\x14 \x01(\x08\"\x84\x01\n\x0bTurnReceipt\x12\r\n\x05place\x18\x01 \x01(\t\x12\x0c\n\x04turn\x18\x02 \x01(\t\x12\x0f\n\x07\x63ontent\x18\x03 \x01(\x0c\x12\x0b\n\x03key\x18\x04 \x01(\t\x12\x0f\n\x07reopens\x18\x05 \x01(\t\x12\x13\n\x0b\x66irst_event\x18\x06 \x01(\t\x12\x14\n\x0cid_for_turns\x18\x07 \x01(\x08\"7\n\x08KeptTurn\x12\x0c\n\x04turn\x18\x01 \x01(\t\x12\x0f\n\x07until_s\x18\x02 \x01(\x01\x12\x0c\n\x04size\x18\x03 \x01(\x04\"\xab\n\n\nTurnRecord\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x33\n\x07\x65ntries\x18\x02 \x03(\x0b\x32\".agentbus.wire.v1.TurnRecord.Entry\x12\r\n\x05owner\x18\x03 \x01(\t\x12\x0e\n\x06\x63hosen\x18\x04 \x01(\x08\x12\x0e\n\x06joined\x18\t \x01(\t\x1a\xa8\x03\n\x05\x45ntry\x12\x33\n\x05taken\x18\x01 \x01(\x0b\x32\".agentbus.wire.v1.TurnRecord.TakenH\x00\x12\x0e\n\x04part\x18\x02 \x01(\x0cH\x00\x12\x32\n\x05\x62\x65gun\x18\x03 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.StepH\x00\x12\x31\n\x04\x64one\x18\x04 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.DoneH\x00\x12\x33\n\x05\x65nded\x18\x05 \x01(\x0b\x32\".agentbus.wire.v1.TurnRecord.EndedH\x00\x12\x35\n\x06\x63\x61lled\x18\x06 \x01(\x0b\x32#.agentbus.wire.v1.TurnRecord.CalledH\x01\x12\x35\n\x06\x66\x61iled\x18\x07 \x01(\x0b\x32#.agentbus.wire.v1.TurnRecord.FailedH\x01\x12>\n\x0btool_called\x18\x08 \x01(\x0b\x32\'.agentbus.wire.v1.TurnRecord.ToolCalledH\x01\x42\x06\n\x04kindB\x08\n\x06\x64\x65tail\x1a\x91\x01\n\x06\x43\x61lled\x12/\n\x04step\x18\x01 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x12\x0e\n\x06\x64igest\x18\x02 \x01(\x0c\x12\x10\n\x08overlaps\x18\x03 \x01(\x08\x12\x12\n\nreused_key\x18\x04 \x01(\t\x12\x14\n\x07retries\x18\x05 \x01(\rH\x00\x88\x01\x01\x42\n\n\x08_retries\x1a\x94\x01\n\x06\x46\x61iled\x12/\n\x04step\x18\x01 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x12\x12\n\nis_unknown\x18\x02 \x01(\x08\x12\x13\n\x0bis_followed\x18\x03 \x01(\x08\x12\x30\n\x05\x63\x61use\x18\x04 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x1aw\n\nToolCalled\x12\x0f\n\x07own_key\x18\x01 \x01(\t\x12\x0c\n\x04path\x18\x02 \x01(\t\x12\x0e\n\x06\x64igest\x18\x03 \x01(\x0c\x12\x11\n\tfirst_key\x18\x04 \x01(\t\x12\x14\n\x0c\x61waits_retry\x18\x05 \x01(\x08\x12\x11\n\targuments\x18\x06 \x01(\t\x1a$\n\x05Taken\x12\r\n\x05\x65vent\x18\x01 \x01(\t\x12\x0c\n\x04node\x18\x02 \x01(\t\x1a$\n\x04Step\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06number\x18\x02 \x01(\r\x1a\x81\x01\n\x04\x44one\x12/\n\x04step\x18\x01 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x12\x0f\n\x07outcome\x18\x02 \x01(\x0c\x12\x10\n\x08sub_turn\x18\x03 \x01(\t\x12\x0f\n\x07session\x18\x08 \x01(\t\x12\x14\n\x0csession_kind\x18\t \x01(\t\x1a\x89\x01\n\x05\x45nded\x12*\n\x07\x66\x61ilure\x18\x01 \x01(\x0b\x32\x19.agentbus.wire.v1.Failure\x12\x30\n\x05\x63\x61use\x18\x02 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x12\x15\n\x08is_final\x18\x03 \x01(\x08H\x00\x88\x01\x01\x42\x0b\n\t_is_final\"\xf3\x01\n\x0bStepOutcome\x12\x0e\n\x04json\x18\x01 \x01(\tH\x00\x12\r\n\x03raw\x18\x02 \x01(\x0cH\x00\x12\x38\n\x07message\x18\x03 \x01(\x0b\x32%.agentbus.wire.v1.StepOutcome.WrittenH\x00\x12,\n\x07\x66\x61ilure\x18\x04 \x01(\x0b\x32\x19.agentbus.wire.v1.FailureH\x00\x12+\n\x08reported\x18\x05 \x01(\x0b\x32\x19.agentbus.wire.v1.Failure\x1a(\n\x07Written\x12\x0c\n\x04type\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\x0c\x42\x06\n\x04kind\"\x18\n\nCancelTurn\x12\n\n\x02id\x18\x01 \x01(\t\"\x1a\n\x0cWithdrawTurn\x12\n\n\x02id\x18\x01 \x01(\t\"\x1f\n\rTurnCancelled\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\"(\n\x08JoinTurn\x12\n\n\x02id\x18\x01 \x01(\t\x12\x10\n\x08\x62\x65havior\x18\x02 \x01(\t\"\x1c\n\nTurnJoined\x12\x0e\n\x06\x61nswer\x18\x01 \x01(\x0c\"\x16\n\x08WakeTurn\x12\n\n\x02id\x18\x01 \x01(\t\"\x0b\n\tTurnWoken\"\x94\x01\n\x0bWaitingTurn\x12\n\n\x02id\x18\x01 \x01(\t\x12\x10\n\x08\x62\x65havior\x18\x02 \x01(\t\x12\x10\n\x08sequence\x18\x03 \x01(\x04\x12\x12\n\ndeliveries\x18\x04 \x01(\r\x12\x0f\n\x07\x61\x64\x64ress\x18\x05 \x01(\t\x12\x0f\n\x07until_s\x18\x06 \x01(\x01\x12\r\n\x05woken\x18\x07 \x01(\x08\x12\x10\n\x08probed_s\x18\x08 \x01(\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -39,7 +39,7 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_KEPTTURN']._serialized_start=453
   _globals['_KEPTTURN']._serialized_end=508
   _globals['_TURNRECORD']._serialized_start=511
-  _globals['_TURNRECORD']._serialized_end=1815
+  _globals['_TURNRECORD']._serialized_end=1834
   _globals['_TURNRECORD_ENTRY']._serialized_start=642
   _globals['_TURNRECORD_ENTRY']._serialized_end=1066
   _globals['_TURNRECORD_CALLED']._serialized_start=1069
@@ -47,33 +47,33 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_TURNRECORD_FAILED']._serialized_start=1217
   _globals['_TURNRECORD_FAILED']._serialized_end=1365
   _globals['_TURNRECORD_TOOLCALLED']._serialized_start=1367
-  _globals['_TURNRECORD_TOOLCALLED']._serialized_end=1467
-  _globals['_TURNRECORD_TAKEN']._serialized_start=1469
-  _globals['_TURNRECORD_TAKEN']._serialized_end=1505
-  _globals['_TURNRECORD_STEP']._serialized_start=1507
-  _globals['_TURNRECORD_STEP']._serialized_end=1543
-  _globals['_TURNRECORD_DONE']._serialized_start=1546
-  _globals['_TURNRECORD_DONE']._serialized_end=1675
-  _globals['_TURNRECORD_ENDED']._serialized_start=1678
-  _globals['_TURNRECORD_ENDED']._serialized_end=1815
-  _globals['_STEPOUTCOME']._serialized_start=1818
-  _globals['_STEPOUTCOME']._serialized_end=2061
-  _globals['_STEPOUTCOME_WRITTEN']._serialized_start=2013
-  _globals['_STEPOUTCOME_WRITTEN']._serialized_end=2053
-  _globals['_CANCELTURN']._serialized_start=2063
-  _globals['_CANCELTURN']._serialized_end=2087
-  _globals['_WITHDRAWTURN']._serialized_start=2089
-  _globals['_WITHDRAWTURN']._serialized_end=2115
-  _globals['_TURNCANCELLED']._serialized_start=2117
-  _globals['_TURNCANCELLED']._serialized_end=2148
-  _globals['_JOINTURN']._serialized_start=2150
-  _globals['_JOINTURN']._serialized_end=2190
-  _globals['_TURNJOINED']._serialized_start=2192
-  _globals['_TURNJOINED']._serialized_end=2220
-  _globals['_WAKETURN']._serialized_start=2222
-  _globals['_WAKETURN']._serialized_end=2244
-  _globals['_TURNWOKEN']._serialized_start=2246
-  _globals['_TURNWOKEN']._serialized_end=2257
-  _globals['_WAITINGTURN']._serialized_start=2260
-  _globals['_WAITINGTURN']._serialized_end=2408
+  _globals['_TURNRECORD_TOOLCALLED']._serialized_end=1486
+  _globals['_TURNRECORD_TAKEN']._serialized_start=1488
+  _globals['_TURNRECORD_TAKEN']._serialized_end=1524
+  _globals['_TURNRECORD_STEP']._serialized_start=1526
+  _globals['_TURNRECORD_STEP']._serialized_end=1562
+  _globals['_TURNRECORD_DONE']._serialized_start=1565
+  _globals['_TURNRECORD_DONE']._serialized_end=1694
+  _globals['_TURNRECORD_ENDED']._serialized_start=1697
+  _globals['_TURNRECORD_ENDED']._serialized_end=1834
+  _globals['_STEPOUTCOME']._serialized_start=1837
+  _globals['_STEPOUTCOME']._serialized_end=2080
+  _globals['_STEPOUTCOME_WRITTEN']._serialized_start=2032
+  _globals['_STEPOUTCOME_WRITTEN']._serialized_end=2072
+  _globals['_CANCELTURN']._serialized_start=2082
+  _globals['_CANCELTURN']._serialized_end=2106
+  _globals['_WITHDRAWTURN']._serialized_start=2108
+  _globals['_WITHDRAWTURN']._serialized_end=2134
+  _globals['_TURNCANCELLED']._serialized_start=2136
+  _globals['_TURNCANCELLED']._serialized_end=2167
+  _globals['_JOINTURN']._serialized_start=2169
+  _globals['_JOINTURN']._serialized_end=2209
+  _globals['_TURNJOINED']._serialized_start=2211
+  _globals['_TURNJOINED']._serialized_end=2239
+  _globals['_WAKETURN']._serialized_start=2241
+  _globals['_WAKETURN']._serialized_end=2263
+  _globals['_TURNWOKEN']._serialized_start=2265
+  _globals['_TURNWOKEN']._serialized_end=2276
+  _globals['_WAITINGTURN']._serialized_start=2279
+  _globals['_WAITINGTURN']._serialized_end=2427
 # @@protoc_insertion_point(module_scope)

@@ -104,18 +104,20 @@ class TurnRecord(_message.Message):
         cause: TurnRecord.Step
         def __init__(self, step: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., is_unknown: bool = ..., is_followed: bool = ..., cause: _Optional[_Union[TurnRecord.Step, _Mapping]] = ...) -> None: ...
     class ToolCalled(_message.Message):
-        __slots__ = ("own_key", "path", "digest", "first_key", "awaits_retry")
+        __slots__ = ("own_key", "path", "digest", "first_key", "awaits_retry", "arguments")
         OWN_KEY_FIELD_NUMBER: _ClassVar[int]
         PATH_FIELD_NUMBER: _ClassVar[int]
         DIGEST_FIELD_NUMBER: _ClassVar[int]
         FIRST_KEY_FIELD_NUMBER: _ClassVar[int]
         AWAITS_RETRY_FIELD_NUMBER: _ClassVar[int]
+        ARGUMENTS_FIELD_NUMBER: _ClassVar[int]
         own_key: str
         path: str
         digest: bytes
         first_key: str
         awaits_retry: bool
-        def __init__(self, own_key: _Optional[str] = ..., path: _Optional[str] = ..., digest: _Optional[bytes] = ..., first_key: _Optional[str] = ..., awaits_retry: bool = ...) -> None: ...
+        arguments: str
+        def __init__(self, own_key: _Optional[str] = ..., path: _Optional[str] = ..., digest: _Optional[bytes] = ..., first_key: _Optional[str] = ..., awaits_retry: bool = ..., arguments: _Optional[str] = ...) -> None: ...
     class Taken(_message.Message):
         __slots__ = ("event", "node")
         EVENT_FIELD_NUMBER: _ClassVar[int]
