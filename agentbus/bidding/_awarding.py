@@ -320,7 +320,7 @@ class AwardSender(RequestCall, ABC):
 
     # -- monitoring --------------------------------------------------------------------------------------------------
 
-    def heard(self, winner: str) -> None:
+    def record_activity(self, winner: str) -> None:
         """Record a message from a winner, which shows that the winner is still working.
 
         A message only postpones the winner's replacement, so the state machine needs it only at the next wake-up.
@@ -354,13 +354,13 @@ class AwardSender(RequestCall, ABC):
         # Silence does not count while this node is disconnected or blocked.
         has_heartbeat = award_call.responders is not None and sent.heartbeat_s >= self._checked_s
         if self._patient and (sent.blind_s == now or has_heartbeat or award_call.arriving):
-            self.heard(bidder)
+            self.record_activity(bidder)
         answered, replied_s = self._queue.last_replies.get(bidder, (inf, 0.0))
         if answered < award_call.sequence and replied_s >= self._checked_s:
             # Replies to earlier awards are still arriving, so this one is probably behind them.
             sent.resend_s = max(sent.resend_s, replied_s + RESEND_S)
             if self._patient:
-                self.heard(bidder)
+                self.record_activity(bidder)
         is_due = now >= max(sent.heartbeat_s + RESEND_S, sent.resend_s)
         if is_due and sent.message.movable and not award_call.arriving:
             self._resend(bidder, sent, now)
@@ -386,7 +386,7 @@ class AwardSender(RequestCall, ABC):
         """Handle a winner's report that the job has ended. The reply would have arrived before that report."""
         sent = self._awards.get(winner)
         if sent is not None and winner in self._machine.doing and not sent.call.arriving:
-            self.heard(winner)
+            self.record_activity(winner)
             self._resend(winner, sent, self._time(), reply_lost=True)
 
     def _resend(self, bidder: str, sent: SentAward, now: float, *, reply_lost: bool = False) -> None:
