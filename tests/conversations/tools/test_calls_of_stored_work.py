@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from agentbus import Agent, Context, rpc
+from agentbus import Agent, Context, cooperative, rpc
 from agentbus.conversations import Model, tool
 from agentbus.conversations.tools._argument_equality import canonical_arguments
 from agentbus.entities import Entity
@@ -81,6 +81,32 @@ async def test_respelled_call_keeps_its_key_in_a_takeover(sim):
     await sim.node("new", agents=[Assistant()])
     await reply
     assert cashier.calls == cashier.calls[:1] * 3
+
+
+@simulated
+async def test_repeated_call_delegates_its_job_with_the_same_key(sim):
+    class Worker(Agent):
+        @cooperative(Order, Order)
+        async def do(self, order, ctx):
+            keys.append(ctx.idempotency_key)
+            return order
+
+        @do.cost
+        def cost(self, order):
+            return 1
+
+    class Buyer(Agent):
+        @tool
+        async def refund(self, ctx: Context) -> str:
+            """Refunds an order."""
+            await ctx.delegate(Order(), Order)
+            raise TimeoutError
+
+    keys = []
+    caller = checkout(lambda ctx: make_calls(ctx, [{}, {}], Buyer()), strict_idempotency=True)
+    await (await sim.node("bank", agents=[Worker(), caller])).publish(Order(), durable=True)
+    await sim.until(lambda: len(keys) == 2)
+    assert keys[0] == keys[1]
 
 
 def test_arguments_with_other_values_differ():
