@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import pytest
 
-from agentbus import Agent
+from agentbus import Agent, rpc
 from agentbus.agents import _repetition_warnings
 from agentbus.entities import Entity
 from agentbus.middleware import retry
@@ -73,3 +73,21 @@ async def test_late_redelivery_causes_a_warning(sim, base, outage_s, warnings, m
     await sim.node("successor", agents=[checkout(act, base=base, strict_idempotency=True)])
     await sim.until(lambda: "successor" in runs)
     assert len(logged(sim, "more than a day")) == warnings
+
+
+@pytest.mark.parametrize(("size", "warnings"), [(10, 0), (600_000, 1)])
+@simulated
+async def test_reply_that_is_too_large_for_a_receipt_causes_a_warning(sim, base, size, warnings):
+    class Archive(Entity):
+        state = Order
+
+        @rpc(Order, Order, key="wallet")
+        async def export(self, order, ctx):
+            return Order(wallet="x" * size)
+
+    async def act(ctx):
+        await ctx.request(Order(wallet="ann"), Order, to="archive")
+
+    await sim.node("bank", agents=[Archive()])
+    await handle_order(sim, checkout(act, base=base, strict_idempotency=True))
+    assert len(logged(sim, "too large for a receipt")) == warnings

@@ -334,6 +334,35 @@ def test_other_forms_of_requests_need_force_too(work, strict):
     assert run(refused_retry, work, strict=strict) == ["refund", "refund"]
 
 
+@pytest.mark.parametrize("kind", KINDS)
+def test_retried_letter_returns_if_a_receipt_expires_before_its_attempt(kind):
+    async def scenario(office):
+        letter = await office.letter()
+        await office.node.stop()
+        await office.web.dead_letters.retry(letter.number)
+        await office.sim.sleep(KEEP_S + 5)
+        await office.sim.node("successor", agents=[office.clerk()])
+        assert "expired before the retry" in (await office.letter()).reason
+        assert await lines(office.web, "k") == ["refund"]
+        return await office.retry(force=True)
+
+    assert run(scenario, request_refund, kind=kind, attempts=None, strict=True) == ["refund", "refund"]
+
+
+@pytest.mark.parametrize("kind", ["agent", "entity"])
+def test_letter_expires_if_its_first_attempt_has_died_without_a_record(kind):
+    async def work(ctx, number):
+        if number == 1:
+            await request_refund(ctx, number)
+            await asyncio.sleep(10)
+
+    async def scenario(office):
+        await office.restart_after(1)
+        return await office.letter()
+
+    assert run(scenario, work, kind=kind, attempts=None, strict=True).receipts_until_s
+
+
 def test_forced_retry_leaves_new_receipts():
     async def scenario(office):
         await office.expire()
