@@ -24,7 +24,6 @@ from langgraph.errors import GraphInterrupt
 from langgraph.types import Command
 
 from ..._support._failure_classification import FailureKind, classify
-from ..._support._unknown_outcomes import has_unknown_outcome
 from ...errors import AgentBusError
 from ..tools._direct_call_approval import RecordedCall
 from ..tools._outages import ToolOutage
@@ -119,7 +118,8 @@ class _GraphToolCall:
             try:
                 yield
             except Exception as error:
-                outcome.is_unknown = bool(self._id) and has_unknown_outcome(error) and not self._is_outage(error)
+                if self._id and not self._is_outage(error):
+                    outcome.failed(error)
                 raise
 
     def _is_outage(self, error: Exception) -> bool:

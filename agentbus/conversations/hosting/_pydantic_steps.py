@@ -11,7 +11,6 @@ from pydantic_ai import messages as native
 from pydantic_ai.exceptions import ApprovalRequired, ModelRetry, ToolFailed
 
 from ..._lowlevel.storage import call_digest
-from ..._support._unknown_outcomes import has_unknown_outcome
 from ._pydantic_messages import MESSAGES
 from ._turn import HostedTurn
 
@@ -85,5 +84,5 @@ async def retryable_call(
         try:
             return await call()
         except (ModelRetry, ToolFailed) as error:
-            outcome.is_unknown = has_unknown_outcome(error.__cause__ or error.__context__ or error)
+            outcome.failed(error.__cause__ or error.__context__ or error)
             raise

@@ -43,6 +43,12 @@ class UnknownOutcomeText(FailureText):
     __slots__ = ()
 
 
+class InconclusiveText(FailureText):
+    """A failure, such as the HTTP status 409, that does not reveal the outcome of an earlier attempt."""
+
+    __slots__ = ()
+
+
 class StructuredText(str):
     """A tool result for a model, whose `data` holds the structured content as JSON, for programs."""
 

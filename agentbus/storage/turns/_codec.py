@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from dataclasses import asdict
+from dataclasses import asdict, fields
 from typing import Any
 
 from google.protobuf import descriptor_pool, message_factory
@@ -71,7 +71,8 @@ HEAD: bytes = TurnRecord(format=FORMAT).SerializeToString()
 
 
 def encode(entry: Entry) -> bytes:
-    wire = TurnRecord.Entry()
+    record = TurnRecord()
+    wire = record.entries.add()
     match entry:
         case TurnClaimed():
             wire.taken.event, wire.taken.node = entry.event, entry.node
@@ -80,8 +81,9 @@ def encode(entry: Entry) -> bytes:
         case StepStarted():
             wire.begun.CopyFrom(_step(entry.step))
         case StepFinished():
-            wire.done.step.CopyFrom(_step(entry.step))
-            wire.done.outcome = entry.outcome
+            done = wire.done
+            done.step.name, done.step.number = entry.step
+            done.outcome = entry.outcome
         case SubTurn():  # older releases refuse a new kind of entry, and ignore a new field
             wire.done.step.CopyFrom(_step(entry.step))
             wire.done.sub_turn = entry.id
@@ -99,7 +101,7 @@ def encode(entry: Entry) -> bytes:
         case _:
             wire.taken.SetInParent()
             _write_detail(wire, entry)
-    return TurnRecord(entries=[wire]).SerializeToString()
+    return record.SerializeToString()
 
 
 def _write_detail(wire: TurnRecord.Entry, entry: Detail) -> None:
@@ -109,13 +111,16 @@ def _write_detail(wire: TurnRecord.Entry, entry: Detail) -> None:
             called.step.name, called.step.number = entry.step
             called.digest = entry.digest
             called.overlaps = entry.overlaps
-            called.reused_key = entry.reused_key
+            if entry.reused_key:
+                called.reused_key = entry.reused_key
+                called.id_salt = entry.id_salt
             if entry.retries is not None:
                 called.retries = entry.retries
         case StepFailed():
             wire.failed.step.CopyFrom(_step(entry.step))
             wire.failed.is_unknown = entry.is_unknown
             wire.failed.is_followed = entry.is_followed
+            wire.failed.needs_new_ids = entry.needs_new_ids
             if entry.cause is not None:
                 wire.failed.cause.CopyFrom(_step(entry.cause))
         case ToolCalled():
@@ -240,13 +245,16 @@ def _entry(wire: TurnRecord.Entry, what: str) -> Entry:
         case "called":
             called = wire.called
             retries = called.retries if called.HasField("retries") else None
-            return StepCalled(_step_id(called.step), called.digest, called.overlaps, called.reused_key, retries)
+            return StepCalled(
+                _step_id(called.step), called.digest, called.overlaps, called.reused_key, retries, called.id_salt
+            )
         case "failed":
             failed = wire.failed
-            return StepFailed(_step_id(failed.step), failed.is_unknown, failed.is_followed, _cause(failed))
+            return StepFailed(
+                _step_id(failed.step), failed.is_unknown, failed.is_followed, _cause(failed), failed.needs_new_ids
+            )
         case "tool_called":
-            call = wire.tool_called
-            return ToolCalled(call.own_key, call.path, call.digest, call.first_key, call.awaits_retry, call.arguments)
+            return ToolCalled(*(getattr(wire.tool_called, field.name) for field in fields(ToolCalled)))
         case "taken":
             return TurnClaimed(wire.taken.event, wire.taken.node)
         case "part":

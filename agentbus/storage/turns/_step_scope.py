@@ -3,52 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Generator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
+from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from dataclasses import dataclass
 
 from ...agents._attempts import CallKey, current_call
 from ...messaging._encoding._idempotency import Attempt
-from ...messaging._requests._request_call import ON_EFFECT
-
-
-class Effects:
-    """Tracks whether a step, including its inner steps, has only read from entities and other turns.
-
-    Without `strict_idempotency`, a handler may poll by repeating such a step until it stops raising an error. The
-    repetition needs new request ids, because it would otherwise get the stored replies forever.
-
-    Args:
-        outer: The effects of the enclosing step.
-        on_change: Called when a request has had an effect.
-    """
-
-    __slots__ = ("_actions", "_outer", "_reads", "on_change")
-
-    def __init__(self, outer: Effects | None, on_change: Callable[[], None]) -> None:
-        self.on_change = on_change
-        self._outer = outer
-        self._actions = 0
-        self._reads = 0  # the actions that have turned out to have no effect
-
-    @property
-    def has_only_polled(self) -> bool:
-        return 0 < self._actions == self._reads
-
-    def count_action(self) -> None:
-        """Count something that may have an effect, such as a message."""
-        self._actions += 1
-        if self._outer is not None:
-            self._outer.count_action()
-
-    def reported(self, had_effect: bool) -> None:
-        """Handle the report of a request's receiver."""
-        self._reads += not had_effect
-        if self._outer is not None:
-            self._outer.reported(had_effect)
-        elif had_effect:
-            self.on_change()
+from ._variable_block import VariableBlock
 
 
 @dataclass(slots=True, eq=False)
@@ -71,7 +33,6 @@ class StepScope:
     key_path: str
     attempt: Attempt
     call: CallKey | None
-    effects: Effects
     task: asyncio.Task[object] | None = None
     earlier_paths: Sequence[str] = ()
     read_key: str = ""
@@ -83,21 +44,13 @@ class StepScope:
         call = current_call()
         return self.attempt if call is None or call is self.call else call.ids
 
-    def inner(self, path: str, key_path: str = "", earlier_paths: Sequence[str] = ()) -> StepScope:
+    def inner(self, path: str, key_path: str = "", earlier_paths: Sequence[str] = (), id_salt: str = "") -> StepScope:
         """Return a scope within this one, whose ordinals start from zero."""
-        attempt = self.current_attempt().restarted()
-        effects = Effects(self.effects, self.effects.on_change)
-        return StepScope(path, key_path or path, attempt, current_call(), effects, earlier_paths=earlier_paths)
+        attempt = self.current_attempt().restarted(id_salt)
+        return StepScope(path, key_path or path, attempt, current_call(), earlier_paths=earlier_paths)
 
-    @contextmanager
-    def entered(self) -> Generator[None]:
-        outer = _running.set(self)
-        listener = ON_EFFECT.set(self.effects.reported)
-        try:
-            yield
-        finally:
-            ON_EFFECT.reset(listener)
-            _running.reset(outer)
+    def entered(self) -> AbstractContextManager[None]:
+        return VariableBlock(_running, self)
 
 
 _running: ContextVar[StepScope | None] = ContextVar("agentbus_step", default=None)

@@ -124,8 +124,8 @@ class Cause(_message.Message):
     id_optional: bool
     repeat_handler: str
     repeat_id: bytes
-    effect_notes: int
-    def __init__(self, message: _Optional[str] = ..., first: _Optional[str] = ..., budget: _Optional[str] = ..., count: _Optional[int] = ..., owner: _Optional[str] = ..., turn: _Optional[str] = ..., keeper: _Optional[str] = ..., since_s: _Optional[int] = ..., signature: _Optional[bytes] = ..., tab: _Optional[str] = ..., user: _Optional[bytes] = ..., scoped_ids: bool = ..., request_id: _Optional[bytes] = ..., id_for_turns: bool = ..., resends: _Optional[int] = ..., id_optional: bool = ..., repeat_handler: _Optional[str] = ..., repeat_id: _Optional[bytes] = ..., effect_notes: _Optional[int] = ...) -> None: ...
+    effect_notes: bool
+    def __init__(self, message: _Optional[str] = ..., first: _Optional[str] = ..., budget: _Optional[str] = ..., count: _Optional[int] = ..., owner: _Optional[str] = ..., turn: _Optional[str] = ..., keeper: _Optional[str] = ..., since_s: _Optional[int] = ..., signature: _Optional[bytes] = ..., tab: _Optional[str] = ..., user: _Optional[bytes] = ..., scoped_ids: bool = ..., request_id: _Optional[bytes] = ..., id_for_turns: bool = ..., resends: _Optional[int] = ..., id_optional: bool = ..., repeat_handler: _Optional[str] = ..., repeat_id: _Optional[bytes] = ..., effect_notes: bool = ...) -> None: ...
 
 class LastPart(_message.Message):
     __slots__ = ("parts",)

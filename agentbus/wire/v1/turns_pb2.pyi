@@ -80,44 +80,52 @@ class TurnRecord(_message.Message):
         tool_called: TurnRecord.ToolCalled
         def __init__(self, taken: _Optional[_Union[TurnRecord.Taken, _Mapping]] = ..., part: _Optional[bytes] = ..., begun: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., done: _Optional[_Union[TurnRecord.Done, _Mapping]] = ..., ended: _Optional[_Union[TurnRecord.Ended, _Mapping]] = ..., called: _Optional[_Union[TurnRecord.Called, _Mapping]] = ..., failed: _Optional[_Union[TurnRecord.Failed, _Mapping]] = ..., tool_called: _Optional[_Union[TurnRecord.ToolCalled, _Mapping]] = ...) -> None: ...
     class Called(_message.Message):
-        __slots__ = ("step", "digest", "overlaps", "reused_key", "retries")
+        __slots__ = ("step", "digest", "overlaps", "reused_key", "retries", "id_salt")
         STEP_FIELD_NUMBER: _ClassVar[int]
         DIGEST_FIELD_NUMBER: _ClassVar[int]
         OVERLAPS_FIELD_NUMBER: _ClassVar[int]
         REUSED_KEY_FIELD_NUMBER: _ClassVar[int]
         RETRIES_FIELD_NUMBER: _ClassVar[int]
+        ID_SALT_FIELD_NUMBER: _ClassVar[int]
         step: TurnRecord.Step
         digest: bytes
         overlaps: bool
         reused_key: str
         retries: int
-        def __init__(self, step: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., digest: _Optional[bytes] = ..., overlaps: bool = ..., reused_key: _Optional[str] = ..., retries: _Optional[int] = ...) -> None: ...
+        id_salt: str
+        def __init__(self, step: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., digest: _Optional[bytes] = ..., overlaps: bool = ..., reused_key: _Optional[str] = ..., retries: _Optional[int] = ..., id_salt: _Optional[str] = ...) -> None: ...
     class Failed(_message.Message):
-        __slots__ = ("step", "is_unknown", "is_followed", "cause")
+        __slots__ = ("step", "is_unknown", "is_followed", "cause", "needs_new_ids")
         STEP_FIELD_NUMBER: _ClassVar[int]
         IS_UNKNOWN_FIELD_NUMBER: _ClassVar[int]
         IS_FOLLOWED_FIELD_NUMBER: _ClassVar[int]
         CAUSE_FIELD_NUMBER: _ClassVar[int]
+        NEEDS_NEW_IDS_FIELD_NUMBER: _ClassVar[int]
         step: TurnRecord.Step
         is_unknown: bool
         is_followed: bool
         cause: TurnRecord.Step
-        def __init__(self, step: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., is_unknown: bool = ..., is_followed: bool = ..., cause: _Optional[_Union[TurnRecord.Step, _Mapping]] = ...) -> None: ...
+        needs_new_ids: bool
+        def __init__(self, step: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., is_unknown: bool = ..., is_followed: bool = ..., cause: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., needs_new_ids: bool = ...) -> None: ...
     class ToolCalled(_message.Message):
-        __slots__ = ("own_key", "path", "digest", "first_key", "awaits_retry", "arguments")
+        __slots__ = ("own_key", "path", "digest", "first_key", "awaits_retry", "arguments", "id_salt", "needs_new_ids")
         OWN_KEY_FIELD_NUMBER: _ClassVar[int]
         PATH_FIELD_NUMBER: _ClassVar[int]
         DIGEST_FIELD_NUMBER: _ClassVar[int]
         FIRST_KEY_FIELD_NUMBER: _ClassVar[int]
         AWAITS_RETRY_FIELD_NUMBER: _ClassVar[int]
         ARGUMENTS_FIELD_NUMBER: _ClassVar[int]
+        ID_SALT_FIELD_NUMBER: _ClassVar[int]
+        NEEDS_NEW_IDS_FIELD_NUMBER: _ClassVar[int]
         own_key: str
         path: str
         digest: bytes
         first_key: str
         awaits_retry: bool
         arguments: str
-        def __init__(self, own_key: _Optional[str] = ..., path: _Optional[str] = ..., digest: _Optional[bytes] = ..., first_key: _Optional[str] = ..., awaits_retry: bool = ..., arguments: _Optional[str] = ...) -> None: ...
+        id_salt: str
+        needs_new_ids: bool
+        def __init__(self, own_key: _Optional[str] = ..., path: _Optional[str] = ..., digest: _Optional[bytes] = ..., first_key: _Optional[str] = ..., awaits_retry: bool = ..., arguments: _Optional[str] = ..., id_salt: _Optional[str] = ..., needs_new_ids: bool = ...) -> None: ...
     class Taken(_message.Message):
         __slots__ = ("event", "node")
         EVENT_FIELD_NUMBER: _ClassVar[int]

@@ -1,6 +1,7 @@
 """A model's equal call after an unknown outcome has the key and the request ids of the first call."""
 
 import asyncio
+from urllib.error import HTTPError
 
 import pytest
 
@@ -24,7 +25,7 @@ class Cashier(Agent):
         return await self.bank.pay(ctx, payee)
 
 
-def refund(bank, rounds, *, form="local", crash_at_call=0):
+def refund(bank, rounds, *, form="local", crash_at_call=0, strict=True):
     """Let the model refund each letter of each round, and return the number of credits."""
 
     async def script(messages, tools):
@@ -35,7 +36,7 @@ def refund(bank, rounds, *, form="local", crash_at_call=0):
 
     class Assistant(Cashier):
         model = Model(script)
-        strict_idempotency = True
+        strict_idempotency = strict
 
         @rpc(Ask, Part, durable=form != "live")
         async def chat(self, ask, ctx):
@@ -73,6 +74,20 @@ def test_turn_that_is_not_durable_follows_the_same_rule(error, paid):
     bank = Bank(a=[error])
     refund(bank, "aa", form="live")
     assert bank.paid == list(paid)
+
+
+@pytest.mark.parametrize("form", ["local", "remote", "step"])
+def test_retry_without_strict_idempotency_keeps_its_key_but_sends_new_requests(form):
+    bank = Bank(a=[TimeoutError])
+    assert refund(bank, "aa", form=form, strict=None, crash_at_call=2) == 2
+    assert bank.paid == ["a"]
+
+
+@pytest.mark.parametrize("form", ["local", "remote"])
+def test_conflict_in_a_retry_leaves_the_outcome_unknown(form):
+    bank = Bank(a=[TimeoutError, HTTPError("", 409, "", {}, None)])
+    refund(bank, "aaa", form=form)
+    assert bank.paid == ["a"]
 
 
 def test_concurrent_equal_call_does_not_become_the_retry_after_a_takeover():

@@ -101,15 +101,55 @@ async def credit_and_pay(ctx, pay):
     await ctx.step("pay", pay, ctx, "bob")
 
 
-@pytest.mark.parametrize("crash_at_call", [0, 5])
-def test_retry_repeats_the_ids_of_its_requests_and_the_keys_of_its_inner_steps(crash_at_call):
+@pytest.mark.parametrize(("strict", "crash_at_call", "cents"), [(True, 0, "10"), (True, 4, "10"), (None, 5, "20")])
+def test_retry_repeats_the_keys_of_its_inner_steps_and_if_strict_its_ids(strict, crash_at_call, cents):
     async def work(ctx, pay):
         await insist(ctx, credit_and_pay, ctx, pay)
         return await credit(ctx, 0)
 
     bank = Bank(ann=[TimeoutError], bob=[TimeoutError])
-    assert run(work, bank, crash_at_call=crash_at_call) == ("10", [])
+    assert run(work, bank, strict=strict, crash_at_call=crash_at_call) == (cents, [])
     assert bank.paid == ["ann", "bob"]
+
+
+def test_strict_retry_keeps_the_results_of_its_inner_steps():
+    async def order(ctx, pay):
+        await ctx.step("charge", pay, ctx, "ann", object())
+        await ctx.step("ship", pay, ctx, "bob", await ctx.step("time", ctx.clock))
+
+    bank = Bank(bob=[TimeoutError] * 2)
+    run(lambda ctx, pay: insist(ctx, order, ctx, pay), bank, strict=True)
+    assert bank.paid == ["ann", "bob"]
+
+
+def test_retry_keeps_its_key_after_a_wrapped_timeout_and_after_a_result_that_cannot_be_stored():
+    async def client(ctx, pay):
+        try:
+            return {await pay(ctx, "ann")}
+        except TimeoutError:
+            raise RuntimeError("no connection")  # noqa: B904 - as some libraries do
+
+    bank = Bank(ann=[TimeoutError])
+    run(lambda ctx, pay: insist(ctx, client, ctx, pay), bank)
+    assert (len(bank.calls), bank.paid) == (3, ["ann"])
+
+
+def test_step_that_has_undone_its_request_sends_it_again_but_keeps_its_key():
+    async def order(ctx, pay):
+        await credit(ctx, -5)
+        try:
+            await pay(ctx, "ann")
+        except TimeoutError:
+            await credit(ctx, 5)
+            raise
+
+    async def work(ctx, pay):
+        await insist(ctx, order, ctx, pay)
+        return await credit(ctx, 0)
+
+    bank = Bank(ann=[TimeoutError] * 2)
+    assert run(work, bank) == ("-5", [])
+    assert bank.paid == ["ann"]
 
 
 def test_step_that_polls_an_entity_gets_new_replies():

@@ -9,8 +9,9 @@ import pytest
 
 from agentbus import AgentBusError
 from agentbus.storage.turns import step_in_pieces
+from agentbus.testing import Simulation
 
-from .banking import Bank, run
+from .banking import Bank, Payout, office, run
 
 PAYEES = list("abcdef")
 
@@ -96,6 +97,35 @@ def test_call_whose_step_was_given_to_another_call_fails_a_strict_turn_or_causes
     assert bank.calls == ["a", "b"]
     _, (warning,) = run(work, Bank(), crash_at_call=2)
     assert "in another order" in warning["event"]
+
+
+def test_changed_argument_that_equals_a_later_argument_causes_a_warning():
+    async def work(ctx, pay):
+        for day in ("Monday" if ctx.node == "old" else "Tuesday", "Tuesday"):
+            await ctx.step("report", str, day)
+        await with_arguments(ctx, pay, "a")
+
+    _, (warning,) = run(work, Bank(), crash_at_call=1)
+    assert warning["step"] == "report"
+
+
+def test_message_outside_a_step_causes_a_warning_in_a_replay_after_a_day():
+    async def work(ctx, pay):
+        await ctx.publish(Payout(), durable=True)
+        await with_arguments(ctx, pay, "a")
+
+    async def scenario(sim):
+        bank = Bank()
+        node = await sim.node("old", agents=[office(work, bank)])
+        with suppress(AgentBusError):
+            await node.request(Payout(), Payout, to="office", timeout_s=0.5)
+        sim.crash("old")
+        await sim.skip(25 * 3600)
+        await sim.node("new", agents=[office(work, bank)])
+        await sim.until(lambda: len(bank.calls) == 2)
+        return sum("outside its steps" in entry["event"] for entry in sim.logs)
+
+    assert Simulation(seed=1).run(scenario) == 1
 
 
 def test_strict_fan_out_that_cannot_be_replayed_causes_a_warning_in_its_first_run():
