@@ -87,8 +87,13 @@ async def undo_in_exit_stack(ctx, pay):
         await pay(ctx, "ship")
 
 
+async def undo_in_step(ctx, pay):
+    await ctx.step("order", undo_in_exit_stack, ctx, pay)
+
+
 @pytest.mark.parametrize(
-    "work", [undo_in_same_code, undo_in_older_task, undo_in_group, undo_after_except_block, undo_in_exit_stack]
+    "work",
+    [undo_in_same_code, undo_in_older_task, undo_in_group, undo_after_except_block, undo_in_exit_stack, undo_in_step],
 )
 def test_indirect_compensation_is_final(work):
     bank = Bank(ship=[ConnectionError])
