@@ -71,9 +71,13 @@ class CopyHeartbeats:
             self._after = 0
             self._types.bucket_replaced()
 
-    async def send_last(self) -> None:
-        """Report that this copy has stopped handling its types, so that they can be removed at once."""
+    def withdraw_types(self) -> None:
+        """Let `announce` report that this copy has stopped handling its types, so that they can be removed at once."""
         self._stopped = True
+
+    async def send_last(self) -> None:
+        """Report that this copy has stopped."""
+        self.withdraw_types()
         self.announce(False, ())
         await self.send()
 

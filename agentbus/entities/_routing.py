@@ -10,7 +10,7 @@ claims the keys of the copies with fewer methods.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Any, cast
@@ -24,6 +24,7 @@ from ..messaging._encoding._inbound_message import Inbound
 from ..messaging._encoding._serialization import decode_frame, encode_frame, full_name
 from ..runtime._behaviors._behavior_worker import answer
 from ..transports._interface import Opened, Subscription
+from ._changes import Transaction
 from ._codec import ForwardedRequest
 from ._intake import LogIntake
 from ._machine import Partition
@@ -42,6 +43,7 @@ class RequestRouter:
 
     Args:
         refusal: Returns an error if it is useless to wait for a holder.
+        running: A live view of the running handlers.
 
     Attributes:
         leaving: Whether this copy will hold no partitions, so that requests should wait at another copy.
@@ -56,7 +58,9 @@ class RequestRouter:
         held: Mapping[int, Partition],
         tasks: OwnedTasks,
         refusal: Callable[[], Exception | None],
+        running: Collection[Transaction],
     ) -> None:
+        self._running = running
         self._host = host
         self._bus = host.port.bus
         self._view = view
@@ -99,7 +103,7 @@ class RequestRouter:
     def _route(self, request: KeyedRequest, *, may_forward: bool = True) -> None:
         number = partition_of(request.key)
         partition = self._held.get(number)
-        if partition is not None and partition.active:
+        if partition is not None and partition.active and (self._host.state != "stopping" or self._is_nested(request)):
             self._serve(request, partition)
             return
         target = self._target(number, request.inbound.frame.type)
@@ -115,6 +119,17 @@ class RequestRouter:
             request.worker.close(request, error)
         else:
             self._waiting[request] = None
+
+    def _is_nested(self, request: KeyedRequest) -> bool:
+        """Return whether a handler of this node may be waiting for a request, directly or through other agents."""
+        frame = request.inbound.frame
+        if not frame.hops:
+            return False
+        if frame.epoch == self._bus.epoch:
+            return True
+        first = request.inbound.caused(0).first
+        callers = (each.inbound for each in self._running if each.calls)
+        return any(each.caused(0).first == first and each.frame.hops < frame.hops for each in callers)
 
     def _target(self, number: int, kind: str) -> RunningCopy | None:
         """Return the copy to which a request for a partition should go, or None if it should wait here."""
@@ -176,7 +191,7 @@ class RequestRouter:
         return any(each.inbound.started_in(self._bus.epoch) for each in self._waiting)
 
     def take_back(self, partition: Partition) -> None:
-        """Withdraw the requests that have not started from a partition that is no longer active."""
+        """Withdraw the requests that have not started from a partition that this copy is giving up."""
         queued = [request for lane in partition.lanes.values() for request in lane.requests]
         for request in queued:
             partition.lanes[request.key].remove_request(request)

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from agentbus import on, rpc
+from agentbus import Agent, on, rpc
 from agentbus.entities import reminder
 from agentbus.errors import Busy
 from tests.entities.journal import simulated
@@ -127,3 +127,20 @@ async def test_a_script_may_still_remove_the_type(sim, added):
     await sim.sleep(2)
     await remove(web, keep_type="releases.Paid")
     assert (await remove(web, type="releases.Paid")).types == ["releases.Bought"]
+
+
+class Checkout(Agent):
+    @rpc(Paid, Paid)
+    async def pay(self, paid, ctx):
+        await asyncio.sleep(1)
+        await stored(ctx, KEYS[0])
+        return paid
+
+
+@simulated
+async def test_a_rollback_does_not_wait_for_the_other_agents_of_the_stopping_node(sim):
+    web = await upgrade(sim, {**extended("event"), "checkout": Checkout()})
+    reply = asyncio.ensure_future(web.request(Paid(), Paid, to="checkout", timeout_s=30))
+    await sim.sleep(0.1)
+    await roll_back(sim)
+    assert await reply == Paid()
