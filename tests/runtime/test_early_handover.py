@@ -66,3 +66,35 @@ def test_agent_ends_when_it_is_idle_and_has_a_successor(is_singleton, takes_s):
         assert stops == ["old"]
 
     Simulation(seed=1, signed=True).run(scenario)
+
+
+def test_deployment_of_a_checkpointed_agent_logs_no_warning():
+    async def scenario(sim):
+        kind = type(till([], False))
+        await sim.node("old", agents=[kind()])
+        web = await sim.node("web")
+        replies = asyncio.gather(*(web.request(Count(takes_s=0.2), Count) for _ in range(5)))
+        await sim.sleep(0.1)
+        await sim.node("new", agents=[kind()])
+        await sim.sleep(10)
+        await sim.stop("old")
+        await sim.sleep(70)
+        assert sorted(each.number for each in await replies) == [1, 2, 3, 4, 5]
+        assert [line for line in sim.logs if line["level"] in ("warning", "error")] == []
+
+    Simulation(seed=1).run(scenario)
+
+
+@pytest.mark.parametrize("removes", [False, True])
+def test_stop_logs_the_handlers_that_it_cancels(removes):
+    async def scenario(sim):
+        old = await sim.node("old", agents=[Slow()])
+        web = await sim.node("web")
+        reply = asyncio.gather(web.request(Count(), Count, timeout_s=90), return_exceptions=True)
+        await sim.sleep(1)
+        await (old.remove("slow") if removes else old.stop())
+        await reply
+        [line] = [line for line in sim.logs if "drain time" in line["event"]]
+        assert (line["behaviors"], line["count"]) == (["work"], 1)
+
+    Simulation(seed=1).run(scenario)

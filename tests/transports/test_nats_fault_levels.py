@@ -58,8 +58,11 @@ async def test_follower_that_works_between_interruptions_does_not_warn(logs, nat
     assert levels(logs, "follower", text="a new link") == ["info"] * 3
 
 
-@pytest.mark.parametrize(("deleted", "level"), [(True, "warning"), (False, "info")])
-async def test_stream_without_responders_warns_only_if_it_is_gone(deleted, level, logs, nats_server, connect):
+@pytest.mark.parametrize(("deleted", "new_s", "level"), [(True, 0, "warning"), (True, 600, "info"), (False, 0, "info")])
+async def test_stream_without_responders_warns_only_if_it_is_gone(
+    deleted, new_s, level, logs, nats_server, connect, monkeypatch
+):
+    monkeypatch.setattr(_jetstream, "GRACE_S", new_s)
     transport = await connect(nats_server.url)
     await transport.ensure_stream(STREAM)
     if deleted:

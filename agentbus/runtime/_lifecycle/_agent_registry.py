@@ -30,7 +30,7 @@ from ...peers import PeerProvider
 from .._node_state import nodes
 from ._agent_runner import AgentRunner
 from ._agent_statistics import StatisticsSources
-from ._draining import EVENTS_S, finish_handlers
+from ._draining import EVENTS_S, finish_handlers, report_unfinished
 from ._duplicate_agent_detection import left_behind
 from ._exclusive_runner import ExclusiveRunner
 from ._handover_runner import HandoverRunner
@@ -291,7 +291,9 @@ class AgentRegistry:
 
     async def _remove(self, cell: AgentRunner) -> None:
         if tasks := cell.tasks():
-            await asyncio.wait(tasks, timeout=self.drain_s)
+            _, unfinished = await asyncio.wait(tasks, timeout=self.drain_s)
+            if unfinished:
+                report_unfinished(cell)
         await cell.end()
         bus = self._node.bus
         if isinstance(cell.agent, Watcher) and bus.watcher is cell.agent:

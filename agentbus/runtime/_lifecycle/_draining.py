@@ -33,6 +33,19 @@ async def finish_handlers(cells: Sequence[AgentRunner], deadline: float, end: Ca
         await _wait_for_handlers(cells, deadline)
     finally:
         await cancel_and_wait(*handovers)
+    for cell in cells:
+        report_unfinished(cell)
+
+
+def report_unfinished(cell: AgentRunner) -> None:
+    """Log the handlers that a stop is about to cancel. This is routine for long turns, which continue elsewhere."""
+    if tasks := cell.tasks():
+        cell.log.info(
+            "the drain time has ended, so the running handlers are cancelled",
+            behaviors=sorted({worker.spec.name for worker in cell.workers.values() if worker.tasks}),
+            count=len(tasks),
+            remedy="to let them finish, raise --drain or drain_s",
+        )
 
 
 async def _hand_over_when_idle(cell: AgentRunner, end: Callable[[AgentRunner], object]) -> None:

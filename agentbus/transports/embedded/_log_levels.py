@@ -13,7 +13,7 @@ import re
 STARTUP_S = 60.0
 """How long a new server may take to find the other servers and to catch up with them."""
 ROUTE_ATTEMPTS = 60
-"""Another server counts as lost at this attempt to connect to it. nats-server pauses for a second after each one."""
+"""A lost server is an error once in this many attempts to connect. nats-server pauses for a second after each one."""
 
 _LINE = re.compile(r"[][\d/:. ]*\[(?P<level>TRC|DBG|INF|WRN|ERR|FTL)\](?P<message>.*)")
 _LEVELS = {"WRN": logging.WARNING, "ERR": logging.ERROR, "FTL": logging.CRITICAL}
@@ -54,6 +54,9 @@ _HARMLESS_AT_STOP = _any_of(
     r"Metalayer blocking snapshot (starting|took .*)",
     # A snapshot only shortens the Raft log, which the next start replays instead.
     r"Failed to install snapshot for '[^']*' \[\S+\]: store is closed",
+    # The server has handed over its leaderships. If a majority is really lost, the remaining server and the nodes warn.
+    r"RAFT \[[^]]*\] Detected another leader with higher term, will stepdown",
+    r"JetStream cluster (stream|consumer) '[^']*' has NO quorum, stalled\.?",
 )
 
 
@@ -75,7 +78,7 @@ class ServerLogLevels:
 
     def _is_harmless(self, message: str, uptime_s: float) -> bool:
         if attempt := _ROUTE_ATTEMPT.fullmatch(message):
-            return int(attempt[1]) < ROUTE_ATTEMPTS
+            return int(attempt[1]) % ROUTE_ATTEMPTS != 0
         return bool(
             _HARMLESS.fullmatch(message)
             or (uptime_s < STARTUP_S and _HARMLESS_AT_START.fullmatch(message))
