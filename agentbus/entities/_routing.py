@@ -121,15 +121,17 @@ class RequestRouter:
             self._waiting[request] = None
 
     def _is_nested(self, request: KeyedRequest) -> bool:
-        """Return whether a handler of this node may be waiting for a request, directly or through other agents."""
+        """Return whether a draining handler may be waiting for a request, directly or through other agents."""
         frame = request.inbound.frame
         if not frame.hops:
             return False
-        if frame.epoch == self._bus.epoch:
+        # Two copies that stop together can wait for each other. Calls of other copies would keep this copy busy.
+        sender = self._view.others.get(frame.epoch)
+        if frame.epoch == self._bus.epoch or (sender is not None and not sender.eligible and sender.partitions):
             return True
         first = request.inbound.caused(0).first
-        callers = (each.inbound for each in self._running if each.calls)
-        return any(each.caused(0).first == first and each.frame.hops < frame.hops for each in callers)
+        callers = (each.inbound for each in self._running)
+        return any(each.frame.hops < frame.hops and each.caused(0).first == first for each in callers)
 
     def _target(self, number: int, kind: str) -> RunningCopy | None:
         """Return the copy to which a request for a partition should go, or None if it should wait here."""

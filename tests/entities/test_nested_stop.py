@@ -47,8 +47,11 @@ def entities(runs):
     return Lockers
 
 
-@pytest.mark.parametrize("route", ["own class", "each other", "relay", "events"])
-def test_stop_finishes_the_handlers_that_call_other_keys(route):
+@pytest.mark.parametrize(
+    ("route", "stopped"),
+    [("own class", "a"), ("own class", "ac"), ("each other", "a"), ("relay", "a"), ("events", "a")],
+)
+def test_stop_finishes_the_handlers_that_call_other_keys(route, stopped):
     runs = []
     keys = [str(number) for number in range(60)] * 2
     names = ["left", "right"] if route == "each other" else ["left"]
@@ -63,13 +66,13 @@ def test_stop_finishes_the_handlers_that_call_other_keys(route):
     async def scenario(sim):
         kind = entities(runs)
         web = await sim.node("web", agents=[Relay()])
-        for node in "ab":
+        for node in f"{stopped}b":
             await sim.node(node, agents={name: kind() for name in names})
         await sim.sleep(3)
         sent = asyncio.gather(*(send(web, key) for key in keys))
         await sim.sleep(0.2)
         began_s, started = sim.now(), len(runs)
-        await sim.stop("a")
+        await asyncio.gather(*map(sim.stop, stopped))
         assert sim.now() - began_s < 2
         await sent
         await sim.sleep(10)
