@@ -83,13 +83,16 @@ def message_changes(stored: Sequence[EntityField], root: Any) -> Iterator[tuple[
     """Like `differences`, for a reminder or an event.
 
     Such a message is short-lived, so removing a field is harmless. A field that disappears while another one
-    appears counts as renamed.
+    appears counts as renamed, and so does a field whose name appears in another nested message.
     """
     old = {tuple(each.numbers): each for each in stored}
-    new = {tuple(each.numbers) for each in fields_of(root)}
+    new = {tuple(each.numbers): each for each in fields_of(root)}
+    added = new.keys() - old.keys()
+    added_names = {new[each].path.rpartition(".")[2] for each in added}
     yield from differences(stored, root, retired=[each.path for each in stored])
-    for removed in sorted(old.keys() - new):
-        if any(added[:-1] == removed[:-1] for added in new - old.keys()):
+    for removed in sorted(old.keys() - new.keys()):
+        has_moved = old[removed].path.rpartition(".")[2] in added_names
+        if has_moved or any(each[:-1] == removed[:-1] for each in added):
             remedy = (
                 f"If you have renamed it, keep its number with `field(number={removed[-1]})` or in the .proto file. "
                 "Otherwise, keep the old field until the next release."

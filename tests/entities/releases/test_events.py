@@ -32,12 +32,12 @@ class Singleton(Checkpointed):
     singleton = True
 
 
-def top_up(kind=FieldDescriptorProto.TYPE_INT64, **numbers):
+def top_up(kind=FieldDescriptorProto.TYPE_INT64, only_in=None, **numbers):
     """Return an event class with these fields, also in its `lines`. The classes share a name, so each needs a pool."""
     file = FileDescriptorProto(name="top_up.proto", package="releases", syntax="proto3")
     fields = [FieldDescriptorProto(name=name, number=number, type=kind, label=1) for name, number in numbers.items()]
-    file.message_type.add(name="Line", field=fields)
-    event = file.message_type.add(name="TopUp", field=fields)
+    file.message_type.add(name="Line", field=[] if only_in == "TopUp" else fields)
+    event = file.message_type.add(name="TopUp", field=[] if only_in == "Line" else fields)
     event.field.add(name="lines", number=9, type="TYPE_MESSAGE", type_name=".releases.Line", label="LABEL_REPEATED")
     pool = DescriptorPool()
     pool.Add(file)
@@ -64,14 +64,15 @@ def release(base, event, *, stuck=False, **members):
         (OLD(cents=5), RENAMED, True, "'cents'.*number=1"),
         (OLD(lines=[{}, {"cents": 5}]), RENAMED, False, "'lines.cents'"),
         (OLD(cents=5), top_up(FieldDescriptorProto.TYPE_STRING, cents=1), False, "Restore its type"),
+        (top_up(only_in="TopUp", cents=1)(cents=5), top_up(only_in="Line", cents=1), False, "'cents'"),
     ],
-    ids=["unread", "retried", "nested", "type"],
+    ids=["unread", "retried", "nested", "type", "moved"],
 )
 @pytest.mark.parametrize("signed", [False, True])
 def test_an_entity_is_refused_while_an_event_would_lose_a_value(signed, event, changed, stuck, remedy):
     async def scenario(sim):
         web = await sim.node("web")
-        await sim.node("old", agents=release(Shop, OLD, stuck=stuck))
+        await sim.node("old", agents=release(Shop, type(event), stuck=stuck))
         if not stuck:
             await sim.stop("old")
         await web.publish(event, durable=True)
