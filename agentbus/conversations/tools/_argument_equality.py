@@ -1,4 +1,7 @@
-"""Decides whether a model has written the same arguments twice. Does no I/O."""
+"""Decides whether a model has written the same arguments twice. Does no I/O.
+
+The canonical form is part of idempotency keys, so it must never change.
+"""
 
 from __future__ import annotations
 

@@ -44,6 +44,19 @@ async def make_calls(ctx, calls, local=None):
         await Model(script).ask(session, "Refund.", tools=[local.refund] if local else ctx.tools(agent="cashier"))
 
 
+@simulated
+async def test_call_that_the_next_attempt_spells_differently_has_the_same_key(sim):
+    async def act(ctx):
+        await make_calls(ctx, [ANN if ctx.delivery.attempt == 1 else {"amount": 5.0, "payee": "ann"}])
+        raise ConnectionError
+
+    cashier = Cashier()
+    node = await sim.node("bank", agents=[Wallets(), cashier, checkout(act, strict_idempotency=True)])
+    await node.publish(Order(), durable=True)
+    await sim.until(lambda: len(cashier.calls) == 2)
+    assert cashier.calls[0] == cashier.calls[1]
+
+
 @pytest.mark.parametrize(("base", "is_local"), [(Agent, True), (Agent, False), (Entity, False)])
 @pytest.mark.parametrize(
     ("attempts", "timeouts"), [([[ANN, BOB], [BOB, ANN]], 0), ([[ANN, BOB, RESPELLED]], 1)], ids=["handler", "model"]
