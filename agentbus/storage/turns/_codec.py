@@ -12,6 +12,7 @@ from google.protobuf.message import DecodeError, Message
 from ...errors import AgentBusError, CheckpointInvalid
 from ...messaging._encoding._serialization import as_error, full_name, to_failure
 from ...wire.v1.failure_pb2 import Failure
+from ...wire.v1.tools_pb2 import FindTools
 from ...wire.v1.turns_pb2 import (
     CancelTurn,
     JoinTurn,
@@ -33,7 +34,7 @@ from ._machine import (
     HeldSession,
     PartEntry,
     StepCalled,
-    StepFailed,
+    StepFailure,
     StepFinished,
     StepId,
     StepStarted,
@@ -46,6 +47,7 @@ from ._machine import (
 __all__ = [
     "HEAD",
     "CancelTurn",
+    "FindTools",
     "JoinTurn",
     "KeptTurn",
     "TurnAsked",
@@ -116,7 +118,7 @@ def _write_detail(wire: TurnRecord.Entry, entry: Detail) -> None:
                 called.id_salt = entry.id_salt
             if entry.retries is not None:
                 called.retries = entry.retries
-        case StepFailed():
+        case StepFailure():
             wire.failed.step.CopyFrom(_step(entry.step))
             wire.failed.is_unknown = entry.is_unknown
             wire.failed.is_followed = entry.is_followed
@@ -250,7 +252,7 @@ def _entry(wire: TurnRecord.Entry, what: str) -> Entry:
             )
         case "failed":
             failed = wire.failed
-            return StepFailed(
+            return StepFailure(
                 _step_id(failed.step), failed.is_unknown, failed.is_followed, _cause(failed), failed.needs_new_ids
             )
         case "tool_called":
