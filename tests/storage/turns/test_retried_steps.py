@@ -114,12 +114,32 @@ def test_retry_repeats_the_keys_of_its_inner_steps_and_if_strict_its_ids(strict,
 
 def test_strict_retry_keeps_the_results_of_its_inner_steps():
     async def order(ctx, pay):
-        await ctx.step("charge", pay, ctx, "ann", object())
+        await ctx.step("charge", pay, ctx, "ann")
         await ctx.step("ship", pay, ctx, "bob", await ctx.step("time", ctx.clock))
 
     bank = Bank(bob=[TimeoutError] * 2)
     run(lambda ctx, pay: insist(ctx, order, ctx, pay), bank, strict=True)
     assert bank.paid == ["ann", "bob"]
+
+
+def test_inner_step_that_is_not_comparable_runs_again_with_a_warning():
+    async def remaining(ctx, pay):
+        for payee in "bc" if bank.calls else "abc":
+            await ctx.step("pay", pay, ctx, payee, object())
+
+    bank = Bank(b=[ConnectionError])
+    _, warnings = run(lambda ctx, pay: insist(ctx, remaining, ctx, pay), bank, strict=True)
+    assert (bank.calls, len(warnings)) == (list("abbc"), 1)
+
+
+def test_retry_after_a_step_with_an_effect_causes_a_warning():
+    async def work(ctx, pay):
+        for action in ("charge", "void", "charge"):
+            with suppress(AgentBusError):
+                await by_step(ctx, pay, action)
+
+    _, (warning,) = run(work, Bank(charge=[TimeoutError]))
+    assert warning["other_step"] == "void"
 
 
 def test_retry_keeps_its_key_after_a_wrapped_timeout_and_after_a_result_that_cannot_be_stored():
