@@ -38,7 +38,6 @@ from ...agents._supervision import (
     outlasts,
 )
 from ...errors import AgentStopped, Closed, ConfigurationError, error_text
-from ...messaging._encoding._inbound_message import Inbound
 from ...messaging._ports._sending_port import Port
 from ...observability._counters import AgentStatistics, Counters, TimeHistogram
 from .._behaviors._background_tasks import BackgroundTask, PeriodicTask
@@ -442,10 +441,6 @@ class AgentRunner(AgentHost):
             worker.reject_waiting("the agent was given up")
         if tell:
             self._node.agent_ended(self.name, error, escalate)
-
-    def forward_unknown(self, inbound: Inbound) -> bool:
-        """Only the copies of an entity know the methods of the other copies."""
-        return False
 
     def _report_superseded(self) -> None:
         self.log.error(
