@@ -28,6 +28,8 @@ SNAPSHOT = "[WRN] Failed to install snapshot for 'A > log > orders' [C-R3F-a]: "
         ("[WRN] JetStream cluster stream 'A > log' has NO quorum, stalled", WARNING, WARNING, INFO),
         ("[WRN] RAFT [a - S-R3F-b] Detected another leader with higher term, will stepdown", WARNING, WARNING, INFO),
         ("[WRN] RAFT [a - _meta_] Falling behind in health check, commit 9 != applied 8", INFO, WARNING, WARNING),
+        ("[WRN] failed to be ready for connections after 1ms:", INFO, WARNING, WARNING),
+        ("[WRN] RAFT [a] Error subscribing to forwarded proposals: system account not setup", WARNING, WARNING, INFO),
         (SNAPSHOT + "store is closed", WARNING, WARNING, INFO),
         (SNAPSHOT + "no space left on device", WARNING, WARNING, WARNING),
         ("[ERR] JetStream out of File resources, will be DISABLED", ERROR, ERROR, ERROR),

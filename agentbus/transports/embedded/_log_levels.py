@@ -42,6 +42,7 @@ _HARMLESS = _any_of(
 _HARMLESS_AT_START = _any_of(
     r"Waiting for routing to be established\.\.\.",
     # These are results of health checks, which run at the start, after 30 s, and then once an hour.
+    r"failed to be ready for connections after 1ms:[a-z, ]*",
     r"JetStream has not established contact with a meta leader",
     r"JetStream is not current with the meta leader",
     r"JetStream is still recovering meta layer",
@@ -54,6 +55,8 @@ _HARMLESS_AT_STOP = _any_of(
     r"Metalayer blocking snapshot (starting|took .*)",
     # A snapshot only shortens the Raft log, which the next start replays instead.
     r"Failed to install snapshot for '[^']*' \[\S+\]: store is closed",
+    # An election has coincided with the shutdown.
+    r"RAFT \[[^]]*\] Error subscribing to forwarded proposals: system account not setup",
     # The server has handed over its leaderships. If a majority is really lost, the remaining server and the nodes warn.
     r"RAFT \[[^]]*\] Detected another leader with higher term, will stepdown",
     r"JetStream cluster (stream|consumer) '[^']*' has NO quorum, stalled\.?",
