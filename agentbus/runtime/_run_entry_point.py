@@ -32,8 +32,8 @@ CLOCK_MARGIN_S = 0.25
 """Seconds between the start of a program's replay protection and the start of its agents.
 
 A node refuses signed messages that are dated before its start. During this pause, the broker gives the requests that
-are in transit, and those of a sender whose clock is slightly behind, to other copies. The node could not hand such a
-request back, because it may be a replay of a request that has run.
+are in transit, and the requests of a sender whose clock is slightly behind, to other copies. The node could not hand
+such a request back, because it may be a replay of a request that has run.
 """
 
 _STANDARD_ERROR = 2

@@ -11,7 +11,7 @@ from typing import Any
 
 
 def canonical_arguments(arguments: str, schema: Mapping[str, Any]) -> str:
-    """Return a string that ignores the order of fields, the spelling of numbers, and arguments with their defaults."""
+    """Return a string that ignores the order of fields, the format of numbers, and arguments with their defaults."""
     try:
         given = {name: _canonical(value) for name, value in json.loads(arguments).items()}
         for name, parameter in schema.get("properties", {}).items():

@@ -1,10 +1,11 @@
-"""Decides from which event on a handler with `strict_idempotency` leaves its agent's name out of its receivers' keys.
+"""Decides for which events a handler with `strict_idempotency` omits its agent's name from its receivers' keys.
 
-Without the switch, these keys include the name. An event that such a handler has started must keep them, but a first
-attempt leaves no record. The first agent with the switch therefore stores a time for all agents of its durable name, in
-``{realm}.seen.{node}.reader.keys.{consumer}``. The events that the broker has stored before that time keep the name.
+Without `strict_idempotency`, these keys include the name. An event whose handling started without the setting must keep
+its keys, but a first attempt leaves no record. The first agent with the setting therefore stores a time for all agents
+of its durable name, in ``{realm}.seen.{node}.reader.keys.{consumer}``. The events that the broker has stored before
+that time keep the name.
 
-The time is 0 for a new consumer. Otherwise, it is in the future, because copies without the switch continue to start
+The time is 0 for a new consumer. Otherwise, it is in the future, because copies without the setting continue to start
 events during a rolling deployment. A storage time, unlike a sequence number, also identifies a retried dead letter.
 """
 
@@ -25,7 +26,7 @@ from ...transports._stream_specs import NoConsumer
 from ...transports._unguessable_ids import unguessable_id
 
 DEPLOYMENT_S = 3600
-"""How long copies without the switch may continue to run."""
+"""How long copies without `strict_idempotency` may continue to run."""
 CHECK_S = 3600.0
 MAX_DIGITS = 20
 

@@ -13,7 +13,7 @@ import re
 STARTUP_S = 60.0
 """How long a new server may take to find the other servers and to catch up with them."""
 ROUTE_ATTEMPTS = 60
-"""A lost server is an error once in this many attempts to connect. nats-server pauses for a second after each one."""
+"""A lost server is logged as an error once per this many connection attempts, which are a second apart."""
 
 _LINE = re.compile(r"[][\d/:. ]*\[(?P<level>TRC|DBG|INF|WRN|ERR|FTL)\](?P<message>.*)")
 _LEVELS = {"WRN": logging.WARNING, "ERR": logging.ERROR, "FTL": logging.CRITICAL}

@@ -1,4 +1,4 @@
-"""Chooses the server for a transport's next connection, and tries the others if that server does not accept.
+"""Chooses the server for a transport's next connection, and tries the other servers if the attempt fails.
 
 Only the servers in the endpoint's URL get the credentials. The addresses that a cluster advertises are never used,
 because a server sends that list before TLS begins, and a valid certificate for a forged name would prove nothing.
