@@ -3,6 +3,7 @@
 JetStream reports the replicas of each stream, but not the servers that hold none. Such servers are found in two ways.
 An identity lists the addresses of all servers, so each address is tried. Without identities, every server answers a
 request for the statistics of the client's own account. A stopped server without a replica is then not seen.
+Through a forwarded port, no other address is tried, and the servers answer a similar request.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import asyncio
 import json
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from time import time
 from typing import Any, cast
@@ -29,8 +30,13 @@ SAFE_REPLICAS = 3
 """A stream with this many replicas survives the loss of one server."""
 CONNECT_S = 4.0
 """A server that accepts no connection within this many seconds counts as offline."""
+LIST_S = 7.0
+"""The shortest timeout for a cluster's list. The cluster waits for 4 s if an entry is on a server that is down."""
 SILENT_S = 15.0
 """A replica that has not answered its leader for this many seconds counts as offline."""
+_STATISTICS = "$SYS.REQ.ACCOUNT.PING.STATZ", b'{"include_unused":true}'
+_CONNECTIONS = "$SYS.REQ.ACCOUNT.PING.CONNZ", b'{"limit":1}'
+"""Every server answers both requests. In a realm with identities, an operator may send only the second."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,9 +136,11 @@ async def read_cluster(link: CommandConnection, realm: str, timeout_s: float, ur
     holders = {name for stream in streams for name in stream.servers}
     offline = {name for stream in streams for name in stream.offline}
     if urls:
-        found = await _try_addresses(transport, names, min(timeout_s, CONNECT_S))
+        found = await _try_addresses(transport, names, CONNECT_S)
+        if transport.server_name in names.values() and {*transport.url.split(",")} != {*filter(None, urls)}:
+            found = await _with_other_servers(link, transport, found, names, timeout_s)
     else:
-        found = await _ask_servers(link, transport, holders - offline, timeout_s)
+        found = await _ask_servers(link, transport, _STATISTICS, holders - offline, timeout_s)
     servers = {name: ServerStatus(name, name not in offline) for name in holders} | {each.name: each for each in found}
     # JetStream is slow to mark the replicas of a killed server as offline.
     offline = {name for name, server in servers.items() if not server.online}
@@ -184,6 +192,8 @@ async def list_all(
     link: CommandConnection, call: str, key: str, timeout_s: float
 ) -> tuple[list[dict[str, Any]], list[str]]:
     """Return the entries of all pages of a list, and the names of those whose servers did not answer."""
+    if isinstance(link.transport, NatsTransport) and link.transport.clustered:
+        timeout_s = max(timeout_s, LIST_S)
     entries: list[dict[str, Any]] = []
     missing: list[str] = []
     offset = 0
@@ -257,14 +267,31 @@ async def _try_addresses(transport: NatsTransport, names: Mapping[str, str], tim
     ]
 
 
+async def _with_other_servers(
+    link: CommandConnection,
+    transport: NatsTransport,
+    reached: Sequence[ServerStatus],
+    names: Mapping[str, str],
+    timeout_s: float,
+) -> list[ServerStatus]:
+    """Add the realm's servers that this connection has no address for, and give each server its host in the realm."""
+    hosts = {name: urlsplit(url).hostname or "" for url, name in names.items() if url}
+    asked = await _ask_servers(link, transport, _CONNECTIONS, hosts, timeout_s)
+    return [replace(each, host=hosts[each.name]) for each in (*asked, *reached) if each.name in hosts]
+
+
 async def _ask_servers(
-    link: CommandConnection, transport: NatsTransport, expected: Collection[str], timeout_s: float
+    link: CommandConnection,
+    transport: NatsTransport,
+    query: tuple[str, bytes],
+    expected: Collection[str],
+    timeout_s: float,
 ) -> list[ServerStatus]:
     """Ask all servers for their names. The `expected` servers are offline if they miss three requests."""
     answers: dict[str, dict[str, Any]] = {}
     with suppress(Unauthorized):
         for _ in range(3):
-            bodies = await link.collect("$SYS.REQ.ACCOUNT.PING.STATZ", b'{"include_unused":true}', timeout_s=timeout_s)
+            bodies = await link.collect(*query, timeout_s=timeout_s)
             answers |= {server["name"]: server for server in (json.loads(body)["server"] for body in bodies)}
             if not bodies or {transport.server_name, *expected} <= answers.keys():
                 break

@@ -1,4 +1,4 @@
-"""Connect a command to the broker, as a plain NATS client or as a node without agents."""
+"""Connect a command to the broker, as a plain NATS client or as a node. Both connect inside `connecting`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ import os
 import secrets
 from argparse import Namespace
 from collections.abc import AsyncGenerator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
+from typing import Any
 
 from agentbus._inspection._queries import CommandConnection
 from agentbus.observability._log_setup import configure as configure_logs
@@ -14,13 +15,15 @@ from agentbus.runtime._node import Node
 from agentbus.runtime._node_identity_interface import NodeIdentity, follow_keys, unfollow_keys
 from agentbus.transports import open_transport
 from agentbus.transports._interface import LinkState, LinkWatcher, Transport
+from agentbus.transports.nats._transport import NatsTransport, wait_for_slow_servers
 
+from ._missing_identity import detecting_secure_realm, refuse_embedded_fallback
 from ._output import note
 
 CONNECT_S = 3.0
-"""The connection timeout, in seconds."""
+"""Seconds for which a refused connection is retried."""
 START_S = 10.0
-"""The connection timeout, in seconds, if a server may have to be started first."""
+"""The same, if a server may have to be started first."""
 
 
 def own_name() -> str:
@@ -36,6 +39,7 @@ def connect_s(transport: Transport) -> float:
 def note_default_broker(url: str | None, identity: NodeIdentity | None, options: str) -> None:
     """Print a note if the embedded server is used by default. `options` lists the ways to select another broker."""
     if not url and identity is None and not os.environ.get("AGENTBUS_URL"):
+        refuse_embedded_fallback(url)
         note(f"This command uses the embedded server of this computer. For another broker, pass {options}.")
 
 
@@ -49,6 +53,35 @@ def link_watcher() -> LinkWatcher:
         was[-1] = state
 
     return watch
+
+
+@asynccontextmanager
+async def connecting(transport: Transport, url: str | None, *, anonymous: bool) -> AsyncGenerator[None]:
+    """Apply the rules of all commands while the block connects a transport. `url` is the value of ``--url``.
+
+    Raises:
+        ConfigurationError: The environment names a realm, but the command would use the embedded server.
+        Unauthorized: The server needs an identity, and the command has none.
+    """
+    if anonymous:
+        refuse_embedded_fallback(url)
+    if isinstance(transport, NatsTransport):
+        wait_for_slow_servers(transport)
+    async with detecting_secure_realm(transport) if anonymous else nullcontext():
+        yield
+
+
+class CommandNode(Node):
+    """A node that connects by the rules of all commands. It takes the arguments of `Node`."""
+
+    def __init__(self, url: str | None, **options: Any) -> None:
+        super().__init__(url, **options)
+        self._given_url = url
+
+    async def start(self, *, timeout_s: float = START_S) -> None:
+        anonymous = self._identity is None and self._identity_source is None
+        async with connecting(self.transport, self._given_url, anonymous=anonymous):
+            await super().start(timeout_s=timeout_s)
 
 
 @asynccontextmanager
@@ -71,7 +104,8 @@ async def linked(
     if identity is not None:
         name = f"{identity.node}.{name}"  # The broker delivers only subjects under the identity's node name.
     link = CommandConnection(transport, name, realm)
-    await transport.connect(timeout_s=connect_s(transport), watcher=link_watcher())
+    async with connecting(transport, url, anonymous=identity is None):
+        await transport.connect(timeout_s=connect_s(transport), watcher=link_watcher())
     try:
         await follow_keys(identity, transport)
         yield link
@@ -85,8 +119,8 @@ async def a_node(arguments: Namespace) -> AsyncGenerator[Node]:
     """Run a node without agents for one command, in the realm of its arguments or its identity."""
     configure_logs("error")
     realm, name = (None, None) if arguments.identity else (arguments.realm, own_name())
-    node = Node(arguments.url, realm=realm, name=name, identity=arguments.identity)
-    await node.start(timeout_s=START_S)
+    node = CommandNode(arguments.url, realm=realm, name=name, identity=arguments.identity)
+    await node.start()
     try:
         yield node
     finally:

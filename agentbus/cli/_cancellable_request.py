@@ -21,10 +21,9 @@ from agentbus.messaging._ports._redelivered_stream import RedeliveredStream
 from agentbus.messaging._ports._reply_stream_reader import IN_TIME, ChunkQueue, StreamingCall
 from agentbus.messaging._ports._resending_stream import ResendingStream
 from agentbus.observability._log_setup import configure as configure_logs
-from agentbus.runtime._node import Node
 from agentbus.transports._interface import LinkState
 
-from ._broker_connection import connect_s, link_watcher
+from ._broker_connection import CommandNode, connect_s, link_watcher
 
 NAME = "agentbus-call"
 """The requester's name if there is no identity.
@@ -41,7 +40,7 @@ CHECK_FIRST = "The request may have taken effect, so check before you repeat it 
 _SAME_ID = "The request may have taken effect. Repeat this command with the same --id and a longer --timeout"
 
 
-class RequesterNode(Node):
+class RequesterNode(CommandNode):
     """The node from which a command sends requests. It reports a lost connection on standard error.
 
     Args:

@@ -30,8 +30,8 @@ def add_link(parser: ArgumentParser, *, realm: str | None = REALM, realm_help: s
     parser.add_argument(
         "--url",
         help="the broker's address: nats://[USER:PASSWORD@]HOST:PORT, tls://... or embedded://[NAME]. Put a URL "
-        "with a password into AGENTBUS_URL, because other users can see command lines (default: "
-        "$AGENTBUS_URL, otherwise embedded://)",
+        "with a password into AGENTBUS_URL, because other users can see command lines (default: the servers "
+        "of the identity or the realm's folder, otherwise $AGENTBUS_URL, otherwise embedded://)",
     )
     default = f" (default: {realm})" if realm else ""
     parser.add_argument("--realm", help=realm_help + default)
@@ -42,6 +42,15 @@ def add_link(parser: ArgumentParser, *, realm: str | None = REALM, realm_help: s
         "$AGENTBUS_IDENTITY, otherwise anonymous)",
     )
     parser.set_defaults(default_realm=realm, link=())
+
+
+def add_address(parser: ArgumentParser) -> None:
+    """Add ``--url`` to a command whose realm comes from a folder or an identity file."""
+    parser.add_argument(
+        "--url",
+        help="reach the realm's servers only at this address, for example a forwarded port, as tls://HOST:PORT "
+        "(default: the realm's own addresses)",
+    )
 
 
 def settle(arguments: Namespace) -> None:

@@ -139,7 +139,7 @@ def _guarded(words: Sequence[str]) -> int:
 
 def _execute(words: Sequence[str]) -> int:
     from agentbus._concurrency._platform import raise_open_file_limit
-    from agentbus.runtime._environment_credentials import join_override, uses_environment
+    from agentbus.runtime._environment_credentials import join_override
 
     from ._secret_arguments import register_secrets
 
@@ -148,11 +148,6 @@ def _execute(words: Sequence[str]) -> int:
     execute, arguments = parse(words)
     if words[0] in ("run", "gateway"):
         return execute(arguments)
-    is_anonymous = "default_realm" in arguments and arguments.identity is None
-    if is_anonymous and not arguments.json and uses_environment(arguments.url):
-        from ._output import note
-
-        note("this command ignores AGENTBUS_JOIN. To connect to the token's realm, add --identity FILE")
     with join_override(""):  # The short-lived node of another command must not become a member of the realm.
         return execute(arguments)
 

@@ -1,4 +1,4 @@
-"""Connect a command that takes either a realm's folder (``DIR``) or the options ``--url`` and ``--identity``."""
+"""Connect a command that takes a realm's folder (``DIR``) or ``--identity``, each with an optional ``--url``."""
 
 from __future__ import annotations
 
@@ -10,9 +10,11 @@ from time import time
 from typing import TYPE_CHECKING
 
 from agentbus._inspection._queries import CommandConnection
+from agentbus._text._terminal_escaping import shell_command
 from agentbus.observability._log_setup import configure as configure_logs
+from agentbus.transports.nats._broker_url import Endpoint, servers
 
-from ._broker_connection import CONNECT_S, linked, note_default_broker, own_name
+from ._broker_connection import CONNECT_S, connecting, linked, note_default_broker, own_name
 from ._common_options import again
 from ._error_output import UsageError
 
@@ -26,13 +28,25 @@ def find_realm(folder: Path) -> Path | None:
     return next((each for each in (folder, folder / "realm") if (each / "realm.json").exists()), None)
 
 
-def realm_folder(arguments: Namespace) -> RealmFolder:
-    """Open the folder in ``DIR``. Raises `UsageError` or `ConfigurationError`."""
+def open_realm(folder: Path, url: str | None) -> RealmFolder:
+    """Open a realm's folder, whose connections all go to `url` if it is given. Raises `ConfigurationError`."""
     from agentbus.security.realm._operator_folder import RealmFolder
 
-    if arguments.link:
-        raise UsageError("DIR already specifies the servers and the realm. Leave out --url, --realm and --identity.")
-    return RealmFolder(find_realm(arguments.folder) or arguments.folder)
+    if url:  # A wrong URL is reported before the command changes the folder.
+        url = ",".join(f"tls://{server.where}" for server in servers(Endpoint(url=url)))
+    return RealmFolder(folder, url=url or None)
+
+
+def realm_folder(arguments: Namespace) -> RealmFolder:
+    """Open the folder in ``DIR``. Raises `UsageError` or `ConfigurationError`."""
+    if {"--identity", "--realm"} & {*arguments.link}:
+        raise UsageError("DIR already specifies the realm and its keys. Leave out --realm and --identity.")
+    return open_realm(find_realm(arguments.folder) or arguments.folder, arguments.url)
+
+
+def folder_command(realm: RealmFolder, *words: str) -> str:
+    """Return a shell command that ends with the realm's folder, and that reaches the servers at the same address."""
+    return shell_command("agentbus", *words, realm.folder, *(("--url", realm.url) if realm.url else ()))
 
 
 @asynccontextmanager
@@ -51,8 +65,9 @@ async def operator_link(
     configure_logs("error")
     realm = realm_folder(arguments)
     operator, name = temporary_operator(realm, wait_s), realm.public.realm
-    transport = operator.connection()
-    await transport.connect(timeout_s=max(arguments.timeout, CONNECT_S))
+    transport = operator.connection(realm.url)
+    async with connecting(transport, realm.url, anonymous=False):
+        await transport.connect(timeout_s=max(arguments.timeout, CONNECT_S))
     try:
         yield CommandConnection(transport, f"{operator.node}.{own_name()}", name), name, realm.public.urls
     finally:
@@ -66,10 +81,13 @@ def temporary_operator(realm: RealmFolder, wait_s: float) -> Identity:
     from agentbus.security.realm._identity_issuer import Wanted, issue
     from agentbus.security.realm._server_push_and_drift import OPERATOR_NODE
 
+    class FolderOperator(Identity):
+        _servers_only = True
+
     pair = KeyPair.create()
     wanted = Wanted(key=pair.key, node=OPERATOR_NODE, role="operator")
     issued = issue(wanted, realm.signing("operator"), realm.public, int(time()), SYSTEM_S + int(wait_s))
-    return Identity(Credentials(pair=pair, jwt=issued.jwt, enrolment=issued.enrolment, realm=realm.public))
+    return FolderOperator(Credentials(pair=pair, jwt=issued.jwt, enrolment=issued.enrolment, realm=realm.public))
 
 
 def cluster_command(arguments: Namespace, replicas: int) -> str:

@@ -47,6 +47,7 @@ from ._frame_signing_guard import Guard
 from ._identity_file import IdentityFile, issue_times
 from ._name_reservations import NameReservations
 from ._realm_keys import CurrentKeys
+from ._server_trust import trusting_at
 from .electorate import Electorate
 from .electorate._voter_set_follower import VoterSetFollower
 from .enroller._key_updates import KeyFollower
@@ -100,6 +101,7 @@ class Identity:
     """
 
     _renewed_elsewhere = False
+    _servers_only = False  # See `trusting_at`.
 
     def __init__(
         self,
@@ -241,13 +243,15 @@ class Identity:
     def connection(self, url: str | None = None) -> NatsTransport:
         """Create a transport that connects with this identity to `url`, or to the realm's URLs.
 
+        `url` may be a site, or any address that leads to one of the realm's current servers, such as a forwarded port.
+
         Raises:
             ConfigurationError: The URL is not a NATS URL.
         """
         role, realm = self.credentials.enrolled.role, self.credentials.realm
         self._url = url
         # Uplinks do not carry the marked inboxes, so a site cannot read what the hub's streams send to the hub's nodes.
-        at_hub = bool(realm.sites) and (url is None or {*url.split(",")} <= {*realm.urls})
+        at_hub = bool(realm.sites) and (url is None or self._servers_only or {*url.split(",")} <= {*realm.urls})
         self._transport = self._wire(
             url or self.credentials.realm.url,
             name=self.node,
@@ -412,6 +416,6 @@ class Identity:
             url=url or held.realm.url,
             jwt=held.jwt,
             sign=held.pair.sign,
-            tls=trusting(held.realm),
+            tls=trusting_at(held.realm, url, servers_only=self._servers_only),
             tls_first=held.realm.tls_first,
         )

@@ -15,7 +15,7 @@ TIMEOUT_S = 20.0
 
 
 async def lower_limit() -> None:
-    async with operator_link(Namespace(folder=Path("prod"), link=(), timeout=TIMEOUT_S)) as (link, _, _):
+    async with operator_link(Namespace(folder=Path("prod"), url=None, link=(), timeout=TIMEOUT_S)) as (link, _, _):
         await apply_changes(link, {LOG: {"max_bytes": LOG_BYTES}}, TIMEOUT_S)
 
 

@@ -25,6 +25,7 @@ from agentbus.runtime._process_restart import RestartRequested
 from agentbus.runtime._run_entry_point import host, on_best_loop
 from agentbus.runtime._shutdown_signals import on_signal
 
+from .._broker_connection import CommandNode
 from .._error_output import UsageError
 from ._child_process import is_whole_node
 from ._parent_link import ParentLink
@@ -101,7 +102,7 @@ def run_worker(
     return SIGNALLED if signals else 0
 
 
-class _WorkerNode(Node):
+class _WorkerNode(CommandNode):
     """A node that reports its shutdown to the parent's watchdog, because `@on_stop` may block the event loop."""
 
     watchdog: ParentLink | None = None

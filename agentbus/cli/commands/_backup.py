@@ -38,6 +38,7 @@ from agentbus.transports.nats._transport import NatsTransport
 from .._broker_connection import linked, note_default_broker
 from .._common_options import add_link, tell
 from .._error_output import UsageError
+from .._operator_connection import open_realm
 from .._output import note
 from ._content._progress import ProgressLine, sized
 
@@ -98,11 +99,11 @@ async def _back_up(arguments: Namespace) -> None:
 async def _connected(arguments: Namespace) -> AsyncGenerator[tuple[NatsTransport, str, str]]:
     """Yield a connection, the realm's name, and the key of its account if it has identities."""
     if arguments.realm_dir:
-        from agentbus.security.realm._operator_folder import RealmFolder
         from agentbus.security.realm._restore_access import operator_connection
 
-        realm = RealmFolder(arguments.realm_dir)
-        async with operator_connection(realm, arguments.url or "") as transport:
+        realm = open_realm(arguments.realm_dir, arguments.url)
+        possible_site = realm.url if realm.state.sites else None
+        async with operator_connection(realm, possible_site or "") as transport:
             yield transport, realm.public.realm, realm.public.account
     else:
         identity = arguments.identity

@@ -19,8 +19,7 @@ from __future__ import annotations
 
 import asyncio
 from argparse import ArgumentParser, Namespace
-from collections.abc import AsyncGenerator
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any
@@ -33,11 +32,10 @@ from agentbus.declared._type_description_replies import DescribeTypes, TypeDescr
 from agentbus.errors import AgentBusError, Refused
 from agentbus.messaging._durable._dead_letters import DeadLetter
 from agentbus.messaging._encoding._inbound_message import is_json
-from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._node import Node
 
 from .. import _output as output
-from .._broker_connection import START_S, own_name
+from .._broker_connection import a_node
 from .._common_options import add_link, add_types, count
 from .._error_output import UsageError, printable
 from .._types._endpoint_lookup import link_of
@@ -103,7 +101,7 @@ def execute(arguments: Namespace) -> int:
 
 async def ls(arguments: Namespace) -> None:
     """Print one line for each dead letter."""
-    async with _node(arguments) as node:
+    async with a_node(arguments) as node:
         rows: list[list[str]] = []
         async for letter in all_letters(node):
             if arguments.json:
@@ -123,7 +121,7 @@ async def show(arguments: Namespace) -> None:
     """Print one dead letter and its message."""
     known = load_types(arguments.modules, arguments.descriptors, arguments.proto)
     known.add_well_known()
-    async with _node(arguments) as node:
+    async with a_node(arguments) as node:
         letter = await node.dead_letters.show(arguments.numbers[0])
         kind = type_in(letter.subject)
         if kind and known.get(kind) is None:
@@ -182,7 +180,7 @@ def _described(seen: DecodedMessage, known: KnownTypes) -> dict[str, Any]:
 async def retry(arguments: Namespace) -> None:
     """Deliver the selected dead letters again. A refused letter does not hold back the others."""
     refusals: list[Refused] = []
-    async with _node(arguments) as node:
+    async with a_node(arguments) as node:
         for number in await _numbers(node, arguments):
             try:
                 await node.dead_letters.retry(
@@ -200,23 +198,10 @@ async def retry(arguments: Namespace) -> None:
 
 async def drop(arguments: Namespace) -> None:
     """Delete the selected dead letters."""
-    async with _node(arguments) as node:
+    async with a_node(arguments) as node:
         for number in await _numbers(node, arguments):
             await node.dead_letters.drop(number)
             _done(arguments, number, "dropped")
-
-
-@asynccontextmanager
-async def _node(arguments: Namespace) -> AsyncGenerator[Node]:
-    configure_logs("error")
-    realm = None if arguments.identity else arguments.realm
-    name = None if arguments.identity else own_name()
-    node = Node(arguments.url, realm=realm, name=name, identity=arguments.identity)
-    await node.start(timeout_s=START_S)
-    try:
-        yield node
-    finally:
-        await node.stop()
 
 
 async def _numbers(node: Node, arguments: Namespace) -> list[int]:

@@ -13,9 +13,10 @@ from pathlib import Path
 
 from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.runtime._environment_credentials import uses_environment
-from agentbus.runtime._node import DRAIN_S, Node
+from agentbus.runtime._node import DRAIN_S
 from agentbus.runtime._run_entry_point import host, on_best_loop
 
+from .._broker_connection import CommandNode
 from .._common_options import add_link, port, seconds, tell
 from .._error_output import UsageError
 from .._output import line, note, record
@@ -116,5 +117,5 @@ async def _serve(arguments: Namespace) -> None:
     gateway = Gateway(arguments.agents, **{name: getattr(arguments, name) for name in options})
     agents = {arguments.name: gateway}
     realm = None if uses_environment(arguments.url) and "--realm" not in arguments.link else arguments.realm
-    node = Node(arguments.url, realm=realm, identity=arguments.identity, agents=agents, drain_s=arguments.drain)
+    node = CommandNode(arguments.url, realm=realm, identity=arguments.identity, agents=agents, drain_s=arguments.drain)
     await host(node, lambda: tell(arguments, {"url": gateway.url, "agents": arguments.agents}))

@@ -20,10 +20,11 @@ from typing import TYPE_CHECKING, Any
 
 from agentbus.errors import ConfigurationError, DeadlineExceeded, Unauthorized
 from agentbus.observability._log_setup import configure as configure_logs
-from agentbus.runtime._node import Node
 
-from .._common_options import Subcommand, add_heal_names, add_subcommands, agent_names, tell, whole_seconds
+from .._broker_connection import CommandNode
+from .._common_options import Subcommand, add_address, add_heal_names, add_subcommands, agent_names, tell, whole_seconds
 from .._error_output import UsageError
+from .._operator_connection import open_realm
 from .._output import note
 from ._realm._members import check_names_by_hand, members_of
 from ._realm._server_sync import copy_machine_files, pushed, shared, sites_waiting, take_over
@@ -54,7 +55,9 @@ def configure(parser: ArgumentParser) -> None:
                 summary="vouch for the enrolment request of a new node", configure=_vouch_words, execute=_vouch
             ),
             "enroll": Subcommand(summary="enroll an identity in a realm", configure=_enroll_words, execute=_enroll),
-            "rotate": Subcommand(summary="replace the key of an enrolled identity", configure=_file, execute=_rotate),
+            "rotate": Subcommand(
+                summary="replace the key of an enrolled identity", configure=_rotate_words, execute=_rotate
+            ),
             "revoke": Subcommand(
                 summary="revoke an identity; this needs the secret keys in the realm's subfolder offline/",
                 configure=_revoke_words,
@@ -262,6 +265,7 @@ def _enroll_words(parser: ArgumentParser) -> None:
         help="the node's site. Its offline time ('agentbus site add --alone') is added to --valid",
     )
     parser.add_argument("--realm-dir", type=Path, metavar="DIR", help="enroll locally, using the realm in this folder")
+    add_address(parser)
     parser.add_argument(
         "--joiner", type=Path, metavar="FILE", help="enroll over the network, using the realm's joiner.id file"
     )
@@ -332,9 +336,7 @@ def _enroll(arguments: Namespace) -> int:
             pair.save(pending)
 
     if by_hand:
-        from agentbus.security.realm._operator_folder import RealmFolder
-
-        realm = RealmFolder(arguments.realm_dir)
+        realm = open_realm(arguments.realm_dir, arguments.url)
         realm.check(wanted)
         if arguments.site and arguments.site not in realm.public.sites:
             raise ConfigurationError(f"the realm has no site {arguments.site!r}. Add it with agentbus site add.")
@@ -412,7 +414,7 @@ def _joined(arguments: Namespace, pair: KeyPair, wanted: Wanted, keep: Callable[
         note(f"solving a puzzle of {puzzle.bits} bits (proof of work, about {1 << puzzle.bits} hashes)")
 
     async def ask() -> Credentials:
-        async with Node(identity=Identity(joiner)) as node:
+        async with CommandNode(arguments.url, identity=Identity(joiner)) as node:
             return await join(
                 node,
                 joiner,
@@ -428,6 +430,11 @@ def _joined(arguments: Namespace, pair: KeyPair, wanted: Wanted, keep: Callable[
     return asyncio.run(ask())
 
 
+def _rotate_words(parser: ArgumentParser) -> None:
+    _file(parser)
+    add_address(parser)
+
+
 def _rotate(arguments: Namespace) -> int:
 
     from agentbus.security._credentials import Credentials
@@ -439,7 +446,7 @@ def _rotate(arguments: Namespace) -> int:
     configure_logs("error")
 
     async def ask() -> Credentials:
-        async with Node(identity=Identity(held)) as node:
+        async with CommandNode(arguments.url, identity=Identity(held)) as node:
             for _ in range(2):
                 with suppress(DeadlineExceeded):  # If the reply was lost, the new key is already enrolled.
                     return await renewed(node, held, time(), fresh=fresh)
@@ -458,6 +465,7 @@ def _revoke_words(parser: ArgumentParser) -> None:
         help="the identity to revoke: its file, its public key (U...) or its node's name",
     )
     parser.add_argument("--realm-dir", type=Path, required=True, metavar="DIR", help="the realm's folder")
+    add_address(parser)
     parser.add_argument(
         "--no-push",
         action="store_true",
@@ -468,10 +476,9 @@ def _revoke_words(parser: ArgumentParser) -> None:
 def _revoke(arguments: Namespace) -> int:
 
     from agentbus.security._credentials import Credentials
-    from agentbus.security.realm._operator_folder import RealmFolder
 
     path = Path(arguments.who)
-    realm = RealmFolder(arguments.realm_dir)
+    realm = open_realm(arguments.realm_dir, arguments.url)
     if path.is_file():
         held = Credentials.load(path)
         if held.realm.account != realm.public.account:

@@ -10,9 +10,9 @@ from __future__ import annotations
 from argparse import ArgumentParser, Namespace
 
 from agentbus.observability._log_setup import configure as configure_logs
-from agentbus.runtime._node import Node
 from agentbus.runtime._run_entry_point import host, on_best_loop
 
+from .._broker_connection import CommandNode
 from .._common_options import add_link
 from ._run import LEVELS
 
@@ -38,4 +38,4 @@ async def _serve(arguments: Namespace) -> None:
     from agentbus.gateways._mcp_stdio import StdioGateway
 
     agents = {arguments.name: StdioGateway(arguments.agents)}
-    await host(Node(arguments.url, realm=arguments.realm, identity=arguments.identity, agents=agents))
+    await host(CommandNode(arguments.url, realm=arguments.realm, identity=arguments.identity, agents=agents))

@@ -37,19 +37,19 @@ from agentbus.transports.nats._replica_comparison import UNDECLARED_REMEDY
 
 from .._broker_connection import linked, note_default_broker
 from .._common_options import tell
+from .._operator_connection import open_realm
 from .._output import note
 from ._backup import nats_transport, run_until_terminated, show_progress
 
 
 def configure(parser: ArgumentParser) -> None:
     parser.add_argument("file", type=Path, metavar="FILE", help="the backup file")
-    target = parser.add_mutually_exclusive_group()
-    target.add_argument(
+    parser.add_argument(
         "--url",
-        help="the address of servers without identities. If it contains a password, set AGENTBUS_URL instead "
-        "(default: $AGENTBUS_URL, otherwise embedded://)",
+        help="the servers' address. If it contains a password, set AGENTBUS_URL instead "
+        "(default: the servers of --realm-dir, otherwise $AGENTBUS_URL, otherwise embedded://)",
     )
-    target.add_argument("--realm-dir", type=Path, metavar="DIR", help="the folder of a realm with identities")
+    parser.add_argument("--realm-dir", type=Path, metavar="DIR", help="the folder of a realm with identities")
     parser.add_argument("--realm", help="refuse the file unless it is a backup of this realm")
     parser.add_argument(
         "--replicas",
@@ -104,12 +104,11 @@ async def _restore(arguments: Namespace, backup: BackupReader) -> None:
 
 
 async def _restore_with_identities(arguments: Namespace, backup: BackupReader) -> list[str]:
-    from agentbus.security.realm._operator_folder import RealmFolder
     from agentbus.security.realm._operator_records import share
     from agentbus.security.realm._permissions import register_stream
     from agentbus.security.realm._restore_access import operator_connection, streams_connection
 
-    realm, origin = RealmFolder(arguments.realm_dir), backup.origin
+    realm, origin = open_realm(arguments.realm_dir, arguments.url), backup.origin
     if not origin.account:
         raise ConfigurationError(f"the backed-up realm {origin.realm!r} has no identities. Restore it with --url.")
     if origin.account != realm.public.account:

@@ -51,9 +51,9 @@ from agentbus._text._strings import plural
 from agentbus.agents._agent import Agent, default_name_of
 from agentbus.errors import AgentBusError, AgentExists, AgentNotFound, ConfigurationError, meant
 from agentbus.observability._log_setup import configure as configure_logs
-from agentbus.runtime._node import Node
 from agentbus.runtime._run_entry_point import host, on_best_loop
 
+from .._broker_connection import CommandNode
 from .._common_options import add_link, count, port, seconds
 from .._error_output import UsageError
 from .._joining import enroll, joining
@@ -232,7 +232,7 @@ def _agents_of(arguments: Namespace, check: Check | None = None) -> dict[str, Ag
 
 async def _host(arguments: Namespace, agents: Mapping[str, Agent]) -> None:
 
-    node = Node(
+    node = CommandNode(
         arguments.url,
         realm=arguments.realm,
         name=arguments.node_name,

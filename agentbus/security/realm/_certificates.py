@@ -111,6 +111,15 @@ def hosts_of(certificate: str) -> list[str]:
     return [str(name.value) for name in names]
 
 
+def admits_to_cluster(certificate: bytes) -> bool:
+    """Return whether a certificate in DER format is valid for routes. The certificate of a site is not."""
+    try:
+        uses = x509.load_der_x509_certificate(certificate).extensions.get_extension_for_class(x509.ExtendedKeyUsage)
+    except x509.ExtensionNotFound:  # Such a certificate is valid for every use.
+        return True
+    return ExtendedKeyUsageOID.CLIENT_AUTH in uses.value
+
+
 def _read(certificate: str) -> x509.Certificate:
     try:
         return x509.load_pem_x509_certificate(certificate.encode())

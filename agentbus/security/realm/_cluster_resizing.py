@@ -133,6 +133,8 @@ class ClusterResizer:
         """Read the servers' reports. Raises `Busy` unless all servers that stay are active members."""
         expected = {*self._staying, self._leaving} - {""}
         async with system_connection(self._realm, int(time()), TRY_S, url=self._url) as system:
+            if self._realm.url and system.server_name == self._leaving:
+                raise ConfigurationError(f"--url leads to {self._leaving}. Use the address of a server that stays.")
             survey = await ClusterSurvey.read(system, self._realm.public.realm, expected, retired_servers(self._realm))
         if not survey.leader:
             raise Busy("The cluster has no leader. Start all servers.")
@@ -198,4 +200,6 @@ class ClusterResizer:
     @property
     def _url(self) -> str:
         """The servers to connect to. Each step connects again, because a command's user expires after five minutes."""
+        if self._realm.url:
+            return ""  # The default is the folder's `url`.
         return ",".join(self._staying.values())

@@ -81,14 +81,17 @@ class RealmFolder:
 
     Attributes:
         folder: The folder's path.
+        url: The address at which this computer reaches a server, such as a forwarded port, or None to use the realm's
+            own addresses. Only the certificate of a current server is accepted there.
         state: The contents of ``realm.json``.
 
     Raises:
         ConfigurationError: The folder holds no realm.
     """
 
-    def __init__(self, folder: Path | str) -> None:
+    def __init__(self, folder: Path | str, *, url: str | None = None) -> None:
         self.folder = Path(folder)
+        self.url = url
         self.state = read_state(self.folder)
         self._servers = ServerFolders(self.folder / "servers")
 

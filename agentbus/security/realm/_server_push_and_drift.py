@@ -19,9 +19,10 @@ from typing import Any
 from ...errors import ConfigurationError, NotConnected, ServerFailed, StorageFailed, Unauthorized
 from ...messaging._durable._realm_event_history import history_spec
 from ...transports._interface import Headers
-from ...transports.nats._transport import Endpoint, NatsTransport
-from .._credentials import read_secret, trusting
+from ...transports.nats._transport import Endpoint, NatsTransport, wait_for_slow_servers
+from .._credentials import read_secret
 from .._nkeys import KeyPair, Kind
+from .._server_trust import trusting_at
 from . import _server_config as server_files
 from ._account_jwts import SYSTEM_S, system_account_jwt
 from ._certificates import end_of
@@ -203,15 +204,16 @@ async def system_connection(
 async def _link(
     realm: RealmFolder, pair: KeyPair, user: str, timeout_s: float, inbox: str = "", url: str = ""
 ) -> AsyncGenerator[NatsTransport]:
-    """A user's connection, by default to the realm's own servers. Raises `NotConnected`, `Unauthorized`."""
+    """Connect to the realm's servers, or to `url`, which may be a site. Raises `NotConnected`, `Unauthorized`."""
     public = realm.public
-    url = url or public.url
+    tls = trusting_at(public, url or realm.url, servers_only=not url)
+    url = url or realm.url or public.url
 
     async def endpoint() -> Endpoint:
-        return Endpoint(url=url, jwt=user, sign=pair.sign, tls=trusting(public), tls_first=public.tls_first)
+        return Endpoint(url=url, jwt=user, sign=pair.sign, tls=tls, tls_first=public.tls_first)
 
-    tls = trusting(public)
     transport = NatsTransport(url, name="operator", tls=tls, inbox_prefix=inbox, resolve=endpoint)
+    wait_for_slow_servers(transport)
     try:
         await transport.connect(timeout_s=timeout_s)
     except Unauthorized as error:  # The server does not report why, and there is no identity to enroll again.

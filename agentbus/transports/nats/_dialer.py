@@ -15,10 +15,13 @@ from typing import TypeVar
 from ...errors import AgentBusError, NotConnected, Unauthorized
 from ._broker_url import Endpoint, EndpointServer, servers
 from ._connection import ConnectionOwner, NatsConnection
-from ._handshake import TlsRefused, open_link
+from ._handshake import HandshakeTimeout, TlsRefused, open_link
 from ._protocol_parser import SubscriptionLookup
 
 T = TypeVar("T")
+
+HANDSHAKE_S = 1.0
+"""The duration of a handshake, which takes four round trips, at the longest supported round trip of 250 ms."""
 
 _REJECTIONS: dict[type[AgentBusError], str] = {
     Unauthorized: "the broker refuses the node's credentials",
@@ -51,6 +54,7 @@ class Dialer:
         self._owner = owner
         self._rng = rng
         self._context: ssl.SSLContext | None = None
+        self._handshake_s = HANDSHAKE_S  # the duration of the last successful handshake
 
     async def endpoint(self, timeout_s: float) -> Endpoint:
         """Return the current addresses and credentials. Raises `NotConnected`."""
@@ -85,7 +89,9 @@ class Dialer:
         found = list(servers(endpoint))
         self._rng.shuffle(found)
         found.sort(key=lambda server: (avoid is not None and server.where == avoid.where, server.where != near))
-        timeout_s = max(min(1.0, timeout_s), timeout_s / len(found))
+        # The servers share the time, so that a silent server is soon skipped. But each needs time for a handshake.
+        needed_s = max(1.0, 2 * self._handshake_s)
+        timeout_s = max(min(needed_s, timeout_s), timeout_s / len(found))
         refusals: list[NotConnected | Unauthorized] = []
         for server in found:
             try:
@@ -96,13 +102,17 @@ class Dialer:
                 refusals.append(error)
         self.rejection = next((_REJECTIONS[type(each)] for each in refusals if type(each) in _REJECTIONS), "")
         # Report a permanent error only if no server gave a temporary error.
-        refusals.sort(key=lambda error: error.retryable, reverse=True)
+        refusals.sort(key=lambda error: (error.retryable, isinstance(error, HandshakeTimeout)), reverse=True)
         raise refusals[0]
 
     async def _connect(self, server: EndpointServer, endpoint: Endpoint, timeout_s: float) -> NatsConnection:
         context = endpoint.tls
         if server.secure and context is None:
             context = self._context = self._context or ssl.create_default_context()
-        return await open_link(
+        loop = asyncio.get_running_loop()
+        started_s = loop.time()
+        link = await open_link(
             server, endpoint, self._subscriptions, self._owner, name=self._name, context=context, timeout_s=timeout_s
         )
+        self._handshake_s = loop.time() - started_s
+        return link

@@ -49,10 +49,22 @@ _EXPIRED = 10
 _DENIED = ("authorization", "authentication", "account", "credential", "revoked", "not allowed")
 
 
+class HandshakeTimeout(NotConnected):
+    """The server has neither accepted nor refused the connection. It may be distant or busy."""
+
+
 class TlsRefused(NotConnected):
     """The server offers no TLS, or its certificate is not trusted. A retry with the same settings cannot help."""
 
     retryable = False
+
+
+class NameCheckingContext(ssl.SSLContext):
+    """A TLS context with its own rule for the names in a certificate. OpenSSL can expect only a single name."""
+
+    def check_names(self, peer: ssl.SSLObject, host: str) -> None:
+        """Raise `TlsRefused` unless the server at `host`, whose certificate chain is valid, may get the credentials."""
+        raise NotImplementedError
 
 
 def check_nonce(nonce: object, where: str) -> None:
@@ -171,9 +183,11 @@ class _Handshake(Client):
             raise _closed(self._server.where)
         if self._server.secure and (writer is None or writer.get_extra_info("ssl_object") is None):
             raise _no_tls(self._server.where)  # nats-py 2.17 detects this itself
-        if writer is not None and writer.get_extra_info("ssl_object") is not None:
+        if writer is not None and (peer := writer.get_extra_info("ssl_object")) is not None:
             # nats-py creates the protocol manually, so asyncio would warn if the server closed the connection now.
             writer.transport.get_protocol()._over_ssl = True  # pyright: ignore
+            if isinstance(peer.context, NameCheckingContext):
+                peer.context.check_names(peer, self._server.host)
         if self._signature_cb is not None and "nonce" in self._server_info:
             check_nonce(self._server_info["nonce"], self._server.where)
         return super()._connect_command()
@@ -254,7 +268,7 @@ def _explained(error: Exception, server: EndpointServer, timeout_s: float, *, id
     """Translate the error of a failed attempt, and add a remedy. `identity` says whether a realm identity was used."""
     where = server.where
     if isinstance(error, TimeoutError):
-        return NotConnected(
+        return HandshakeTimeout(
             f"{where} did not complete the handshake within {timeout_s:.3g} s. Check that it is a NATS server and not "
             "overloaded, and whether it expects TLS first (tls_first=True) or an identity (--identity)"
         )

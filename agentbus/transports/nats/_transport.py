@@ -69,6 +69,7 @@ __all__ = ["Endpoint", "NatsStatistics", "NatsTransport"]
 _LAST_ACKNOWLEDGED = b" %d\r\n%b\r\n" % (len(ACK), ACK)
 _ACKNOWLEDGED = f"{_LAST_ACKNOWLEDGED.decode()}PUB "
 """The separator between two subjects in a series of acknowledgements."""
+SLOW_CONNECT_S = 10.0
 _HEADS, _HEADS_S = 8192, 60.0
 """The cache of validated subjects is cleared at this size or age. Most subjects of keys are used only briefly."""
 
@@ -692,6 +693,15 @@ class NatsTransport(DomainAccess):
             self._heads_cleared_s = now
         self._heads[subject] = head
         return head
+
+
+def wait_for_slow_servers(transport: NatsTransport) -> None:
+    """Give `connect` at least `SLOW_CONNECT_S` while a server is slow or silent.
+
+    The timeout of `connect` still applies if all servers refuse the connection. A command therefore notices quickly
+    that no server runs, but still reaches a distant server after it has tried one that is down.
+    """
+    transport._links.slow_connect_s = SLOW_CONNECT_S  # pyright: ignore[reportPrivateUsage]
 
 
 def prefer_local_server(transport: NatsTransport, probed: str) -> None:

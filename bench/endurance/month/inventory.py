@@ -25,7 +25,7 @@ def _limit(configured: int) -> float:
 
 
 async def read_sizes() -> dict[str, Size]:
-    async with operator_link(Namespace(folder=FOLDER, link=(), timeout=TIMEOUT_S)) as (link, realm, _):
+    async with operator_link(Namespace(folder=FOLDER, url=None, link=(), timeout=TIMEOUT_S)) as (link, realm, _):
         streams = await list_streams(link, realm, TIMEOUT_S)
     sizes: dict[str, Size] = {}
     for stream in streams:

@@ -258,5 +258,5 @@ async def test_limited_token_cannot_name_its_node_after_a_service(fleet, monkeyp
 
 async def test_other_commands_do_not_join(fleet, home):
     ended = await agentbus("dead", "ls", env=environment(AGENTBUS_JOIN=fleet.token().encode(), AGENTBUS_HOME=str(home)))
-    assert (ended.status, list(home.glob("identities/*/cli-*"))) == (0, []), ended.err
-    assert "ignores AGENTBUS_JOIN" in ended.err
+    assert (ended.status, list(home.glob("identities/*/cli-*"))) == (1, []), ended.err
+    assert "AGENTBUS_JOIN names a realm" in ended.err

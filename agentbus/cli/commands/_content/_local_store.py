@@ -23,8 +23,8 @@ from agentbus.content._store_location_and_limit import content_limit
 from agentbus.content.store import BlockStore
 from agentbus.errors import AgentBusError, ContentFailed, ContentNotFound
 from agentbus.observability._log_setup import configure as configure_logs
-from agentbus.runtime._node import Node
 
+from ..._broker_connection import CommandNode
 from ..._common_options import REALM
 from ..._output import note
 from ._progress import ProgressLine
@@ -172,7 +172,7 @@ def with_node(
 
     async def run() -> T:
         link = {"realm": arguments.realm, "identity": arguments.identity}
-        async with Node(arguments.url, agents=agents or {}, **link) as node:
+        async with CommandNode(arguments.url, agents=agents or {}, **link) as node:
             try:
                 return await work(node.content)
             except ContentNotFound as error:

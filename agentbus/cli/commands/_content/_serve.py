@@ -9,9 +9,9 @@ from contextlib import AsyncExitStack
 from agentbus.content.gateway import serve
 from agentbus.content.store import BlockStore
 from agentbus.observability._log_setup import configure as configure_logs
-from agentbus.runtime._node import Node
 from agentbus.runtime._run_entry_point import until_stopped
 
+from ..._broker_connection import CommandNode
 from ..._common_options import tell
 from ..._output import note
 from ._local_store import opened
@@ -39,6 +39,6 @@ async def _serve(arguments: Namespace, store: BlockStore) -> None:
 
     async with AsyncExitStack() as stack:
         if arguments.members:
-            node = await stack.enter_async_context(Node(arguments.url, realm=realm, identity=arguments.identity))
+            node = await stack.enter_async_context(CommandNode(arguments.url, realm=realm, identity=arguments.identity))
             node.content_door.station()  # Start the backend now, because it also stores replicas for other nodes.
         await serve(store, realm=realm, host=arguments.host, port=arguments.port, started=started)

@@ -6,9 +6,9 @@ from argparse import ArgumentParser, Namespace
 
 from agentbus.data._beacon import BEACON_ID, PORT, Beacon
 from agentbus.observability._log_setup import configure as configure_logs
-from agentbus.runtime._node import Node
 from agentbus.runtime._run_entry_point import host, on_best_loop
 
+from ..._broker_connection import CommandNode
 from ..._common_options import Subcommand, add_link, port, seconds, tell
 
 
@@ -51,7 +51,7 @@ async def _serve(arguments: Namespace) -> None:
         timeout_s=arguments.timeout,
     )
     name = arguments.name or (arguments.identity.node if arguments.identity else "beacon")
-    node = Node(arguments.url, realm=arguments.realm, identity=arguments.identity, agents={name: beacon})
+    node = CommandNode(arguments.url, realm=arguments.realm, identity=arguments.identity, agents={name: beacon})
     await host(node, lambda: tell(arguments, {"url": beacon.url, "owners": owners}))
 
 

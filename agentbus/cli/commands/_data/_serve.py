@@ -10,9 +10,9 @@ from agentbus.data import GenomeOwner, ListOwner, TableOwner
 from agentbus.data._csv_file import FORMAT_SETTINGS
 from agentbus.data._genome_owner import LEAST
 from agentbus.observability._log_setup import configure as configure_logs
-from agentbus.runtime._node import Node
 from agentbus.runtime._run_entry_point import host, on_best_loop
 
+from ..._broker_connection import CommandNode
 from ..._common_options import Subcommand, add_link, count
 from ..._error_output import UsageError
 from ..._output import record
@@ -147,7 +147,9 @@ def _execute(arguments: Namespace) -> int:
 
 
 async def _host(arguments: Namespace, owner: Agent) -> None:
-    node = Node(arguments.url, realm=arguments.realm, name=arguments.name, identity=arguments.identity, agents=[owner])
+    node = CommandNode(
+        arguments.url, realm=arguments.realm, name=arguments.name, identity=arguments.identity, agents=[owner]
+    )
 
     def started() -> None:
         if arguments.json:

@@ -52,7 +52,7 @@ from agentbus.transports.nats._transport import NatsTransport
 
 from ..._common_options import add_link, seconds
 from ..._error_output import printable
-from ..._operator_connection import cluster_command, operator_link, realm_folder
+from ..._operator_connection import cluster_command, folder_command, operator_link, realm_folder
 from ..._output import line, note, record
 from ._expiry_checks import connection_findings, findings_beside_machines, folder_findings, identity_findings
 from ._gateway_checks import gateway_findings
@@ -184,7 +184,7 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Problem]:
     folder = realm.folder
     for finding in folder_findings(realm):  # These come first, because they may be why no server can be reached.
         yield finding
-    push = f"Run: {shell_command('agentbus', 'realm', 'push', folder)}"
+    push = f"Run: {folder_command(realm, 'realm', 'push')}"
     for finding in await server_drift(realm, now_s, timeout_s):
         yield finding
     asked_s = time()

@@ -11,12 +11,12 @@ from argparse import ArgumentParser, Namespace
 from pathlib import Path
 from time import time
 
-from agentbus._text._terminal_escaping import shell_command
 from agentbus.errors import AgentBusError, ConfigurationError
 from agentbus.observability._log_setup import configure as configure_logs
 
 from ..._common_options import (
     Subcommand,
+    add_address,
     add_heal_names,
     add_subcommands,
     agent_names,
@@ -26,6 +26,7 @@ from ..._common_options import (
     whole_seconds,
 )
 from ..._error_output import UsageError
+from ..._operator_connection import folder_command, open_realm
 from ..._output import line, note
 from . import _change, _join_token
 from ._init_options import add_founding, demands_of, entity_words, files_of, layout_of
@@ -153,6 +154,7 @@ def _show_words(parser: ArgumentParser) -> None:
         "listed."
     )
     _folder(parser)
+    add_address(parser)
 
 
 def _show(arguments: Namespace) -> int:
@@ -160,9 +162,8 @@ def _show(arguments: Namespace) -> int:
     from agentbus.security._nkeys import public_nkey
     from agentbus.security.realm._admission_config import read_demands
     from agentbus.security.realm._certificates import end_of
-    from agentbus.security.realm._operator_folder import RealmFolder
 
-    realm = RealmFolder(arguments.folder)
+    realm = open_realm(arguments.folder, arguments.url)
     public, demands = realm.public, read_demands(realm.enroller)
     known = members_of(realm)
     keys = describe_keys(known)
@@ -214,6 +215,7 @@ def _push_words(parser: ArgumentParser) -> None:
         "change. If all disks were lost, this lasts until you restore a backup or push."
     )
     _folder(parser)
+    add_address(parser)
     parser.add_argument(
         "--machines",
         action="store_true",
@@ -231,12 +233,11 @@ def _push_words(parser: ArgumentParser) -> None:
 def _push(arguments: Namespace) -> int:
 
     from agentbus.security.enroller._conversion_to_machines import convert
-    from agentbus.security.realm._operator_folder import RealmFolder
     from agentbus.security.realm._server_push_and_drift import add_history
 
     from ._older_enrollers import any_enroller_runs
 
-    realm = RealmFolder(arguments.folder)
+    realm = open_realm(arguments.folder, arguments.url)
     now_s = int(time())
     there = take_over(realm, now_s)
     converts = arguments.machines and not realm.state.machines
@@ -275,6 +276,7 @@ def _renew_words(parser: ArgumentParser) -> None:
         "reload'. If all addresses change, restart the nodes with new join tokens."
     )
     _folder(parser)
+    add_address(parser)
     parser.add_argument(
         "--no-push",
         action="store_true",
@@ -291,14 +293,13 @@ def _renew_words(parser: ArgumentParser) -> None:
 def _renew(arguments: Namespace) -> int:
 
     from agentbus.security.realm._certificates import end_of
-    from agentbus.security.realm._operator_folder import RealmFolder
     from agentbus.security.realm._server_push_and_drift import reload
     from agentbus.security.realm._site_folders import renew_site_certificates, rewrite_site_configs
 
     configure_logs("error")
-    realm = RealmFolder(arguments.folder)
+    realm = open_realm(arguments.folder, arguments.url)
     now_s = int(time())
-    before = RealmFolder(arguments.folder)  # Running servers are still reached with the old settings.
+    before = open_realm(arguments.folder, arguments.url)  # Running servers are still reached with the old settings.
     expired = end_of(realm.certificate).timestamp() <= now_s and not realm.state.machines
     until = realm.renew(now_s, arguments.host)
     renew_site_certificates(realm, now_s)
@@ -335,6 +336,7 @@ def _rotate_words(parser: ArgumentParser) -> None:
         "enroller has it. The command warns of the identities that it locks out."
     )
     _folder(parser)
+    add_address(parser)
     parser.add_argument("role", help="the role: agent, observer, operator, enroller, joiner or approver")
     parser.add_argument(
         "--cut",
@@ -351,9 +353,7 @@ def _rotate_words(parser: ArgumentParser) -> None:
 
 def _rotate(arguments: Namespace) -> int:
 
-    from agentbus.security.realm._operator_folder import RealmFolder
-
-    realm = RealmFolder(arguments.folder)
+    realm = open_realm(arguments.folder, arguments.url)
     if arguments.role not in realm.public.roles:
         raise UsageError(f"no role {arguments.role!r}. The roles are {', '.join(realm.public.roles)}")
     now_s = int(time())
@@ -369,7 +369,7 @@ def _rotate(arguments: Namespace) -> int:
     if arguments.role in realm.state.machine_roles:
         copy_machine_files(realm)
     if arguments.role not in ("joiner", "enroller"):
-        doctor = shell_command("agentbus", "doctor", realm.folder)
+        doctor = folder_command(realm, "doctor")
         note(f"Before you rotate this role again, check that no node is behind: {doctor}")
     elif realm.state.machines:
         when = "now" if removes_key else "before you rotate this role again"
@@ -379,6 +379,7 @@ def _rotate(arguments: Namespace) -> int:
 
 def _token_words(parser: ArgumentParser) -> None:
     _folder(parser)
+    add_address(parser)
     parser.add_argument(
         "file",
         type=Path,
@@ -418,9 +419,8 @@ def _token(arguments: Namespace) -> int:
 
     from agentbus.security.enroller._one_time_tokens import make_token
     from agentbus.security.realm._identity_issuer import Wanted
-    from agentbus.security.realm._operator_folder import RealmFolder
 
-    realm = RealmFolder(arguments.folder)
+    realm = open_realm(arguments.folder, arguments.url)
     check_names_by_hand(realm, Wanted(key=b"", node=arguments.node, role=arguments.role, names=agent_names(arguments)))
     token = make_token(
         realm,

@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Any
 
 from agentbus.observability._log_setup import configure as configure_logs
 
-from ..._common_options import count, tell
+from ..._common_options import add_address, count, tell
 from ..._error_output import UsageError
+from ..._operator_connection import open_realm
 from ..._output import note
 from . import _resize
 from ._init_options import add_contents, buckets_of, entities_of, entity_words
@@ -33,6 +34,7 @@ def configure(parser: ArgumentParser) -> None:
         "leaves the old data in servers/1/jetstream.before."
     )
     parser.add_argument("folder", type=Path, metavar="DIR", help="the realm's folder")
+    add_address(parser)
     add_contents(parser.add_argument)
     for word, what in KINDS.items():
         parser.add_argument(
@@ -86,7 +88,6 @@ def configure(parser: ArgumentParser) -> None:
 
 
 def execute(arguments: Namespace) -> int:
-    from agentbus.security.realm._operator_folder import RealmFolder
 
     contents = (*KINDS, *(f"remove_{kind}" for kind in KINDS), "room")
     given = [name for name in contents if getattr(arguments, name)]
@@ -96,7 +97,7 @@ def execute(arguments: Namespace) -> int:
         raise UsageError("--replicas goes with --remove-server. To add replicas, use agentbus cluster --replicas")
     if arguments.add_server or arguments.remove_server:
         _check_resizing(arguments, given)
-        _resize.resize(arguments, RealmFolder(arguments.folder))
+        _resize.resize(arguments, open_realm(arguments.folder, arguments.url))
         return 0
     if arguments.cluster is not None and given:
         raise UsageError(
@@ -121,7 +122,7 @@ def execute(arguments: Namespace) -> int:
         )
     if arguments.delete_data and (both := _removed_and_added(arguments)):
         raise UsageError(f"--delete-data: {both} is removed and added at once; remove it first, and add it afterwards")
-    realm = RealmFolder(arguments.folder)
+    realm = open_realm(arguments.folder, arguments.url)
     (_grow if arguments.cluster is not None else _change)(arguments, realm)
     return 0
 

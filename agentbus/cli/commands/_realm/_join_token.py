@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING
 
 from agentbus._support._subjects import check_name
 
-from ..._common_options import add_heal_names, agent_names, whole_seconds
+from ..._common_options import add_address, add_heal_names, agent_names, whole_seconds
 from ..._error_output import UsageError
+from ..._operator_connection import open_realm
 from ..._output import line, note, record
 from ._issued_tokens import list_tokens, revoke_token
 from ._members import iso_time
@@ -44,6 +45,7 @@ def configure(parser: ArgumentParser) -> None:
         "admitted a node since the enrollers were upgraded."
     )
     parser.add_argument("folder", type=Path, metavar="DIR", help="the realm's folder")
+    add_address(parser)
     parser.add_argument(
         "--agent",
         action="append",
@@ -82,7 +84,6 @@ def configure(parser: ArgumentParser) -> None:
 
 
 def execute(arguments: Namespace) -> int:
-    from agentbus.security.realm._operator_folder import RealmFolder
 
     if arguments.with_nodes and arguments.revoke is None:
         raise UsageError("--with-nodes requires --revoke ID")
@@ -90,13 +91,13 @@ def execute(arguments: Namespace) -> int:
         return _create(arguments)
     if arguments.agent or arguments.heal or arguments.gateway or arguments.label or arguments.valid is not None:
         raise UsageError("--agent, --heal, --gateway, --label and --valid describe a new token. Leave them out")
-    return (list_tokens if arguments.list else revoke_token)(RealmFolder(arguments.folder), arguments)
+    return (list_tokens if arguments.list else revoke_token)(open_realm(arguments.folder, arguments.url), arguments)
 
 
 def _create(arguments: Namespace) -> int:
     from agentbus.security.realm._identity_issuer import JOINER_S
     from agentbus.security.realm._join_token import JoinToken
-    from agentbus.security.realm._operator_folder import RealmFolder, replace_join_key
+    from agentbus.security.realm._operator_folder import replace_join_key
 
     if len(arguments.label) > MAX_LABEL:
         raise UsageError(f"the label is too long. Use at most {MAX_LABEL} characters")
@@ -105,7 +106,7 @@ def _create(arguments: Namespace) -> int:
     if arguments.heal and not arguments.agent:
         raise UsageError("--heal requires --agent. A token without --agent already allows all agents")
     names = [check_name(name, "agent") for name in agent_names(arguments)]
-    realm, delivered = RealmFolder(arguments.folder), True
+    realm, delivered = open_realm(arguments.folder, arguments.url), True
     if arguments.valid or arguments.gateway:
         require_current_enrollers(realm, "--valid" if arguments.valid else "--gateway")
     if arguments.replace:

@@ -11,15 +11,14 @@ from typing import TYPE_CHECKING
 
 from agentbus.errors import AgentBusError, NoResponders, NotConnected, Refused
 from agentbus.observability._log_setup import configure as configure_logs
-from agentbus.runtime._node import Node
 
+from ..._broker_connection import CONNECT_S, CommandNode
 from ..._operator_connection import temporary_operator
 from ..._output import note
 
 if TYPE_CHECKING:
     from agentbus.security.realm._operator_folder import RealmFolder
 
-CONNECT_S = 3.0
 PROBE_S = 2.0
 """Seconds for which the enrollers' replies are collected."""
 
@@ -29,7 +28,7 @@ async def any_enroller_runs(realm: RealmFolder) -> bool:
     from agentbus.security.enroller._codec import EnrolmentGrant, EnrolmentRequest
     from agentbus.security.enroller._model import PROBE
 
-    node = Node(identity=temporary_operator(realm, PROBE_S))
+    node = CommandNode(realm.url, identity=temporary_operator(realm, PROBE_S))
     await node.start(timeout_s=CONNECT_S)
     try:
         await node.request(EnrolmentRequest(admission=PROBE), EnrolmentGrant, timeout_s=PROBE_S)
@@ -45,7 +44,7 @@ async def older_enroller_answers(realm: RealmFolder, timeout_s: float | None = N
     from agentbus.security.enroller._codec import EnrolmentGrant, EnrolmentRequest
     from agentbus.security.enroller._model import PROBE
 
-    node = Node(identity=temporary_operator(realm, PROBE_S))
+    node = CommandNode(realm.url, identity=temporary_operator(realm, PROBE_S))
     await node.start(timeout_s=CONNECT_S)
     try:
         replies = await node.gather(EnrolmentRequest(admission=PROBE), EnrolmentGrant, timeout_s=timeout_s or PROBE_S)

@@ -7,17 +7,17 @@ from collections.abc import Collection
 from time import time
 from typing import TYPE_CHECKING
 
-from agentbus._text._terminal_escaping import shell_command
 from agentbus.errors import ConnectionFailed, NotConnected
 from agentbus.observability._log_setup import configure as configure_logs
 
+from ..._operator_connection import folder_command
 from ..._output import note
 
 if TYPE_CHECKING:
     from agentbus.security.realm._operator_folder import RealmFolder
 
 CONNECT_S = 1.0
-"""Seconds to wait for a server in a command that also works before the servers have started."""
+"""Seconds for which a refused connection is retried in a command that also works before the servers have started."""
 
 
 def take_over(realm: RealmFolder, now_s: int) -> bool:
@@ -28,8 +28,10 @@ def take_over(realm: RealmFolder, now_s: int) -> bool:
     configure_logs("error")
     try:
         asyncio.run(pushing.take_over(realm, now_s))
-    except NotConnected:  # The later push reports the cause.
-        return False
+    except NotConnected:
+        if realm.url:  # The operator expects a server there, and a broken tunnel must not look like a success.
+            raise
+        return False  # The later push reports the cause.
     return True
 
 
@@ -58,7 +60,7 @@ def pushed(
     from agentbus.security.realm._server_push_and_drift import missing_servers, push
 
     configure_logs("error")
-    command = shell_command("agentbus", "realm", "push", realm.folder)
+    command = folder_command(realm, "realm", "push")
     try:
         updated_servers = asyncio.run(
             push(realm, jwt, now_s, timeout_s=5.0 if there else 1.0, streams=streams or not saved)
@@ -79,7 +81,7 @@ def pushed(
         note(
             f"These servers did not answer in time: {', '.join(missed)}. They may be busy, stopped or unreachable, and "
             "will receive the change from the other servers. To check this later, run: "
-            f"{shell_command('agentbus', 'doctor', realm.folder)}"
+            f"{folder_command(realm, 'doctor')}"
         )
     if share:
         shared(realm, "The enrollers have not received the change", timeout_s=5.0)
@@ -98,7 +100,7 @@ def shared(realm: RealmFolder, consequence: str, *, timeout_s: float = CONNECT_S
                 "not work. Use that copy, or run agentbus realm join-token with --replace."
             )
     except ConnectionFailed as error:
-        command = shell_command("agentbus", "realm", "push", realm.folder)
+        command = folder_command(realm, "realm", "push")
         why = "no server could be reached" if isinstance(error, NotConnected) else str(error)
         note(f"{consequence}, because {why}. Copy the machine files again, or run this later: {command}")
         return False
@@ -113,7 +115,7 @@ def copy_machine_files(realm: RealmFolder, reason: str = "") -> None:
 
 def addresses_changed(realm: RealmFolder, old_urls: Collection[str] | None = None) -> None:
     """Explain what to do about the old server addresses in join tokens and identities."""
-    command = shell_command("agentbus", "realm", "join-token", realm.folder)
+    command = folder_command(realm, "realm", "join-token")
     if old_urls is not None and {*old_urls}.isdisjoint(realm.state.server_urls.values()):
         note(
             "warning: all servers have new addresses. Existing join tokens, identities and copies of joiner.id list "

@@ -79,7 +79,7 @@ def init(arguments: Namespace) -> int:
 
 async def add(arguments: Namespace) -> None:
     configure_logs("error")
-    hub, name = _open(arguments.folder), arguments.name
+    hub, name = _open(arguments.folder, arguments.url), arguments.name
     known = hub.sites.get(name, {})
     if arguments.update and not known:
         raise _unknown(hub, name)
@@ -93,7 +93,7 @@ async def add(arguments: Namespace) -> None:
     if is_new:  # Otherwise the site's server may be running in this folder.
         await _seed(hub, name, home)
     try:
-        async with hub.connect(arguments.url or "", CONNECT_S) as transport:
+        async with hub.connect("", CONNECT_S) as transport:
             await _set_sources(transport, hub, hub.sites)
             if not is_new:
                 await _update_site(transport, hub, name)
@@ -117,10 +117,10 @@ async def add(arguments: Namespace) -> None:
 
 async def remove(arguments: Namespace) -> None:
     configure_logs("error")
-    hub, name = _open(arguments.folder), arguments.name
+    hub, name = _open(arguments.folder, arguments.url), arguments.name
     if name not in hub.sites:
         raise _unknown(hub, name)
-    async with hub.connect(arguments.url or "", CONNECT_S) as transport:
+    async with hub.connect("", CONNECT_S) as transport:
         _check_hub(transport)
         if not arguments.force:
             await _check_drained(transport, hub.realm, name)
@@ -137,12 +137,12 @@ def _secure_folder(folder: Path) -> Path | None:
     return None if found != folder and (folder / STATE).exists() else found
 
 
-def _open(folder: Path) -> SiteFolder:
+def _open(folder: Path, url: str | None) -> SiteFolder:
     if (secure := _secure_folder(folder)) is None:
-        return PlainSiteFolder(folder)
+        return PlainSiteFolder(folder, url)
     from ._realm_folder import RealmSiteFolder
 
-    return RealmSiteFolder(secure)
+    return RealmSiteFolder(secure, url)
 
 
 def _unknown(hub: SiteFolder, name: str) -> ConfigurationError:

@@ -38,6 +38,7 @@ from agentbus.messaging._sites._site_server_config import (
 from agentbus.transports._interface import Transport
 from agentbus.transports.nats._transport import NatsTransport
 
+from ..._broker_connection import connecting
 from ..._output import note
 
 STATE = "sites.json"
@@ -61,8 +62,9 @@ class PlainSiteFolder:
         ConfigurationError: The folder holds no hub.
     """
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, url: str | None = None) -> None:
         self.folder = folder
+        self._given_url = url
         self.servers = [folder / HUB]
         try:
             stored = json.loads((folder / STATE).read_text("utf-8"))
@@ -112,10 +114,11 @@ class PlainSiteFolder:
     @asynccontextmanager
     async def connect(self, address: str, timeout_s: float) -> AsyncGenerator[Transport]:
         """Connect to a URL or to ``HOST:PORT``. The default is the hub. Raises `NotConnected`."""
-        url = f"nats://{address}" if address and "://" not in address else address
-        transport = NatsTransport(url or self.url, name="site")
+        url = address or self._given_url or self.url
+        transport = NatsTransport(url, name="site")
         try:
-            await transport.connect(timeout_s=timeout_s)
+            async with connecting(transport, url, anonymous=True):
+                await transport.connect(timeout_s=timeout_s)
             yield transport
         finally:
             await transport.close()

@@ -43,6 +43,7 @@ from agentbus.security.realm._server_push_and_drift import connect_as, push, tak
 from agentbus.security.realm._site_folders import make_hub, remove_site, write_site
 from agentbus.transports._interface import Transport
 
+from ..._operator_connection import open_realm
 from ..._output import note
 from .._realm._server_sync import copy_machine_files, shared
 
@@ -50,9 +51,9 @@ from .._realm._server_sync import copy_machine_files, shared
 class RealmSiteFolder:
     """Reads and changes the sites of a realm's folder. Raises `ConfigurationError` if the realm is not a hub."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, url: str | None = None) -> None:
         self.folder = folder
-        self._realm = RealmFolder(folder)
+        self._realm = open_realm(folder, url)
         state = self._realm.state
         if not state.uplinks:
             raise ConfigurationError(f"the realm in {folder} is not a hub yet. Run agentbus site init first.")

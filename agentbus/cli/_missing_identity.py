@@ -1,0 +1,77 @@
+"""Explain that a command needs an identity, instead of using the wrong broker or reporting a failed handshake.
+
+The servers of a realm with identities wait for the client to start TLS, while an anonymous client waits for the
+server's greeting. If a connection takes long, a second connection therefore reads the server's certificate.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import ssl
+from collections.abc import AsyncGenerator
+from contextlib import asynccontextmanager, suppress
+
+from agentbus._concurrency._tasks import cancel_and_wait, spawn
+from agentbus.errors import ConfigurationError, Unauthorized
+from agentbus.runtime._environment_credentials import IDENTITY, JOIN
+from agentbus.transports._interface import Transport
+from agentbus.transports.nats._broker_url import Endpoint, EndpointServer, servers
+
+GREETING_S = 1.5
+"""The time after which a server that has not accepted the connection is asked for its certificate."""
+_AUTHORITY = b"agentbus realm "
+"""The start of the name of every realm's certificate authority."""
+_REMEDY = (
+    "To reach the realm, pass --identity FILE, or its folder if the command takes one. Create an identity with: "
+    "agentbus identity enroll FILE --realm-dir DIR --node NAME --role operator"
+)
+
+
+def refuse_embedded_fallback(url: str | None) -> None:
+    """Raise `ConfigurationError` if an anonymous command has no URL, although the environment names a realm."""
+    if url or os.environ.get("AGENTBUS_URL"):
+        return
+    for variable in (JOIN, IDENTITY):
+        if os.environ.get(variable, "").strip():
+            raise ConfigurationError(
+                f"{variable} names a realm that needs an identity, but this command cannot use that variable. To use "
+                f"the embedded server instead, pass --url embedded://. {_REMEDY}"
+            )
+
+
+@asynccontextmanager
+async def detecting_secure_realm(transport: Transport) -> AsyncGenerator[None]:
+    """End the block with `Unauthorized` if an anonymous transport is waiting for a server that needs an identity."""
+    found: list[EndpointServer] = []
+
+    async def probe(server: EndpointServer) -> None:
+        await asyncio.sleep(GREETING_S)
+        if not transport.connected and await _has_realm_certificate(server) and not (found or transport.connected):
+            found.append(server)
+            interruption.reschedule(0)
+
+    addresses = servers(Endpoint(url=transport.url)) if transport.url.startswith(("nats:", "tls:")) else ()
+    probes = [spawn(probe(server), f"certificate of {server.where}") for server in addresses]
+    try:
+        async with asyncio.timeout(None) as interruption:
+            yield
+    except TimeoutError:
+        if not found:
+            raise
+        raise Unauthorized(f"the server at {found[0].where} needs an identity, and none was given. {_REMEDY}") from None
+    finally:
+        await cancel_and_wait(*probes)
+
+
+async def _has_realm_certificate(server: EndpointServer) -> bool:
+    """Read the certificate without verifying it. Nothing is sent, and the result only selects an error message."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    with suppress(OSError, UnicodeError):
+        _, writer = await asyncio.open_connection(server.host, server.port, ssl=context)
+        peer: ssl.SSLObject | None = writer.get_extra_info("ssl_object")
+        writer.transport.abort()
+        return peer is not None and _AUTHORITY in (peer.getpeercert(binary_form=True) or b"")
+    return False
