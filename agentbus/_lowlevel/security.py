@@ -2,6 +2,6 @@
 
 from __future__ import annotations
 
-from ..security.approvals._own_desk import OwnApprovalDesk
+from ..security.approvals._own_desk import ApproverDecision, OwnApprovalDesk
 
-__all__ = ["OwnApprovalDesk"]
+__all__ = ["ApproverDecision", "OwnApprovalDesk"]

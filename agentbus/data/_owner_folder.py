@@ -4,7 +4,8 @@ The spent budget is the sum over these records, unless the broker has a larger t
 
 ``records.jsonl`` has a header line, and then one JSON object per line. A record is flushed to disk before its answer is
 sent. An incomplete last line therefore belongs to an answer that was never sent, and is removed. Any other damage stops
-the owner, because the spent budget would be unknown. ``outputs/`` holds the results of programs.
+the owner, because the spent budget would be unknown. ``outputs/`` holds the results of programs, and ``requests/``
+belongs to `RequestFiles`.
 """
 
 from __future__ import annotations

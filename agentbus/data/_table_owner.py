@@ -7,6 +7,7 @@ import json
 import os
 import time
 from collections.abc import AsyncIterator
+from contextlib import AbstractAsyncContextManager, nullcontext
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, ClassVar
 
@@ -26,7 +27,9 @@ from ._codec import (
     DataOffer,
     DescribeData,
     NoisyNumbers,
+    PollProgram,
     ProgramOutput,
+    ProgramStatus,
     RunAtData,
     WaitingReply,
     WaitingRequest,
@@ -38,11 +41,13 @@ from ._noise import opendp, with_noise
 from ._owner_folder import Record, iso_time
 from ._private_table import read_table
 from ._questions import TableQuery, WrittenQuestion
+from ._request_files import RequestFiles
 from ._spent_totals import EPSILON
 from ._terms import Terms, epsilon_text
 
-if TYPE_CHECKING:  # This module needs two more extras.
+if TYPE_CHECKING:  # These modules need two more extras.
     from ._approved_programs import ApprovedPrograms
+    from ._durable_requests import DurableRequests
 
 
 class TableOwner(BudgetOwner):
@@ -120,6 +125,7 @@ class TableOwner(BudgetOwner):
         self._fingerprint = _fingerprint(terms)
         self._answers: dict[tuple[str, int, str], Record] = {}
         self._programs: ApprovedPrograms | None = None
+        self._requests: DurableRequests | None = None
         if terms.approvers:
             from . import _approved_programs
 
@@ -133,7 +139,8 @@ class TableOwner(BudgetOwner):
         async with self._serving(self._table.summary, ctx) as all_records:
             records = [record for record in all_records if record["kind"] == "statistic"]
             self._answers = {(each["question"], each["millionths"], each["terms"]): each for each in records}
-            yield
+            async with self._resumed_requests(ctx):
+                yield
 
     @rpc(DescribeData, DataOffer)
     async def offer(self, request: DescribeData, ctx: Context) -> DataOffer:
@@ -148,6 +155,7 @@ class TableOwner(BudgetOwner):
             edition=terms.edition,
             programs=self._programs is not None,
             program_features=FEATURES,
+            program_ids=True,
             rows_per_person=terms.rows_per_person,
         )
 
@@ -167,10 +175,18 @@ class TableOwner(BudgetOwner):
         """Run a WASI module on the table. A person must approve the program, and then its result."""
         async with self._admitted(ctx):
             if self._programs is None:
-                raise Refused(f"{ctx.me} runs no programs, because its terms name no approvers. Ask for a statistic")
+                raise _no_programs(ctx.me)
         output = await self._programs.run(request, ctx)
         await self._lease.check(ctx)  # The approvals may have taken a day.
         return output
+
+    @rpc(PollProgram, ProgramStatus, concurrency=STREAMING_CONCURRENCY)
+    async def poll_program(self, request: PollProgram, ctx: Context) -> ProgramStatus:
+        """Accept a program under an id, or report its status. The request continues while the asker is away."""
+        async with self._admitted(ctx):
+            if self._requests is None:
+                raise _no_programs(ctx.me)
+        return await self._requests.poll(request, ctx)
 
     @rpc(WaitingRequest, WaitingReply, unsigned="allow")  # `agentbus approve` sends plain protobuf.
     async def waiting_approvals(self, request: WaitingRequest, ctx: Context) -> WaitingReply:
@@ -182,7 +198,17 @@ class TableOwner(BudgetOwner):
     @rpc(AnswerRequest, AnswerReply, unsigned="allow")  # The answer has its own signature.
     async def take_approval(self, request: AnswerRequest, ctx: Context) -> AnswerReply:
         """Process an approver's signed answer."""
-        return AnswerReply(node=ctx.node) if self._programs is None else self._programs.desk.take_answer(request, ctx)
+        if self._programs is None:
+            return AnswerReply(node=ctx.node)
+        return await self._programs.desk.take_answer(request, ctx)
+
+    def _resumed_requests(self, ctx: Context) -> AbstractAsyncContextManager[None]:
+        if self._programs is None:
+            return nullcontext()
+        from . import _durable_requests
+
+        self._requests = _durable_requests.DurableRequests(self._programs, RequestFiles(self._folder.path), ctx)
+        return self._requests.resumed(self._askers)
 
     def _left(self) -> int:
         return max(0, self._terms.budget - self._totals.spent(EPSILON))
@@ -226,6 +252,10 @@ class TableOwner(BudgetOwner):
             self._totals.charge("statistic", asker, now_s, **record)
             self._answers[key] = record
             return record
+
+
+def _no_programs(owner: str) -> Refused:
+    return Refused(f"{owner} runs no programs, because its terms name no approvers. Ask for a statistic")
 
 
 def _fingerprint(terms: Terms) -> str:

@@ -62,12 +62,14 @@ async def test_an_owner_serves_and_an_asker_asks(worlds, tmp_path):  # noqa: F81
         assert [(each["name"], each["left"]) for each in listed] == [("bank", 7), ("north", 1)]
         assert listed[1]["columns"]["age"] == {"from": 0, "to": 100, "step": 1}
 
-        run = asyncio.create_task(command("data run echo.wasm --to north"))
+        run = "data run echo.wasm --to north --id first"
+        async with running(*run.split(), cwd=tmp_path, env=env) as interrupted:
+            await line_with(interrupted.stderr, "has stored the request 'first'")
         await command(f"approve yes {(await waiting(node)).calls[0].id} --key anna.nk --timeout 30")
         (call,) = (await waiting(node)).calls
         shown = await command(f"data show state {ReleaseOutput.FromString(call.payload).id}")
         await command(f"approve yes {call.id} --key anna.nk --timeout 30")
-        assert (await run).out == shown.out == PATIENTS
+        assert (await command(run)).out == shown.out == PATIENTS
     logged = (await command("data log state")).out
     assert "histogram age step 50 where stage >= 2" in logged
     assert logged.count(f"approved by {anna.public}") == 2

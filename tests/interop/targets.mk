@@ -84,7 +84,7 @@ open-webui: $(READY) $(OPEN_WEBUI)/.ready  ## the gateway with Open WebUI (3 GB,
 	PATH="$$PATH:$(CURDIR)/$(OPEN_WEBUI)/bin" $(BIN)/python -m pytest tests/interop/check_open_webui.py $(ARGS)
 
 wasi: $(READY) wasi-compiler  ## a C program in the WebAssembly sandbox (needs clang and wasi-libc; root installs them with apt-get)
-	$(BIN)/python -m pytest tests/interop/check_alignment.py $(ARGS)
+	$(BIN)/python -m pytest tests/interop/check_alignment.py tests/interop/check_data_program.py $(ARGS)
 
 traffic: $(READY) $(TRAFFIC)/.ready  ## the traffic example with SUMO (740 MB)
 	PYTHONPATH=$(CURDIR)/$(TRAFFIC) $(BIN)/python -m pytest tests/interop/check_traffic.py $(ARGS)

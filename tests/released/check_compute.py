@@ -122,6 +122,8 @@ async def test_jobs_and_sellers_work_across_versions(tmp_path, monkeypatch, comm
                 await EscrowClient(node).open("anna-opens", "anna")
                 await EscrowClient(bank).transfer("anna-in", "bank", "anna", 10_000)
                 await call_shop(node, 50)
+                with pytest.raises(Refused, match="does not support ids"):
+                    await run_at(node, await node.content.put(b"program"), to="north", id="first")
                 if commit == "abe12dce":  # Later releases support `seeded_random`.
                     with pytest.raises(Refused, match="upgrade"):
                         await run_at(node, await node.content.put(b"program"), to="north", seeded_random=True)

@@ -26,7 +26,7 @@ class DataColumn(_message.Message):
     def __init__(self, name: _Optional[str] = ..., low: _Optional[str] = ..., high: _Optional[str] = ..., step: _Optional[str] = ..., categories: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class DataOffer(_message.Message):
-    __slots__ = ("kind", "columns", "budget", "left", "edition", "programs", "assembly", "rows_per_person", "ranges", "program_features")
+    __slots__ = ("kind", "columns", "budget", "left", "edition", "programs", "assembly", "rows_per_person", "ranges", "program_features", "program_ids")
     KIND_FIELD_NUMBER: _ClassVar[int]
     COLUMNS_FIELD_NUMBER: _ClassVar[int]
     BUDGET_FIELD_NUMBER: _ClassVar[int]
@@ -37,6 +37,7 @@ class DataOffer(_message.Message):
     ROWS_PER_PERSON_FIELD_NUMBER: _ClassVar[int]
     RANGES_FIELD_NUMBER: _ClassVar[int]
     PROGRAM_FEATURES_FIELD_NUMBER: _ClassVar[int]
+    PROGRAM_IDS_FIELD_NUMBER: _ClassVar[int]
     kind: str
     columns: _containers.RepeatedCompositeFieldContainer[DataColumn]
     budget: int
@@ -47,7 +48,8 @@ class DataOffer(_message.Message):
     rows_per_person: int
     ranges: bool
     program_features: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, kind: _Optional[str] = ..., columns: _Optional[_Iterable[_Union[DataColumn, _Mapping]]] = ..., budget: _Optional[int] = ..., left: _Optional[int] = ..., edition: _Optional[int] = ..., programs: bool = ..., assembly: _Optional[str] = ..., rows_per_person: _Optional[int] = ..., ranges: bool = ..., program_features: _Optional[_Iterable[str]] = ...) -> None: ...
+    program_ids: bool
+    def __init__(self, kind: _Optional[str] = ..., columns: _Optional[_Iterable[_Union[DataColumn, _Mapping]]] = ..., budget: _Optional[int] = ..., left: _Optional[int] = ..., edition: _Optional[int] = ..., programs: bool = ..., assembly: _Optional[str] = ..., rows_per_person: _Optional[int] = ..., ranges: bool = ..., program_features: _Optional[_Iterable[str]] = ..., program_ids: bool = ...) -> None: ...
 
 class AskStatistic(_message.Message):
     __slots__ = ("kind", "column", "step", "where", "millionths", "columns", "rows_per_person")
@@ -110,6 +112,24 @@ class ProgramOutput(_message.Message):
     output: bytes
     failure: str
     def __init__(self, output: _Optional[bytes] = ..., failure: _Optional[str] = ...) -> None: ...
+
+class PollProgram(_message.Message):
+    __slots__ = ("id", "request")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    request: RunAtData
+    def __init__(self, id: _Optional[str] = ..., request: _Optional[_Union[RunAtData, _Mapping]] = ...) -> None: ...
+
+class ProgramStatus(_message.Message):
+    __slots__ = ("waits_for", "result", "remaining_s")
+    WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
+    RESULT_FIELD_NUMBER: _ClassVar[int]
+    REMAINING_S_FIELD_NUMBER: _ClassVar[int]
+    waits_for: str
+    result: ProgramOutput
+    remaining_s: float
+    def __init__(self, waits_for: _Optional[str] = ..., result: _Optional[_Union[ProgramOutput, _Mapping]] = ..., remaining_s: _Optional[float] = ...) -> None: ...
 
 class AskAllele(_message.Message):
     __slots__ = ("assembly", "chromosome", "start", "reference", "alternate")

@@ -11,13 +11,14 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from agentbus.data import Count, Histogram, Mean, Statistic, Sum, ask, overlap, run_at
+from agentbus.data import Count, Histogram, Mean, Statistic, Sum, ask, overlap
 from agentbus.data._ask import dry_run
-from agentbus.data._codec import DataOffer, DescribeData, read_columns
+from agentbus.data._codec import DataOffer, DescribeData, RunAtData, read_columns
 from agentbus.data._private_table import read_list
-from agentbus.data._run_at import DEADLINE_S
+from agentbus.data._run_at import DEADLINE_S, send_program
 from agentbus.data._terms import MILLION, NumericColumn, epsilon_text
 from agentbus.errors import ConfigurationError, NoResponders
+from agentbus.hire._sandbox import feature_names
 from agentbus.runtime._node import Node
 
 from ... import _output as output
@@ -218,6 +219,11 @@ def _configure_run(parser: ArgumentParser) -> None:
     parser.add_argument("program", metavar="PROGRAM.wasm", help="a WASI module that reads CSV from standard input")
     parser.add_argument("--to", required=True, metavar="OWNER", help="the owner of the table")
     parser.add_argument(
+        "--id",
+        help="your name for the request; the owner keeps it for 30 days, and repeating the command continues it "
+        "(default: the request is withdrawn when this command ends)",
+    )
+    parser.add_argument(
         "--deadline",
         type=duration,
         default=DEADLINE_S,
@@ -248,14 +254,11 @@ async def _run(arguments: Namespace) -> None:
     async with _node(arguments) as node:
         address = await node.content.put(module)
         output.note(f"sending {address} to {arguments.to}, where the program and then its output need approval")
-        result = await run_at(
-            node,
-            address,
-            to=arguments.to,
-            deadline_s=arguments.deadline,
-            fixed_clock=arguments.fixed_clock,
-            seeded_random=arguments.seeded_random,
-        )
+        if arguments.id is None:
+            output.note("the request is withdrawn if this command ends. Pass --id to be able to continue it later")
+        features = feature_names(fixed_clock=arguments.fixed_clock, seeded_random=arguments.seeded_random)
+        request = RunAtData(program=address, features=features)
+        result = await send_program(node, request, arguments.to, arguments.id, arguments.deadline, output.note)
     if arguments.json:
         output.record({"program": address, **output_as_json(result)})
     elif output.on_terminal():
