@@ -39,17 +39,22 @@ def files_to_write(generated: Sequence[Path], out: Path) -> list[Path]:
     return sorted(files)
 
 
+def is_library_copy(generated: Path, out: Path) -> bool:
+    """Return whether an installed library provides the module of a generated file."""
+    return generated.parts[0] in _LIBRARIES and _find_installed(generated.with_suffix(""), out) is not None
+
+
 def _needs_marker(package: Path, out: Path, installed: ModuleSpec | None) -> bool:
     marker = out / package / "__init__.py"
     if installed is not None and installed.origin is None:  # A namespace package has no file.
         if package.parts[0] in _LIBRARIES and marker.exists() and not marker.stat().st_size:
-            raise ConfigurationError(f"{marker} shadows the installed package {_dotted(package)!r}. Delete that file.")
+            raise ConfigurationError(f"{marker} shadows the installed package {dotted(package)!r}. Delete that file.")
         return False
     if installed is not None:
         _check_exists(marker, package, installed)
     if (sibling := out / f"{package}.py").exists() and not marker.exists():
         raise ConfigurationError(
-            f"the generated package {_dotted(package)!r} would shadow {sibling}, so nothing was written. Rename that "
+            f"the generated package {dotted(package)!r} would shadow {sibling}, so nothing was written. Rename that "
             "file, or the folder of the .proto files."
         )
     return not marker.exists()
@@ -59,7 +64,7 @@ def _check_exists(file: Path, module: Path, installed: ModuleSpec) -> None:
     """Refuse to create a file that shadows a module. An existing file belongs to a project that is also installed."""
     if not file.exists():
         raise ConfigurationError(
-            f"the generated {_dotted(module)!r} would shadow the module of that name ({installed.origin}), so nothing "
+            f"the generated {dotted(module)!r} would shadow the module of that name ({installed.origin}), so nothing "
             "was written. Move the .proto files into a folder with another name. To replace an installed copy of your "
             f"own code, create {file} first."
         )
@@ -82,5 +87,6 @@ def _find_installed(module: Path, out: Path) -> ModuleSpec | None:
     return spec
 
 
-def _dotted(module: Path) -> str:
+def dotted(module: Path) -> str:
+    """Return the name under which a path without a suffix is imported."""
     return ".".join(module.parts)

@@ -17,7 +17,8 @@ from google.protobuf import runtime_version
 
 from agentbus.errors import AgentNotFound, ConfigurationError
 
-from ._import_conflicts import files_to_write
+from ._import_conflicts import dotted, files_to_write, is_library_copy
+from ._relative_imports import nested_stub, relocatable_module
 
 PROTOC_S = 120.0
 """The time limit for one run of protoc, in seconds."""
@@ -114,12 +115,22 @@ def _protoc(folder: Path, files: Sequence[str], options: Sequence[str]) -> None:
 def _install(aside: Path, made: Sequence[Path], out: Path) -> list[Path]:
     try:
         written = files_to_write(made, out)
+        generated = {dotted(path.with_suffix("")) for path in made if not is_library_copy(path, out)}
         for path in written:
             (out / path).parent.mkdir(parents=True, exist_ok=True)
             if path.name == "__init__.py":
                 (out / path).touch()
-            else:
-                shutil.copyfile(aside / path, out / path)
+                continue
+            code = (aside / path).read_text("utf-8")
+            if path.suffix == ".py":
+                code = relocatable_module(code, dotted(path.with_suffix("")), generated)
+            elif _is_in_package(out):
+                code = nested_stub(code, dotted(path.with_suffix("")), generated)
+            (out / path).write_bytes(code.encode())
     except OSError as error:
         raise ConfigurationError(f"can't write to {error.filename or out}: {error.strerror}") from error
     return written
+
+
+def _is_in_package(out: Path) -> bool:
+    return any((folder / "__init__.py").exists() for folder in (out, out.resolve().parent))
