@@ -4,7 +4,7 @@ import sys
 from collections import Counter
 
 from .columns import COLUMNS, PROMISES
-from .entries import Inherent, Issue, ReleasedRule
+from .entries import Inherent, ReleasedRule
 from .kinds import ROWS
 from .table import CELLS
 
@@ -17,8 +17,6 @@ def mark_of(cell):
             return "inh"
         case ReleasedRule():
             return "rel"
-        case Issue(number):
-            return str(number)
     return "ok"
 
 
@@ -33,13 +31,9 @@ def table_lines():
 
 def count_lines():
     counts = Counter(map(mark_of, CELLS))
-    issues = Counter(cell.entry.cause for cell in CELLS if mark_of(cell) not in MEANINGS)
     yield f"{len(CELLS):4} cells, each with and without signed messages"
     for mark, meaning in MEANINGS.items():
         yield f"{counts[mark]:4} {meaning} ({mark})"
-    yield f"{issues.total():4} still wrong"
-    for issue in sorted(issues, key=lambda issue: issue.number):
-        yield f"{issues[issue]:8} in issue {issue.number}: {issue.title}"
 
 
 if __name__ == "__main__":

@@ -42,19 +42,11 @@ class ReleasedRule:
 
 
 @dataclass(frozen=True)
-class Issue:
-    """The outcome is wrong, and this open issue will fix it."""
-
-    number: int
-    title: str
-
-
-@dataclass(frozen=True)
 class Entry:
     column: Column
     rows: list
     outcome: Outcome
-    cause: Inherent | ReleasedRule | Issue
+    cause: Inherent | ReleasedRule
 
 
 ONE_ACTIVE_COPY = Inherent("Only one copy of a singleton runs at a time.")

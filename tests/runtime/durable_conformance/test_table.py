@@ -1,5 +1,6 @@
 """Runs each cell with and without signed messages, and checks the list of entries."""
 
+import re
 import runpy
 from collections import Counter
 from pathlib import Path
@@ -7,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from .columns import COLUMNS, PROMISES, crash, large_batch
-from .entries import ENTRIES, STEP_IS_NOT_REPEATED, ReleasedRule
+from .entries import ENTRIES, STEP_IS_NOT_REPEATED, Inherent, ReleasedRule
 from .kinds import ENTITY_EVENT, ENTITY_REQUEST, EVENT, JOB, REQUEST, STEP, Row, direct
 from .table import CELLS, Cell
 
@@ -60,6 +61,16 @@ def test_released_rules_quote_the_manual():
     rules = {entry.cause for entry in ENTRIES if isinstance(entry.cause, ReleasedRule)}
     pages = {rule.page: " ".join((GUIDES / rule.page).read_text("utf-8").split()) for rule in rules}
     assert [rule for rule in rules if rule.quote not in pages[rule.page]] == []
+
+
+def test_guide_to_failures_states_the_promises_with_exactly_their_inherent_exceptions():
+    page = (GUIDES / "failures.md").read_text("utf-8")
+    rows = re.findall(r"^\| (\d)\. (.+?) \| .+ \| (.+) \|$", page, re.MULTILINE)
+    assert {int(number): title for number, title, _ in rows} == PROMISES
+    for number, _, exceptions in rows:
+        causes = [entry.cause for entry in ENTRIES if entry.column.promise == int(number)]
+        reasons = dict.fromkeys(cause.reason for cause in causes if isinstance(cause, Inherent))
+        assert exceptions == (" ".join(reasons) or "None.")
 
 
 def test_command_prints_and_counts_the_right_cells(capsys):
