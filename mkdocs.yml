@@ -61,6 +61,7 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
           - guides/entities.md
           - guides/idempotency.md
           - guides/entity-steps.md
+          - guides/schedules.md
           - guides/turns.md
           - guides/failed-turns.md
           - guides/queries.md

@@ -8,5 +8,7 @@ from __future__ import annotations
 
 from ._context import EntityContext
 from ._entity import Entity, reminder
+from ._reminders import PendingReminder
+from ._state_reader import read_states
 
-__all__ = ["Entity", "EntityContext", "reminder"]
+__all__ = ["Entity", "EntityContext", "PendingReminder", "read_states", "reminder"]

@@ -17,6 +17,7 @@ from ..wire.v1.entities_pb2 import (
     EntityOpenKey,
     EntityPartition,
     EntityReminder,
+    EntitySeries,
     EntityTypes,
     EntityWaits,
     EntityWorkSkipped,
@@ -26,7 +27,7 @@ from ..wire.v1.entities_pb2 import (
 )
 from ..wire.v1.frame_pb2 import Frame
 from ..wire.v1.receipts_pb2 import ReceiptDirectory, ReceiptPage
-from ._model import KeyEntry, Receipt, Reminder
+from ._model import KeyEntry, Receipt, Reminder, Schedule, Series
 
 __all__ = [
     "DeleteEntityKey",
@@ -55,17 +56,30 @@ DUE = Struct(">d")
 def encode_entry(entry: KeyEntry) -> bytes:
     """Serialize the state and the reminders of a key."""
     wire = EntityEntry(state=entry.state, version=entry.version)
-    for due_s, name, frame in entry.reminders:
-        wire.reminders.add(due_s=due_s, name=name, frame=frame)
+    for due_s, name, frame, series, occurrences in entry.reminders:
+        added = wire.reminders.add(due_s=due_s, name=name, frame=frame, occurrences=occurrences)
+        if series is not None:
+            added.series.CopyFrom(_encode_series(series))
     return wire.SerializeToString()
 
 
 def decode_entry(value: bytes) -> KeyEntry:
     """Parse the result of `encode_entry`. Raises `DecodeError`."""
     wire = EntityEntry.FromString(value)
-    return KeyEntry(
-        wire.state, tuple(Reminder(each.due_s, each.name, each.frame) for each in wire.reminders), version=wire.version
-    )
+    return KeyEntry(wire.state, tuple(map(_decode_reminder, wire.reminders)), version=wire.version)
+
+
+def _decode_reminder(wire: EntityReminder) -> Reminder:
+    series = _decode_series(wire.series) if wire.HasField("series") else None
+    return Reminder(wire.due_s, wire.name, wire.frame, series, wire.occurrences)
+
+
+def _encode_series(series: Series) -> EntitySeries:
+    return EntitySeries(id=series.id, next_s=series.next_s, counted_s=series.counted_s, **series.schedule._asdict())
+
+
+def _decode_series(wire: EntitySeries) -> Series:
+    return Series(Schedule(wire.start_s, wire.every_s, wire.cron, wire.timezone), wire.id, wire.next_s, wire.counted_s)
 
 
 def encode_receipts(receipts: Iterable[Receipt]) -> bytes:

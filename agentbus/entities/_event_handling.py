@@ -11,7 +11,7 @@ from ..messaging._encoding._serialization import decode_frame
 from ..runtime._expiry_check import ExpiryCheck
 from ..transports._interface import ExpiredFrame, Repeated, storage_time_s
 from ._dead_letters import KeyDeadLetters, reminder_job
-from ._dead_reminders import KEPT_HEADER, without_dead_reminder
+from ._dead_reminders import KEPT_HEADER, find_dead_reminder
 from ._events import EventDecoder, LogEvent
 from ._lane_tasks import LaneTasks
 from ._machine import Lane
@@ -97,12 +97,14 @@ class EventScreening:
     async def _retry_reminder(self, lane: Lane, letter: LogEvent, worker: KeyedEventWorker) -> None:
         assert letter.inbound is not None
         start = lane.start_of(letter)
-        entry = without_dead_reminder(start.entry, letter.inbound.frame.stable_id)
-        if entry is None:
+        dead = find_dead_reminder(start.entry, letter.inbound.frame.stable_id)
+        if dead is None:
             self._log.warning("a retried reminder is dropped, because it was cancelled or replaced", key=lane.key)
             self._letters.skip(lane, letter)
         else:
-            await self._attempts.run(lane, letter, [worker], letter.inbound, start._replace(entry=entry))
+            entry = start.entry.with_reminders(each for each in start.entry.reminders if each is not dead)
+            start = start._replace(entry=entry, occurrences=dead.occurrences or 1)
+            await self._attempts.run(lane, letter, [worker], letter.inbound, start)
 
     async def remind(self, lane: Lane, reminder: Reminder, worker: KeyedEventWorker | None) -> None:
         """Handle the lane's earliest reminder."""

@@ -22,6 +22,8 @@ MAX_EVENT_BYTES = 512 << 10
 MAX_REMINDERS = 256
 MAX_REMINDER_BYTES = 256 << 10
 """The limits of the reminders of one key."""
+SERIES_BYTES = 96
+"""The size of a stored `Series` without its cron expression."""
 MAX_REPLY_BYTES = 512 << 10
 """The limit of a reply in a receipt."""
 RECEIPT_WRITES = 3
@@ -33,12 +35,42 @@ RECENT_KEYS = 4096
 """A key is hashed when its message arrives, and again for the commit. This many results are cached."""
 
 
+class Schedule(NamedTuple):
+    """The times of a series, given by either the first two or the last two fields."""
+
+    start_s: float = 0.0
+    every_s: float = 0.0
+    cron: str = ""
+    timezone: str = ""
+
+
+class Series(NamedTuple):
+    """The schedule and the progress of a repeating reminder. `EntitySeries` describes the fields."""
+
+    schedule: Schedule
+    id: bytes
+    next_s: float
+    counted_s: float
+
+
 class Reminder(NamedTuple):
-    """A pending reminder. `frame` is a serialized frame with its message, id and cause."""
+    """A pending reminder.
+
+    Attributes:
+        frame: A serialized frame with its message, id and cause.
+        occurrences: How many occurrences of a series the call covers. It is 0 until `_occurrences` has counted them.
+    """
 
     due_s: float
     name: str
     frame: bytes
+    series: Series | None = None
+    occurrences: int = 0
+
+    @property
+    def size(self) -> int:
+        """The approximate stored size, without the name."""
+        return len(self.frame) + (SERIES_BYTES + len(self.series.schedule.cron) if self.series else 0)
 
     @property
     def dead(self) -> bool:
@@ -67,7 +99,7 @@ class KeyEntry:
         self.state = state
         self.reminders = reminders
         self.version = version
-        self.size = len(state) + (sum(len(each.frame) for each in reminders) if reminders else 0)
+        self.size = len(state) + (sum(each.size for each in reminders) if reminders else 0)
         self.due_s = reminders[0].due_s if reminders else inf
 
     def with_state(self, state: bytes, version: int) -> KeyEntry:

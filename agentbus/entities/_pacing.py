@@ -22,9 +22,10 @@ class ReminderPace:
     def adjust(self, before: KeyEntry, entry: KeyEntry, time_s: float, took_s: float, present_s: float) -> KeyEntry:
         """Move a chain of reminders to the present if its handlers keep taking longer than its delays.
 
-        A reminder that was due at `time_s` has changed `before` into `entry`.
+        A reminder that was due at `time_s` has changed `before` into `entry`. A series is never moved, because it
+        merges the occurrences that it has missed.
         """
-        added = next((each for each in entry.reminders if each not in before.reminders), None)
+        added = next((each for each in entry.reminders if each.series is None and each not in before.reminders), None)
         if added is None:
             return entry
         lost_s = took_s + RUN_OVERHEAD_S - (entry.due_s - time_s)  # A key may have several chains.

@@ -8,7 +8,6 @@ from typing import Any, cast
 
 from google.protobuf.message import Message
 
-from ..agents._agent_and_node_views import AgentView
 from ..declared._field_lists import fields_of
 from ..errors import DefinitionError
 from ..messaging._encoding._serialization import full_name, is_message_type
@@ -57,9 +56,8 @@ def _former_keys(cls: Any) -> Iterator[tuple[type[Message], str | KeyFunction]]:
             yield kind, key
 
 
-def release_of(host: AgentView, workers: Sequence[KeyedEventWorker]) -> EntityRelease:
-    """Return the declaration of a hosted `Entity`."""
-    agent: Any = host.agent
+def release_of(agent: Any, workers: Sequence[KeyedEventWorker]) -> EntityRelease:
+    """Return the declaration of an `Entity`."""
     cls = agent.__class__
     former = list(_former_keys(cls))
     return EntityRelease(

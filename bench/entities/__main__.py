@@ -35,7 +35,9 @@ from .rates import against_baseline, against_restate, request_time, with_identit
 from .resent import frozen, resent
 from .restate_server import INSTALL
 from .scale import copies, growth, idle, takeover
+from .schedules import schedules
 from .simulation import simulation
+from .states import states
 from .year import year
 
 PARTS = {
@@ -43,6 +45,8 @@ PARTS = {
     "no-marker": "the same shop with the marker patched out, which the audit must detect",
     "simulation": "the shop in the simulation, with seeded faults",
     "year": "a simulated year with twelve reminders, with skip and with sleep",
+    "schedules": "a simulated year of cron reminders with faults, against an independent calculation",
+    "states": "time and memory of read_states with ten times as many keys",
     "resent": "requests with ids through faults, each sent until it is answered",
     "frozen": "requests with ids while one of two copies is frozen",
     "ids": "rates with and without ids, and against an earlier version",
@@ -80,7 +84,7 @@ def arguments(argv: Sequence[str] | None) -> argparse.Namespace:
     add("--commit", help="the earlier version or commit (default: 0.3.0 in 'ids' and 'copies', 0.4.0 in 'strict')")
     add("--seeds", type=int, default=200, help="number of seeds in 'simulation' (default: %(default)s)")
     add("--first-seed", type=int, default=0, metavar="SEED", help="the first of these seeds (default: %(default)s)")
-    add("--keys", type=int, default=10_000, help="keys; ten times as many in 'takeover' and 'growth' (default: 10000)")
+    add("--keys", type=int, default=10_000, help="keys; times ten in 'takeover', 'growth', 'states' (default: 10000)")
     add("--rounds", type=int, default=5, help="repetitions of each timed figure (default: %(default)s)")
     add("--duration", type=float, default=60, metavar="SECONDS", help="duration of 'idle' (default: %(default)s)")
     add("--restate", type=Path, default=ROOT / _RESTATE, metavar="FOLDER", help=f"see below (default: {_RESTATE})")
@@ -103,6 +107,8 @@ def main(argv: Sequence[str] | None = None) -> int:
         "no-marker": partial(without_marker, **shop),
         "simulation": partial(simulation, seeds=range(asked.first_seed, asked.first_seed + asked.seeds)),
         "year": partial(year, rounds=rounds),
+        "schedules": schedules,
+        "states": partial(states, keys=10 * keys, rounds=rounds),
         "resent": partial(resent, requests=asked.orders, faults=asked.faults),
         "frozen": frozen,
         "ids": partial(id_rates, commit=asked.commit or "0.3.0", keys=keys, rounds=rounds),

@@ -6,6 +6,7 @@ import pytest
 
 from agentbus.entities import _commits
 from agentbus.testing import Simulation
+from bench.entities import schedules
 from bench.entities.__main__ import main
 from bench.entities.audit import Receipts, audit, mistakes
 from bench.entities.shop import CANCELLED, CONFIRMED, REFUNDED, Account, Outcome, Paid, Placed
@@ -59,6 +60,12 @@ def test_audit_fails_a_run_that_proves_nothing():
 @pytest.mark.parametrize("seed", range(3))
 def test_simulated_shop_is_exact(seed):
     assert [str(figure) for figure in Simulation(seed).run(scenario) if not figure.met] == []
+
+
+@pytest.mark.slow
+def test_simulated_schedules_match_the_calculation():
+    figures = Simulation().run(lambda sim: schedules.scenario(sim, days=35))
+    assert [str(figure) for figure in figures if not figure.met] == []
 
 
 @pytest.mark.extended

@@ -58,11 +58,11 @@ async def url():
 
 
 @asynccontextmanager
-async def released_copy(folder, url):
-    environment = {**os.environ, "PYTHONPATH": str(Path(os.environ["AGENTBUS_RELEASED"], "f4ffef15"))}
+async def released_copy(folder, url, program=PROGRAM, commit="f4ffef15"):
+    environment = {**os.environ, "PYTHONPATH": str(Path(os.environ["AGENTBUS_RELEASED"], commit))}
     pipe = asyncio.subprocess.PIPE
     process = await asyncio.create_subprocess_exec(
-        sys.executable, "-c", PROGRAM, url, cwd=folder, env=environment, stdin=pipe, stdout=pipe
+        sys.executable, "-c", program, url, cwd=folder, env=environment, stdin=pipe, stdout=pipe
     )
     try:
         assert await process.stdout.readline() == b"started\n"

@@ -231,7 +231,11 @@ def _reminder(known: KnownTypes, reminder: Reminder) -> dict[str, Any]:
     due: str | float = reminder.due_s
     with suppress(OverflowError, ValueError, OSError):  # The time is after the year 9999.
         due = datetime.fromtimestamp(reminder.due_s, UTC).isoformat()
-    return {"name": reminder.name, "due": due, **_decoded(known, "message", *reminder_message(reminder))}
+    shown: dict[str, Any] = {"name": reminder.name, "due": due}
+    if reminder.series is not None:
+        _, every_s, cron, timezone = reminder.series.schedule
+        shown |= {"cron": cron, "timezone": timezone} if cron else {"every_s": every_s}
+    return shown | _decoded(known, "message", *reminder_message(reminder))
 
 
 def _decoded(known: KnownTypes, label: str, kind: str, payload: bytes) -> dict[str, Any]:

@@ -14,10 +14,14 @@ KEPT = "kept:"
 REMINDER = "reminder:"
 ALL_KEPT = "kept"
 """A copy that can make dead letters of removed types lists this entry, which covers every `KEPT` fence."""
+SERIES = "reminder:repeating-series"
+"""Excludes the copies that would drop a reminder's schedule. It is recorded when the first series is set.
+
+Those copies claim every fence with one of the other prefixes, and take this one for a reminder that they lack."""
 
 
 def is_fence(entry: str) -> bool:
-    return entry == ALL_KEPT or entry.startswith((STATE, KEYS, KEPT))
+    return entry in (ALL_KEPT, SERIES) or entry.startswith((STATE, KEYS, KEPT))
 
 
 def is_event(entry: str) -> bool:

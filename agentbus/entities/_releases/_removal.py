@@ -19,7 +19,7 @@ from .._codec import EntityCopy, EntityMethod, EntityPartition, EntityTypes, Rem
 from .._model import missing_types
 from .._placement import RunningCopy
 from ._cutovers import settled_position
-from ._entries import KEPT, KEYS, STATE, is_event, patterns_of, receives, type_of
+from ._entries import KEPT, KEYS, SERIES, STATE, is_event, patterns_of, receives, type_of
 
 MAX_SUBJECTS = 32
 """If more topics than this lose their method, all unhandled events of the removed entry count as waiting."""
@@ -63,6 +63,11 @@ class TypeRemoval:
             raise Refused(
                 f"{self.name} cannot be removed, because older releases would misread the states or the keys. To undo "
                 "the change, deploy a release with a higher state_version, or with former_keys."
+            )
+        if SERIES in found and not self.request.discard:
+            raise Refused(
+                f"without {SERIES}, an older version of agentbus would end each repeating reminder after its next "
+                f"call. To accept that, run `{self._command('--discard')}`."
             )
         if any(each.startswith(KEPT) for each in found) and not (self.request.discard or self.request.keep_type):
             raise Refused(

@@ -16,14 +16,36 @@ class EntityEntry(_message.Message):
     def __init__(self, state: _Optional[bytes] = ..., reminders: _Optional[_Iterable[_Union[EntityReminder, _Mapping]]] = ..., version: _Optional[int] = ...) -> None: ...
 
 class EntityReminder(_message.Message):
-    __slots__ = ("name", "due_s", "frame")
+    __slots__ = ("name", "due_s", "frame", "series", "occurrences")
     NAME_FIELD_NUMBER: _ClassVar[int]
     DUE_S_FIELD_NUMBER: _ClassVar[int]
     FRAME_FIELD_NUMBER: _ClassVar[int]
+    SERIES_FIELD_NUMBER: _ClassVar[int]
+    OCCURRENCES_FIELD_NUMBER: _ClassVar[int]
     name: str
     due_s: float
     frame: bytes
-    def __init__(self, name: _Optional[str] = ..., due_s: _Optional[float] = ..., frame: _Optional[bytes] = ...) -> None: ...
+    series: EntitySeries
+    occurrences: int
+    def __init__(self, name: _Optional[str] = ..., due_s: _Optional[float] = ..., frame: _Optional[bytes] = ..., series: _Optional[_Union[EntitySeries, _Mapping]] = ..., occurrences: _Optional[int] = ...) -> None: ...
+
+class EntitySeries(_message.Message):
+    __slots__ = ("start_s", "every_s", "cron", "timezone", "id", "next_s", "counted_s")
+    START_S_FIELD_NUMBER: _ClassVar[int]
+    EVERY_S_FIELD_NUMBER: _ClassVar[int]
+    CRON_FIELD_NUMBER: _ClassVar[int]
+    TIMEZONE_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    NEXT_S_FIELD_NUMBER: _ClassVar[int]
+    COUNTED_S_FIELD_NUMBER: _ClassVar[int]
+    start_s: float
+    every_s: float
+    cron: str
+    timezone: str
+    id: bytes
+    next_s: float
+    counted_s: float
+    def __init__(self, start_s: _Optional[float] = ..., every_s: _Optional[float] = ..., cron: _Optional[str] = ..., timezone: _Optional[str] = ..., id: _Optional[bytes] = ..., next_s: _Optional[float] = ..., counted_s: _Optional[float] = ...) -> None: ...
 
 class EntityPartition(_message.Message):
     __slots__ = ("holder", "position", "time_s", "open", "commit", "outbox", "types", "restores", "epoch", "position_s", "oldest", "oldest_s", "handled_s")

@@ -9,6 +9,7 @@ from functools import partial
 import pytest
 
 from agentbus import Node
+from agentbus.entities import read_states
 from agentbus.errors import ConfigurationError, Unauthorized
 from agentbus.security.realm import RealmFolder
 from agentbus.security.realm._permissions import Layout, beside
@@ -95,6 +96,22 @@ async def test_another_identity_can_tell_a_stopped_entity_from_a_wrong_name(worl
         async with Node(identity=world.identity("bar", names=("tabs",)), agents=[Tabs()]) as bar:
             await balance(bar, "ann")
         assert [await web.port.has_stored_work(name, 60) for name in ("tabs", "tbas")] == [True, False]
+
+
+@pytest.mark.slow
+async def test_read_states_needs_the_identity_of_an_operator_or_of_the_entity(world):
+    async def cents(node):
+        return {key: tab.cents async for key, tab in read_states(node, Tabs())}
+
+    await agentbus("realm", "change", str(world.realm.folder), "--entity", "tabs")
+    async with world.enroller(), Node(identity=world.identity("bar", names=("tabs",)), agents=[Tabs()]) as bar:
+        await charge(bar, "ann", 5)
+        await balance(bar, "ann")
+        async with Node(identity=world.identity("desk", "operator")) as desk:
+            assert await cents(desk) == await cents(bar) == {"ann": 5}
+        async with Node(identity=world.identity("web")) as web:
+            with pytest.raises(Unauthorized, match="operator's identity"):
+                await cents(web)
 
 
 def test_layout_refuses_to_move_an_entity():

@@ -1,0 +1,131 @@
+"""Checks the time arguments of `EntityContext.remind`, and calculates the occurrences of a series.
+
+Every occurrence follows from the schedule alone, and not from the time at which a handler ran, so a series cannot
+drift. Cron expressions are evaluated by cronsim, which treats daylight saving time as Debian's cron does.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import datetime
+from functools import lru_cache
+from math import floor, inf
+from numbers import Real
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+from cronsim import CronSim, CronSimError
+
+from ..errors import ConfigurationError
+from ._model import Schedule
+
+MIN_DELAY_S = 0.001
+"""A reminder that sets itself again must move the key's time, or the key would never reach its next event."""
+MAX_CRON_LENGTH = 256
+_CRON_REMEDY = "Write the minute, hour, day, month and weekday, as in '30 2 * * MON-FRI'."
+
+
+@dataclass(slots=True)
+class ReminderTiming:
+    """The time arguments of `EntityContext.remind`. The methods raise `ConfigurationError` for invalid arguments."""
+
+    after_s: object
+    at: object
+    every_s: object
+    cron: object
+    timezone: object
+
+    def resolve(self, now_s: float) -> tuple[float, Schedule | None]:
+        """Return the first due time after `now_s`, and the schedule if the reminder repeats."""
+        if self.cron is not None:
+            schedule = self._cron_schedule()
+            return next_occurrence(schedule, now_s), schedule
+        if self.timezone is not None:
+            raise ConfigurationError("remind: timezone= applies only to cron=. Add cron=, or remove timezone=.")
+        start_s = self._start_s(now_s)
+        if self.every_s is not None:
+            every_s = _seconds("every_s", self.every_s)
+            if every_s < MIN_DELAY_S:
+                raise ConfigurationError(f"remind: every_s={every_s!r} is too short. Pass at least {MIN_DELAY_S} s.")
+            schedule = Schedule(start_s=now_s + every_s if start_s is None else start_s, every_s=every_s)
+            return next_occurrence(schedule, now_s), schedule
+        if start_s is None:
+            raise ConfigurationError("remind: the reminder has no time. Pass after_s=, at=, every_s= or cron=.")
+        return max(start_s, now_s + MIN_DELAY_S), None
+
+    def _start_s(self, now_s: float) -> float | None:
+        if self.at is None:
+            return None if self.after_s is None else now_s + max(_seconds("after_s", self.after_s), MIN_DELAY_S)
+        if self.after_s is not None:
+            raise ConfigurationError("remind: at= cannot be combined with after_s=. Remove one of them.")
+        if not isinstance(self.at, datetime) or self.at.utcoffset() is None:
+            raise ConfigurationError(
+                f"remind: at={self.at!r:.80} is not a datetime with a time zone. Pass a value such as "
+                "datetime(2030, 1, 31, 9, tzinfo=ZoneInfo('Europe/Berlin'))."
+            )
+        return self.at.timestamp()
+
+    def _cron_schedule(self) -> Schedule:
+        if (self.after_s, self.at, self.every_s) != (None, None, None):
+            raise ConfigurationError("remind: cron= cannot be combined with after_s=, at= or every_s=. Remove those.")
+        # Libraries disagree on the meaning of a sixth field, and cronsim would ignore daylight saving time with it.
+        if not isinstance(self.cron, str) or len(self.cron.split()) != 5:
+            raise ConfigurationError(f"remind: cron={self.cron!r:.80} does not have five fields. {_CRON_REMEDY}")
+        if len(self.cron) > MAX_CRON_LENGTH:
+            raise ConfigurationError(f"remind: cron= exceeds {MAX_CRON_LENGTH} characters. Use ranges or steps.")
+        return Schedule(cron=self.cron, timezone="UTC" if self.timezone is None else str(self.timezone))
+
+
+def _seconds(name: str, value: object) -> float:
+    if not isinstance(value, Real) or not -inf < float(value) < inf:
+        raise ConfigurationError(f"remind: {name}={value!r} is invalid. Pass a finite number of seconds.")
+    return float(value)
+
+
+def next_occurrence(schedule: Schedule, after_s: float) -> float:
+    """Return the first occurrence that is later than `after_s`."""
+    if schedule.cron:
+        return next(_cron_times(schedule, after_s))
+    return schedule.start_s + _intervals_begun(schedule, after_s) * schedule.every_s
+
+
+def count_occurrences(schedule: Schedule, first_s: float, until_s: float) -> tuple[int, float]:
+    """Count the occurrences from the one at `first_s` up to `until_s`, and return the time of the next one too."""
+    if schedule.cron:
+        return _count_cron_times(schedule, first_s, until_s - until_s % 60)
+    count = _intervals_begun(schedule, until_s) - _intervals_begun(schedule, first_s) + 1
+    return count, next_occurrence(schedule, until_s)
+
+
+def _intervals_begun(schedule: Schedule, time_s: float) -> int:
+    """Return the number of occurrences up to and including `time_s`."""
+    count = floor(max(0.0, time_s - schedule.start_s) / schedule.every_s)
+    while schedule.start_s + count * schedule.every_s <= time_s:  # The division alone can be off by one.
+        count += 1
+    return count
+
+
+@lru_cache(1024)  # Many keys usually share a schedule.
+def _count_cron_times(schedule: Schedule, first_s: float, until_s: float) -> tuple[int, float]:
+    numbered = enumerate(_cron_times(schedule, first_s), start=1)
+    return next((count, time_s) for count, time_s in numbered if time_s > until_s)
+
+
+def _cron_times(schedule: Schedule, after_s: float) -> Iterator[float]:
+    try:
+        times = CronSim(schedule.cron, datetime.fromtimestamp(after_s, _zone(schedule.timezone)))
+    except CronSimError as error:
+        raise ConfigurationError(f"remind: cron={schedule.cron!r} is invalid ({error}). {_CRON_REMEDY}") from None
+    # While an hour is being repeated, cronsim can return a time from the first pass through that hour.
+    yield from (time_s for each in times if (time_s := each.timestamp()) > after_s)
+    raise ConfigurationError(f"remind: cron={schedule.cron!r} matches no date. Check its day, month and weekday.")
+
+
+def _zone(name: str) -> ZoneInfo:
+    try:
+        return ZoneInfo(name)
+    except (ZoneInfoNotFoundError, ValueError, OSError):
+        raise ConfigurationError(
+            f"remind: the time zone {name!r:.80} is unknown. Use an IANA name such as 'Europe/Berlin'. For a new zone, "
+            "upgrade the package tzdata."
+        ) from None

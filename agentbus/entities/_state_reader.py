@@ -1,0 +1,153 @@
+"""`read_states`, which iterates over the committed states in an entity's bucket.
+
+A write moves its key to the end of the bucket's stream. A reader that stops at a fixed position would therefore miss
+busy keys, and a slow reader that continues to the end would never finish. This reader lists the keys of one partition,
+follows the stream up to a fixed position, and then fetches the listed keys that it has not received.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator
+from contextlib import aclosing, closing, suppress
+from typing import Any, cast
+
+from google.protobuf.message import DecodeError, Message
+
+from .._support._subjects import check_name
+from ..agents._agent import default_name_of
+from ..agents._realm_argument import transport_and_realm
+from ..agents._request_and_gather import Speaker
+from ..errors import AgentNotFound, ConfigurationError, SchemaMismatch, Unauthorized
+from ..messaging._encoding._serialization import full_name
+from ..storage._declarations import decode_history
+from ..transports._current_reads import read_current
+from ..transports._domains import DomainTransport
+from ..transports._interface import StoredMessage, Transport
+from ..transports._stream_specs import NoStream
+from ._codec import EntityTypes, decode_entry
+from ._entity import Entity
+from ._follower import PacedFollower
+from ._model import PARTITIONS, TYPES_KEY, bucket_name, key_of
+from ._release_options import release_of
+from ._releases._conversion import StateConverter
+from ._releases._fields import described_fields, message_changes
+from ._store import READS_AT_ONCE
+
+CHUNK = 4096
+
+
+async def read_states(node: Speaker, entity: Entity, *, name: str | None = None) -> AsyncGenerator[tuple[str, Any]]:
+    """Yield each key of an entity with its committed state, in no particular order. No copy needs to run.
+
+    The result is no snapshot. A key that exists throughout is yielded once, and a key that is created or deleted
+    meanwhile may be missing. A key that has only reminders has an empty state. The iterator holds the names of a
+    sixteenth of the keys in memory, and about 16 MiB of states.
+
+    With identities, the node needs the identity of an operator or of the entity. With sites, it must be connected to
+    the entity's home site.
+
+    Args:
+        node: A `Node` or a `Context`.
+        entity: An instance of the class, which is not started. Its `upgrade_state` converts older states, but nothing
+            is written.
+        name: The agent name, if the entity does not run under its default name.
+
+    Raises:
+        AgentNotFound: The entity has never run.
+        Unauthorized: The identity may not read the entity.
+        SchemaMismatch: The class would misread the states, or a key's state cannot be parsed or converted.
+        StorageFailed, NotConnected: The broker is unavailable. Start the iteration again.
+    """
+    if not isinstance(cast("object", entity), Entity) or not hasattr(type(entity), "state"):
+        raise ConfigurationError(
+            f"read_states: {entity!r:.80} is not an instance of an entity with a state. Pass one, as in "
+            "read_states(node, Orders())."
+        )
+    name = check_name(default_name_of(entity) if name is None else name, "entity")
+    scan = _BucketScan(*transport_and_realm(node), name)
+    converter = _converter(entity, name, await scan.record())
+    for partition in range(PARTITIONS):
+        async with aclosing(scan.entries(partition)) as entries:
+            async for stored in entries:
+                if stored.body:  # A deleted key leaves an empty marker.
+                    key = key_of(stored.subject)
+                    yield key, _state(converter, key, stored.body)
+
+
+def _converter(entity: Entity, name: str, record: EntityTypes) -> StateConverter:
+    release = release_of(entity, ())
+    history = decode_history(record.history)
+    causes: list[str] = []
+    if history and history[-1].version > release.version:
+        causes = [f"they have state_version {history[-1].version}"]
+    elif not release.converts(record):
+        changes = message_changes(described_fields(record.files, record.state), release.state.DESCRIPTOR)
+        causes = [change.cause for _, change in changes]
+    if causes:
+        raise SchemaMismatch(
+            f"{type(entity).__name__} would misread the states of {name!r}, because {causes[0]}. Use the class of the "
+            "deployed release."
+        )
+    converter = StateConverter(release)
+    converter.follow(record)
+    return converter
+
+
+def _state(converter: StateConverter, key: str, body: bytes) -> Message:
+    try:
+        return converter.state.FromString(converter.current(key, decode_entry(body)).state)
+    except DecodeError as error:
+        raise SchemaMismatch(
+            f"the stored state of key {key!r} is not a {full_name(converter.state)} ({error}). Use the class of the "
+            "deployed release, or delete the key."
+        ) from error
+
+
+class _BucketScan:
+    """Reads an entity's bucket without creating or changing it."""
+
+    def __init__(self, transport: Transport, realm: str, name: str) -> None:
+        self._transport = transport
+        self._realm = realm
+        self._name = name
+        self._stream = f"KV_{realm}_{bucket_name(name)}"
+        self._prefix = f"$KV.{realm}_{bucket_name(name)}."
+
+    async def record(self) -> EntityTypes:
+        """Return the record of the entity's releases."""
+        transport = self._transport
+        stored = None
+        try:
+            with suppress(NoStream):
+                if not isinstance(transport, DomainTransport) or await transport.stream_layout(self._stream):
+                    _, (stored,) = await read_current(transport, self._stream, [self._prefix + TYPES_KEY])
+        except Unauthorized:
+            raise Unauthorized(
+                f"this identity may not read the entity {self._name!r}. Use an operator's identity, and check that "
+                "the realm declares the entity."
+            ) from None
+        if stored is None:
+            raise AgentNotFound(
+                f"realm {self._realm!r} has no entity {self._name!r}. Pass name= with a name from `agentbus entity ls`."
+            )
+        return EntityTypes.FromString(stored.body)
+
+    async def entries(self, partition: int) -> AsyncGenerator[StoredMessage]:
+        """Yield one message for each key of a partition, including the deleted keys."""
+        pattern = f"{self._prefix}key.{partition}.*"
+        end = (await read_current(self._transport, self._stream)).state.last
+        unread = set(await self._transport.subjects(self._stream, pattern))
+        position = 0
+        with closing(PacedFollower(self._transport, self._stream, [pattern])) as follower:
+            # If the subscription stalls, the reads below either finish the partition or report the outage.
+            while unread and position < end and (messages := await follower.read(position, CHUNK)):
+                position = messages[-1].sequence
+                for message in messages:
+                    if message.subject in unread:
+                        unread.remove(message.subject)
+                        yield message
+        rest = sorted(unread)
+        for start in range(0, len(rest), READS_AT_ONCE):
+            _, found = await read_current(self._transport, self._stream, rest[start : start + READS_AT_ONCE])
+            for message in filter(None, found):
+                yield message

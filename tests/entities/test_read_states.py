@@ -1,0 +1,72 @@
+"""`read_states` yields each key once, converts old states, and refuses to misread them."""
+
+from itertools import islice
+
+import pytest
+
+from agentbus.entities import _follower, read_states
+from agentbus.entities._codec import DeleteEntityKey, EntityKeyDeleted
+from agentbus.entities._model import bucket_name, entry_key, partition_of
+from agentbus.errors import AgentNotFound, ConfigurationError, SchemaMismatch
+from agentbus.storage import Bucket
+
+from .journal import simulated
+from .releases.shop import Cents, Shop, message, release, stored
+
+Mills = message(mills=int)
+SECOND = {
+    "state": Mills,
+    "state_version": 2,
+    "upgrade_state": lambda self, state, version: Mills(mills=10 * Cents.FromString(state).cents),
+}
+
+
+async def states(node, **options):
+    return {key: state async for key, state in read_states(node, release(**options)["shop"], name="shop")}
+
+
+@simulated
+async def test_states_are_read_and_converted_without_a_running_copy(sim):
+    web = await sim.node("web")
+    await sim.node("first", agents=release())
+    for key in ("Zoë.*", "gone"):
+        await stored(web, key, Cents(cents=5))
+    await web.request(DeleteEntityKey(key="gone"), EntityKeyDeleted, to="shop")
+    await sim.stop("first")
+    assert await states(web, **SECOND) == {"Zoë.*": Mills(mills=50)}
+    assert await states(web) == {"Zoë.*": Cents(cents=5)}
+    await sim.node("second", agents=release(**SECOND))
+    await stored(web, "new", Mills(mills=7))
+    assert await states(web, **SECOND) == {"Zoë.*": Mills(mills=50), "new": Mills(mills=7)}
+    with pytest.raises(SchemaMismatch, match="state_version 2"):
+        await states(web)
+
+
+@simulated
+async def test_slow_reader_gets_each_busy_key_once(sim, monkeypatch):
+    keys = list(islice((key for key in map(str, range(999)) if partition_of(key) == 0), 6))
+    node = await sim.node("a", agents=release())
+    for key in keys:
+        await stored(node, key, Cents(cents=1))
+    monkeypatch.setattr(_follower, "BUFFER_BYTES", 1000)
+    found = []
+    async for read, _ in read_states(node, Shop()):
+        found.append(read)
+        for key in keys:
+            await stored(node, key, Cents(cents=1 + len(found)))
+    assert sorted(found) == sorted(keys)
+
+
+@simulated
+async def test_mistakes_are_reported(sim):
+    web = await sim.node("web")
+    with pytest.raises(AgentNotFound, match="no entity 'shop'"):
+        await states(web)
+    with pytest.raises(ConfigurationError, match="not an instance"):
+        await anext(read_states(web, Shop))
+    await sim.node("a", agents=release())
+    with pytest.raises(SchemaMismatch, match="'cents'"):
+        await states(web, state=Mills)
+    await (await Bucket.open(web, bucket_name("shop"))).put(entry_key("damaged"), b"\xff")
+    with pytest.raises(SchemaMismatch, match="key 'damaged'"):
+        await states(web)

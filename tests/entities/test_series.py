@@ -1,0 +1,153 @@
+"""A repeating reminder continues through outages and dead letters, and counts each occurrence once."""
+
+import asyncio
+
+import pytest
+
+from agentbus.entities import PendingReminder, _dead_reminders, _occurrences, _schedules, reminder
+from agentbus.entities._releases._entries import SERIES
+
+from .guards.copies import start
+from .journal import Ring, lines, note, simulated
+from .test_reminder_rules import Scripted, retry_letters, then
+
+
+def series(**options):
+    return lambda ctx: ctx.remind("bill", Ring(text="bill"), **options)
+
+
+class Billing(Scripted):
+    """Lists each attempt in `calls`, and commits the number of its occurrences as a line."""
+
+    def __init__(self, calls, takes_s=0.0, **script):
+        super().__init__(**{"start": series(every_s=2), **script})
+        self.calls = calls
+        self.takes_s = takes_s
+
+    @reminder(Ring)
+    async def ring(self, ring, ctx):
+        self.calls.append((ctx.time_s, ctx.idempotency_key, ctx.occurrences))
+        await asyncio.sleep(self.takes_s)
+        await self.write(f"{ring.text} {ctx.occurrences}", ctx)
+
+
+class Broken(Billing):
+    is_fixed = False
+
+    @reminder(Ring, max_deliver=1)
+    async def ring(self, ring, ctx):
+        await super().ring(ring, ctx)
+        if not self.is_fixed:
+            raise ValueError
+
+
+@pytest.mark.parametrize("takes_s", [0.1, 1.3])
+@simulated
+async def test_series_neither_drifts_nor_starves_its_key(sim, takes_s):
+    node, _ = await start(sim, agent := Billing(calls := [], takes_s, start=series(every_s=0.5)))
+    await lines(node, "k", "start")
+    await sim.until(lambda: len(calls) == 14, every_s=0.1)
+    await lines(node, "k", timeout_s=4)
+    due_s = agent.times[0] + 0.5
+    for time_s, _, occurrences in calls:
+        assert time_s == due_s
+        due_s += 0.5 * occurrences
+    assert len({key for _, key, _ in calls}) == len(calls)
+
+
+@pytest.mark.parametrize("options", [{"every_s": 3600}, {"cron": "0 * * * *"}])
+@simulated
+async def test_missed_occurrences_cause_one_call_even_if_it_sets_the_series_again(sim, options):
+    node, _ = await start(sim, Billing([], **dict.fromkeys(("start", "bill 50"), series(**options))))
+    await lines(node, "k", "start")
+    await sim.stop("a")
+    await sim.skip(50.5 * 3600)
+    assert await lines(await sim.restart("a"), "k") == ["start", "bill 50"]
+
+
+@simulated
+async def test_interrupted_call_keeps_its_key_and_its_count(sim):
+    node, _ = await start(sim, Billing(calls := [], 0.5))
+    await lines(node, "k", "start")
+    await sim.until(lambda: calls)
+    sim.crash("a")
+    await sim.sleep(20)
+    await sim.restart("a")
+    await sim.until(lambda: len(calls) == 3)
+    assert calls[0] == calls[1]
+    assert calls[2][2] >= 10
+
+
+@pytest.mark.parametrize("change", ["none", "cancel", "replace", "delete"])
+@simulated
+async def test_dead_letters_of_a_series_can_be_retried_until_it_ends(sim, change):
+    script = {"cancel": lambda ctx: ctx.cancel_reminder("bill"), "delete": lambda ctx: ctx.delete()}
+    node, _ = await start(sim, Billing([]))
+    await lines(node, "k", "start")
+    await sim.stop("a")
+    await sim.sleep(6.5)
+    node, _ = await start(sim, agent := Broken(calls := [], replace=series(every_s=9), **script), "b")
+    await sim.until(lambda: len(calls) == 2)
+    await sim.sleep(0.1)
+    agent.is_fixed = True
+    await sim.until(lambda: len(calls) == 3)
+    await lines(node, "k", change)
+    await retry_letters(node)
+    await lines(node, "k")
+    assert [count for _, _, count in calls[:3]] == [3, 1, 1]
+    assert [each[1:] for each in calls[3:]] == [each[1:] for each in calls[:2] if change == "none"]
+    await sim.sleep(2)
+    assert len(calls) == (6 if change == "none" else 3)
+
+
+@simulated
+async def test_failing_series_displaces_only_its_own_dead_letters(sim, monkeypatch):
+    monkeypatch.setattr(_dead_reminders, "MAX_REMINDERS", 2)
+    node, _ = await start(sim, agent := Broken([], other=then("rent")))
+    await lines(node, "k", "other")
+    await lines(node, "k", "start")
+    await sim.sleep(6.5)
+    agent.is_fixed = True
+    await retry_letters(node)
+    assert await lines(node, "k") == ["other", "start", "rent 1", "bill 1"]
+
+
+@simulated
+async def test_handler_reads_the_pending_reminders(sim):
+    seen = {}
+    agent = Billing([], other=then("rent", 60), **{"bill 1": lambda ctx: seen.update(ctx.reminders)})
+    node, _ = await start(sim, agent)
+    await note(node, "k", "other")
+    await note(node, "k", "start")
+    await sim.until(lambda: seen)
+    no_cron = {"cron": None, "timezone": None}
+    assert list(seen.items()) == [
+        ("bill", PendingReminder(due_s=agent.times[1] + 4, message=Ring(text="bill"), every_s=2, **no_cron)),
+        ("rent", PendingReminder(due_s=agent.times[0] + 60, message=Ring(text="rent"), every_s=None, **no_cron)),
+    ]
+
+
+@simulated
+async def test_fence_is_recorded_with_the_first_series_and_stays(sim):
+    node, service = await start(sim, Billing([], other=then("rent", 60), start=series(every_s=60)))
+    await lines(node, "k", "other")
+    assert SERIES not in service.types.recorded
+    assert not service.types.is_new_release
+    await lines(node, "k", "start")
+    assert SERIES in service.types.recorded
+    _, service = await start(sim, Billing([]), "b")
+    assert SERIES in service.types.recorded
+
+
+@simulated
+async def test_zone_that_a_copy_lacks_blocks_only_its_key(sim, monkeypatch):
+    monkeypatch.setattr(_occurrences, "RETRY_S", 1)
+    await sim.sleep(57)
+    node, _ = await start(sim, Billing(calls := [], start=series(cron="1 0 * * *", timezone="Etc/GMT")))
+    await lines(node, "k", "start")
+    with monkeypatch.context() as patch:
+        patch.setattr(_schedules, "ZoneInfo", lambda name, real=_schedules.ZoneInfo: real(f"Missing/{name}"))
+        await sim.sleep(5)
+        assert await lines(node, "other", "x") == ["x"]
+        assert not calls
+    assert await lines(node, "k") == ["start", "bill 1"]
