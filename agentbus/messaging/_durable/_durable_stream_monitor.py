@@ -52,7 +52,8 @@ class StreamMonitor:
         cleared: Stores the positions of the node's quiet consumers.
 
     Attributes:
-        on_log_state: For each consumer, a function that receives the log's state at each check.
+        on_log_state: For each consumer, a function that receives the log's state at each check, unless the consumer
+            is quiet.
     """
 
     def __init__(
@@ -132,10 +133,10 @@ class StreamMonitor:
 
     async def _look_at_log(self, transport: Inspecting) -> None:
         state = await transport.stream_state(self._streams.log)
-        for receiver in self.on_log_state.values():
-            receiver(state)
-        for consumer in list(self._readers):
+        for consumer, (detector, _) in list(self._readers.items()):
             await self._look_at(state, consumer)
+            if not detector.is_quiet and consumer in self.on_log_state:
+                self.on_log_state[consumer](state)
         await self._save_positions(state)
         last, surveyed_s = self._surveyed
         now_s = asyncio.get_running_loop().time()
