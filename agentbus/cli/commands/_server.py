@@ -318,6 +318,8 @@ def _realm(arguments: Namespace, folder: Path) -> RealmFolder:
     from agentbus.security.realm._server_config import NEW_REALM_DISK_BYTES, ServerLimits
     from agentbus.security.realm._state_file import REALM
 
+    from ._realm._layout_checks import check_new_realm
+
     where = folder / "realm"
     if (where / REALM).exists():
         realm = RealmFolder(where)
@@ -329,9 +331,11 @@ def _realm(arguments: Namespace, folder: Path) -> RealmFolder:
     limits = ServerLimits(disk_bytes=NEW_REALM_DISK_BYTES)
     if arguments.max_payload is not None:
         limits = replace(limits, payload=arguments.max_payload)
+    layout = layout_of(arguments)
+    check_new_realm(layout, 1, machines=False)
     return create(
         where,
-        layout_of(arguments),
+        layout,
         now_s=int(time()),
         hosts=["127.0.0.1" if host in ("0.0.0.0", "::") else host],
         port=arguments.port or free_port(host, 0),

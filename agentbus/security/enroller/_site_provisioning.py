@@ -57,7 +57,7 @@ def _site_specs(state: RealmState, site: str) -> list[StreamSpec]:
     buckets = [f"KV_{realm}_{bucket}" for bucket in (*SITE_BUCKETS, *state.sites[site].buckets)]
     source = StreamSource(name=epochs_stream(realm), domain=HUB, deliver=f"$JS.COPY.{HUB}.{site}")
     mirror = replace(at_hub[source.name], subjects=(), mirror=source)
-    entities = entity_specs(state, site_limits(state.public.sites[site]), Placement(site))
+    entities = entity_specs(state.layout, site_limits(state.public.sites[site]), Placement(site))
     return [*(at_hub[name] for name in buckets if name in at_hub), *entities, mirror]
 
 

@@ -79,7 +79,7 @@ class StreamProvisioner:
         with suppress(Unauthorized, StorageFailed):  # Agents work without a history, and `doctor` reports its absence.
             await ctx.transport.ensure_stream(history_spec(state.public.realm, limits.replicas))
         await self.ensure_gateway_bucket(ctx, state)
-        for spec in entity_specs(state, limits, Placement(HUB) if is_hub(ctx, state) else None):
+        for spec in entity_specs(state.layout, limits, Placement(HUB) if is_hub(ctx, state) else None):
             await ctx.transport.ensure_stream(spec)
         if state.machines:  # The register comes last, so that no node is admitted before its streams exist.
             await ctx.transport.ensure_stream(register_spec(state.public.realm, limits.replicas))
@@ -98,7 +98,7 @@ class StreamProvisioner:
         """Create the gateways' bucket if that is possible. A gateway works without it, and reports its absence."""
         self.has_gateway_bucket = False  # The realm's settings may have changed.
         with suppress(Unauthorized, StorageFailed):
-            await ctx.transport.ensure_stream(gateway_spec(state, self.limits(state), self._bucket_bytes))
+            await ctx.transport.ensure_stream(gateway_spec(state.layout, self.limits(state), self._bucket_bytes))
             self.has_gateway_bucket = True
 
     async def ensure_content(self, ctx: Context, state: RealmState) -> None:

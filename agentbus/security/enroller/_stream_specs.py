@@ -8,7 +8,7 @@ from ...messaging._sites._site_placement import Placement
 from ...messaging._sites._site_streams import log_pair
 from ...transports._stream_specs import StreamLimits, StreamSpec
 from ..electorate._voter_set_follower import epochs_stream
-from ..realm._permissions import bucket_of, leases_of
+from ..realm._permissions import Layout, bucket_of, leases_of
 from ..realm._state_file import RealmState
 
 __all__ = ["BUCKET_BYTES", "EPOCHS_BYTES", "SEEN_BYTES", "SEEN_S", "stream_specs"]
@@ -19,6 +19,11 @@ EPOCHS_BYTES = default(16 << 20)
 BUCKET_BYTES = default(256 << 20)
 """Size of a bucket, and of an escrow ledger."""
 
+SMALL_ENTITY_BYTES = default(80 << 20)
+FEW_ENTITIES = 8
+"""The broker reserves a bucket's whole limit. In a realm with more entities than this, a new bucket therefore starts
+with `SMALL_ENTITY_BYTES`, and gets `ENTITY_BYTES` when it is really used."""
+
 
 def stream_specs(state: RealmState, limits: StreamLimits, bucket_bytes: int = BUCKET_BYTES) -> list[StreamSpec]:
     """Return the streams for durable events, voter sets, buckets and sharding jobs.
@@ -28,7 +33,12 @@ def stream_specs(state: RealmState, limits: StreamLimits, bucket_bytes: int = BU
         limits: The limits for durable events. Their number of replicas applies to all streams.
         bucket_bytes: The size of each bucket and escrow ledger for which the realm sets no size.
     """
-    layout, realm = state.layout, state.public.realm
+    return layout_specs(state.layout, limits, bucket_bytes)
+
+
+def layout_specs(layout: Layout, limits: StreamLimits, bucket_bytes: int) -> list[StreamSpec]:
+    """Like `stream_specs`, for a realm that may not exist yet."""
+    realm = layout.realm
     made = [log_spec(realm, limits), dead_spec(realm, limits), seen_spec(realm, limits.replicas)]
     made.append(
         StreamSpec(
@@ -58,12 +68,13 @@ def stream_specs(state: RealmState, limits: StreamLimits, bucket_bytes: int = BU
     return made + [_bucket_spec(realm, bucket, room, limits.replicas) for bucket, room in rooms.items()]
 
 
-def entity_specs(state: RealmState, limits: StreamLimits, place: Placement | None) -> list[StreamSpec]:
+def entity_specs(layout: Layout, limits: StreamLimits, place: Placement | None) -> list[StreamSpec]:
     """Return the stream that stores the markers of a place's entities, and then their buckets, if it has entities."""
-    layout, realm = state.layout, state.public.realm
+    realm = layout.realm
     site = None if place is None or place.at_hub else place.domain
+    initial = ENTITY_BYTES if len(layout.entities) <= FEW_ENTITIES else SMALL_ENTITY_BYTES
     buckets = [
-        _bucket_spec(realm, ENTITY_PREFIX + entity, layout.rooms.get(entity, ENTITY_BYTES), limits.replicas)
+        _bucket_spec(realm, ENTITY_PREFIX + entity, layout.rooms.get(entity, initial), limits.replicas)
         for entity in layout.entities
         if layout.entity_sites.get(entity) == site
     ]
@@ -72,10 +83,10 @@ def entity_specs(state: RealmState, limits: StreamLimits, place: Placement | Non
     return [markers, *buckets] if buckets else []
 
 
-def gateway_spec(state: RealmState, limits: StreamLimits, bucket_bytes: int) -> StreamSpec:
+def gateway_spec(layout: Layout, limits: StreamLimits, bucket_bytes: int) -> StreamSpec:
     """Return the gateways' bucket, which a realm of an older release may not create before ``realm push``."""
-    room = state.layout.rooms.get(GATEWAY_BUCKET, bucket_bytes)
-    return _bucket_spec(state.public.realm, GATEWAY_BUCKET, room, limits.replicas)
+    room = layout.rooms.get(GATEWAY_BUCKET, bucket_bytes)
+    return _bucket_spec(layout.realm, GATEWAY_BUCKET, room, limits.replicas)
 
 
 def _bucket_spec(realm: str, bucket: str, room: int, replicas: int) -> StreamSpec:

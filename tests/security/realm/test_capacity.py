@@ -55,6 +55,7 @@ async def test_the_records_against_replays_keep_a_users_limit(world, monkeypatch
 
 async def test_an_entitys_bucket_grows_until_a_user_sets_its_limit(worlds, monkeypatch):
     monkeypatch.setattr(_stream_specs, "ENTITY_BYTES", default(100_000))
+    monkeypatch.setattr(_replay_record_room, "ENTITY_BYTES", default(100_000))
     world = worlds(entities=("shelf",))
     async with world.enroller():
         pass

@@ -214,7 +214,7 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Problem]:
         async for finding in register_findings(realm, now_s, push):
             yield finding
         specs = [*stream_specs(realm.state, StreamLimits()), content_spec(name, StreamLimits())]
-        specs += entity_specs(realm.state, StreamLimits(), None)[1:]  # The log is already in the list.
+        specs += entity_specs(realm.state.layout, StreamLimits(), None)[1:]  # The log is already in the list.
         async for finding in _check_streams(
             link, name, specs, "the enroller of this version", timeout_s, required=True, push=push
         ):

@@ -118,13 +118,18 @@ def _init(arguments: Namespace) -> int:
     from agentbus.security.realm._creation import create
     from agentbus.security.realm._server_folders import is_loopback
 
+    from ._layout_checks import check_new_realm
+
+    layout = layout_of(arguments)
+    servers = arguments.cluster or len(arguments.host) or 1
+    check_new_realm(layout, servers, machines=True)
     realm = create(
         arguments.folder,
-        layout_of(arguments),
+        layout,
         now_s=int(time()),
         hosts=arguments.host or ["127.0.0.1"],
         port=arguments.port,
-        servers=arguments.cluster or len(arguments.host) or 1,
+        servers=servers,
         listen=arguments.listen,
         admission=demands_of(arguments),
         machines=True,

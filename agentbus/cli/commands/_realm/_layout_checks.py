@@ -1,4 +1,4 @@
-"""Refuse a change of a realm's layout after which its agents could not start."""
+"""Refuse a layout, or a change of it, with which a realm's agents could not start."""
 
 from __future__ import annotations
 
@@ -10,10 +10,11 @@ from agentbus._support._storage_defaults import is_default
 from agentbus.errors import AgentBusError, ConfigurationError
 from agentbus.messaging._durable._durable_streams import content_spec
 from agentbus.messaging._durable._realm_event_history import history_spec
-from agentbus.security.enroller._stream_specs import BUCKET_BYTES, entity_specs, gateway_spec, stream_specs
+from agentbus.security.enroller._stream_specs import BUCKET_BYTES, entity_specs, gateway_spec, layout_specs
 from agentbus.security.realm._operator_folder import RealmFolder
 from agentbus.security.realm._permissions import Layout
 from agentbus.security.realm._register_stream import register_spec
+from agentbus.security.realm._server_config import NEW_REALM_DISK_BYTES
 from agentbus.security.realm._server_push_and_drift import connect_as
 from agentbus.security.realm._state_file import RealmState
 from agentbus.storage.leases._leader_election import BUCKET
@@ -62,21 +63,34 @@ def check_room(state: RealmState, layout: Layout, existing: Reservations) -> Non
         )
 
 
-def _planned_streams(state: RealmState) -> list[StreamSpec]:
-    realm, limits = state.public.realm, StreamLimits(replicas=min(3, state.servers))
+def check_new_realm(layout: Layout, servers: int, *, machines: bool) -> None:
+    """Raise `ConfigurationError` if the servers of a new realm have no room for its streams."""
+    servers = max(1, servers)  # `create` explains a wrong number.
+    planned = {spec.name: spec.limits for spec in _planned_streams(layout, servers, machines=machines)}
+    needed = sum(limits.max_bytes * limits.replicas for limits in planned.values()) / servers
+    if needed > NEW_REALM_DISK_BYTES:
+        raise ConfigurationError(
+            f"the realm was not created, because its streams would reserve {needed / 2**20:,.0f} MiB on a server that "
+            f"has {NEW_REALM_DISK_BYTES / 2**20:,.0f} MiB. Start with fewer entities, buckets, jobs or ledgers. Add "
+            'the others with `agentbus realm change` and --room NAME=SIZE, or see "Add storage" in docs/deployment.md.'
+        )
+
+
+def _planned_streams(layout: Layout, servers: int, *, machines: bool) -> list[StreamSpec]:
+    realm, limits = layout.realm, StreamLimits(replicas=min(3, servers))
     return [
-        *stream_specs(state, limits),
-        *entity_specs(state, limits, None),
+        *layout_specs(layout, limits, BUCKET_BYTES),
+        *entity_specs(layout, limits, None),
         content_spec(realm, limits),
         history_spec(realm, limits.replicas),
-        gateway_spec(state, limits, BUCKET_BYTES),
-        *([register_spec(realm, limits.replicas)] if state.machines else []),
+        gateway_spec(layout, limits, BUCKET_BYTES),
+        *([register_spec(realm, limits.replicas)] if machines else []),
     ]
 
 
 def _reservations(state: RealmState, existing: Reservations) -> Reservations:
     found = dict(existing)
-    for spec in _planned_streams(state):
+    for spec in _planned_streams(state.layout, state.servers, machines=bool(state.machines)):
         size, replicas = found.setdefault(spec.name, (spec.limits.max_bytes, spec.limits.replicas))
         if not is_default(spec.limits.max_bytes):
             found[spec.name] = max(size, spec.limits.max_bytes), replicas
