@@ -1,4 +1,8 @@
-"""Announces a copy in the bucket, and follows the other copies and the recorded types there."""
+"""Announces a copy in the bucket, and follows the other copies and the recorded types there.
+
+The copy stores a heartbeat after each change. It also stores one each second while `_node_heartbeat` is not enough,
+because the copy has trouble with its storage, or because any copy asks for stored heartbeats.
+"""
 
 from __future__ import annotations
 
@@ -10,13 +14,14 @@ from google.protobuf.message import DecodeError
 
 from .._concurrency._tasks import wait_for_event
 from .._support._storage_defaults import FORGOTTEN_S
+from ..agents._agent_and_node_views import AgentView
 from ..errors import StorageFull
-from ..messaging._bus import Bus
 from ..storage import Put
 from ._codec import EntityCopy
 from ._follower import PacedFollower
 from ._model import TYPES_KEY
-from ._placement import HEARTBEAT_S, CopyView, RunningCopy
+from ._node_heartbeat import LocalCopy, NodeHeartbeat
+from ._placement import HEARTBEAT_S, REFRESH_S, CopyView, RunningCopy
 from ._releases._entries import ALL_KEPT
 from ._store import EntityStore
 from ._types import RecordedTypes
@@ -26,8 +31,10 @@ class CopyHeartbeats:
     """Keeps `view` and `types` current, and calls `changed` after each update."""
 
     def __init__(
-        self, bus: Bus, store: EntityStore, view: CopyView, types: RecordedTypes, changed: Callable[[], None]
+        self, host: AgentView, store: EntityStore, view: CopyView, types: RecordedTypes, changed: Callable[[], None]
     ) -> None:
+        bus = host.port.bus
+        self._host = host
         self._bus = bus
         self._store = store
         self._view = view
@@ -39,6 +46,8 @@ class CopyHeartbeats:
         self._urgent = asyncio.Event()
         self._stopped = False
         self._after = 0
+        self._stored_us = 0  # the wall clock at the last stored heartbeat, because its expiry follows a wall clock too
+        self._stored_on = host.connections  # the connection of that heartbeat
 
     def announce(
         self, eligible: bool, partitions: Iterable[int], chains: Mapping[int, int], *, standby: bool = False
@@ -55,6 +64,7 @@ class CopyHeartbeats:
             claims_keys=self._view.claims_keys,
             standby=standby,
             draining_chains=chains,
+            accepts_node_heartbeats=self._view.check_node_heartbeats(self._bus.loop.time()),
         )
         if own != self._own:
             self._own = own
@@ -65,11 +75,15 @@ class CopyHeartbeats:
         self._urgent.clear()
         bucket = self._store.bucket
         read = self._after
+        connection = self._host.connections
         change = Put(f"copy.{self._bus.epoch:x}", self._own.SerializeToString(), ttl_s=FORGOTTEN_S)
         try:
-            (self._reader.expected,) = await bucket.write([change], bucket.new_id(), 5 * HEARTBEAT_S)
+            with self._store.timed():
+                (self._reader.expected,) = await bucket.write([change], bucket.new_id(), 5 * HEARTBEAT_S)
         except StorageFull:
             raise self._store.note_full() from None
+        self._stored_us = self._bus.clock_us()
+        self._stored_on = connection
         if self._reader.expected <= read:  # The bucket was restored or recreated.
             self._after = 0
             self._types.bucket_replaced()
@@ -85,11 +99,26 @@ class CopyHeartbeats:
         await self.send()
 
     async def keep_sending(self) -> None:
-        """Write a heartbeat each second."""
-        while True:
-            next_s = self._bus.loop.time() + HEARTBEAT_S
-            await self._store.persist(self.send)
-            await wait_for_event(self._urgent, next_s - self._bus.loop.time())
+        """Write a heartbeat each second, unless the node's heartbeat is enough."""
+        now = self._bus.loop.time
+        copy = LocalCopy(self._host.port, self._view, self._working_revision)
+        with self._bus.shared(NodeHeartbeat).including(self._host.name, copy):
+            while True:
+                next_s = now() + HEARTBEAT_S
+                if self._must_store() or not self._view.skip_heartbeat(now()):
+                    await self._store.persist(self.send)
+                await wait_for_event(self._urgent, next_s - now())
+
+    def _working_revision(self) -> int:
+        """See `LocalCopy`. After a reconnect, only a write shows whether the bucket is still the same."""
+        is_connected = self._store.transport.connected and self._stored_on == self._host.connections
+        is_working = is_connected and self._store.is_responsive and self._view.is_current(self._bus.loop.time())
+        return self._reader.expected if is_working else 0
+
+    def _must_store(self) -> bool:
+        has_come_back = 0 < self._working_revision() <= self._after
+        is_fresh = abs(self._bus.clock_us() - self._stored_us) < REFRESH_S * 1e6
+        return self._urgent.is_set() or not has_come_back or not is_fresh
 
     async def follow(self) -> None:
         """Receive the heartbeats of all copies."""
@@ -122,5 +151,7 @@ class CopyHeartbeats:
                     claims_keys=copy.claims_keys,
                     standby=copy.standby,
                     draining_chains=dict(copy.draining_chains),
+                    revision=revision,
+                    accepts_node_heartbeats=copy.accepts_node_heartbeats,
                 )
             )

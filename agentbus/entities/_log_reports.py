@@ -10,6 +10,7 @@ from ..messaging._durable._reader_records import ReaderRecord, ReaderRecords
 from ..transports._interface import StreamState
 from ._events import EventDecoder
 from ._machine import Partition
+from ._renewals import IDLE_RENEW_S
 
 RECORD_S = 0.5
 SEARCH_S = 1.0
@@ -31,10 +32,12 @@ class LogReports:
         self._warn_after_s = -inf
         self._name = host.name
         self._recorded_s = -inf
+        self._noted = ReaderRecord()  # the last record of the positions, and its loop time
+        self._noted_s = -inf
         self.dropped = 0
 
-    def record_positions(self) -> None:
-        """Record the positions for the nodes that are not allowed to read the entity's bucket."""
+    def record_positions(self, floor: int) -> None:
+        """Record the positions for the nodes that may not read the entity's bucket. For `floor`, see `_renewals`."""
         records = self._bus.shared(ReaderRecords)
         now_s = self._bus.loop.time()
         if not records.enabled or now_s - self._recorded_s < RECORD_S:
@@ -47,7 +50,12 @@ class LogReports:
                 for each in self._held.values()
                 if each.active
             }
-            records.note("entity", self._name, ReaderRecord(self._decoder.filters, settled))
+            record = ReaderRecord(tuple(self._decoder.filters), settled)
+            is_harmless = all(floor <= self._noted.settled.get(number, -1) <= each for number, each in settled.items())
+            if not is_harmless or record.filters != self._noted.filters or now_s - self._noted_s >= IDLE_RENEW_S:
+                self._noted = record
+                self._noted_s = now_s
+                records.note("entity", self._name, record)
             records.renew("state")
 
     def warn_of_full_log(self, state: StreamState) -> None:

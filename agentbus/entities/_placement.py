@@ -3,6 +3,9 @@
 A wrong decision only moves a partition, because compare-and-set decides who may commit. Silence is counted in this
 copy's own heartbeats that have come back from the bucket. An outage of the storage or of this copy therefore does not
 make other copies look dead.
+
+While every copy is confirmed by its node's heartbeat, no heartbeat is stored, and so nothing is counted. A copy that
+misses a confirmation asks all copies for stored heartbeats.
 """
 
 from __future__ import annotations
@@ -19,6 +22,10 @@ from ._model import PARTITIONS, missing_types
 
 HEARTBEAT_S = 1.0
 LATE_S = 1.25 * HEARTBEAT_S
+REFRESH_S = 30.0
+"""Seconds after which a copy stores its heartbeat in any case, because the bucket removes old heartbeats."""
+DOUBT_S = 5.0
+"""Seconds for which a copy asks for stored heartbeats after its start, and after another copy was late."""
 MISSED_HEARTBEATS = 5
 FAILED_PROBES = 2
 RESTART_S = 60.0
@@ -42,6 +49,8 @@ class RunningCopy:
     claims_keys: bool = False
     standby: bool = False
     draining_chains: Mapping[int, int] = field(default_factory=dict[int, int])
+    revision: int = 0
+    accepts_node_heartbeats: bool = False
 
     def lacks(self, request_type: str) -> bool:
         """Return whether the copy is known to have no method for a request."""
@@ -62,7 +71,9 @@ class CopyView:
         self.claims_keys = False
         self._node = node
         self._epoch = epoch
-        self._counted_s = -inf
+        self._counted_s = -inf  # the last own heartbeat that was counted against the other copies
+        self._skipped_s = -inf  # the last own heartbeat that did not need to be stored
+        self._doubted_s = -inf  # See `DOUBT_S`.
         self.older_copy_s = -inf  # the last heartbeat of a copy that keeps no receipts
         self._answered_s: dict[str, float] = {}  # the last heartbeat with each request type that this copy lacks
         self.others: dict[int, RunningCopy] = {}
@@ -79,6 +90,33 @@ class CopyView:
             self.others = {epoch: other for epoch, other in self.others.items() if other.missed < MISSED_HEARTBEATS}
             if self.claims_keys:
                 self.claim_keys()
+
+    def node_heartbeat(self, epoch: int, revision: int, now: float) -> None:
+        """Record that a node has confirmed the stored heartbeat of its copy."""
+        copy = self.others.get(epoch)
+        if copy is None:  # It was taken for dead, and may not know that.
+            self._doubted_s = now
+        elif revision <= copy.revision:  # Otherwise, this view lacks a change.
+            copy.received_s = now
+            copy.missed = 0
+            copy.failed_probes = 0
+            self._answered_s.update(dict.fromkeys(copy.requests - self.requests, now))
+
+    def check_node_heartbeats(self, now: float) -> bool:
+        """Return whether node heartbeats are enough for this copy, because no copy has been late for `DOUBT_S`."""
+        if self.suspects(now) or not self.is_current(now):
+            self._doubted_s = now
+        return now - self._doubted_s >= DOUBT_S
+
+    def skip_heartbeat(self, now: float) -> bool:
+        """Return whether no copy needs this copy's next stored heartbeat. If so, the view stays current without it."""
+        others = self.others.values()
+        if not self.check_node_heartbeats(now) or not all(each.accepts_node_heartbeats for each in others):
+            return False
+        self._skipped_s = now
+        for other in others:
+            other.missed = max(other.missed, 1)  # The time until a copy is late counts towards its takeover.
+        return True
 
     def claim_keys(self) -> None:
         """Set `claims_keys` for as long as a copy with fewer methods runs."""
@@ -102,8 +140,8 @@ class CopyView:
                 del self.others[epoch]
 
     def is_current(self, now: float) -> bool:
-        """Return whether this copy has recently received its own heartbeat."""
-        return now - self._counted_s < 3 * HEARTBEAT_S
+        """Return whether this copy has recently received its own heartbeat, or has not needed one."""
+        return now - max(self._counted_s, self._skipped_s) < 3 * HEARTBEAT_S
 
     def suspects(self, now: float) -> list[int]:
         """Return the copies to probe."""

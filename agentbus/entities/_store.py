@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from math import inf
 from typing import TypeVar
@@ -31,12 +31,15 @@ from ..transports._current_reads import CurrentRead, read_current
 from ..transports._interface import Inspecting, SignatureSharing, StoredMessage, Write, makes_streams
 from ..transports._stream_specs import Append
 from ._clock import BrokerClock
+from ._log_poll import LogPoll
 from ._model import TYPES_KEY, OutgoingEvent, bucket_name
 
 T = TypeVar("T")
 READS_AT_ONCE = 64
 """The replies to this many reads of the largest state fit into the broker's buffer for one connection."""
 WARN_EVERY_S = 600.0
+SLOW_S = 0.5
+"""A copy whose call to the storage takes longer must prove with stored heartbeats that it still works."""
 _delay_s = partial(backoff_s, first_s=0.1, max_s=2.0)
 
 
@@ -69,6 +72,7 @@ class EntityStore:
         self.no_room_s = -inf
         self._warned_s = -inf
         self._granted_bytes = 0  # the room of the outcomes that no commit has taken yet
+        self._began_s: dict[object, float] = {}  # the start of each call in `timed`
 
     async def open(self, max_bytes: int) -> None:
         """Create the bucket, and prepare the log. Raises the errors of `Bucket.open`."""
@@ -124,29 +128,47 @@ class EntityStore:
             if self.errors.pop(operation, None) and not self.errors:
                 self._outage.ended()
 
+    @contextmanager
+    def timed(self) -> Generator[None]:
+        """Let a call to the storage count for `is_responsive`."""
+        call = object()
+        self._began_s[call] = self._bus.loop.time()
+        try:
+            yield
+        finally:
+            del self._began_s[call]
+
+    @property
+    def is_responsive(self) -> bool:
+        """Whether no call to the storage is failing or slow."""
+        return not self.errors and self._bus.loop.time() - min(self._began_s.values(), default=inf) < SLOW_S
+
     async def read(self, keys: Sequence[str]) -> list[StoredMessage | None]:
         """Return the last write of each key, which is never stale. A deletion has an empty body."""
         found: list[StoredMessage | None] = []
         for start in range(0, len(keys), READS_AT_ONCE):
             subjects = [self.bucket.subject(key) for key in keys[start : start + READS_AT_ONCE]]
-            state, messages = await read_current(self.transport, self.bucket.name, subjects)
+            with self.timed():
+                state, messages = await read_current(self.transport, self.bucket.name, subjects)
             found += messages
             if state.fullest[1] >= 0.8 and self._bus.loop.time() - self._warned_s >= WARN_EVERY_S:
                 self._warned_s = self._bus.loop.time()
                 self._host.log.warning("the bucket of an entity is nearly full", remedy=self.enlarge_command())
         return found
 
-    async def read_log_end(self, filters: Sequence[str] = ()) -> CurrentRead:
-        """Return the log's state and the last event of each filter, and set `clock`."""
+    async def read_log_end(self, filters: Sequence[str] = (), *, shared: bool = False) -> CurrentRead:
+        """Return the log's state and the last event of each filter, and set `clock`. For `shared`, see `LogPoll`."""
         asked_s = self._bus.loop.time()
-        found = await read_current(self.transport, self.streams.log, filters)
+        read = self._bus.shared(LogPoll).read if shared else partial(read_current, self.transport)
+        with self.timed():
+            found = await read(self.streams.log, filters)
         self.clock.observe(found.state.time_s or self._bus.clock_us() / 1e6, asked_s)
         return found
 
     async def write(self, changes: Sequence[Put | Delete]) -> tuple[int, ...]:
         """Apply a conditional batch, and wait until it is decided. Raises `PartitionLost` or one of `REFUSALS`."""
         try:
-            with using_reserve():
+            with using_reserve(), self.timed():
                 return await self.persist(PendingWrite(self.bucket, changes).send, (OutcomeUnknown, *REFUSALS))
         except (Conflict, OutcomeUnknown) as error:
             raise PartitionLost(str(error)) from None

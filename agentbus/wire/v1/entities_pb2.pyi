@@ -223,7 +223,7 @@ class EntityCutover(_message.Message):
     def __init__(self, sequence: _Optional[int] = ..., time_s: _Optional[float] = ..., methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., letters_handled: bool = ...) -> None: ...
 
 class EntityCopy(_message.Message):
-    __slots__ = ("node", "epoch", "eligible", "partitions", "keeps_receipts", "types", "requests", "claims_keys", "standby", "draining_chains")
+    __slots__ = ("node", "epoch", "eligible", "partitions", "keeps_receipts", "types", "requests", "claims_keys", "standby", "draining_chains", "accepts_node_heartbeats")
     class DrainingChainsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -241,6 +241,7 @@ class EntityCopy(_message.Message):
     CLAIMS_KEYS_FIELD_NUMBER: _ClassVar[int]
     STANDBY_FIELD_NUMBER: _ClassVar[int]
     DRAINING_CHAINS_FIELD_NUMBER: _ClassVar[int]
+    ACCEPTS_NODE_HEARTBEATS_FIELD_NUMBER: _ClassVar[int]
     node: str
     epoch: int
     eligible: bool
@@ -251,7 +252,21 @@ class EntityCopy(_message.Message):
     claims_keys: bool
     standby: bool
     draining_chains: _containers.ScalarMap[int, int]
-    def __init__(self, node: _Optional[str] = ..., epoch: _Optional[int] = ..., eligible: bool = ..., partitions: _Optional[_Iterable[int]] = ..., keeps_receipts: bool = ..., types: _Optional[_Iterable[str]] = ..., requests: _Optional[_Iterable[str]] = ..., claims_keys: bool = ..., standby: bool = ..., draining_chains: _Optional[_Mapping[int, int]] = ...) -> None: ...
+    accepts_node_heartbeats: bool
+    def __init__(self, node: _Optional[str] = ..., epoch: _Optional[int] = ..., eligible: bool = ..., partitions: _Optional[_Iterable[int]] = ..., keeps_receipts: bool = ..., types: _Optional[_Iterable[str]] = ..., requests: _Optional[_Iterable[str]] = ..., claims_keys: bool = ..., standby: bool = ..., draining_chains: _Optional[_Mapping[int, int]] = ..., accepts_node_heartbeats: bool = ...) -> None: ...
+
+class EntityNodeHeartbeat(_message.Message):
+    __slots__ = ("revisions",)
+    class RevisionsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    REVISIONS_FIELD_NUMBER: _ClassVar[int]
+    revisions: _containers.ScalarMap[str, int]
+    def __init__(self, revisions: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
 class ForwardedRequest(_message.Message):
     __slots__ = ("frame", "subject", "reply", "foreign", "waited_s", "signer", "unadmitted")
