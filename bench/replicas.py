@@ -28,11 +28,11 @@ from time import perf_counter
 from google.protobuf.wrappers_pb2 import BytesValue
 
 from agentbus import Node, StreamLimits
-from agentbus._inspection._cluster_state import call_jetstream
 from agentbus._inspection._queries import CommandConnection
 from agentbus.cli._broker_connection import linked
 from agentbus.errors import StorageFailed
 from agentbus.testing import Cluster
+from agentbus.transports.nats._api_calls import call_jetstream
 from bench._harness import machine
 from bench.storage_rates import rate_of
 

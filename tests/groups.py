@@ -32,6 +32,7 @@ GROUPS = {
         "observability",
         "_concurrency",
         "_lowlevel",
+        "_readers",
         "_support",
         "_text",
     ),

@@ -2,7 +2,7 @@
 
 * `_queries` sends requests and collects replies as a plain NATS client.
 * `_discovery` parses the replies to ``$SRV`` requests.
-* `_broker_observer` reads the broker with `_cluster_state`, `_durable_names`, `_singletons` and `_uplinks`.
+* `_broker_observer` reads the broker with `_cluster_state`, `_durable_names`, `_entities` and `_uplinks`.
 * `_problem_definitions` defines all problems, `_problem_collector` gathers them from their sources, and
   `_problem_tracking` groups them by their causes.
 * `_chain_search` and `_cause_tree` find and arrange the causes of a message.

@@ -15,6 +15,7 @@ from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING
 
+from .._readers._singletons import Singletons, SingletonStatus
 from ..errors import AgentBusError, StorageFailed, Unauthorized
 from ..messaging._durable._retention import EndangeredReader, Reader
 from ..messaging._sites._site_placement import locate, site_of
@@ -25,7 +26,6 @@ from ._entities import Entities, EntityStatus
 from ._failed_turns import FailedTurns
 from ._queries import CommandConnection
 from ._replica_damage import ReplicaDamage
-from ._singletons import Singletons, SingletonStatus
 from ._uplinks import UplinkStatus, uplink_status
 
 if TYPE_CHECKING:

@@ -18,8 +18,9 @@ from time import time
 from typing import Any, cast
 from urllib.parse import urlsplit
 
-from ..errors import ConfigurationError, DeadlineExceeded, NoResponders, StorageFailed, Unauthorized
+from ..errors import ConfigurationError, StorageFailed, Unauthorized
 from ..messaging._durable._realm_streams import realm_streams
+from ..transports.nats._api_calls import list_all
 from ..transports.nats._jetstream import ApiError
 from ..transports.nats._quorum import peer_id, responsive_servers
 from ..transports.nats._snapshots import until_replicated
@@ -30,8 +31,6 @@ SAFE_REPLICAS = 3
 """A stream with this many replicas survives the loss of one server."""
 CONNECT_S = 4.0
 """A server that accepts no connection within this many seconds counts as offline."""
-LIST_S = 7.0
-"""The shortest timeout for a cluster's list. The cluster waits for 4 s if an entry is on a server that is down."""
 SILENT_S = 15.0
 """A replica that has not answered its leader for this many seconds counts as offline."""
 _STATISTICS = "$SYS.REQ.ACCOUNT.PING.STATZ", b'{"include_unused":true}'
@@ -168,42 +167,6 @@ async def incomplete_streams(link: CommandConnection, state: ClusterState, timeo
     streams = [stream for stream in state.streams if stream.replicas > 1 and stream.leader]
     complete = await asyncio.gather(*map(is_complete, streams))
     return [stream.name for stream, done in zip(streams, complete, strict=True) if not done]
-
-
-async def call_jetstream(
-    link: CommandConnection, call: str, request: Mapping[str, Any], timeout_s: float
-) -> dict[str, Any]:
-    """Call ``$JS.API.{call}`` once. Raises `StorageFailed` (`ApiError` for an error reply) or `Unauthorized`."""
-    try:
-        body, _ = await link.ask(f"$JS.API.{call}", json.dumps(request).encode(), None, timeout_s=timeout_s)
-    except (NoResponders, DeadlineExceeded):
-        raise StorageFailed(
-            f"JetStream did not answer {call}. Check that JetStream is enabled, that most servers are running and have "
-            "free disk space, and that this user may make the call."
-        ) from None
-    reply: dict[str, Any] = json.loads(body)
-    if error := reply.get("error"):
-        reason = error.get("description", "no reason given")
-        raise ApiError(f"JetStream refused {call}: {reason}.", error.get("err_code", 0), reason)
-    return reply
-
-
-async def list_all(
-    link: CommandConnection, call: str, key: str, timeout_s: float
-) -> tuple[list[dict[str, Any]], list[str]]:
-    """Return the entries of all pages of a list, and the names of those whose servers did not answer."""
-    if isinstance(link.transport, NatsTransport) and link.transport.clustered:
-        timeout_s = max(timeout_s, LIST_S)
-    entries: list[dict[str, Any]] = []
-    missing: list[str] = []
-    offset = 0
-    while True:
-        page = await call_jetstream(link, call, {"offset": offset}, timeout_s)
-        entries += page.get(key) or ()
-        missing += page.get("missing") or ()
-        offset += page["limit"]
-        if offset >= page["total"]:
-            return entries, missing
 
 
 async def list_streams(link: CommandConnection, realm: str, timeout_s: float) -> list[Mapping[str, Any]]:

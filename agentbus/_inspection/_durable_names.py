@@ -18,12 +18,12 @@ from datetime import datetime
 from time import time
 from typing import Any, NamedTuple
 
-from .._support._subjects import type_name
+from .._readers._positions import split_consumer
+from .._readers._singletons import SingletonStatus
 from ..errors import StorageFailed
+from ..transports.nats._api_calls import call_jetstream, list_all
 from ..transports.nats._jetstream import STREAM_MISSING, ApiError
-from ._cluster_state import call_jetstream, list_all
 from ._queries import CommandConnection
-from ._singletons import SingletonStatus
 
 ABANDONED_S = 15.0
 MAX_FETCHES = 100
@@ -240,12 +240,6 @@ class DurableNames:
         with suppress(StorageFailed):  # The server also deletes an unused consumer by itself.
             await call_jetstream(self._link, f"CONSUMER.DELETE.{consumer}", {}, self._timeout_s)
         return created["num_pending"]
-
-
-def split_consumer(consumer: str) -> tuple[str, str]:
-    """Return the durable name and the type of a consumer. The consumer of another program has no type."""
-    name, _, token = consumer.partition("#")[0].removesuffix("--returned").rpartition("--")
-    return (name, type_name(token)) if name else (consumer, "")
 
 
 def _consumer_position(info: Json) -> _Position:

@@ -1,39 +1,25 @@
 """Find the readers whose waiting events the log or the outbox will drop, whether or not those readers are running.
 
-A durable name has its position in a consumer, a singleton in its checkpoint, and an entity in its bucket. None of them
-is read while the log has dropped nothing, and even its oldest event is safe.
+No position is read while the log has dropped nothing, and even its oldest event is safe.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple, cast
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from typing import Any, cast
 
-from google.protobuf.message import DecodeError
-
+from .._readers._positions import LogReaders, ReaderPosition, consumer_and_singleton_positions, split_consumer
+from .._readers._singletons import SingletonStatus
 from .._support._storage_defaults import HUB
-from ..entities._model import bucket_name
-from ..errors import Unauthorized
 from ..messaging._durable._cleared_positions import cleared_position
 from ..messaging._durable._retention import EndangeredReader, Reader, RetentionEstimator
 from ..messaging._sites._site_placement import outbox_name, site_of
 from ..transports._interface import Inspecting, StreamState
-from ._cluster_state import list_all
-from ._durable_names import split_consumer
-from ._entities import stored_position
+from ..transports.nats._api_calls import list_all
 from ._queries import CommandConnection
-from ._singletons import SingletonStatus
 from ._uplinks import UplinkStatus
 
 _RETURNED = "--returned"
-
-
-class ReaderPosition(NamedTuple):
-    """The reader has finished all events that match `filters` up to the sequence number `settled`."""
-
-    reader: Reader
-    filters: Sequence[str]
-    settled: int
 
 
 class EndangeredReaders:
@@ -44,10 +30,9 @@ class EndangeredReaders:
         self._realm = realm
         self._timeout_s = timeout_s
         self._log = f"agentbus_{realm}_log"
-        self._in_log = RetentionEstimator(link.transport, realm, self._log)
+        self._in_log = LogReaders(link.transport, realm, timeout_s)
         self._in_outbox = RetentionEstimator(link.transport, realm, outbox_name(realm))
         self.overtaken: set[Reader] = set()  # those whose positions were before the oldest event at the last `read`
-        self._forbidden: set[str] = set()  # the buckets that this connection may not read
 
     async def read(
         self, streams: Sequence[str], singletons: Sequence[SingletonStatus], uplinks: Sequence[UplinkStatus] = ()
@@ -55,10 +40,10 @@ class EndangeredReaders:
         """Return the endangered readers. `streams` are the names of the realm's streams."""
         found: list[EndangeredReader | None] = []
         log = await self._state(self._log) if self._log in streams else None
-        if log is not None and (await self._in_log.may_endanger(log) or log.first > 1):
+        if log is not None and (await self._in_log.retention.may_endanger(log) or log.first > 1):
             consumers, _ = await list_all(self._link, f"CONSUMER.LIST.{self._log}", "consumers", self._timeout_s)
-            entities = [each async for each in self._of_entities(streams)]
-            found += await self.judge([*consumer_and_singleton_positions(consumers, singletons), *entities])
+            entities = [each async for each in self._in_log.of_entities(streams)]
+            found += await self._in_log.judge([*consumer_and_singleton_positions(consumers, singletons), *entities])
             self.overtaken = {each async for each in self._overtaken(log.first, consumers, singletons, entities)}
         else:
             self.overtaken = set()
@@ -100,45 +85,3 @@ class EndangeredReaders:
         other, waiting = (HUB, uplink.at_site) if at_site else (uplink.site, uplink.at_hub)
         oldest = state.first if waiting is None else state.last + 1 - waiting
         return await self._in_outbox.judge(state, Reader("uplink", other), oldest)
-
-    async def judge(self, positions: Iterable[ReaderPosition]) -> list[EndangeredReader]:
-        """Return the readers whose positions in the log are endangered."""
-        oldest: dict[Reader, int] = {}
-        for reader, filters, settled in positions:
-            for pattern in filters:
-                if event := await self._link.transport.after(self._log, pattern, settled, timeout_s=self._timeout_s):
-                    oldest[reader] = min(event.sequence, oldest.get(reader, event.sequence))
-        state = await self._state(self._log)
-        if not await self._in_log.may_endanger(state):
-            return []
-        found = [await self._in_log.judge(state, reader, sequence) for reader, sequence in oldest.items()]
-        return [each for each in found if each is not None]
-
-    async def _of_entities(self, streams: Sequence[str]) -> AsyncIterator[ReaderPosition]:
-        prefix = f"KV_{self._realm}_{bucket_name('')}"
-        for name in (each.removeprefix(prefix) for each in streams if each.startswith(prefix)):
-            try:
-                if name not in self._forbidden:
-                    filters, settled = await stored_position(self._link, self._realm, name, self._timeout_s)
-                    yield ReaderPosition(Reader("entity", name), filters, settled)
-            except (DecodeError, Unauthorized):  # an application's own bucket, or an entity that the realm has removed
-                self._forbidden.add(name)
-
-
-def consumer_and_singleton_positions(
-    consumers: Iterable[Mapping[str, Any]], singletons: Sequence[SingletonStatus]
-) -> Iterator[ReaderPosition]:
-    """Yield the positions that may have waiting events. `consumers` are JetStream's descriptions."""
-    for singleton in singletons:
-        for each in singleton.positions.values():
-            settled = min(each.open, default=each.after + 1) - 1
-            yield ReaderPosition(Reader("singleton", singleton.name), each.filters, settled)
-    replaced = {name for singleton in singletons for name in singleton.positions}
-    for info in consumers:
-        config, unsettled = info["config"], info["num_ack_pending"]
-        if config.get("durable_name") and info["name"] not in replaced and unsettled + info["num_pending"]:
-            yield ReaderPosition(
-                Reader("durable name", split_consumer(info["name"])[0]),
-                config.get("filter_subjects") or [config.get("filter_subject") or ">"],
-                info["ack_floor" if unsettled else "delivered"]["stream_seq"],
-            )

@@ -11,22 +11,20 @@ from time import monotonic, time
 
 from google.protobuf.message import DecodeError
 
-from .._support._subjects import Subjects
+from .._readers._entities import event_filters, settled_in
 from ..entities._codec import EntityCopy, EntityPartition, EntityTypes
 from ..entities._model import PARTITIONS, TYPES_KEY, bucket_name, record_key
-from ..entities._releases._entries import KEPT, is_event, type_of
 from ..errors import Unauthorized
 from ..observability._counters import EntityStatistics
 from ..transports._interface import StoredMessage
-from ._cluster_state import call_jetstream
+from ..transports.nats._api_calls import call_jetstream
 from ._discovery import Service
 from ._durable_names import DurableNames
+from ._entity_liveness import CopyLiveness
 from ._queries import CommandConnection
 
 SKIP_S = 300.0
 """Seconds between two attempts to read a forbidden bucket. The server logs an error for each attempt."""
-STALE_S = 5.0
-"""A copy whose last heartbeat is older than this does not count as a holder."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,16 +69,21 @@ class Entities:
         skipped = self._skipped_until_s = {
             name: at_s for name, at_s in self._skipped_until_s.items() if at_s > monotonic()
         }
+        liveness = CopyLiveness(self._link)
         for name in (stream.removeprefix(prefix) for stream in streams if stream.startswith(prefix)):
             try:
-                if name not in skipped and (status := await _read(self._link, self._realm, name, self._timeout_s)):
+                if name not in skipped and (
+                    status := await _read(self._link, liveness, self._realm, name, self._timeout_s)
+                ):
                     found.append(status)
             except (DecodeError, Unauthorized):  # an application's own bucket, or an entity that the realm has removed
                 skipped[name] = monotonic() + SKIP_S
         return found
 
 
-async def _read(link: CommandConnection, realm: str, name: str, timeout_s: float) -> EntityStatus | None:
+async def _read(
+    link: CommandConnection, liveness: CopyLiveness, realm: str, name: str, timeout_s: float
+) -> EntityStatus | None:
     bucket = f"{realm}_{bucket_name(name)}"
     stream, prefix = f"KV_{bucket}", f"$KV.{bucket}."
 
@@ -95,13 +98,15 @@ async def _read(link: CommandConnection, realm: str, name: str, timeout_s: float
     info = await call_jetstream(link, f"STREAM.INFO.{stream}", {"subjects_filter": f"{prefix}copy.*"}, timeout_s)
     broker_s, local_s = datetime.fromisoformat(info["ts"]).timestamp(), time()
     heartbeats = sorted(await stored(info["state"].get("subjects") or ()), key=lambda each: each.sequence)
-    copies = [EntityCopy.FromString(each.body) for each in heartbeats if broker_s - each.time_s < STALE_S]
+    aged = [(EntityCopy.FromString(each.body), broker_s - each.time_s) for each in heartbeats]
+    latest = {partition: copy.epoch for copy, _ in aged for partition in copy.partitions}
+    copies = await liveness.running(name, [(copy, age_s) for copy, age_s in aged if copy.epoch in latest.values()])
     holders = {partition: copy.node for copy in copies for partition in copy.partitions}
     unheld = [partition for partition in range(PARTITIONS) if partition not in holders]
     records = await stored(prefix + record_key(partition) for partition in unheld)
     waiting = 0
-    if not holders and (filters := _filters(realm, types)):
-        position = min((_settled(EntityPartition.FromString(each.body)) for each in records), default=0)
+    if not holders and (filters := event_filters(realm, types)):
+        position = min((settled_in(EntityPartition.FromString(each.body)) for each in records), default=0)
         waiting = await DurableNames(link, realm, timeout_s).count_after(filters, position)
     return EntityStatus(
         name=name,
@@ -111,28 +116,3 @@ async def _read(link: CommandConnection, realm: str, name: str, timeout_s: float
         unheld_s=min((each.time_s for each in records), default=recorded.time_s) + local_s - broker_s,
         waiting=waiting,
     )
-
-
-async def stored_position(
-    link: CommandConnection, realm: str, name: str, timeout_s: float
-) -> tuple[tuple[str, ...], int]:
-    """Return the subjects of an entity's events, and the sequence number up to which it has finished all of them."""
-    bucket = f"{realm}_{bucket_name(name)}"
-
-    async def body(key: str) -> bytes:
-        stored = await link.transport.last(f"KV_{bucket}", f"$KV.{bucket}.{key}", timeout_s=timeout_s)
-        return stored.body if stored else b""
-
-    filters = _filters(realm, EntityTypes.FromString(await body(TYPES_KEY)).types)
-    records = await asyncio.gather(*(body(record_key(partition)) for partition in range(PARTITIONS)))
-    return filters, min(_settled(EntityPartition.FromString(each)) for each in records)
-
-
-def _settled(record: EntityPartition) -> int:
-    return min([record.position, *(key.first - 1 for key in record.open if key.first)])
-
-
-def _filters(realm: str, types: Iterable[str]) -> tuple[str, ...]:
-    """Return the subjects of the recorded events. Topics are ignored, because a consumer's filters must not overlap."""
-    names = {type_of(each) for each in types if is_event(each.removeprefix(KEPT))}
-    return tuple(pattern for name in sorted(names) for pattern in Subjects(realm).durables(name))

@@ -37,7 +37,6 @@ from structlog.testing import capture_logs
 
 from agentbus import AgentBusError, Node, Refused, StreamLimits
 from agentbus._inspection._broker_observer import BrokerObserver
-from agentbus._inspection._cluster_state import call_jetstream
 from agentbus._inspection._discovery import Census, read_services
 from agentbus._inspection._queries import CommandConnection
 from agentbus.monitoring._dashboard._network import BROKER_S
@@ -49,6 +48,7 @@ from agentbus.security.realm._operator_folder import ENROLLER
 from agentbus.storage import Bucket
 from agentbus.testing import Cluster, RealmCluster
 from agentbus.testing._nats_cluster import free_ports
+from agentbus.transports.nats._api_calls import call_jetstream
 from bench._harness.site_network import SiteNetwork
 from bench._harness.waiting import poll_until
 from bench.dashboard import cpu_s

@@ -15,6 +15,7 @@ from agentbus import Context
 
 PACKAGE = Path(__file__).parents[2] / "agentbus"
 CORE = {
+    "_readers",
     "agents",
     "bidding",
     "declared",

@@ -22,11 +22,11 @@ from time import time
 
 from agentbus._inspection._broker_observer import TIMEOUT_S, BrokerObserver
 from agentbus._inspection._broker_problems import subscribers
-from agentbus._inspection._cluster_state import call_jetstream
 from agentbus._inspection._discovery import Census, read_services
 from agentbus._inspection._durable_names import DurableStatus
 from agentbus._inspection._queries import CommandConnection
 from agentbus.errors import Refused, StorageFailed, Unauthorized, meant
+from agentbus.transports.nats._api_calls import call_jetstream
 
 from .._broker_connection import linked
 from .._common_options import add_link, again

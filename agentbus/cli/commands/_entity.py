@@ -22,7 +22,8 @@ from google.protobuf.message import Message
 
 from agentbus._inspection._broker_observer import TIMEOUT_S
 from agentbus._inspection._cluster_state import list_streams
-from agentbus._inspection._entities import STALE_S, Entities
+from agentbus._inspection._entities import Entities
+from agentbus._inspection._entity_liveness import STALE_S
 from agentbus._support._storage_defaults import HUB, STORAGE_S
 from agentbus._support._subjects import check_name
 from agentbus._text._terminal_escaping import listed_name

@@ -8,11 +8,12 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from agentbus._inspection._cluster_state import ClusterState, StreamStatus, call_jetstream, is_offline, list_all
+from agentbus._inspection._cluster_state import ClusterState, StreamStatus, is_offline
 from agentbus._inspection._queries import CommandConnection
 from agentbus.errors import DeadlineExceeded, StorageFailed
 from agentbus.messaging._durable._durable_streams import CONTENT_MARGIN_S, SEEN_S
 from agentbus.transports._stream_size import CHOSEN_KEY
+from agentbus.transports.nats._api_calls import call_jetstream, list_all
 from agentbus.transports.nats._jetstream import ApiError, nanoseconds
 
 from ..._error_output import UsageError

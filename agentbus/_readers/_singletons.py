@@ -15,8 +15,7 @@ from ..runtime._singletons._stream_position import StreamPosition
 from ..storage.checkpoints._codec import Head, read_head
 from ..storage.leases._codec import decode
 from ..storage.leases._leader_election import BUCKET, CONFIG
-from ._cluster_state import call_jetstream
-from ._queries import CommandConnection
+from ..transports.nats._api_calls import ApiConnection, call_jetstream
 
 SEARCH_S = 60.0
 """Seconds between two searches through all buckets for the checkpoints of a singleton that seems to have none."""
@@ -45,7 +44,7 @@ class SingletonStatus:
 class Singletons:
     """Reads the singletons of one realm repeatedly."""
 
-    def __init__(self, link: CommandConnection, realm: str, timeout_s: float) -> None:
+    def __init__(self, link: ApiConnection, realm: str, timeout_s: float) -> None:
         self._link, self._timeout_s, self._leases = link, timeout_s, f"{realm}_{BUCKET}"
         self._searched: dict[str, tuple[str, float]] = {}  # the bucket that a search has found, and the search's time
 

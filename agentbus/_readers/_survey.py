@@ -13,17 +13,19 @@ from ..messaging._durable._reader_records import ReaderRecords
 from ..messaging._durable._retention import EndangeredReader, Reader
 from ..storage.leases._leader_election import BUCKET
 from ..transports._interface import Headers, StreamState, Transport, makes_streams
+from ..transports.nats._api_calls import call_jetstream, list_all
 from ..transports.nats._jetstream import STREAM_MISSING, ApiError
-from ._cluster_state import call_jetstream, list_all
-from ._endangered_readers import EndangeredReaders, ReaderPosition, consumer_and_singleton_positions
-from ._queries import CommandConnection
+from ._positions import LogReaders, ReaderPosition, consumer_and_singleton_positions
 from ._singletons import Singletons
 
 TIMEOUT_S = 10.0
 
 
-class _NodeConnection(CommandConnection):
+class _NodeConnection:
     """Calls JetStream through a node's own client, which needs no further inbox, and never repeats a denied call."""
+
+    def __init__(self, transport: Transport) -> None:
+        self.transport = transport
 
     async def ask(
         self, subject: str, body: bytes, headers: Headers | None, *, timeout_s: float
@@ -36,20 +38,26 @@ class ReaderSurvey:
     """Checks all readers for one node on NATS. With an identity, the node finds them in `records`."""
 
     def __init__(self, transport: Transport, realm: str, records: ReaderRecords) -> None:
-        self._link = _NodeConnection(transport, "survey", realm)
+        self._link = _NodeConnection(transport)
         self._realm = realm
         self._log = f"agentbus_{realm}_log"
         self._records = records
         self._singletons = Singletons(self._link, realm, TIMEOUT_S)
-        self._readers = EndangeredReaders(self._link, realm, TIMEOUT_S)
+        self._readers = LogReaders(transport, realm, TIMEOUT_S)
 
     async def read(self, state: StreamState) -> list[EndangeredReader]:
         """Return the endangered readers of the log, whose state is given. Raises `AgentBusError`."""
         if not makes_streams(self._link.transport):
             return await self._readers.judge(await self._recorded_positions(state))
+        return await self._readers.judge(await self._listed_positions())
+
+    async def _listed_positions(self) -> list[ReaderPosition]:
         names, _ = await list_all(self._link, "STREAM.NAMES", "streams", TIMEOUT_S)
         buckets = await self._readable([name for name in map(str, names) if name.startswith(f"KV_{self._realm}_")])
-        return await self._readers.read([self._log, *buckets], await self._singletons.read(buckets))
+        singletons = await self._singletons.read(buckets)
+        consumers, _ = await list_all(self._link, f"CONSUMER.LIST.{self._log}", "consumers", TIMEOUT_S)
+        entities = [each async for each in self._readers.of_entities(buckets)]
+        return [*consumer_and_singleton_positions(consumers, singletons), *entities]
 
     async def _recorded_positions(self, state: StreamState) -> list[ReaderPosition]:
         consumers: list[dict[str, Any]] = []

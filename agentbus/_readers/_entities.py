@@ -1,0 +1,36 @@
+"""Read the position of an entity from its bucket."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+
+from .._support._subjects import Subjects
+from ..entities._codec import EntityPartition, EntityTypes
+from ..entities._model import PARTITIONS, TYPES_KEY, bucket_name, record_key
+from ..entities._releases._entries import KEPT, is_event, type_of
+from ..transports._interface import Transport
+
+
+async def stored_position(transport: Transport, realm: str, name: str, timeout_s: float) -> tuple[tuple[str, ...], int]:
+    """Return the subjects of an entity's events, and the sequence number up to which it has finished all of them."""
+    bucket = f"{realm}_{bucket_name(name)}"
+
+    async def body(key: str) -> bytes:
+        stored = await transport.last(f"KV_{bucket}", f"$KV.{bucket}.{key}", timeout_s=timeout_s)
+        return stored.body if stored else b""
+
+    filters = event_filters(realm, EntityTypes.FromString(await body(TYPES_KEY)).types)
+    records = await asyncio.gather(*(body(record_key(partition)) for partition in range(PARTITIONS)))
+    return filters, min(settled_in(EntityPartition.FromString(each)) for each in records)
+
+
+def settled_in(record: EntityPartition) -> int:
+    """Return the sequence number up to which a partition has finished its events."""
+    return min([record.position, *(key.first - 1 for key in record.open if key.first)])
+
+
+def event_filters(realm: str, types: Iterable[str]) -> tuple[str, ...]:
+    """Return the subjects of the recorded events. Topics are ignored, because a consumer's filters must not overlap."""
+    names = {type_of(each) for each in types if is_event(each.removeprefix(KEPT))}
+    return tuple(pattern for name in sorted(names) for pattern in Subjects(realm).durables(name))
