@@ -21,10 +21,10 @@ from ..__main__ import BAD, UNSEEN_WIDTH, run
 from .._harness import machine, table
 from .._harness.checkout import extract
 from .._harness.processes import ROOT
-from . import plot
+from . import idle_entities, plot
 from .sweep import CURRENT, Sweep
 
-SWEEPS: tuple[Sweep, ...] = ()
+SWEEPS: tuple[Sweep, ...] = (*idle_entities.SWEEPS,)
 
 
 def arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
