@@ -244,6 +244,7 @@ class AgentRunner(AgentHost):
                 self._node.reporting.behavior_failed(self.name, step, error, type(decision).__name__.lower())
                 if not isinstance(decision, Restart):
                     text = f"agent {self.name!r} could not start: {type(error).__name__}: {error_text(error)}"
+                    text = self.port.bus.shared(StartOrder).explain(self.name, error, text)
                     escalate = isinstance(decision, Escalate)
                     self._give_up(AgentStopped(text), escalate=escalate, tell=escalate or not first)
                     raise AgentStopped(text) from error

@@ -35,6 +35,7 @@ class _Interest(NamedTuple):
     pattern: str
     type_name: str
     group: str | None = None
+    is_request: bool = True
 
 
 _Index = dict[tuple[str, ...], dict[_Interest, list[str]]]
@@ -49,6 +50,8 @@ class StartOrder:
         self._agents: Mapping[str, Agent] = {}
         self._waiting: set[str] = set()
         self._index: _Index | None = None  # built for the first frame, because most starts send none
+        self._reported: set[_Interest] = set()
+        self._asked_early = ""  # the agent that has missed a request during the current agent's start
 
     @contextmanager
     def watch(self, agents: Mapping[str, Agent], log: FilteringBoundLogger) -> Generator[None]:
@@ -62,10 +65,22 @@ class StartOrder:
             stop_watching()
             self._agents = {}
             self._index = None
+            self._asked_early = ""
 
     def subscribed(self, agent: str) -> None:
         """Records that the order no longer keeps messages from an agent."""
         self._waiting.discard(agent)
+        self._asked_early = ""
+
+    def explain(self, agent: str, error: Exception, text: str) -> str:
+        """Adds the order to the `text` of an agent's failed start, if a missed request may have caused the error."""
+        later = self._asked_early
+        if later in ("", agent) or agent not in self._waiting or not _may_be_failed_call(error):
+            return text
+        return (
+            f"{text}{'' if text.endswith(('.', '?')) else '.'} The agent {later!r} has missed a request, because it "
+            f"has not started yet. Agents start in the order of agents=, so list {later!r} before {agent!r}."
+        )
 
     def is_starting(self, agent: str) -> bool:
         """Returns whether an agent has not subscribed yet, so that only its start hooks can send messages."""
@@ -84,7 +99,12 @@ class StartOrder:
         for interest, names in self._matching(subject):
             missed = [name for name in names if name in self._waiting and name != frame.source]
             served = interest.group is not None and not self._waiting.issuperset(names)
-            if missed and not served:
+            if not missed or served:
+                continue
+            if interest.is_request:
+                self._asked_early = missed[0]
+            if interest not in self._reported:
+                self._reported.add(interest)
                 log.warning(
                     "some agents of this node missed a message, because they have not started yet",
                     agents=missed[:MAX_NAMES],
@@ -92,8 +112,6 @@ class StartOrder:
                     type=interest.type_name,
                     remedy=f"agents start in the order of agents=, so list {missed[0]!r} before {frame.source!r}",
                 )
-            if missed:
-                names.clear()  # Each subscription is reported at most once.
 
     def _matching(self, subject: str) -> Iterator[tuple[_Interest, list[str]]]:
         if self._index is None:
@@ -126,6 +144,11 @@ class StartOrder:
             kind = full_name(on.type)
             # The protocols of agentbus expect members that join late.
             if not on.durable and not kind.startswith("agentbus."):
-                yield _Interest(subjects.agent(name, kind), kind)
+                yield _Interest(subjects.agent(name, kind), kind, is_request=False)
                 for pattern in subjects.events(kind, expand_topic(on.topic, node=self._bus.name, agent=name)):
-                    yield _Interest(pattern, kind, on.queue)
+                    yield _Interest(pattern, kind, on.queue, is_request=False)
+
+
+def _may_be_failed_call(error: Exception) -> bool:
+    """A hook may wrap a call's error, get it from a task group, or repeat the call until its time is over."""
+    return any(isinstance(each, AgentBusError | TimeoutError | ExceptionGroup) for each in (error, error.__context__))
