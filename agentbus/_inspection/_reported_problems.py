@@ -57,11 +57,13 @@ def with_reports(
         for report in group:
             keys.setdefault((f"gets {report.outcome}", report.caller), []).append(key)
             keys.setdefault((f"{report.kind} on", report.node), []).append(key)
+            if report.kind == "witness":
+                keys.setdefault(("does not cosign", report.subject), []).append(key)
     for each in problems:
         kinds, subject = (), each.agent
         if each.kind == "calls":
             outcome = groups[each.key][0].outcome
-            kinds = (f"gets {outcome}", "gets NoResponders", *_EXPLANATIONS.get(outcome, ()))
+            kinds = (f"gets {outcome}", "gets NoResponders", "does not cosign", *_EXPLANATIONS.get(outcome, ()))
         elif each.kind in ("failure", "retried"):
             kinds = (f"gets {each.error.partition(':')[0]}",)
         elif each.kind in _DELAYS:
@@ -164,6 +166,10 @@ def _title(report: NodeProblem) -> str:
         return f"{place or f'Code on node {report.node}'} has blocked the event loop"
     if report.kind == "forked":
         return f"The voter {report.agent} has stopped, because its log has forked"
+    if report.kind == "witness":
+        return f"The witness {report.subject} does not cosign the log of {report.agent}"
+    if report.kind == "board":
+        return f"The blackboard {report.agent} is nearly full"
     if report.kind == "clock":
         return f"The clock of node {report.node} differs from the broker's by {report.count:,} s"
     if report.agent:
@@ -175,4 +181,6 @@ def _title(report: NodeProblem) -> str:
 def _line(report: NodeProblem) -> str:
     if report.kind == "calls":
         return f"Node {report.node}: {report.count:,} of its last {report.calls:,} calls of {report.subject} failed."
+    if report.detail:
+        return f"Node {report.node}: {report.detail}."
     return f"Node {report.node}." if report.count else f"Node {report.node}: the handler has ended or was cancelled."

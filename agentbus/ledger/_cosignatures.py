@@ -8,10 +8,12 @@ at a time, because it would take an overtaken request for a rollback.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
 from .._concurrency._tasks import cancel_and_wait, spawn
+from .._lowlevel import node_local
+from .._lowlevel.telemetry import NodeProblem, ProblemReporter
 from ..agents._handler_context import Context
 from ..errors import AgentBusError, LedgerInvalid
 from ._codec import CosignReply, CosignRequest, HeldReply, HeldRequest, from_outcome
@@ -20,6 +22,11 @@ from ._log_writer import Log
 from ._signed_checkpoints import Checkpoint, Note, NoteSignature, open_checkpoint
 from ._signing_keys import Key
 from ._witness_machine import Outcome
+
+ABSENT_S = 30.0
+"""Seconds of failed requests after which a witness is reported. A restart of the witness takes less time."""
+RETRY_S = 10.0
+"""Seconds between the requests to a failing witness while the log has no new checkpoint."""
 
 
 @dataclass(slots=True)
@@ -59,6 +66,8 @@ class CosignatureCollector:
         self._quorum = quorum
         self._timeout_s = timeout_s
         self._held: dict[str, int] = {}
+        self._failing_since_s: dict[str, float] = {}  # The witnesses whose latest request brought no cosignature.
+        self._monitor: asyncio.Task[None] | None = None  # Runs while a witness fails.
         self._round: _CosigningRound | None = None
         self._askers: dict[str, asyncio.Task[None]] = {}
         self._collecting = asyncio.Lock()
@@ -76,7 +85,7 @@ class CosignatureCollector:
             if askers and wait_s:
                 await asyncio.wait(askers, timeout=wait_s)
         finally:
-            await cancel_and_wait(*askers)
+            await cancel_and_wait(self._monitor, *self._askers.values())
 
     def covering(self, number: int) -> Note | None:
         """Return the witnessed checkpoint if it includes this record."""
@@ -127,10 +136,13 @@ class CosignatureCollector:
                 return
             current = self._round = _CosigningRound(note)
             for name in self._witnesses:
-                if name not in self._askers or self._askers[name].done():
-                    self._askers[name] = spawn(self._follow(name, ctx), f"{ctx.me}: ask {name}")
+                self._start_asking(name, ctx)
             await current.ended.wait()
             self.missing = tuple(name for name in self._witnesses if current.answers.get(name) is None)
+
+    def _start_asking(self, name: str, ctx: Context) -> None:
+        if name not in self._askers or self._askers[name].done():
+            self._askers[name] = spawn(self._follow(name, ctx), f"{ctx.me}: ask {name}")
 
     async def _follow(self, name: str, ctx: Context) -> None:
         """Ask one witness until it has answered the newest round."""
@@ -140,7 +152,42 @@ class CosignatureCollector:
             except Exception as error:  # The round must end, and the next round makes a new attempt.
                 ctx.log.error("a checkpoint was not cosigned", witness=name, error=repr(error))
                 current.answers[name] = None
+            if current.answers[name] is None:
+                self._failed(name, ctx)
+            else:
+                self._failing_since_s.pop(name, None)
             await self._count(current, ctx)
+
+    def _failed(self, name: str, ctx: Context) -> None:
+        self._failing_since_s.setdefault(name, ctx.now())
+        if self._monitor is None or self._monitor.done():
+            self._monitor = spawn(self._monitor_failures(ctx), f"{ctx.me}: failing witnesses")
+
+    async def _monitor_failures(self, ctx: Context) -> None:
+        """Report the failing witnesses. An idle log starts no rounds, so ask them again to notice their recovery."""
+        sources = node_local(ctx, ProblemReporter).sources
+        sources[ctx.me] = lambda: self._problems(ctx)
+        try:
+            while self._failing_since_s:
+                current = self._round
+                await asyncio.sleep(RETRY_S)
+                if current is not None and current is self._round:
+                    for name in self._failing_since_s:
+                        current.answers.pop(name, None)
+                        self._start_asking(name, ctx)
+        finally:
+            sources.pop(ctx.me, None)
+
+    def _problems(self, ctx: Context) -> Iterator[NodeProblem]:
+        for name, since_s in self._failing_since_s.items():
+            for_s = ctx.now() - since_s
+            if name in self.refused:
+                detail = "the witness refuses, because it has cosigned records that this log lacks"
+            elif for_s >= ABSENT_S:
+                detail = "the witness is absent, does not know this log, or uses another key"
+            else:
+                continue
+            yield NodeProblem(kind="witness", agent=ctx.me, subject=name, count=1, for_s=for_s, detail=detail)
 
     async def _count(self, current: _CosigningRound, ctx: Context) -> None:
         """Store the round's note when it reaches the quorum, and again when all witnesses have answered."""

@@ -22,7 +22,7 @@ from ._codec import read_record
 from ._log_directory import LOCK, TEMPORARY, LogDirectory, content_of
 from ._log_reader import ATTEMPTS, Finding, Reader
 from ._log_store import ATTACHED, CHECKPOINT, JOURNAL, WITNESSED, Batch, Files, attachment_path, is_beside
-from ._merkle_tiles import BUNDLE, HEIGHT, WIDTH, File, TileAddress, decode_bundle, place_of
+from ._merkle_tiles import BUNDLE, HEIGHT, WIDTH, File, TileAddress, decode_bundle, edge, place_of
 from ._mismatch_diagnosis import TreeComparison
 from ._signed_checkpoints import Checkpoint, open_checkpoint
 from ._signing_keys import COSIGNATURE, NOTE, Key
@@ -317,7 +317,7 @@ async def download(store: Files, folder: Path) -> Checkpoint:
     """Copies a log, up to its newest checkpoint, into an empty folder. Nothing is verified; call `verify` afterwards.
 
     Args:
-        store: An open store, whose writer may keep appending.
+        store: An open `InBucket`, or a `Folder`, which need not be open. Its writer may keep appending.
         folder: The destination; created if it is missing.
 
     Raises:
@@ -340,10 +340,10 @@ async def _copied(store: Files, folder: Path) -> Checkpoint:
     checkpoint = open_checkpoint(content)[1]
     disk = LogDirectory(folder)
     files: list[File] = []
+    # The writer soon replaces the partial files, so read those of all levels before the rest of a long log.
+    partial = {place: await _read_tile(store, place) for place in edge(checkpoint.size)}
     for place in places(checkpoint.size):
-        found = await store.read(place.path)
-        if found is None:
-            raise LedgerInvalid(f"{place.path} is missing", index=place.first, path=place.path)
+        found = partial.get(place) or await _read_tile(store, place)
         files.append((place.path, found))
         if place.level == BUNDLE:
             files += await _attachments(store, found)
@@ -357,6 +357,13 @@ async def _copied(store: Files, folder: Path) -> Checkpoint:
     await asyncio.to_thread(disk.write, [(CHECKPOINT, content)])
     await asyncio.to_thread(disk.close)
     return checkpoint
+
+
+async def _read_tile(store: Files, place: TileAddress) -> bytes:
+    content = await store.read(place.path)
+    if content is None:
+        raise LedgerInvalid(f"{place.path} is missing", index=place.first, path=place.path)
+    return content
 
 
 async def _attachments(store: Files, bundle: bytes) -> list[File]:
@@ -377,7 +384,7 @@ def _attached_digests(bundle: bytes) -> Iterator[tuple[int, bytes]]:
 
 
 def places(size: int) -> Iterator[TileAddress]:
-    """Yield all tiles and bundles of a log. The right edge comes first, because it is replaced soonest."""
+    """Yield all tiles and bundles of a log, level by level, from right to left."""
     level = BUNDLE
     while count := size >> HEIGHT * max(level, 0):
         for number in reversed(range(-(-count // WIDTH))):

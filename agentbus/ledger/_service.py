@@ -56,6 +56,9 @@ class Ledger(Agent):
     See docs/guides/audit-log.md. This agent is not related to the escrow ledger. The log never waits for a witness. If
     the queue is full, new records are dropped, and an error is logged within half a second.
 
+    The ledger starts before the other agents in ``agents=``, and stops after them. A subclass with its own
+    `@on_start` or `@lifespan` starts at its position in the list, so list it first.
+
     Give ``str(Key.of(signer))`` to auditors and witnesses over a channel that they trust.
 
     The default rules store the demands, offers, acceptances, usage reports, approvals, disputes and rulings of escrow
@@ -87,7 +90,14 @@ class Ledger(Agent):
 
     __agentbus_singleton__ = "an audit log has one writer"
     __agentbus_no_failover__ = "an audit log records the messages of its own node"
+    __agentbus_starts_first__ = True
+    __agentbus_stops_late__ = True
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
+
+    def __init_subclass__(cls, **kwargs: object) -> None:
+        super().__init_subclass__(**kwargs)
+        # Further start hooks may need the agents that are listed before the ledger.
+        cls.__agentbus_starts_first__ = len(cls.behaviors.start) == 1 and not cls.behaviors.lifespans
 
     def __init__(
         self,

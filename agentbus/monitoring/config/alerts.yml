@@ -344,6 +344,20 @@ groups:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The voter casts no votes and enacts no new decisions, and its node is not ready."
           remedy: "Restore the clerk's original log and restart the voter, or agree on a new charter and log."
+      - alert: AgentbusLogNotWitnessed
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"witness\"}[2m]))"
+        labels: {"severity": "critical", "scope": "realm"}
+        annotations:
+          summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
+          description: "This witness does not protect the log's new records against tampering."
+          remedy: "Start the witness, and check its key and its logs=. If it refuses a log that was restored from a backup, keep the old folder and start a new log."
+      - alert: AgentbusBoardNearlyFull
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"board\"}[2m]))"
+        labels: {"severity": "warning", "scope": "realm"}
+        annotations:
+          summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
+          description: "When the board is full, new notes and counters fail with BoardFull."
+          remedy: "Delete notes, raise max_entries= and max_bytes= on all nodes, or keep the counters in entities."
       - alert: AgentbusCannotStore
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"cannot_store\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}

@@ -30,7 +30,7 @@ from ...peers import PeerProvider
 from .._node_state import nodes
 from ._agent_runner import AgentRunner
 from ._agent_statistics import StatisticsSources
-from ._draining import EVENTS_S, finish_handlers, report_unfinished
+from ._draining import EVENTS_S, StopListeners, finish_handlers, report_unfinished
 from ._duplicate_agent_detection import left_behind
 from ._exclusive_runner import ExclusiveRunner
 from ._handover_runner import HandoverRunner
@@ -117,6 +117,13 @@ def _first_method(role: type) -> str:
 
 def _is_membership(agent: Agent) -> bool:
     return agent.__agentbus_service__ and implements(agent, PeerProvider)
+
+
+def start_rank(agent: Agent) -> int:
+    """Returns the sort key for a node's start. An audit log must record all agents, and agents may need approvals."""
+    if agent.__agentbus_starts_first__:
+        return 0
+    return 1 if implements(agent, ApprovalDesk) else 2
 
 
 class AgentRegistry:
@@ -312,7 +319,11 @@ class AgentRegistry:
         deadline = loop.time() + self.drain_s
         # Membership stops last. Otherwise its peers would declare this node failed during a long drain.
         membership = [cell for cell in self.cells.values() if _is_membership(cell.agent)]
-        await self._stop_together([cell for cell in self.cells.values() if cell not in membership], self.drain_s)
+        late = [cell for cell in self.cells.values() if cell.agent.__agentbus_stops_late__]
+        ordinary = [cell for cell in self.cells.values() if cell not in membership and cell not in late]
+        await self._stop_together(ordinary, self.drain_s)
+        if late:
+            await self._stop_together(late, max(deadline - loop.time(), min(EVENTS_S, self.drain_s)))
         if membership:
             await self._stop_together(membership, min(EVENTS_S, self.drain_s))
         # Wait until receivers have fetched the large messages that this node has sent.
@@ -347,7 +358,10 @@ class AgentRegistry:
         await finish_handlers(cells, deadline, end)
 
         # Step 4: cancel the remaining handlers, run `@on_stop`, and send the messages that it has queued.
-        await asyncio.gather(*map(end, cells))
+        ended = asyncio.gather(*map(end, cells))
+        for callback in bus.shared(StopListeners).callbacks.values():
+            loop.call_soon(callback)  # after the handlers have been cancelled
+        await ended
         bus.end_turn()
 
     def abort(self) -> None:

@@ -21,6 +21,17 @@ EVENTS_S = 0.5
 POLL_S = 0.25
 
 
+class StopListeners:
+    """Notifies the agents that stop late when the other agents run their stop hooks: ``bus.shared(StopListeners)``.
+
+    Attributes:
+        callbacks: the function to call, by the name of its agent. It may be called more than once.
+    """
+
+    def __init__(self, _bus: object) -> None:
+        self.callbacks: dict[str, Callable[[], None]] = {}
+
+
 async def finish_handlers(cells: Sequence[AgentRunner], deadline: float, end: Callable[[AgentRunner], object]) -> None:
     """Wait until no handler runs, or until the loop time `deadline`. `end` starts the early end of an agent."""
     if not any(cell.tasks() for cell in cells):
