@@ -11,6 +11,9 @@ maximum over the seeds.
 * ``newcomer``: a node joins a team that has 1,000 notes of 100 bytes.
 * ``rest``: the bytes that a node sends per period, including framing, with 1,000 notes and no changes.
 * ``busy``: the bytes that a node sends per period while each node writes a note of 16 bytes in every period.
+* ``deployments``: the size of a board after 100 rolling deployments with new node names, relative to its size after 5.
+  Each node adds to 20 counters just after its start and just before its stop, and a wrong count fails the run. This
+  figure is measured only with ``--only``.
 
 A period is 0.2 s with `local()`, 0.5 s with `lan()`, and 2 s with `wan()`. A node's traffic grows with the team only
 while the nodes write.
@@ -35,6 +38,7 @@ from agentbus.blackboard import Blackboard, Seat, local
 from agentbus.blackboard._codec import BoardStatusRequest
 from agentbus.errors import AgentBusError
 from agentbus.limits import Watcher
+from agentbus.membership import Membership
 from agentbus.messaging._encoding._serialization import full_name
 from agentbus.testing import Simulation
 from agentbus.transports._interface import FrameGuard, Job, Opened, Transport
@@ -48,6 +52,7 @@ SEEDS = 10
 TEAM = "team"
 PERIOD_S = local().period_s
 NOTES = 1_000
+COUNTERS = [f"sold/{product}" for product in range(20)]
 WATCHED = 50
 """The number of periods during which bytes are counted."""
 
@@ -224,6 +229,34 @@ async def busy(sim: Simulation, size: int) -> float:
     return (team.scales.bytes - before) / size / WATCHED
 
 
+async def deployments(sim: Simulation, size: int) -> float:
+    """Return the bytes of a board after 100 deployments, divided by its bytes after 5."""
+    sim.link(delay_s=(0.001, 0.005))
+    running: dict[str, Blackboard] = {}
+    sizes: list[int] = []
+    for release in range(101):
+        for copy in range(size):
+            name = f"shop-{release}-{copy}"
+            running[name] = Blackboard()
+            await sim.node(name, agents={"members": Membership(), TEAM: running[name]})
+            sell(running[name])
+            await sim.sleep(1.5)
+            if release:
+                replaced = f"shop-{release - 1}-{copy}"
+                sell(running.pop(replaced))
+                await sim.stop(replaced)
+        exact = dict.fromkeys(COUNTERS, size * (2 * release + 1))
+        await sim.until(lambda exact=exact: all(board.seat().counts() == exact for board in running.values()))
+        sizes.append(max(board.status().bytes for board in running.values()))
+    return sizes[100] / sizes[5]
+
+
+def sell(board: Blackboard) -> None:
+    """Add 1 to each counter."""
+    for counter in COUNTERS:
+        board.seat().add(counter)
+
+
 FIGURES: dict[str, tuple[Callable[[Simulation, int], Coroutine[Any, Any, float]], str]] = {
     "one": (one, "periods"),
     "all": (everybody, "periods"),
@@ -232,6 +265,7 @@ FIGURES: dict[str, tuple[Callable[[Simulation, int], Coroutine[Any, Any, float]]
     "newcomer": (newcomer, "periods"),
     "rest": (rest, "bytes per node and period"),
     "busy": (busy, "bytes per node and period"),
+    "deployments": (deployments, "times the size after 5"),
 }
 
 
@@ -261,7 +295,8 @@ def measured(name: str, size: int, seeds: int) -> Row:
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the benchmark, and print and write the results."""
     parser = argparse.ArgumentParser(prog="python -m bench.blackboard", description=__doc__)
-    parser.add_argument("--only", nargs="+", choices=list(FIGURES), default=list(FIGURES), metavar="NAME")
+    usual = [name for name in FIGURES if name != "deployments"]
+    parser.add_argument("--only", nargs="+", choices=list(FIGURES), default=usual, metavar="NAME")
     parser.add_argument("--sizes", nargs="+", type=int, default=SIZES, help="numbers of nodes (default: 8 32 128)")
     parser.add_argument(
         "--seeds", type=int, default=SEEDS, help="number of seeds (default: 10); byte counts use one seed"

@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from math import isfinite
 
-from ..wire.v1.blackboard_pb2 import BoardGossip, BoardNote, BoardStamp, BoardStatusRequest, BoardTally
+from ..wire.v1.blackboard_pb2 import BoardGossip, BoardHandover, BoardNote, BoardStamp, BoardStatusRequest, BoardTally
 from ..wire.v1.blackboard_pb2 import BoardStatus as StatusReply
 from ._config import MAX_NAME_BYTES
 from ._crdt import BUCKETS, MAX_LOGICAL, MAX_WHOLE, Note, Stamp, Tally, Value
-from ._model import Packet, PacketKind, Status
+from ._model import Handover, HandoverStep, Packet, PacketKind, Status, WriterId
 
 __all__ = ["BoardGossip", "BoardStatusRequest", "StatusReply", "decode", "encode", "encode_status"]
 
@@ -19,6 +19,7 @@ MAX_WALL_MS = 1 << 48
 
 _NAME = re.compile(r"[A-Za-z0-9_-]{1,200}")
 _KINDS = {int(kind): kind for kind in PacketKind}
+_STEPS = {int(step): step for step in HandoverStep}
 
 
 def encode(packet: Packet) -> BoardGossip:
@@ -39,6 +40,7 @@ def encode(packet: Packet) -> BoardGossip:
         have=packet.have,
         want=packet.want,
         ahead_ms=packet.ahead_ms,
+        handover=_encode_handover(packet.handover) if packet.handover else None,
     )
 
 
@@ -66,10 +68,11 @@ def decode(message: BoardGossip) -> Packet | None:
         have=tuple(message.have),
         want=tuple(message.want),
         ahead_ms=message.ahead_ms,
+        handover=_decode_handover(message.handover),
     )
 
 
-def encode_status(status: Status) -> StatusReply:
+def encode_status(status: Status, instance: str = "") -> StatusReply:
     """The answer to a request for the status of a board."""
     return StatusReply(
         node=status.node,
@@ -85,7 +88,25 @@ def encode_status(status: Status) -> StatusReply:
         refused_ahead=status.refused_ahead,
         refused_full=status.refused_full,
         malformed=status.malformed,
+        instance=instance,
     )
+
+
+def _encode_handover(handover: Handover) -> BoardHandover:
+    message = BoardHandover(step=int(handover.step), instance=handover.instance)  # pyright: ignore[reportArgumentType]
+    if handover.writer is not None:
+        message.actor = handover.writer.actor
+        message.generation = handover.writer.generation
+        message.checksum = handover.writer.checksum
+    return message
+
+
+def _decode_handover(message: BoardHandover) -> Handover | None:
+    step = _STEPS.get(message.step)
+    if step is None or not _is_name(message.instance) or message.generation > MAX_WHOLE:
+        return None
+    writer = WriterId(message.actor, message.generation, message.checksum) if _is_name(message.actor) else None
+    return Handover(step, message.instance, writer)
 
 
 def _encode_note(note: Note) -> BoardNote:

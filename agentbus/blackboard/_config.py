@@ -18,7 +18,7 @@ class BlackboardConfig:
     """Settings of a blackboard. The presets `local`, `lan` and `wan` differ in `period_s` and `forget_s`.
 
     `period_s` is 0.2 s, 0.5 s and 2 s in the three presets. Set `forget_s` above your longest partition, or overwrite
-    notes instead of deleting them. If nodes restart often, their tallies accumulate, so raise `max_entries` or use new
+    notes instead of deleting them. If nodes crash often, their tallies accumulate, so raise `max_entries` or use new
     counters. Other nodes' entries may fill a board to twice its limits, so that concurrent writers converge. Beyond
     that, the boards differ (see `Status.refused_full`).
 

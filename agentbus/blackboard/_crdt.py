@@ -5,7 +5,7 @@ any number of times gives the same result. An update returns the changed item as
 the same as merging the whole board. There are two kinds of item:
 
 * `Note` is a last-writer-wins register under a key. The greater stamp wins, and a note without a value is a tombstone.
-* `Tally` holds the totals that one instance of a board has added to and subtracted from a counter. Both only grow, and
+* `Tally` holds the totals that one writer has added to and subtracted from a counter. Both only grow, and
   the greater values win. The counter is the sum of all tallies (a PN-counter).
 
 Each item has a 64-bit fingerprint. A board keeps the XOR of all fingerprints, called the root, and the XOR for each of
@@ -88,9 +88,10 @@ class Note:
 
 @dataclass(frozen=True)
 class Tally:
-    """The part of a counter that one `Blackboard` instance has contributed.
+    """The part of a counter that was contributed under one writer id.
 
-    The instance `actor` has added `plus` and subtracted `minus` in total. The counter is the sum over its tallies.
+    The writer `actor` has added `plus` and subtracted `minus` in total. The counter is the sum over its tallies. A
+    writer id belongs to one `Blackboard` instance at a time, and is passed on at a graceful stop.
     """
 
     counter: str
@@ -217,6 +218,10 @@ class Board:
     def counts(self) -> dict[str, int]:
         """All counters, by name."""
         return {counter: self.count(counter) for counter in sorted(self._counters) if self._counters[counter]}
+
+    def tallies(self, actor: str) -> list[Tally]:
+        """Return the tallies of one writer id."""
+        return [tallies[actor] for tallies in self._counters.values() if actor in tallies]
 
     @property
     def deleted(self) -> Mapping[Id, Note]:

@@ -50,8 +50,7 @@ class Gossip:
 
     Attributes:
         board: This node's copy of the board.
-        actor: The name in this instance's tallies and stamps. It changes at each restart, which forgets the earlier
-            tallies.
+        actor: The writer id in this instance's tallies. Each instance starts with a new id.
         refused_ahead: See `Status.refused_ahead`.
         refused_full: See `Status.refused_full`.
     """
@@ -141,8 +140,9 @@ class Gossip:
         if not deletes and not self._has_room(item, 1):
             raise BoardFull(
                 f"the board holds {len(self.board)} entries and {self.board.weight} bytes, and its limits are "
-                f"{self.config.max_entries} and {self.config.max_bytes}: delete some, which makes room after "
-                f"{self.config.forget_s:g} s, or raise max_entries= and max_bytes= on all nodes"
+                f"{self.config.max_entries} and {self.config.max_bytes}. Delete notes, which makes room after "
+                f"{self.config.forget_s:g} s, or raise max_entries= and max_bytes= on all nodes. Counters cannot "
+                "be deleted, so keep a growing set of counters in entities."
             )
         self.board.merge(item)
         self._tell(item.id)
@@ -189,7 +189,7 @@ class Gossip:
             if changed and isinstance(item, Note):
                 yield Changed(item.key)
                 ahead_s = item.stamp.wall_ms / 1000.0 - wall
-                if ahead_s > NOTICED_S and isinstance(before, Note) and before.stamp.actor == self.actor:
+                if ahead_s > NOTICED_S and isinstance(before, Note) and before.stamp.actor == self._clock.actor:
                     yield Outdone(item.key, ahead_s)
             # Only rumours are passed on. A comparison can bring a whole board, and other nodes compare, too.
             if packet.kind is PacketKind.BEAT:

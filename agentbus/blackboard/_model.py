@@ -19,6 +19,32 @@ class PacketKind(IntEnum):
     ITEMS = 4
 
 
+class HandoverStep(IntEnum):
+    """A step in the transfer of a writer id; the numbers come from the protocol."""
+
+    ASK = 1
+    OFFER = 2
+    DECLINE = 3
+    CLAIM = 4
+    GIVE = 5
+
+
+class WriterId(NamedTuple):
+    """The right to continue the tallies of `actor`, with the number of its transfers and a checksum of the tallies."""
+
+    actor: str
+    generation: int
+    checksum: int
+
+
+class Handover(NamedTuple):
+    """A step of a transfer. With `GIVE`, `instance` identifies the receiving board, and otherwise the sending board."""
+
+    step: HandoverStep
+    instance: str
+    writer: WriterId | None = None
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Packet:
     """One message between two boards.
@@ -32,6 +58,7 @@ class Packet:
         have: The fingerprints of all items that the sender has in those.
         want: The fingerprints of items that the sender lacks (`ITEMS`).
         ahead_ms: The milliseconds by which the receiver's clock is ahead, if its notes are refused for that.
+        handover: A step in the transfer of a writer id (`BEAT`).
     """
 
     kind: PacketKind
@@ -44,6 +71,7 @@ class Packet:
     have: Sequence[int] = ()
     want: Sequence[int] = ()
     ahead_ms: int = 0
+    handover: Handover | None = None
 
 
 class Put(NamedTuple):

@@ -4,24 +4,33 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from typing import ClassVar, cast
 
-from .._lowlevel import current_instance, full_name, is_from_node
+from .._lowlevel import StopListeners, current_instance, full_name, is_from_node, node_local
+from .._lowlevel.telemetry import ProblemReporter
 from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop, rpc
 from ..agents._handler_context import Context
 from ..agents._supervision import Supervision
-from ..errors import NotConnected, PayloadTooLarge
+from ..errors import AgentBusError, DeadlineExceeded, NotConnected, PayloadTooLarge
+from ._capacity import CapacityMonitor
 from ._codec import BoardGossip, BoardStatusRequest, StatusReply, decode, encode, encode_status
 from ._config import BlackboardConfig, lan
 from ._crdt import Board
 from ._machine import Gossip
 from ._model import Add, Ahead, Changed, Effect, Outdone, Peers, Put, Send, Status
 from ._policy_board_access import Seat, Watch
+from ._writer_ids import IdReusingGossip
 
 PATIENCE_S = 0.1
-"""The longest wait in a tick, in seconds, which also limits how long stopping the agent takes."""
+"""The longest wait in a tick, in seconds. A stop waits for the running tick."""
+HANDOVER_S = 2.0
+"""The most seconds that a stopping board spends on its last changes and its writer ids."""
+SUCCESSOR_S = 0.9
+"""The seconds that a peer has to answer a stopping board."""
+SUCCESSOR_ATTEMPTS = 3
 FRAME_BYTES = 4_096
 """The bytes of the broker's largest message that are reserved for the frame."""
 MAX_WARNED = 1_024
@@ -37,6 +46,11 @@ class Blackboard(Agent):
     A new board is empty for about `BlackboardConfig.period_s`. A write is stamped later than any note that the node has
     read, even with a slow clock. A node warns when its note is overwritten by a node whose clock is over 1 s ahead.
 
+    A board stops after the node's other agents, and then sends its last changes and its writer id to a peer. A new
+    board continues the tallies of such an id. While it searches for one, its first additions stay on its node, for one
+    or two round trips, or for three gossip rounds if a peer does not answer. An unsuccessful search lasts at least
+    until the board is a second old.
+
     A `BoardStatusRequest` to the team's name returns the `Status`, without notes. Gossip messages use the subject
     ``{realm}.ev.agentbus-wire-v1-BoardGossip.{team}.{node}``, so the broker's permissions can restrict a board to its
     team.
@@ -46,12 +60,13 @@ class Blackboard(Agent):
     """
 
     __agentbus_singleton__ = "a node has one replica of a board"
+    __agentbus_stops_late__ = True
     version = "1.0.0"
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
 
     def __init__(self, config: BlackboardConfig | None = None) -> None:
         self.config = config or lan()
-        self._machine: Gossip | None = None
+        self._machine: IdReusingGossip | None = None
         self._ctx: Context | None = None
         self._watches: dict[Watch, None] = {}  # Ordered by creation.
         self._nodes: list[str] = []
@@ -95,9 +110,7 @@ class Blackboard(Agent):
     @property
     def machine(self) -> Gossip:
         """The state machine of the gossip protocol. Raises `NotConnected` before the agent has started."""
-        if self._machine is None:
-            raise NotConnected(NOT_STARTED)
-        return self._machine
+        return self._started_machine()
 
     @property
     def board(self) -> Board:
@@ -136,7 +149,12 @@ class Blackboard(Agent):
             message_bytes=min(self.config.message_bytes, room),
             max_value_bytes=min(self.config.max_value_bytes, room - 1_024),
         )
-        self._machine = Gossip(ctx.node, ctx.epoch, config, ctx.rng, ctx.now())
+        self._machine = IdReusingGossip(ctx.node, ctx.epoch, config, ctx.rng, ctx.now())
+        self._nodes = []
+        self._capacity = CapacityMonitor(self._machine, ctx)
+        node_local(ctx, ProblemReporter).sources[ctx.me] = self._capacity.problems
+        # The stop hook of another agent may wait for the end of a watch.
+        node_local(ctx, StopListeners).callbacks[ctx.me] = self._close_watches
 
     @every(0.001, immediately=True)
     async def act(self, ctx: Context) -> None:
@@ -145,6 +163,7 @@ class Blackboard(Agent):
         await asyncio.sleep(min(PATIENCE_S, max(0.0, machine.next_deadline() - ctx.now())))
         if machine.next_deadline() <= ctx.now():
             self._look_around(machine, ctx)
+            self._capacity.check()
             await self._carry_out(machine.tick(ctx.now(), ctx.clock()), ctx)
 
     @on(BoardGossip, topic="{agent}.{node}", mailbox=1_024, overflow="drop_oldest")
@@ -190,18 +209,46 @@ class Blackboard(Agent):
     @rpc(BoardStatusRequest, StatusReply)
     async def tell_status(self, request: BoardStatusRequest, ctx: Context) -> StatusReply:
         """The number of entries on the board, without their contents."""
-        return encode_status(self.status())
+        return encode_status(self.status(), self._started_machine().instance)
 
     @on_stop
     async def leave(self, ctx: Context) -> None:
-        """Close all watches."""
-        for watch in list(self._watches):
-            watch.close()
+        """Close all watches, and pass the last changes and the writer ids on."""
+        node_local(ctx, ProblemReporter).sources.pop(ctx.me, None)
+        # A start that fails before `wake` leaves the machine of the previous run, whose ids have other owners.
+        has_started = node_local(ctx, StopListeners).callbacks.pop(ctx.me, None) is not None
+        self._close_watches()
+        if has_started and len(self.board):
+            with suppress(AgentBusError, TimeoutError):  # This is the team's last board, or it is cut off.
+                async with asyncio.timeout(HANDOVER_S):
+                    await self._hand_over(self._started_machine(), ctx)
 
     # -- internal ------------------------------------------------------------------------------------------------------
 
+    def _close_watches(self) -> None:
+        for watch in list(self._watches):
+            watch.close()
+
+    async def _hand_over(self, machine: IdReusingGossip, ctx: Context) -> None:
+        self._look_around(machine, ctx)
+        await self._carry_out(machine.flush(), ctx)
+        # Membership still lists the boards that are stopping at the same time, but a request does not reach them.
+        for _ in range(SUCCESSOR_ATTEMPTS):
+            try:
+                peer = await ctx.request(BoardStatusRequest(), StatusReply, to=ctx.me, timeout_s=SUCCESSOR_S)
+            except DeadlineExceeded:
+                continue
+            if peer.instance:
+                await self._carry_out(machine.hand_over(peer.node, peer.instance, peer.root), ctx)
+                return
+
     def _present(self) -> Blackboard:
         return cast("Blackboard", current_instance(self))
+
+    def _started_machine(self) -> IdReusingGossip:
+        if self._machine is None:
+            raise NotConnected(NOT_STARTED)
+        return self._machine
 
     def _here(self) -> Context:
         if self._ctx is None:

@@ -13,11 +13,26 @@ class BoardGossipKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     BOARD_GOSSIP_KIND_BUCKETS: _ClassVar[BoardGossipKind]
     BOARD_GOSSIP_KIND_HAVE: _ClassVar[BoardGossipKind]
     BOARD_GOSSIP_KIND_ITEMS: _ClassVar[BoardGossipKind]
+
+class BoardHandoverStep(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    BOARD_HANDOVER_STEP_UNSPECIFIED: _ClassVar[BoardHandoverStep]
+    BOARD_HANDOVER_STEP_ASK: _ClassVar[BoardHandoverStep]
+    BOARD_HANDOVER_STEP_OFFER: _ClassVar[BoardHandoverStep]
+    BOARD_HANDOVER_STEP_DECLINE: _ClassVar[BoardHandoverStep]
+    BOARD_HANDOVER_STEP_CLAIM: _ClassVar[BoardHandoverStep]
+    BOARD_HANDOVER_STEP_GIVE: _ClassVar[BoardHandoverStep]
 BOARD_GOSSIP_KIND_UNSPECIFIED: BoardGossipKind
 BOARD_GOSSIP_KIND_BEAT: BoardGossipKind
 BOARD_GOSSIP_KIND_BUCKETS: BoardGossipKind
 BOARD_GOSSIP_KIND_HAVE: BoardGossipKind
 BOARD_GOSSIP_KIND_ITEMS: BoardGossipKind
+BOARD_HANDOVER_STEP_UNSPECIFIED: BoardHandoverStep
+BOARD_HANDOVER_STEP_ASK: BoardHandoverStep
+BOARD_HANDOVER_STEP_OFFER: BoardHandoverStep
+BOARD_HANDOVER_STEP_DECLINE: BoardHandoverStep
+BOARD_HANDOVER_STEP_CLAIM: BoardHandoverStep
+BOARD_HANDOVER_STEP_GIVE: BoardHandoverStep
 
 class BoardStamp(_message.Message):
     __slots__ = ("wall_ms", "logical", "actor")
@@ -59,8 +74,22 @@ class BoardTally(_message.Message):
     minus: int
     def __init__(self, counter: _Optional[str] = ..., actor: _Optional[str] = ..., plus: _Optional[int] = ..., minus: _Optional[int] = ...) -> None: ...
 
+class BoardHandover(_message.Message):
+    __slots__ = ("step", "instance", "actor", "generation", "checksum")
+    STEP_FIELD_NUMBER: _ClassVar[int]
+    INSTANCE_FIELD_NUMBER: _ClassVar[int]
+    ACTOR_FIELD_NUMBER: _ClassVar[int]
+    GENERATION_FIELD_NUMBER: _ClassVar[int]
+    CHECKSUM_FIELD_NUMBER: _ClassVar[int]
+    step: BoardHandoverStep
+    instance: str
+    actor: str
+    generation: int
+    checksum: int
+    def __init__(self, step: _Optional[_Union[BoardHandoverStep, str]] = ..., instance: _Optional[str] = ..., actor: _Optional[str] = ..., generation: _Optional[int] = ..., checksum: _Optional[int] = ...) -> None: ...
+
 class BoardGossip(_message.Message):
-    __slots__ = ("version", "kind", "source", "life", "notes", "tallies", "root", "sums", "opened", "have", "want", "ahead_ms")
+    __slots__ = ("version", "kind", "source", "life", "notes", "tallies", "root", "sums", "opened", "have", "want", "ahead_ms", "handover")
     VERSION_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
@@ -73,6 +102,7 @@ class BoardGossip(_message.Message):
     HAVE_FIELD_NUMBER: _ClassVar[int]
     WANT_FIELD_NUMBER: _ClassVar[int]
     AHEAD_MS_FIELD_NUMBER: _ClassVar[int]
+    HANDOVER_FIELD_NUMBER: _ClassVar[int]
     version: int
     kind: BoardGossipKind
     source: str
@@ -85,14 +115,15 @@ class BoardGossip(_message.Message):
     have: _containers.RepeatedScalarFieldContainer[int]
     want: _containers.RepeatedScalarFieldContainer[int]
     ahead_ms: int
-    def __init__(self, version: _Optional[int] = ..., kind: _Optional[_Union[BoardGossipKind, str]] = ..., source: _Optional[str] = ..., life: _Optional[int] = ..., notes: _Optional[_Iterable[_Union[BoardNote, _Mapping]]] = ..., tallies: _Optional[_Iterable[_Union[BoardTally, _Mapping]]] = ..., root: _Optional[int] = ..., sums: _Optional[_Iterable[int]] = ..., opened: _Optional[_Iterable[int]] = ..., have: _Optional[_Iterable[int]] = ..., want: _Optional[_Iterable[int]] = ..., ahead_ms: _Optional[int] = ...) -> None: ...
+    handover: BoardHandover
+    def __init__(self, version: _Optional[int] = ..., kind: _Optional[_Union[BoardGossipKind, str]] = ..., source: _Optional[str] = ..., life: _Optional[int] = ..., notes: _Optional[_Iterable[_Union[BoardNote, _Mapping]]] = ..., tallies: _Optional[_Iterable[_Union[BoardTally, _Mapping]]] = ..., root: _Optional[int] = ..., sums: _Optional[_Iterable[int]] = ..., opened: _Optional[_Iterable[int]] = ..., have: _Optional[_Iterable[int]] = ..., want: _Optional[_Iterable[int]] = ..., ahead_ms: _Optional[int] = ..., handover: _Optional[_Union[BoardHandover, _Mapping]] = ...) -> None: ...
 
 class BoardStatusRequest(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
 class BoardStatus(_message.Message):
-    __slots__ = ("node", "team", "root", "notes", "deleted", "tallies", "bytes", "others", "messages_sent", "bytes_sent", "refused_ahead", "refused_full", "malformed")
+    __slots__ = ("node", "team", "root", "notes", "deleted", "tallies", "bytes", "others", "messages_sent", "bytes_sent", "refused_ahead", "refused_full", "malformed", "instance")
     NODE_FIELD_NUMBER: _ClassVar[int]
     TEAM_FIELD_NUMBER: _ClassVar[int]
     ROOT_FIELD_NUMBER: _ClassVar[int]
@@ -106,6 +137,7 @@ class BoardStatus(_message.Message):
     REFUSED_AHEAD_FIELD_NUMBER: _ClassVar[int]
     REFUSED_FULL_FIELD_NUMBER: _ClassVar[int]
     MALFORMED_FIELD_NUMBER: _ClassVar[int]
+    INSTANCE_FIELD_NUMBER: _ClassVar[int]
     node: str
     team: str
     root: int
@@ -119,4 +151,5 @@ class BoardStatus(_message.Message):
     refused_ahead: int
     refused_full: int
     malformed: int
-    def __init__(self, node: _Optional[str] = ..., team: _Optional[str] = ..., root: _Optional[int] = ..., notes: _Optional[int] = ..., deleted: _Optional[int] = ..., tallies: _Optional[int] = ..., bytes: _Optional[int] = ..., others: _Optional[int] = ..., messages_sent: _Optional[int] = ..., bytes_sent: _Optional[int] = ..., refused_ahead: _Optional[int] = ..., refused_full: _Optional[int] = ..., malformed: _Optional[int] = ...) -> None: ...
+    instance: str
+    def __init__(self, node: _Optional[str] = ..., team: _Optional[str] = ..., root: _Optional[int] = ..., notes: _Optional[int] = ..., deleted: _Optional[int] = ..., tallies: _Optional[int] = ..., bytes: _Optional[int] = ..., others: _Optional[int] = ..., messages_sent: _Optional[int] = ..., bytes_sent: _Optional[int] = ..., refused_ahead: _Optional[int] = ..., refused_full: _Optional[int] = ..., malformed: _Optional[int] = ..., instance: _Optional[str] = ...) -> None: ...
