@@ -20,11 +20,12 @@ from rich.console import Console
 from ..__main__ import BAD, UNSEEN_WIDTH, run
 from .._harness import machine, table
 from .._harness.checkout import extract
+from .._harness.frame import Figure, Outcome, judge
 from .._harness.processes import ROOT
-from . import idle_entities, plot
+from . import idle_entities, jobs, past_nodes, plot
 from .sweep import CURRENT, Sweep
 
-SWEEPS: tuple[Sweep, ...] = (*idle_entities.SWEEPS,)
+SWEEPS: tuple[Sweep, ...] = (*jobs.SWEEPS, *idle_entities.SWEEPS, *past_nodes.SWEEPS)
 
 
 def arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
@@ -36,9 +37,25 @@ def arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
     parser.add_argument("--rounds", type=int, help="number of rounds (default: one for counts, more for times)")
     parser.add_argument("--quick", action="store_true", help="smoke test with the smallest size and few messages")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write the results as JSON")
+    parser.add_argument(
+        "--reuse", type=Path, nargs="+", default=(), metavar="FILE", help="do not repeat the sweeps in these JSON files"
+    )
     parser.add_argument("--plot", type=Path, metavar="FILE", help="write the plot as SVG")
     parser.add_argument("--check", action="store_true", help="exit with status 1 if a bar is missed")
     return parser.parse_args(argv)
+
+
+def reused(figures: Sequence[Figure], files: Sequence[Path]) -> dict[str, Outcome]:
+    """Return the outcome of each figure for which a file has all sides. A later file takes precedence."""
+    stored = {each["name"]: each["runs"] for file in files for each in json.loads(file.read_text())["figures"]}
+    outcomes: dict[str, Outcome] = {}
+    for figure in figures:
+        runs = stored.get(figure.name, {})
+        if all(runs.get(side.name) for side in figure.sides):
+            outcome = Outcome(figure, runs=runs)
+            outcome.rows = [judge(comparison, outcome) for comparison in figure.comparisons]
+            outcomes[figure.name] = outcome
+    return outcomes
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -56,7 +73,11 @@ def main(argv: Sequence[str] | None = None) -> int:
             extract(asked.release, Path(folder))
             versions[asked.release] = Path(folder)
         figures = [sweep.figure(versions) for sweep in sweeps]
-        outcomes = asyncio.run(run(figures, asked.rounds, asked.quick, console))
+        by_name = reused(figures, asked.reuse)
+        missing = [figure for figure in figures if figure.name not in by_name]
+        for outcome in asyncio.run(run(missing, asked.rounds, asked.quick, console)):
+            by_name[outcome.figure.name] = outcome
+    outcomes = [by_name[figure.name] for figure in figures]
     table.show(console, outcomes, about, preliminary)
     if asked.json:
         asked.json.write_text(json.dumps(table.document(outcomes, about, preliminary), indent=1) + "\n")

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import re
 from pathlib import Path
 
 from bench._harness.frame import Ground, Measures, Outcome, measure
+from bench._harness.table import document
+from bench.growth.__main__ import reused
 from bench.growth.plot import picture
 from bench.growth.sweep import CURRENT, Cost, Sweep
 
@@ -38,6 +41,14 @@ async def measured() -> Outcome:
 async def test_bars_apply_to_each_size_and_not_to_the_release() -> None:
     verdicts = [row.verdict for row in (await measured()).rows]
     assert verdicts == ["met", "missed", "met", "told", "failed", "failed"]
+
+
+async def test_stored_results_are_reused_only_if_they_have_every_side(tmp_path: Path) -> None:
+    outcome = await measured()
+    file = tmp_path / "growth.json"
+    file.write_text(json.dumps(document([outcome], {}, False)))
+    assert not reused([SWEEP.figure(VERSIONS)], [file])
+    assert reused([SWEEP.figure({CURRENT: Path("new")})], [file])["events"].rows == outcome.rows[:3]
 
 
 async def test_plot_labels_each_result_and_omits_a_failed_run() -> None:

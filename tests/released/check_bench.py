@@ -27,6 +27,8 @@ ROOT = Path(__file__).parents[2]
         ("bench.failover.shop_agents", "abe12dce"),
         ("bench.gateways", "abe12dce"),
         ("bench.growth.idle_entities", "9c994d1a"),
+        ("bench.growth.jobs", "9c994d1a"),
+        ("bench.growth.past_nodes", "9c994d1a"),
         ("bench.storage_rates", "ea65d06c"),
         ("bench.votes", "abe12dce"),
         ("bench.votes_restarts", "abe12dce"),

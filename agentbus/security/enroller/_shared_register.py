@@ -150,9 +150,10 @@ class SharedRegister:
         wanted, nodes = request.wish.wanted, self._replica.nodes()
         register = assembled(nodes.values())
         absent = {each.member.key for each in nodes.values() if each.absent and each.member is not None}
+        absent.discard(wanted.key)
         holders = register.usable(self._clock())
         register.members = tuple(  # Absent nodes keep their names, but do not count towards the limit of members.
-            each for each in register.members if each.key not in absent - {wanted.key} or each.node == wanted.node
+            each for each in register.members if each.key not in absent or each.node == wanted.node
         )
         result = decide(register, holders)
         if isinstance(result, Challenge):

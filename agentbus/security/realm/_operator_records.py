@@ -36,7 +36,7 @@ async def share(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> bo
     if not realm.state.machines:
         return True
     replica = local_replica(realm)
-    stream, own = RegisterStream(replica), replica.granter.key
+    stream, own = RegisterStream(replica, "operator.>"), replica.granter.key
     async with connect_as(realm, "operator", now_s, timeout_s) as transport:
         with suppress(TimeoutError):
             async with asyncio.timeout(SHARE_S):

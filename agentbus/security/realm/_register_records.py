@@ -166,7 +166,10 @@ def assembled(records: Iterable[NodeRecord]) -> RegistryFile:
     for part in parts:
         for quota, own in zip(register.quotas, part.quotas, strict=False):
             for sponsor, counted in own.items():
-                quota[sponsor] = sorted([*quota.get(sponsor, ()), *counted])
+                quota.setdefault(sponsor, []).extend(counted)
+    for quota in register.quotas:
+        for counted in quota.values():
+            counted.sort()
     for part in parts:  # A sponsor cannot escape its quota by changing its key.
         for former in part.former if part.members else ():
             register.follow(former.key, part.members[0].key)

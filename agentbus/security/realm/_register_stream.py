@@ -2,15 +2,22 @@
 
 Every write expects the sequence number of the whole stream's newest record. Two enrollers therefore never decide on the
 same state, and need no lease. A lease would not help while the storage is down.
+
+Enrollers may not consume the stream, so each record takes one request. Renewals leave gaps of any length between the
+records. A reader therefore divides the unread sequence numbers into ranges, and reads these ranges in parallel. The
+stream has one record for each key, so their order does not matter.
 """
 
 from __future__ import annotations
 
+import asyncio
 import secrets
+from bisect import insort
 from math import ceil
 
+from ..._concurrency._tasks import OwnedTasks
 from ..._support._storage_defaults import FOREVER, default
-from ...transports._interface import Transport
+from ...transports._interface import StoredMessage, Transport
 from ...transports._stream_specs import StreamLimits, StreamSpec
 from ._permissions import register_stream
 from ._register_replica import RegisterReplica
@@ -18,6 +25,7 @@ from ._register_replica import RegisterReplica
 REGISTER_BYTES = default(64 << 20)
 """Space for about 100,000 records. A record is deleted a week after its node's enrolment has expired."""
 CALL_S = 5.0
+PARALLEL_READS = 128
 
 
 def register_spec(realm: str, replicas: int) -> StreamSpec:
@@ -33,35 +41,65 @@ def register_spec(realm: str, replicas: int) -> StreamSpec:
     )
 
 
-class RegisterStream:
-    """Reads and writes the register's stream for one replica. The methods raise as `Transport.store` does."""
+def _split(ranges: list[range]) -> list[range]:
+    """Halve the longest range, until there are `PARALLEL_READS` ranges or each has one sequence number."""
+    ranges = sorted(ranges, key=len)
+    while len(ranges) < PARALLEL_READS and len(ranges[-1]) > 1:
+        longest = ranges.pop()
+        middle = len(longest) // 2
+        insort(ranges, longest[:middle], key=len)
+        insort(ranges, longest[middle:], key=len)
+    return ranges
 
-    def __init__(self, replica: RegisterReplica) -> None:
+
+class RegisterStream:
+    """Reads and writes the register's stream for one replica. The methods raise as `Transport.store` does.
+
+    Args:
+        keys: A pattern for the keys of the records that the replica needs.
+    """
+
+    def __init__(self, replica: RegisterReplica, keys: str = ">") -> None:
         realm = replica.realm.state.public.realm
         self._replica = replica
         self._stream, self._prefix = register_stream(realm), f"{realm}.register."
-        self._position = 0
+        self._pattern = self._prefix + keys
+        self._position = 0  # the sequence number of the newest known record
+        self._unread: list[range] = []  # the sequence numbers before that record that must still be read
 
     async def read(self, transport: Transport) -> None:
         """Merge the records that were stored since the last call. A cancelled call keeps its progress."""
-        pattern = f"{self._prefix}>"
-        newest = await transport.last(self._stream, pattern, timeout_s=CALL_S)
+        newest = await transport.last(self._stream, f"{self._prefix}>", timeout_s=CALL_S)
         end = newest.sequence if newest is not None else 0
         if end < self._position:  # The stream was restored, or its newest record has expired.
             self._position = 0
+            self._unread.clear()
             self._replica.forget_stream()
-        while self._position < end:
-            is_next = end == self._position + 1
-            found = (
-                newest if is_next else await transport.after(self._stream, pattern, self._position, timeout_s=CALL_S)
-            )
-            if found is None:
-                return
-            self._replica.merge({found.subject.removeprefix(self._prefix): found.body}, stored=True)
-            self._position = found.sequence
+        if newest is not None and end > self._position:
+            self._merge(newest)
+            if between := range(self._position + 1, end):
+                self._unread.append(between)
+            self._position = end
+        while self._unread:
+            self._unread = _split(self._unread)
+            async with OwnedTasks() as tasks:
+                reads = [self._read_first(transport, each) for each in self._unread]
+                await asyncio.gather(*(tasks.spawn(each, "read the register", expected=Exception) for each in reads))
+
+    async def _read_first(self, transport: Transport, unread: range) -> None:
+        """Merge the first record in a range, and shorten the range."""
+        found = await transport.after(self._stream, self._pattern, unread.start - 1, timeout_s=CALL_S)
+        self._unread.remove(unread)
+        if found is not None and found.sequence in unread:
+            self._merge(found)
+            if rest := range(found.sequence + 1, unread.stop):
+                self._unread.append(rest)
+
+    def _merge(self, record: StoredMessage) -> None:
+        self._replica.merge({record.subject.removeprefix(self._prefix): record.body}, stored=True)
 
     async def write(self, transport: Transport, key: str, record: bytes, lifetime_s: float | None) -> None:
-        """Store a record. Raises `Conflict` if the stream has changed since it was last read."""
+        """Store a record after a complete `read`. Raises `Conflict` if the stream has changed since then."""
         stored = await transport.store(
             self._prefix + key,
             record,
