@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
-from agentbus.bidding._codec import AWARD
+from agentbus.bidding._codec import AWARD, CALL
 from agentbus.messaging._encoding._serialization import sender_of
 from agentbus.messaging._pipeline._causality_log import LEFT_TYPE, SentAnswer, SentMessage, place_of
 from agentbus.users import claim_json, with_user
@@ -150,6 +150,8 @@ def _sentence(message: SentMessage, realm: str) -> str:
             sentence = f"{sender} asks {kind}: {message.type}"
         case "call":
             sentence = f"{sender} calls for bids: {to.replace('-', '.')}"
+        case "in" if message.type == CALL:
+            sentence = f"{sender} calls for a bid from node {to}"
         case "ev" | "log":
             sentence = f"{sender} {'publishes' if kind == 'ev' else 'stores'} {message.type}"
             sentence += f" to {topic}" if topic else ""

@@ -9,7 +9,7 @@ from typing import Any, cast
 from google.protobuf.message import Message
 
 from .._support._subjects import check_length, check_name
-from .._support._validation import check_duration
+from .._support._validation import check_duration, shown, whole
 from ..bidding._award_rules import AwardRule, lowest_bid
 from ..errors import (
     AgentBusError,
@@ -27,7 +27,7 @@ from ._behavior_specs import Endpoint
 
 USUAL_S = 1e8
 """A duration below three years is neither infinite nor a time stamp, so it needs no further check."""
-_TERMS = ("bid_window_s", "deadline_s", "patience_s", "team", "value")
+_TERMS = ("bid_window_s", "deadline_s", "patience_s", "sample", "team", "value")
 """The arguments of `delegate` that `stream` takes with ``award=``."""
 _WORDS = ("award", "budget", "idle_s", "timeout_s", "to")
 """The other keyword arguments of `stream`."""
@@ -104,6 +104,17 @@ def rule_of(award: object) -> AwardRule:
         rules = "lowest_bid(), second_price(), or best(score) or lowest_bids(n) of agentbus.awards"
         raise ConfigurationError(f"award={award!r}: write an award rule: {rules}")
     return award
+
+
+def sample_size(sample: object) -> int:
+    """Validates the size of a sample of bidders. Raises `ConfigurationError`."""
+    size = None if isinstance(sample, bool) else whole(sample)
+    if size is None or size < 1:
+        raise ConfigurationError(
+            f"sample={shown(sample)} is not a number of bidders. Use a whole number from 1, such as sample=8, "
+            "or None to ask all bidders."
+        )
+    return size
 
 
 def check_team(team: object) -> None:

@@ -40,6 +40,7 @@ from ._contract_net import (
     CallAgain,
     Declined,
     Effect,
+    Nobody,
     WinnerFailed,
 )
 from ._move_planning import WaitingJob
@@ -64,7 +65,7 @@ class LaterCall(RequestCall):
         self._job.answered_again(self, kind, source, payload)
 
     def nobody(self, note: str = "") -> None:
-        self._job.nobody(note)
+        self._job.no_bidders(note)
 
     def fail(self, error: AgentBusError) -> None:
         """The job treats a call that has failed like a call without answers."""
@@ -76,6 +77,7 @@ class JobMover(AwardSender):
     _job: Message
     _call: CallForProposals
     _size: int
+    _sample: int
     _in_window = False
     _was_offline = False
     _avoids_until_s: float | None = None
@@ -98,7 +100,7 @@ class JobMover(AwardSender):
             return
         if sent.waiting is None:
             machine.waited = True
-            sent.waiting = WaitingJob(self.sequence, holder, machine, machine.refusers())
+            sent.waiting = WaitingJob(self.sequence, holder, machine, machine.refusers(), self._sample, self._time())
             queue.add(sent.waiting, self._port)
             # All idle bidders compete in the first round, and not only those whose reports arrive first.
             for bidder, _, _ in machine.candidates:
@@ -148,6 +150,10 @@ class JobMover(AwardSender):
             self._leave_window()
 
     # -- moves -----------------------------------------------------------------------------------------------------
+
+    def draw_helpers(self) -> list[str]:
+        """Return random workers to ask for quotes while the job waits. Only a sampled job has any."""
+        return []
 
     def ask_for_quotes(self, job: WaitingJob, workers: tuple[str, ...]) -> None:
         """Send an inquiry to each worker. It carries the job only for the workers that do not store it."""
@@ -314,6 +320,11 @@ class JobMover(AwardSender):
         ):
             self._was_offline = False
             self._call_later(CallForProposals(waited=self._machine.waited))
+
+    def no_bidders(self, note: str) -> None:
+        """Handle the broker's report that no agent bids for this type."""
+        if not self._machine.await_successor(self._time()):
+            self.handle(Nobody(hint=note))
 
     def _end_later_calls(self) -> None:
         for request in self._later_calls:

@@ -3,6 +3,9 @@
 While jobs wait, the node announces its demand to all bidders, and each bidder then reports when it becomes idle. The
 announcement is repeated for workers that start later. A new worker cannot announce itself, because the broker
 permissions of a bidder allow it only to publish to inboxes.
+
+A sampled job can wait although many workers are idle, and an announcement would make all of them report. The node
+therefore first asks further samples, and announces its demand only if the job keeps waiting, or if many jobs wait.
 """
 
 from __future__ import annotations
@@ -23,10 +26,15 @@ from ._codec import WORKER_REPORT, JobDemand, JobQuote, Rejection, WorkerReport
 from ._move_planning import WaitingJob
 from ._offer_window import OfferWindow
 from ._rebalancing import AskForQuotes, Rebalancer
+from ._sampling import BidderPool
 from ._weighted_negotiation import key_of
 
 DEMAND_S = 0.25
 """Seconds between two announcements."""
+RESAMPLING_S = 0.5
+"""Seconds for which a sampled job may wait without an announcement."""
+MAX_RESAMPLED = 8
+"""The number of sampled jobs that may wait without an announcement."""
 MAX_REMEMBERED = 4096
 """The number of jobs whose dead workers or withdrawn bids are remembered."""
 
@@ -43,6 +51,8 @@ class QueuedJob(Protocol):
     def job_quoted(self, worker: str, node: str, quote: JobQuote) -> None: ...
 
     def ask_for_quotes(self, job: WaitingJob, workers: tuple[str, ...]) -> None: ...
+
+    def draw_helpers(self) -> list[str]: ...
 
     def recall(self, holder: str) -> None: ...
 
@@ -66,6 +76,7 @@ class JobQueue:
     def __init__(self, bus: Bus, type_name: str) -> None:
         self.window = OfferWindow()
         self.rebalancer = Rebalancer()
+        self.pool = BidderPool()
         self.awarded: dict[int, QueuedJob] = {}
         self.working: dict[str, int] = {}
         self.last_replies: dict[str, tuple[int, float]] = {}
@@ -86,7 +97,24 @@ class JobQueue:
         self._port = port
         self.rebalancer.add(job)
         self.window.queued += 1
+        if not self._has_demand():
+            self._resample(job)
         self.step_soon()
+
+    def _has_demand(self) -> bool:
+        """Return whether all workers should report their free handlers."""
+        jobs = self.rebalancer.jobs
+        if self._announced or len(jobs) > MAX_RESAMPLED:
+            return bool(jobs)
+        now = self._bus.loop.time()
+        return any(not job.sample or now - job.since_s >= RESAMPLING_S for job in jobs)
+
+    def _resample(self, job: WaitingJob) -> None:
+        helpers = self.awarded[job.call].draw_helpers()
+        if not helpers:
+            job.sample = 0
+        for worker in helpers:
+            self.rebalancer.presume_idle(worker)
 
     def remove(self, job: WaitingJob, *, moved: bool = False) -> None:
         """Record that a waiting job has started, moved or ended."""
@@ -137,6 +165,7 @@ class JobQueue:
             if (job := self.awarded.get(quote.call)) is not None:
                 job.job_quoted(worker, report.node, quote)
         if report.free:
+            self.pool.add(worker, report.node)
             self.rebalancer.idle(worker, report.free, report.jobs_per_s)
         self.step_soon()
 
@@ -161,7 +190,7 @@ class JobQueue:
         if rebalancer.starving:
             self.window.admit(starving=True)
         self.window.probe_for(rebalancer.specialists())
-        if bool(rebalancer.jobs) != self._announced:
+        if self._has_demand() != self._announced:
             self._announce()
         if rebalancer.jobs and not self._ticking:
             self._ticking = True
@@ -170,8 +199,12 @@ class JobQueue:
     def expire(self) -> None:
         """Repeat the announcement, and end the rounds that have taken too long."""
         self._ticking = False
-        if self.rebalancer.jobs:
+        if self._has_demand():
             self._announce()
+        else:
+            for job in self.rebalancer.jobs:
+                self._resample(job)
+        if self.rebalancer.jobs:
             self.step_soon()
 
     def _announce(self) -> None:

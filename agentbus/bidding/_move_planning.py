@@ -26,6 +26,8 @@ class WaitingJob:
     Attributes:
         call: The sequence number of the job's first call for proposals.
         declined: The workers that have refused the job, or to which the award rule has preferred the holder.
+        sample: The maximum number of idle workers that a round asks about the job, or 0 for no limit.
+        since_s: The time at which the buyer learned that the job waits.
         forgotten_by: The workers that have dropped their bids, and must receive the job again.
         urgent: Whether the holder is stuck, or cannot finish the job in time.
         rechecked: Whether `declined` was cleared, to find out whether a worker's costs have changed.
@@ -36,6 +38,8 @@ class WaitingJob:
     holder: str
     offer: StandingOffer
     declined: set[str]
+    sample: int = 0
+    since_s: float = 0.0
     forgotten_by: set[str] = field(default_factory=set[str])
     urgent: bool = False
     rechecked: bool = False

@@ -221,6 +221,9 @@ class Rebalancer:
         rivals = [worker for worker in workers if _suits(job, worker)]
         if not rivals:
             return []
+        if 0 < job.sample < len(rivals) and not job.urgent:  # Each job of the round gets the next few workers.
+            first = len(current.quotes) * job.sample
+            rivals = [rivals[(first + place) % len(rivals)] for place in range(job.sample)]
         self.jobs[job] = current
         current.quotes[job] = {}
         current.awaited[job] = {job.holder, *rivals}

@@ -99,3 +99,25 @@ async def test_replacing_the_only_worker_by_another_version_fails_no_job(tmp_pat
     assert buyer.returncode == 0, errors
     starts = {courier: started for courier, started, _, _ in sorted(json.loads(output.splitlines()[-1]))}
     assert (len(starts), sum(starts.values())) == (2, 10)
+
+
+async def test_buyer_asks_no_sample_while_a_bidder_of_the_last_release_runs(tmp_path):
+    server = NatsServer(tmp_path).start()
+    program = PROGRAM.replace(
+        "await asyncio.gather(*(node.negotiate(Parcel(), Parcel, **options) for _ in range(10)))",
+        "[await node.negotiate(Parcel(), Parcel, sample=1, **options) for _ in range(3)]",
+    )
+
+    def party(role, folder):
+        return python("-c", program, server.url, role, cwd=tmp_path, env={"PYTHONPATH": str(folder)})
+
+    try:
+        async with party("cheap", package_of(LAST).parent) as cheap, party("dear", ROOT) as dear:
+            for courier in (cheap, dear):
+                await line_with(courier.stderr, "node started")
+            async with party("buyer", ROOT) as buyer:
+                output, errors = await buyer.communicate()
+    finally:
+        server.stop(kill=True)
+    assert buyer.returncode == 0, errors
+    assert [deal[2:] for deal in json.loads(output.splitlines()[-1])] == [[2, 0]] * 3

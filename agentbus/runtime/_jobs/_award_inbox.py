@@ -11,19 +11,34 @@ from collections.abc import Callable
 
 from google.protobuf.message import DecodeError
 
-from ...bidding._codec import AWARD, CANCELLATION, INQUIRY, RECALL, Award, Cancellation, JobInquiry, JobRecall
+from ...bidding._codec import (
+    AWARD,
+    CALL,
+    CANCELLATION,
+    INQUIRY,
+    RECALL,
+    REJECTION,
+    Award,
+    CallForProposals,
+    Cancellation,
+    JobInquiry,
+    JobRecall,
+    Rejection,
+)
 from ...errors import NoResponders, SchemaMismatch, SubjectError
 from ...messaging._bus import Bus
 from ...messaging._encoding._inbound_message import Inbound
 from ...messaging._ports._sending_port import Port
 
-ORDERS: dict[str, type[Award | Cancellation | JobInquiry | JobRecall]] = {
+ORDERS: dict[str, type[Award | Cancellation | JobInquiry | JobRecall | CallForProposals | Rejection]] = {
     AWARD: Award,
     CANCELLATION: Cancellation,
     INQUIRY: JobInquiry,
     RECALL: JobRecall,
+    CALL: CallForProposals,
+    REJECTION: Rejection,
 }
-"""The messages from a buyer to one bidder."""
+"""The messages from a buyer to one bidder. Calls and rejections come this way only for a sampled job."""
 
 Decided = Callable[[Inbound, int], None]
 """Handles the order at an index of a frame."""

@@ -14,6 +14,7 @@ from agentbus._inspection._chain_search import Chain
 from agentbus._inspection._job_decisions import read_decisions
 from agentbus._inspection._queries import CommandConnection, find_chain
 from agentbus._support._subjects import Subjects
+from agentbus.bidding._codec import CALL
 from agentbus.errors import NoResponders
 
 from ..._broker_connection import linked
@@ -78,7 +79,7 @@ async def _asked(link: CommandConnection, arguments: Namespace) -> tuple[Sequenc
             return found, None
         known = await chain
         message = known.messages.get(known.wanted)
-        if message is not None and not message.subject.startswith(f"{arguments.realm}.call."):
+        if message is not None and message.type != CALL and not message.subject.startswith(f"{arguments.realm}.call."):
             return (), known  # only calls for bids are jobs
         found = read_decisions(await decisions)
         return found, known if arguments.tree or not found else None
