@@ -19,11 +19,17 @@ _DISK_EFFECTS = ("unavailable", "uncompared", "cannot_store", "entity_storage", 
 
 
 def store_problems(reports: Iterable[NodeProblem]) -> Iterator[Problem]:
-    """Yield the full disks and the damaged stores that ``agentbus server`` has reported."""
+    """Yield the full or nearly full disks and the damaged stores that ``agentbus server`` has reported."""
     for report in reports:
         server = report.node
         if report.kind == "disk":
             yield Problem(key=f"disk/{server}", title=f"The disk of server {server} is full")
+        elif report.kind == "disk_space":
+            # The problem continues as an effect of a full disk, so that no notification calls it resolved.
+            title = f"The disk of server {server} is nearly full"
+            yield Problem(
+                key=f"disk_space/{server}", title=title, error=f"{report.detail}.", causes=(f"disk/{server}",)
+            )
         elif report.kind == "store":
             title = f"The store of server {server} is damaged"
             yield Problem(key=f"store/{server}", title=title, error=f"The store check found: {report.detail}.")

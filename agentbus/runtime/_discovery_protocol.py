@@ -35,7 +35,7 @@ PROBLEMS = b"problems"
 """With this body or `GROUPED`, a node that has problems lists them in a further reply, even if it has no agents."""
 HANDLERS = b"handlers:"
 """The start of the body of a query for an agent's running handlers."""
-SERVER_PROBLEMS = ("disk", "store")
+SERVER_PROBLEMS = ("disk", "disk_space", "store")
 """The kinds of problems that ``agentbus server`` reports. Their node is the server's name."""
 MAX_PROBLEMS = 100
 

@@ -1,4 +1,4 @@
-"""Report a server's full disk or damaged store to the commands and the dashboard.
+"""Report a server's full or nearly full disk, or its damaged store, to the commands and the dashboard.
 
 Only ``agentbus server`` can see these causes, and its log may be on the full disk. It therefore answers the same query
 for problems as a node does. That query needs no storage. The reporter connects only while it has something to report,
@@ -18,7 +18,7 @@ from .._concurrency._retry import repeat
 from .._support._subjects import Subjects
 from ..errors import AgentBusError
 from ..transports._interface import Headers, Transport
-from ..transports.embedded._full_disk import POLL_S, is_full
+from ..transports.embedded._full_disk import POLL_S, is_full, low_space_warning
 from ..transports.embedded._store_check import LOSSES, STORE
 from ._discovery_protocol import GROUPED, PROBLEMS, NodeProblem, node_metadata, problems_response
 
@@ -47,6 +47,7 @@ class StoreReporter:
         self._findings = findings
         self._write_failed = write_failed
         self._full = False
+        self._low_space = ""
         self._problems: list[NodeProblem] = []
 
     async def run(self, connect: Callable[[], AbstractAsyncContextManager[Transport]]) -> NoReturn:
@@ -65,7 +66,12 @@ class StoreReporter:
         """Update the problems, and return whether there are any."""
         with suppress(OSError):  # A repair may be renaming the store.
             self._full = is_full(self._data / STORE, was_full=self._full or self._write_failed())
-        self._problems = [NodeProblem(kind="disk", count=1)] if self._full else []
+            self._low_space = low_space_warning(self._data / STORE)
+        self._problems = []
+        if self._full:
+            self._problems.append(NodeProblem(kind="disk", count=1))
+        if self._low_space:
+            self._problems.append(NodeProblem(kind="disk_space", count=1, detail=self._low_space))
         for name in self._findings:
             with suppress(OSError):
                 finding = (self._data / name).read_text("utf-8", "replace").replace(str(self._data), ".")

@@ -225,6 +225,13 @@ groups:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The server stores nothing. The disks of a cluster hold the same data, so they fill together."
           remedy: "Free at least 32 MiB on that disk, but delete nothing in the folder jetstream. The server then recovers by itself."
+      - alert: AgentbusDiskNearlyFull
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"disk_space\"}[2m]))"
+        labels: {"severity": "warning", "scope": "realm"}
+        annotations:
+          summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
+          description: "The server stops storing data when its disk is full, even if no stream has reached its limit."
+          remedy: "Enlarge the disk, or delete other files from it, such as a damaged-TIME folder of a finished repair. Delete nothing in the folder jetstream."
       - alert: AgentbusStoreDamaged
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"store\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}

@@ -3,6 +3,7 @@
 import asyncio
 import json
 from contextlib import nullcontext, suppress
+from types import SimpleNamespace
 
 import pytest
 
@@ -79,21 +80,55 @@ async def test_failing_calls_and_a_nearly_full_bucket_are_only_warnings_of_clust
     assert found == ({"node", "stream"}, (1, 0, 0))
 
 
+def set_disk_usage(monkeypatch, used_gib, free_gib, reserved_gib=0):
+    """Mounting a file system of a chosen size needs root, so only `make kubernetes` fills a real disk."""
+    usage = SimpleNamespace(total=(used_gib + free_gib + reserved_gib) << 30, used=used_gib << 30, free=free_gib << 30)
+    monkeypatch.setattr(_full_disk, "shutil", SimpleNamespace(disk_usage=lambda _: usage))
+
+
+@pytest.mark.parametrize(
+    ("usage", "warning"),
+    [
+        ((39, 11), ""),
+        ((40, 10), "80% of the disk is used, and 10,240 MiB are free"),
+        ((38, 9, 3), "81% of the disk is used, and 9,216 MiB are free"),
+        ((890, 110), ""),
+        ((900, 100), "90% of the disk is used, and 102,400 MiB are free"),
+        ((0, 0), ""),
+    ],
+)
+def test_low_space_warning_comes_later_on_a_large_disk(usage, warning, tmp_path, monkeypatch):
+    set_disk_usage(monkeypatch, *usage)
+    assert _full_disk.low_space_warning(tmp_path) == warning
+
+
+async def test_full_disk_hides_only_its_own_warning_about_low_space():
+    broker = BrokerObserver(CommandConnection(open_transport("memory://", name="test"), "test", "shop"), "shop", None)
+    reports = [NodeProblem(kind="disk_space", node=name, count=1) for name in "ab"]
+    found = current_problems(broker, [], [*reports, NodeProblem(kind="disk", node="a", count=1)])
+    assert [each.key for each in found] == ["disk/a", "disk_space/b"]
+
+
 @pytest.mark.slow
-async def test_machine_reports_its_full_disk_and_its_damage_until_they_end(tmp_path, monkeypatch):
+async def test_machine_reports_its_filling_disk_and_its_damage_until_they_end(tmp_path, monkeypatch):
     async with Fleet(tmp_path) as fleet, webhook() as (url, posts):
         await fleet.start()
         (operator := fleet.by_hand("admin", "operator")).save(tmp_path / "admin.id")
         async with opened(tmp_path, identity=Identity(operator), notify=url) as page:
-            monkeypatch.setattr(_full_disk, "free_bytes", lambda _: 0)
+            set_disk_usage(monkeypatch, 45, 5)
+            titles = {"The disk of server plant-1 is nearly full"}
+            kinds, statuses = await reported_everywhere(titles, page, posts, "--identity", str(tmp_path / "admin.id"))
+            assert (kinds - {"expiry"}, statuses) == ({"server"}, (1, 0, 0))
+            set_disk_usage(monkeypatch, 50, 0)
             (fleet.data() / FINDING).write_text("bad records")
             titles = {"The disk of server plant-1 is full", "The store of server plant-1 is damaged"}
             kinds, statuses = await reported_everywhere(titles, page, posts, "--identity", str(tmp_path / "admin.id"))
             assert (kinds - {"expiry"}, statuses) == ({"server"}, (1, 0, 1))
             (fleet.data() / FINDING).unlink()
-            monkeypatch.setattr(_full_disk, "free_bytes", lambda _: 1 << 30)
+            set_disk_usage(monkeypatch, 10, 40)
             monkeypatch.setattr("agentbus.monitoring._dashboard._fleet.REPORT_S", 0.1)
-            await view(page, "problems", lambda found: not {"disk/plant-1", "store/plant-1"} & problems(found).keys())
+            ended = {"disk/plant-1", "disk_space/plant-1", "store/plant-1"}
+            await view(page, "problems", lambda found: not ended & problems(found).keys())
 
 
 @pytest.mark.slow
@@ -113,6 +148,7 @@ async def test_single_server_reports_lost_messages_until_the_operator_accepts_th
 
 
 async def test_reporter_notices_a_failed_write_and_answers_only_to_inboxes(tmp_path, monkeypatch):
+    set_disk_usage(monkeypatch, 10, 40)
     monkeypatch.setattr(_full_disk, "free_bytes", lambda _: 5 << 20)
     reporter, stray = StoreReporter(tmp_path, "shop-1", "shop", write_failed=lambda: True), []
     async with Node("memory://", realm="shop") as node:

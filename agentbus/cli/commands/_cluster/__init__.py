@@ -6,7 +6,7 @@ changed while they are in use, and the command never lowers a setting.
 With identities, give DIR or an operator's identity. The exit status is 1 if a server or stream is offline, a replica is
 behind or damaged, or a stream has fewer replicas than the cluster allows, up to three. A damaged replica has fewer
 messages than another replica in the same range. A server with a full disk or a damaged store also causes status 1. The
-realm's other problems, such as a nearly full stream or failing calls, are warnings and do not change the status.
+realm's other problems, such as a nearly full disk or stream, are warnings and do not change the status.
 
 OFFLINE names the servers whose replicas are offline. --replicas also waits for the replicas of the consumers. Each
 server needs room for the whole limit of each stream that it holds. Copying continues after an interruption, and you can

@@ -73,6 +73,7 @@ _INCOMPLETE_RESTORE = setup_problem(
 _CHECK_SERVERS = "Check that the servers are running and have free disk space, and read their logs."
 _AREAS = {
     "disk": "server",
+    "disk_space": "server",
     "store": "server",
     "stream_full": "stream",
     "Agents": "node",
