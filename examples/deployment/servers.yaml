@@ -17,13 +17,16 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: agentbus
+  labels:
+    app.kubernetes.io/name: agentbus-server
 spec:
   serviceName: agentbus
   replicas: 3
   # The first start needs all three servers.
   podManagementPolicy: Parallel
-  # A restarted server gets this long to catch up before an update restarts the next server.
-  minReadySeconds: 60
+  # A server is ready before it has caught up, so a rolling update could stop the next server too early.
+  # README.md shows how to replace the pods.
+  updateStrategy: {type: OnDelete}
   selector:
     matchLabels:
       app.kubernetes.io/name: agentbus-server
@@ -90,8 +93,9 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources:
-          # A server stores up to 8 GiB by default.
-          requests: {storage: 10Gi}
+          # A server stores up to 16 GiB by default, and a repair needs a second copy. Both copies together stay
+          # below 80% of this size, where the warning about a nearly full disk starts.
+          requests: {storage: 50Gi}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

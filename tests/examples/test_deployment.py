@@ -12,29 +12,42 @@ import yaml
 
 from agentbus.cli._main import parse
 from agentbus.cli.commands._run import find_agent
+from agentbus.security.realm import RealmFolder
+from agentbus.transports.embedded._full_disk import NEARLY_FULL_PERCENT
 
 FOLDER = Path(__file__).parents[2] / "examples" / "deployment"
 README = (FOLDER / "README.md").read_text()
-RESOURCES = {each["kind"]: each for path in FOLDER.glob("*.yaml") for each in yaml.safe_load_all(path.read_text())}
-
-
-def pod(kind: str) -> dict:
-    return RESOURCES[kind]["spec"]["template"]["spec"]
+MANIFESTS = yaml.safe_load((FOLDER / "kustomization.yaml").read_text())["resources"]
+SPECS = {
+    (each["kind"], each["metadata"]["name"]): each.get("spec", {})
+    for name in MANIFESTS
+    for each in yaml.safe_load_all((FOLDER / name).read_text())
+}
+PODS = {
+    name: (spec["jobTemplate"]["spec"] if kind == "CronJob" else spec)["template"]["spec"]
+    for (kind, name), spec in SPECS.items()
+    if kind in ("StatefulSet", "Deployment", "CronJob")
+}
+SERVERS = SPECS["StatefulSet", "agentbus"]
 
 
 def commands() -> list[list[str]]:
     """Return the arguments of each command, without the program's name."""
     units = "".join(path.read_text() for path in sorted(FOLDER.glob("*.service")))
+    of_pods = [each["command"] for pod in PODS.values() for each in pod["containers"]]
     return [
         *map(shlex.split, re.findall(r"^ExecStart=\S+/agentbus (.+)$", units, re.M)),
         *(json.loads(line)[1:] for line in re.findall(r"^CMD (.+)$", (FOLDER / "Dockerfile").read_text(), re.M)),
-        *(each["command"][1:] for kind in ("StatefulSet", "Deployment") for each in pod(kind)["containers"]),
-        *map(shlex.split, re.findall(r"^\$ (?:.* && )?agentbus ([^>\n]+)", README, re.M)),
+        *(words[1:] for words in of_pods if words[0] == "agentbus"),
+        *(shlex.split(words[2].removeprefix("exec agentbus ")) for words in of_pods if words[0] == "sh"),
+        *map(shlex.split, re.findall(r"^\$ (?:.* && |.*until )?agentbus ([^>;\n]+)", README, re.M)),
     ]
 
 
 def test_the_commands_of_all_files_are_found() -> None:
-    assert [words[0] for words in commands()] == ["run", "server", "run", "server", "run", "realm", "realm"]
+    found = [words[0] for words in commands()]
+    assert found[:7] == ["run", "server", "run", "server", "run", "dashboard", "backup"]
+    assert set(found[7:]) == {"realm", "identity", "cluster", "doctor", "restore"}
 
 
 @pytest.mark.parametrize("words", commands(), ids=" ".join)
@@ -44,22 +57,59 @@ def test_the_parser_accepts_the_command(words: list[str]) -> None:
         assert [find_agent(f"examples.deployment.{agent}").__name__ for agent in arguments.agents] == ["Greeter"]
 
 
-def test_each_server_pod_finds_its_machine_file_and_has_the_host_name_of_that_file(tmp_path, monkeypatch) -> None:
+def test_the_kustomization_lists_every_manifest() -> None:
+    assert {path.name for path in FOLDER.glob("*.yaml")} == {*MANIFESTS, "kustomization.yaml"}
+
+
+@pytest.fixture
+def realm(tmp_path, monkeypatch) -> RealmFolder:
+    """The realm that the page creates."""
     monkeypatch.chdir(tmp_path)
     [words] = [words for words in commands() if words[:2] == ["realm", "init"]]
     execute, arguments = parse(words)
     assert execute(arguments) == 0
-    written = sorted(tmp_path.glob("prod/*.server"))
-    assert [str(path.relative_to(tmp_path)) for path in written] == re.findall(r"--from-file (prod/\S+)", README)
-
-    servers = RESOURCES["StatefulSet"]
-    names = [f"{servers['metadata']['name']}-{number}" for number in range(servers["spec"]["replicas"])]
-    file = Path(pod("StatefulSet")["containers"][0]["command"][2]).name
-    assert [file.replace("$(POD_NAME)", name) for name in names] == [path.name for path in written]
-    assert arguments.host == [f"{name}.{RESOURCES['Service']['metadata']['name']}" for name in names]
+    return RealmFolder(tmp_path / "prod")
 
 
-def test_the_readme_creates_the_secrets_that_the_pods_mount() -> None:
-    volumes = [*pod("StatefulSet")["volumes"], *pod("Deployment")["volumes"]]
-    mounted = [volume["secret"]["secretName"] for volume in volumes if "secret" in volume]
-    assert mounted == re.findall(r"create secret generic (\S+)", README)
+def test_each_server_pod_finds_its_machine_file_and_has_the_host_name_of_that_file(realm) -> None:
+    names = [f"agentbus-{number}" for number in range(SERVERS["replicas"])]
+    file = Path(PODS["agentbus"]["containers"][0]["command"][2]).name
+    assert {file.replace("$(POD_NAME)", name) for name in names} == {
+        path.name for path in realm.folder.glob("*.server")
+    }
+    assert f"--from-file=prod/{file.replace('$(POD_NAME)', 'agentbus-{0,1,2}')}" in README
+    assert list(realm.public.urls) == [f"tls://{name}.{SERVERS['serviceName']}:4222" for name in names]
+    assert ("Service", SERVERS["serviceName"]) in SPECS
+
+
+def test_the_dashboard_gets_its_tokens_in_the_folder_of_its_realm(realm) -> None:
+    assert PODS["agentbus-dashboard"]["initContainers"][0]["env"] == [{"name": "REALM", "value": realm.public.realm}]
+
+
+def test_the_volumes_hold_a_repair_without_a_warning_and_eight_backups(realm) -> None:
+    def size(claim: dict) -> int:
+        return int(claim["resources"]["requests"]["storage"].removesuffix("Gi")) << 30
+
+    limit = realm.state.disk_bytes
+    assert 2 * limit < size(SERVERS["volumeClaimTemplates"][0]["spec"]) * NEARLY_FULL_PERCENT / 100
+    assert 8 * limit < size(SPECS["PersistentVolumeClaim", "agentbus-backups"])
+
+
+def test_each_pod_mounts_only_its_own_secrets_and_the_readme_creates_them() -> None:
+    mounted = {
+        name: {volume["secret"]["secretName"] for volume in pod["volumes"] if "secret" in volume}
+        for name, pod in PODS.items()
+    }
+    assert mounted == {
+        "agentbus": {"agentbus-machines"},
+        "greeter": {"agentbus-join"},
+        "agentbus-dashboard": {"agentbus-dashboard", "agentbus-tokens"},
+        "agentbus-prometheus": {"agentbus-tokens"},
+        "agentbus-backup": {"agentbus-backup"},
+        "agentbus-backup-reader": set(),
+    }
+    assert set().union(*mounted.values()) <= set(re.findall(r"create secret generic (\S+)", README))
+
+
+def test_no_pod_changes_the_modes_of_its_files_at_each_start() -> None:
+    assert {pod["securityContext"]["fsGroupChangePolicy"] for pod in PODS.values()} == {"OnRootMismatch"}

@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
+import yaml
 
 ROOT = Path(__file__).parents[2]
 FOLDER = ROOT / "examples" / "deployment"
@@ -52,9 +53,11 @@ def test_systemd_reports_a_misspelled_setting(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("version", KUBERNETES_VERSIONS)
 def test_kubernetes_accepts_every_resource(version: str) -> None:
-    status, output = validate_manifests(version, *sorted(FOLDER.glob("*.yaml")))
+    files = [FOLDER / name for name in yaml.safe_load((FOLDER / "kustomization.yaml").read_text())["resources"]]
+    resources = [each for file in files for each in yaml.safe_load_all(file.read_text())]
+    status, output = validate_manifests(version, *files)
     assert status == 0, output
-    assert [line.split()[0] for line in output.splitlines()] == ["INFO"] * 4, output
+    assert [line.split()[0] for line in output.splitlines()] == ["INFO"] * len(resources), output
 
 
 def test_kubernetes_reports_a_misspelled_field(tmp_path: Path) -> None:

@@ -1,0 +1,111 @@
+# A nightly backup. Each weekday has its own file, which is replaced only by a complete backup.
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: agentbus-backups
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    # The volume holds seven backups and the one that is being written. Each can reach the storage limit of 16 GiB.
+    requests: {storage: 140Gi}
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: agentbus-backup
+spec:
+  schedule: "0 3 * * *"
+  timeZone: Etc/UTC
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 3
+      # A job that never ends would block all later backups.
+      activeDeadlineSeconds: 21600
+      template:
+        metadata:
+          labels:
+            app.kubernetes.io/name: agentbus-backup
+        spec:
+          restartPolicy: Never
+          automountServiceAccountToken: false
+          enableServiceLinks: false
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 10001
+            runAsGroup: 10001
+            fsGroup: 10001
+            fsGroupChangePolicy: OnRootMismatch
+            seccompProfile: {type: RuntimeDefault}
+          containers:
+            - name: backup
+              image: agentbus-app:1
+              command: [sh, -c, 'exec agentbus backup "/backups/$(date +%A).backup"']
+              env:
+                - {name: AGENTBUS_IDENTITY, value: /etc/agentbus/backup.id}
+              resources:
+                requests: {cpu: 100m, memory: 256Mi}
+              securityContext:
+                allowPrivilegeEscalation: false
+                readOnlyRootFilesystem: true
+                capabilities: {drop: [ALL]}
+              volumeMounts:
+                - {name: identity, mountPath: /etc/agentbus, readOnly: true}
+                - {name: backups, mountPath: /backups}
+                - {name: state, mountPath: /var/lib/agentbus}
+                - {name: tmp, mountPath: /tmp}
+          volumes:
+            - name: identity
+              secret:
+                secretName: agentbus-backup
+                defaultMode: 0440
+            - name: backups
+              persistentVolumeClaim: {claimName: agentbus-backups}
+            - name: state
+              emptyDir: {}
+            - name: tmp
+              emptyDir: {}
+---
+# kubectl can read a volume only through a running pod. Start this pod to download a backup, and stop it afterwards,
+# because it prevents a backup job on another Kubernetes node from mounting the volume.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: agentbus-backup-reader
+spec:
+  replicas: 0
+  strategy: {type: Recreate}
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: agentbus-backup-reader
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: agentbus-backup-reader
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      # As PID 1, sleep ignores SIGTERM.
+      terminationGracePeriodSeconds: 1
+      containers:
+        - name: reader
+          image: agentbus-app:1
+          command: [sleep, infinity]
+          resources:
+            requests: {cpu: 10m, memory: 16Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: backups, mountPath: /backups, readOnly: true}
+      volumes:
+        - name: backups
+          persistentVolumeClaim: {claimName: agentbus-backups}
