@@ -10,8 +10,9 @@ OPTIMIZED := .venv-python311
 WINE := .venv-windows
 VALIDATORS := .venv-deployment
 DATABASES := .venv-databases
+KUBERNETES := .venv-kubernetes
 INTEROP_ENVIRONMENTS := $(INTEROP) $(PROGRAMS) $(BROWSER_TOOLS) $(PROMETHEUS) $(GATEWAY_SUITES) $(TRAFFIC) $(VALIDATORS) $(WINE) $(DATABASES)
-ENVIRONMENTS += $(INTEROP_ENVIRONMENTS) $(OPTIMIZED)
+ENVIRONMENTS += $(INTEROP_ENVIRONMENTS) $(OPTIMIZED) $(KUBERNETES)
 INTEROP_PROGRAMS := 'llama.cpp=9222=cpu*' kubo=0.40.1
 INTEROP_TEST = PATH="$(CURDIR)/$(PROGRAMS)/bin:$$PATH" PYTHONPATH=$(CURDIR)/$(INTEROP) HF_HUB_DISABLE_TELEMETRY=1 $(BIN)/python -m pytest
 WITH_DATABASES = PATH="$(CURDIR)/$(DATABASES)/servers/bin:$$PATH" PYTHONPATH=$(CURDIR)/$(DATABASES)/python $(BIN)/python
@@ -21,6 +22,7 @@ DOWNLOAD_SYSTEMD = apt-get download -qq systemd libsystemd-shared \
     $$(apt-get install --simulate --no-install-recommends systemd | awk '/^Inst / { print $$2 }')
 WINE_PROGRAMS := wine wine64 gcc-mingw-w64-x86-64-win32
 WINE_CORE_TESTS := $(addprefix tests/,declared agents messaging observability bidding runtime storage transports security)
+CONTAINER_PACKAGES := buildah bubblewrap curl debootstrap e2fsprogs iproute2 openssl procps socat
 WASI_PACKAGES := clang lld wasi-libc libclang-rt-dev-wasm32
 WASI_WORKS = echo 'int main(void) {}' | clang --target=wasm32-wasi -x c - -o $(VENV)/probe.wasm 2>/dev/null
 
@@ -65,6 +67,11 @@ prometheus: $(READY) $(PROMETHEUS)/.ready  ## the metrics, alert rules and Grafa
 
 deployment: $(VALIDATORS)/.ready  ## the service files of examples/deployment with systemd-analyze and kubernetes-validate
 	$(BIN)/python -m pytest tests/interop/check_deployment.py $(ARGS)
+
+.PHONY: kubernetes
+kubernetes: $(KUBERNETES)/.wheels $(READY) $(PROMETHEUS)/.ready  ## builds the image, and runs the Kubernetes example and its page; ARGS=--keep leaves it running (needs Debian, root and micromamba)
+	PATH="$(CURDIR)/$(PROMETHEUS)/usr/bin:$$PATH" bench/kubernetes/build-image $(KUBERNETES)
+	$(BIN)/python -m bench.kubernetes $(ARGS)
 
 databases: $(DATABASES)/.ready  ## the classification of errors, with PostgreSQL, Redis and their clients (needs micromamba)
 	$(WITH_DATABASES) -m pytest tests/interop/check_databases.py $(ARGS)
@@ -186,6 +193,19 @@ $(VALIDATORS)/.ready: | $(READY)
 	    { $(DOWNLOAD_SYSTEMD) || { apt-get update -qq && $(DOWNLOAD_SYSTEMD); }; } && \
 	    for package in *.deb; do dpkg -x $$package systemd && rm $$package; done ) || \
 	    { echo "systemd could not be fetched with apt-get. Put systemd-analyze on PATH."; exit 1; }
+	@touch $@
+
+$(KUBERNETES)/.ready:
+	@test "$$(id -u)" = 0 || { echo "The pods need their own namespaces. Run as root: make kubernetes"; exit 1; }
+	@$(call require_micromamba,Kubernetes)
+	apt-get update -qq && apt-get install -y -qq --no-install-recommends $(CONTAINER_PACKAGES)
+	micromamba create --quiet --yes --prefix $(CURDIR)/$(KUBERNETES)/programs --channel conda-forge \
+	    kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16 python=3.13 pip
+	debootstrap --variant=minbase --include=python3,python3-pip trixie $(KUBERNETES)/debian
+	@touch $@
+
+$(KUBERNETES)/.wheels: $(KUBERNETES)/.ready pyproject.toml
+	$(KUBERNETES)/programs/bin/python -m pip wheel --quiet --wheel-dir $(KUBERNETES)/wheels hatchling '.[security,monitoring]'
 	@touch $@
 
 $(DATABASES)/.ready: | $(READY)

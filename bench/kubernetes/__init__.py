@@ -1,0 +1,1 @@
+"""Runs the Kubernetes example with a real control plane, and an imitated kubelet."""
