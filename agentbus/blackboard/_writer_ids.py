@@ -19,8 +19,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from functools import reduce
-from operator import xor
 
 from .. import _upward as upward
 from ._config import BlackboardConfig
@@ -205,4 +203,7 @@ class IdReusingGossip(Gossip):
         return (spare for spare in list(self._spares.values()) if self._checksum(spare.actor) == spare.checksum)
 
     def _checksum(self, actor: str) -> int:
-        return reduce(xor, map(fingerprint, self.board.tallies(actor)), 0)
+        checksum = 0
+        for tally in self.board.tallies(actor):
+            checksum ^= fingerprint(tally)
+        return checksum

@@ -84,7 +84,9 @@ def test_counts_are_exact_despite_crashes_and_lost_duplicated_and_late_packets(s
         transfers = [each for each in network.history if each.packet.handover and each.packet.handover.writer]
         for old in (network.history, transfers[-4:]):
             network.in_flight += rng.sample(old, min(2, len(old)))
-        network.run(1, loss=0.4)
+        network.run(1, loss=rng.choice([0.01, 0.4]))
+        owned = [actor for each in network.machines.values() for actor in (each.actor, *each._spares)]
+        assert len(owned) == len(set(owned)), "an id has two owners"
 
     # The union includes the unsent additions of crashed boards, so it must have each addition exactly once.
     union = Board()
