@@ -15,6 +15,7 @@ import tempfile
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
 from pathlib import Path
 from statistics import median
 
@@ -30,9 +31,14 @@ from agentbus.testing._nats_cluster import free_ports
 from bench._harness.checkout import extract
 
 ROOT = Path(__file__).resolve().parent.parent
-REALM, VERSIONS, VALUE = "rates", ("earlier", "current"), bytes(128)
-WORKLOADS = {"durable events, 64 at once": 64, "Bucket.put, one at a time": 1, "Bucket.put, 64 at once": 64}
-"""The number of concurrent writers of each workload."""
+REALM, VERSIONS = "rates", ("earlier", "current")
+WORKLOADS = {
+    "durable events, 64 at once": (64, 128),
+    "Bucket.put, one at a time": (1, 128),
+    "Bucket.put, 64 at once": (64, 128),
+    "Bucket.put, 64 at once, 20 kB": (64, 20_000),
+}
+"""The number of concurrent writers of each workload, and the size of its values in bytes."""
 
 
 async def rate_of(write: Callable[[int], Awaitable[object]], writers: int, seconds: float) -> float:
@@ -58,16 +64,17 @@ async def serve(place: str) -> None:
     async with node:
         bucket = await Bucket.open(node.transport, "values", realm=REALM, replicas=3, timeout_s=30)
 
-        def publish(_: int) -> Awaitable[object]:
-            return node.publish(BytesValue(value=VALUE), durable=True)
+        def publish(value: bytes, _: int) -> Awaitable[object]:
+            return node.publish(BytesValue(value=value), durable=True)
 
-        def put(number: int) -> Awaitable[object]:
-            return bucket.put(f"key{number}", VALUE)
+        def put(value: bytes, number: int) -> Awaitable[object]:
+            return bucket.put(f"key{number}", value)
 
         while line := await asyncio.to_thread(sys.stdin.readline):
             workload, seconds = json.loads(line)
             write = put if workload.startswith("Bucket") else publish
-            print(await rate_of(write, WORKLOADS[workload], seconds), flush=True)
+            writers, size = WORKLOADS[workload]
+            print(await rate_of(partial(write, bytes(size)), writers, seconds), flush=True)
 
 
 @asynccontextmanager
@@ -110,12 +117,12 @@ async def version(source: Path, place: str) -> AsyncGenerator[Callable[[str, flo
         await process.wait()
 
 
-async def compare(earlier: Path, folder: Path, rounds: int, *, identities: bool) -> None:
+async def compare(earlier: Path, folder: Path, rounds: int, only: str, *, identities: bool) -> None:
     async with AsyncExitStack() as stack:
         places = await stack.enter_async_context(cluster(folder, identities=identities))
         before = await stack.enter_async_context(version(earlier, places["earlier"]))
         now = await stack.enter_async_context(version(ROOT, places["current"]))
-        for workload in WORKLOADS:
+        for workload in (each for each in WORKLOADS if only in each):
             pairs = [(await before(workload, 0.3), await now(workload, 0.3)) for _ in range(rounds + 1)][1:]
             ratios = [current / former for former, current in pairs]
             print(
@@ -128,12 +135,13 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench.storage_rates", description=__doc__)
     parser.add_argument("--commit", default="0.2.0-first", help="the version or commit (default: %(default)s)")
     parser.add_argument("--rounds", type=int, default=15, help="the number of rounds of each workload (default: 15)")
+    parser.add_argument("--only", default="", metavar="TEXT", help="run only the workloads whose names contain TEXT")
     asked = parser.parse_args()
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         extract(asked.commit, folder)
         for identities in (False, True):
-            asyncio.run(compare(folder, folder, asked.rounds, identities=identities))
+            asyncio.run(compare(folder, folder, asked.rounds, asked.only, identities=identities))
 
 
 if __name__ == "__main__":

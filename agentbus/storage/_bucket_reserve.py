@@ -6,6 +6,10 @@ second limit, so the writers stop adding data a little earlier.
 
 A writer reads the bucket's size only when it has used its *credit*, which is a small share of the room that it last
 saw. The credit shrinks as the bucket fills, and near the limit each write is checked.
+
+Other writers may fill the bucket before a credit is used, so a credit is also limited to a quarter of the reserve.
+Concurrent writes would use that up at once, and then all wait for the next read. They therefore get the whole share,
+but the *burst credit* above the limit ends when they pause, or when others could have filled the room.
 """
 
 from __future__ import annotations
@@ -30,6 +34,8 @@ WRITERS = 16
 """The number of writers among which the free room is divided."""
 FRESH_S = 1.0
 """Seconds after which other writers may have filled the bucket, so that all credits must fit into the reserve."""
+FILL_BYTES_PER_S = 500e6
+"""The highest rate at which all writers together are assumed to fill a bucket."""
 ROOMY_S = 10.0
 """Seconds for which `used_share` trusts a read that has found the bucket less than half full."""
 READ_S = 1.0
@@ -82,6 +88,8 @@ class BucketReserve:
         self._read_s = -inf
         self._blind_until_s = -inf
         self._credit = 0.0
+        self._burst_credit = 0.0  # the part of `_credit` that ends at `_burst_until_s`
+        self._burst_until_s = -inf
         self._limit = 0
         self._in_flight = 0  # admitted bytes that the broker may not have counted yet
         self._idle = asyncio.Event()
@@ -146,6 +154,7 @@ class BucketReserve:
         self._in_flight -= size
         if not self._in_flight:
             self._idle.set()
+            self._burst_until_s = -inf
 
     @asynccontextmanager
     async def _turn(self, size: int) -> AsyncGenerator[None]:
@@ -177,6 +186,9 @@ class BucketReserve:
         self.free -= size
 
     def _has_credit(self, size: int, now_s: float) -> bool:
+        if now_s > self._burst_until_s:
+            self._credit -= self._burst_credit
+            self._burst_credit = 0.0
         if now_s - self._read_s > FRESH_S and self.size:
             self._credit = min(self._credit, self.size / (4 * WRITERS))
         return size <= self._credit or now_s < self._blind_until_s
@@ -186,6 +198,7 @@ class BucketReserve:
             self._credit = inf
             return
         now, in_flight = asyncio.get_running_loop().time, self._in_flight
+        asked_s = now()
         try:
             state = await self._transport.stream_state(self._stream, timeout_s=READ_S)
         except AgentBusError:
@@ -198,6 +211,10 @@ class BucketReserve:
         self.free = limit - self.size - state.size - in_flight if limit > 0 else inf
         self._credit = min(self.free / WRITERS, self.size / 4) if limit > 0 else inf
         self._read_s = now()
+        is_burst = limit > 0 and (in_flight > 0 or len(self._queue) > 1)
+        self._burst_credit = self.free / WRITERS - self._credit if is_burst else 0.0
+        self._burst_until_s = asked_s + self.free / FILL_BYTES_PER_S
+        self._credit += self._burst_credit
 
     async def _check(self, changes: Sequence[Put | Delete], size: int) -> None:
         is_exact = self._idle.is_set()

@@ -47,6 +47,37 @@ async def test_writers_leave_the_reserve_free(sim, writers, tasks):
     assert 0.85 * SIZE < (await node.transport.stream_state(buckets[0].stream)).size < 0.95 * SIZE
 
 
+async def overwrite(bucket, key, times):
+    for _ in range(times):
+        await bucket.put(key, bytes(20_000))
+
+
+@simulated
+async def test_concurrent_writes_rarely_wait_for_the_size(sim):
+    bucket = await Bucket.open(await sim.node("a"), "things")
+    sim.link(delay_s=(0.001, 0.001))
+    began_s = sim.now()
+    await bucket._backend.latest("k0", confirmed=False)
+    round_trip_s = sim.now() - began_s
+    await asyncio.gather(*(overwrite(bucket, f"k{number}", 10) for number in range(64)))
+    assert sim.now() - began_s < 17 * round_trip_s
+
+
+@pytest.mark.parametrize("still_writing", [False, True])
+@simulated
+async def test_the_credit_of_a_burst_ends_before_others_have_filled_the_bucket(sim, still_writing):
+    node = await sim.node("a")
+    bucket, other = [await Bucket.open(node, "things", max_bytes=4 << 20) for _ in range(2)]
+    if still_writing:
+        await bucket._backend.reserve.admit([Delete("slow")], asyncio.get_running_loop().time(), 5)
+    await asyncio.gather(overwrite(bucket, "one", 1), overwrite(bucket, "two", 1))
+    with suppress(StorageFull):
+        for number in count():
+            await overwrite(other, f"k{number}", 1)
+    await sim.sleep(0.1 if still_writing else 0)
+    assert not await bucket._backend.reserve.try_take(40_000, asyncio.get_running_loop().time())
+
+
 @simulated
 async def test_writes_that_waited_for_a_check_continue_together(sim):
     bucket = await Bucket.open(await sim.node("a"), "things")
