@@ -73,6 +73,10 @@ class Page:
         found = self._streams.get(stream)
         return found.claims if found is not None else None
 
+    def has_open_claims(self) -> bool:
+        """Return whether any event is claimed but not completed."""
+        return any(stream.claims.open for stream in self._streams.values())
+
     def forgets(self, stream: bytes, issued_us: int) -> bool:
         """Return whether this page may have forgotten an event of this stream with this time of issue."""
         return issued_us <= self.floor_of(stream)

@@ -84,6 +84,7 @@ class ClaimRecord(NamedTuple):
 
 def settle(own: ClaimRecord, others: Sequence[ClaimRecord], revision: int) -> None:
     """Decide the tentative claims of records that were all read after `revision`."""
+    others = [record for record in others if record.page.has_open_claims()]
     earlier = [own] if own.revision <= revision else []
     for record in others:
         if record.revision <= revision:

@@ -3,7 +3,7 @@
 This is step 7 of replay protection, which `_replay_protection` explains.
 
 **Location.** Each node writes its pages under its own name, ``{realm}.seen.{node}.{consumer}.{page}``, and reads the
-pages of all nodes.
+pages of all nodes. `_replay_claim_reads` explains the cost.
 
 **Conflicts.** A write succeeds only if no node has written the same page since this node read it (`among` of
 `Transport.store`). If two nodes claim one event at two log positions, one write fails. That node reads the new data and
@@ -16,6 +16,7 @@ writes are slow, a process pauses after each write, so that the other processes 
 **Order.** A consumer's deliveries are judged in arrival order and in batches, with one write for each page. They are
 passed on only after the write is acknowledged, so every handled event has been claimed. Completions are written with
 the next claim, or after `REST_S`. A lost completion leaves a claim open, which admits a redelivery but no copy.
+A redelivery needs a write too, because the cache does not show whether another node has completed the event since.
 
 **Dishonest nodes.** Each node is trusted when it reports that it has claimed or completed an event. A false report can
 withhold events from the consumer, but cannot cause a completed event to be accepted again. If the broker does not
@@ -43,6 +44,7 @@ from ..transports._interface import Job, JobView, StoredMessage, Transport
 from ..transports._unguessable_ids import unguessable_id
 from ._claim_window import ClaimWindow
 from ._replay_claim_pages import NAME_BYTES, PAGES, Page, SharedPage
+from ._replay_claim_reads import RecordCache, RecordReader
 from ._replay_claim_records import TENTATIVE, ClaimRecord, settle, tentative_header
 from ._replay_claims import FIRST, ClaimVerdict
 from ._replay_protection import WINDOW
@@ -56,11 +58,13 @@ ENOUGH = 128
 so the other half can be handled during the write."""
 CACHED = 1024
 """The number of pages that are cached in memory."""
+CACHED_BYTES = 32 << 20
+"""The total size of the records above which a consumer's cache is trimmed, at most once in `REST_S`."""
 ATTEMPTS = 64
 """The number of write conflicts after which a claim fails."""
-CONTENDED_ATTEMPTS, CONTENDED_S = 8, 0.1
+CONTENDED_ATTEMPTS, CONTENDED_S = 2, 0.1
 """A page is contended if a claim still conflicts after this many attempts, or after this many seconds."""
-FRESH_S = 5.0
+FRESH_S = 60.0
 """Seconds without a read after which a page no longer counts as contended."""
 SLOW_S = 0.02
 """Processes with one name take turns if even their fastest write takes longer than this."""
@@ -111,6 +115,7 @@ class _CachedPage:
     completions that have not been written yet.
 
     Attributes:
+        records: The records as they are stored.
         own_revision: The revision of this node's record.
         unchecked: Whether `own` must be stored again before its claims count.
         contended_until_s: The loop time until which claims are written tentatively.
@@ -125,6 +130,7 @@ class _CachedPage:
         "others",
         "own",
         "own_revision",
+        "records",
         "revision",
         "siblings",
         "turn_s",
@@ -132,6 +138,7 @@ class _CachedPage:
     )
 
     def __init__(self) -> None:
+        self.records = RecordCache()
         self.own = b""
         self.others: dict[str, Page] = {}
         self.revision = self.own_revision = 0
@@ -148,12 +155,13 @@ class _CachedPage:
 class _ConsumerBacklog:
     """The pending work of one consumer: deliveries without a verdict, and pages with unwritten completions."""
 
-    __slots__ = ("deliveries", "pages", "task", "wake")
+    __slots__ = ("deliveries", "pages", "task", "trimmed_s", "wake")
 
     def __init__(self) -> None:
         self.deliveries: list[Claimant] = []
         self.pages: OrderedDict[str, _CachedPage] = OrderedDict()
         self.task: asyncio.Task[None] | None = None
+        self.trimmed_s = -inf
         self.wake = asyncio.Event()
 
     def kept(self, page: str) -> _CachedPage:
@@ -167,6 +175,16 @@ class _ConsumerBacklog:
                         del self.pages[name]
         self.pages.move_to_end(page)
         return kept
+
+    def trim(self, now_s: float) -> None:
+        """Evict old pages that have no unwritten completions, until the records fit into `CACHED_BYTES`."""
+        if now_s < self.trimmed_s + REST_S:
+            return
+        self.trimmed_s = now_s
+        size = sum(kept.records.size for kept in self.pages.values())
+        for name, kept in list(self.pages.items()):
+            if size > CACHED_BYTES and not kept.completed:
+                size -= self.pages.pop(name).records.size
 
     def fail(self, error: BaseException) -> None:
         """Give each waiting delivery an error in place of a verdict, so that it is retried."""
@@ -210,6 +228,7 @@ class ClaimStore:
         self._node = node
         self._window = ClaimWindow()
         self._spec = seen_spec(realm, replicas, age_s)
+        self._reader = RecordReader(transport, self._spec.name, timeout_s)
         self._writer = writer
         self._timeout_s = timeout_s
         self._shares_name = shares_name
@@ -290,6 +309,7 @@ class ClaimStore:
             for page, found in zip(pages, judged, strict=True)
         }
         del line.deliveries[: len(batch)]
+        line.trim(_now_s())
         for delivery in batch:
             delivery.then(next(verdicts[delivery.page]))
 
@@ -312,10 +332,13 @@ class ClaimStore:
                             kept.contended_until_s = _now_s() + FRESH_S
             return StorageFailed(f"{consumer}: the claim conflicted with other nodes in every attempt")
         except AgentBusError as failure:
+            kept.records.listed_s = -inf  # An operator may purge an invalid record.
             return failure
 
     async def _attempt(self, name: str, kept: _CachedPage, deliveries: list[Claimant]) -> list[ClaimVerdict]:
         claims, kept.claims = kept.claims, None  # The stored state is unknown until the write is acknowledged.
+        # A restore reuses revisions. The write below fails if this node's record was lost, so read on from that record.
+        kept.records.revision = min(kept.revision, kept.own_revision)
         if claims is None or (_now_s() < kept.contended_until_s and _leaps(claims, deliveries)):
             await self._read(name, kept)
             claims = kept.combined()
@@ -324,12 +347,15 @@ class ClaimStore:
             if (own := claims.own.claims(stream)) is not None:
                 own.complete(number, own.open.get(number, place))  # A sibling may have conceded the claim to a liar.
         found = _verdicts(claims, deliveries)
-        if claims.changed or kept.unchecked or (completed and not deliveries):
-            if _now_s() < kept.contended_until_s:
-                claims, found = await self._claim_tentatively(name, kept, claims, deliveries, found)
-            else:
+        if claims.changed or kept.unchecked or ClaimVerdict.AGAIN in found or (completed and not deliveries):
+            if _now_s() >= kept.contended_until_s:
                 await self._write(name, kept, claims.own.to_bytes())
                 kept.revision = kept.own_revision
+                claims.written()
+            elif deliveries:
+                claims, found = await self._claim_tentatively(name, kept, claims, deliveries, found)
+            else:  # Completions need no verdict, so nothing is read.
+                await self._write(name, kept, claims.own.to_bytes(), {})
                 claims.written()
             del kept.completed[: len(completed)]
         if ClaimVerdict.CONTESTED not in found:
@@ -344,11 +370,11 @@ class ClaimStore:
         for delivery, verdict in zip(deliveries, found, strict=True):
             if verdict is FIRST:
                 tentative.setdefault(delivery.stream, []).append(delivery.number)
-        before, body = kept.revision, claims.own.to_bytes()
+        before, body = min(kept.revision, kept.own_revision), claims.own.to_bytes()
         await self._write(name, kept, body, tentative)
         written = kept.own_revision
         own, others = await self._read_all(name, kept, written)
-        if all(other.revision <= before for other in others):
+        if all(other.revision <= before for other in others):  # No other node has written since this node did.
             kept.contended_until_s = -inf
         kept.unchecked = own.revision != written  # A sibling has written since.
         floors_us = {each: max((other.page.floor_of(each) for other in others), default=0) for each in tentative}
@@ -370,15 +396,20 @@ class ClaimStore:
         """Store this node's page. With `tentative`, the write conflicts only with writes under the same name."""
         self._writes += 1
         began_s, is_probe = _now_s(), self._shares_name and (not kept.own_revision or self._rng.random() < 0.1)
+        subject = f"{self._prefix}.{self._node}.{name}"
+        headers = tentative_header(tentative or {}) | ({WRITER: self._writer} if self._shares_name else {}) or None
+        if tentative is not None:  # If this write conflicts, the record has been replaced or lost.
+            kept.records.outdated = subject
         stored = await self._transport.store(
-            f"{self._prefix}.{self._node}.{name}",
+            subject,
             body,
             message_id=unguessable_id(f"seen:{self._writer}:{self._writes}"),
-            headers=tentative_header(tentative or {}) | ({WRITER: self._writer} if self._shares_name else {}) or None,
+            headers=headers,
             expected=kept.revision if tentative is None else kept.own_revision,
             among=f"{self._prefix}.*.{name}" if tentative is None else "",
             timeout_s=self._timeout_s,
         )
+        kept.records.add(StoredMessage(subject=subject, body=body, headers=headers, sequence=stored.sequence, time_s=0))
         kept.own, kept.own_revision, kept.unchecked = body, stored.sequence, False
         self._fastest_write_s = write_s = min(self._fastest_write_s, _now_s() - began_s)
         kept.siblings = {writer: seen_s for writer, seen_s in kept.siblings.items() if began_s - seen_s < 100 * write_s}
@@ -395,18 +426,18 @@ class ClaimStore:
         pattern, contended = f"{self._prefix}.*.{name}", _now_s() < kept.contended_until_s
         if kept.revision and not contended and await self._read_next(name, kept):
             return
-        newest = await self._transport.last(self._spec.name, pattern, timeout_s=self._timeout_s)
+        newest = await self._reader.last(pattern)
         if newest is not None and contended:
             await self._read_all(name, kept, newest.sequence)
             return
         kept.own, kept.others, kept.revision, kept.own_revision = b"", {}, 0, 0  # The known records may have expired.
+        kept.records.clear(_now_s())
         while newest is not None and kept.revision < newest.sequence and await self._read_next(name, kept):
             pass
 
     async def _read_next(self, name: str, kept: _CachedPage) -> bool:
         """Read the write after the cached revision. Returns whether there is one."""
-        pattern = f"{self._prefix}.*.{name}"
-        message = await self._transport.after(self._spec.name, pattern, kept.revision, timeout_s=self._timeout_s)
+        message = await self._reader.after(f"{self._prefix}.*.{name}", kept.revision)
         if message is None:
             return False
         if TENTATIVE in (message.headers or ()):  # Such claims can be judged only together with all other records.
@@ -414,40 +445,24 @@ class ClaimStore:
             await self._read(name, kept)
         else:
             self._take(message, ClaimRecord.parse(message), kept)
+            kept.records.add(message)
             kept.revision = message.sequence
         return True
 
     async def _read_all(self, name: str, kept: _CachedPage, revision: int) -> tuple[ClaimRecord, list[ClaimRecord]]:
-        """Read the record of every node, and settle the claims up to `revision`. Returns the own and the other records.
-
-        This takes one round trip, or two if a node is new.
-        """
-        pattern, own_subject = f"{self._prefix}.*.{name}", f"{self._prefix}.{self._node}.{name}"
-
-        async def read(*subjects: str) -> list[StoredMessage]:
-            *messages, newest = await asyncio.gather(
-                *(
-                    self._transport.last(self._spec.name, each, timeout_s=self._timeout_s)
-                    for each in (*subjects, pattern)
-                )
-            )
-            if newest is None or newest.sequence < revision:  # A deposed leader still answers reads for some time.
-                raise StorageFailed(f"{pattern}: the server that answered does not have the latest claims")
-            return [message for message in messages if message is not None]
-
-        known = [*kept.others, own_subject]
-        listed, messages = await asyncio.gather(
-            self._transport.subjects(self._spec.name, pattern, timeout_s=self._timeout_s), read(*known)
-        )
-        if new := sorted(listed.keys() - known):
-            messages += await read(*new)
-        records = {message.subject: ClaimRecord.parse(message) for message in messages}
-        if (own := records.get(own_subject, ClaimRecord(0, Page(), {}))).tentative and own.revision > revision:
+        """Update the records of all nodes, and settle the claims up to `revision`. Returns the own and the others."""
+        own_subject = f"{self._prefix}.{self._node}.{name}"
+        await self._reader.refresh(kept.records, f"{self._prefix}.*.{name}", revision)
+        message = kept.records.messages.get(own_subject)
+        own = ClaimRecord(0, Page(), {}) if message is None else ClaimRecord.parse(message)
+        if own.tentative and own.revision > revision:
             raise Conflict(f"{own_subject}: a sibling has made claims that these records cannot settle")
-        kept.others, kept.own_revision, kept.revision = {}, 0, revision
-        for message in messages:
-            self._take(message, records[message.subject], kept)
-        records.pop(own_subject, None)
+        records = kept.records.others(own_subject)
+        kept.others = {subject: record.page for subject, record in records.items()}
+        kept.own_revision = 0
+        kept.revision = revision
+        if message is not None:
+            self._take(message, own, kept)
         settle(own, list(records.values()), revision)
         kept.own, kept.contended_until_s = own.page.to_bytes(), _now_s() + FRESH_S
         return own, list(records.values())

@@ -1,10 +1,12 @@
-"""Nodes of abe12dce and of this version share the claims of one durable name: ``make released``."""
+"""Nodes of earlier releases and of this version share the claims of one durable name: ``make released``."""
 
 import asyncio
 import json
+import os
 from collections import Counter
 from functools import partial
 from itertools import permutations
+from pathlib import Path
 
 import pytest
 
@@ -13,13 +15,9 @@ from agentbus.security._replay_claim_records import TENTATIVE
 from agentbus.security._replay_claims import ClaimVerdict
 from agentbus.transports.nats._snapshots import request
 from bench._harness.nats_server import NatsServer
-from tests.cli.commands import line_with, python
+from tests.cli.commands import environment, line_with, python
 from tests.security.test_claim_contention import verdict
 from tests.security.test_replay_claim_store import desks
-
-from .check_rollups import RELEASE
-
-pytestmark = pytest.mark.extended
 
 PROGRAM = """
 import asyncio, json, sys
@@ -30,6 +28,10 @@ from agentbus.transports import open_transport
 async def main():
     def judge(subject, body, reply, headers):
         number, place = json.loads(body)
+        if number < 0:
+            store.complete("c", "s", b"s".ljust(16), -number, place)
+            asyncio.ensure_future(store.flush()).add_done_callback(lambda _: link.send(reply, b'{"verdict": "DONE"}'))
+            return
         then = lambda verdict: link.send(reply, json.dumps({"verdict": getattr(verdict, "name", "")}).encode())
         store.judge("c", PendingDelivery("s", b"s".ljust(16), number, SimpleNamespace(sequence=place), number, then))
 
@@ -44,17 +46,19 @@ asyncio.run(main())
 """
 
 
-async def test_old_and_new_nodes_refuse_copies_of_each_others_events(tmp_path, monkeypatch):
+@pytest.mark.parametrize("release", [pytest.param("abe12dce", marks=pytest.mark.extended), "9c994d1a"])
+async def test_old_and_new_nodes_refuse_copies_of_each_others_events(tmp_path, monkeypatch, release):
     async def old(number, place):
         reply = await request(one.transport, "judge", json.dumps([number, place]).encode())
         return ClaimVerdict[reply["verdict"]]
 
     monkeypatch.setattr(_replay_claim_store, "CONTENDED_ATTEMPTS", 1)
     monkeypatch.setattr(_replay_claim_store, "FRESH_S", 600.0)
+    released = environment(PYTHONPATH=str(Path(os.environ["AGENTBUS_RELEASED"], release)))
     server = NatsServer(tmp_path).start()
     try:
         async with (
-            python("-c", PROGRAM, server.url, cwd=tmp_path, env=RELEASE) as process,
+            python("-c", PROGRAM, server.url, cwd=tmp_path, env=released) as process,
             desks(server.url) as (one, two),
         ):
             await line_with(process.stdout, "ready")
@@ -69,5 +73,13 @@ async def test_old_and_new_nodes_refuse_copies_of_each_others_events(tmp_path, m
             for number in range(9, 100):
                 found = await asyncio.gather(*(node(number, place) for place, node in enumerate(nodes, 1)))
                 assert Counter(found) == {ClaimVerdict.FIRST: 1, ClaimVerdict.COPY: 2}
+
+            assert await old(100, 10) is ClaimVerdict.FIRST
+            assert await nodes[1](101, 10) is ClaimVerdict.FIRST
+            await old(-100, 10)  # A negative number completes the event.
+            assert [await nodes[1](100, place) for place in (10, 11)] == [ClaimVerdict.DONE] * 2
+            one.complete(101, 10)
+            await one.positions.flush()
+            assert [await old(101, place) for place in (10, 11)] == [ClaimVerdict.DONE] * 2
     finally:
         server.stop(kill=True)

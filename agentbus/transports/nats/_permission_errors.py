@@ -70,6 +70,16 @@ class PermissionErrorTracker:
         found = _VIOLATION.search(text)
         return found is not None and found[2] in self._asked
 
+    def is_expected(self, text: str, *, restricted: bool) -> bool:
+        """Return whether an ``-ERR`` line denies an optional request, which is not a fault.
+
+        Without a role, only optional requests are recorded. With a role, direct gets are optional.
+        """
+        found = _VIOLATION.search(text)
+        if found is None:
+            return False
+        return found[2].startswith("$JS.API.DIRECT.GET.") if restricted else self.awaits(text)
+
     def said(self, text: str) -> None:
         """Handle an ``-ERR`` line from the server."""
         found = _VIOLATION.search(text)

@@ -148,7 +148,7 @@ class Member:
     def attempts(self, *, replicated: bool) -> Iterator[tuple[str, Callable[[Target], Awaitable[None]]]]:
         for subject in API:
             yield subject, partial(self._call, subject)
-        replies = (self._write_reply, self._api_reply, self._ack_reply)
+        replies = (self._write_reply, self._api_reply, self._ack_reply, self._direct_reply)
         for effect in EFFECTS:
             for way in (*replies, self._pull_reply, self._pull_renamed, self._pull_reserved, self._push):
                 yield f"{effect} by {way.__name__[1:]}", partial(self._redirect, way, effect)
@@ -186,6 +186,12 @@ class Member:
 
     async def _api_reply(self, subject: str, _: bytes) -> None:
         self._transport.send(f"$JS.API.STREAM.INFO.{CHECKPOINTS}", b"", subject)
+
+    async def _direct_reply(self, subject: str, body: bytes) -> None:
+        record = f"plant.seen.shop.{secrets.token_hex(8)}"
+        await request(self._transport, record, body)
+        wanted = {"seq": 1, "next_by_subj": record, "batch": 2}
+        self._transport.send("$JS.API.DIRECT.GET.agentbus_plant_seen", _encoded(wanted), subject)
 
     async def _pull_reply(self, subject: str, body: bytes) -> None:
         self._transport.send(await self._consumer(body), b"1", subject)
