@@ -20,6 +20,8 @@ from .._harness.realm_servers import World
 from .._harness.shaped_line import ShapedLine
 from ..child import Channel
 
+TIMEOUT_S = 420.0
+"""It is shorter than the deadline of the process, which would leave the servers running."""
 GENERATION = 10
 """The number of former workers that run at the same time."""
 
@@ -88,7 +90,7 @@ async def share(
     round_trip_s: float = 0.0,
 ) -> dict[str, float]:
     """Measure `rounds` of `burst` events, after `former` other workers have handled events and stopped."""
-    async with AsyncExitStack() as stack:
+    async with AsyncExitStack() as stack, asyncio.timeout(TIMEOUT_S):
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         os.environ["AGENTBUS_HOME"] = str(folder / "home")
         world = World(folder, servers=servers)

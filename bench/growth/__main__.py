@@ -22,10 +22,10 @@ from .._harness import machine, table
 from .._harness.checkout import extract
 from .._harness.frame import Figure, Outcome, judge
 from .._harness.processes import ROOT
-from . import idle_entities, jobs, past_nodes, plot
+from . import idle_entities, jobs, past_nodes, plot, signed_events
 from .sweep import CURRENT, Sweep
 
-SWEEPS: tuple[Sweep, ...] = (*jobs.SWEEPS, *idle_entities.SWEEPS, *past_nodes.SWEEPS)
+SWEEPS: tuple[Sweep, ...] = (*signed_events.SWEEPS, *jobs.SWEEPS, *idle_entities.SWEEPS, *past_nodes.SWEEPS)
 
 
 def arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:

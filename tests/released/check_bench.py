@@ -19,6 +19,7 @@ ROOT = Path(__file__).parents[2]
     [
         ("bench._sides.idling", "423dd8fd"),
         ("bench._sides.signed", "abe12dce"),
+        ("bench._sides.signed_workers", "9c994d1a"),
         ("bench.chat_trees", "abe12dce"),
         ("bench.endurance.month.customers", "f4ffef15"),
         ("bench.endurance.month.statement", "f4ffef15"),
