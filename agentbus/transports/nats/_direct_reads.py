@@ -73,6 +73,10 @@ class DirectReads:
         self._enabled: set[str] = set()  # the streams that are known to allow direct reads
         self._paused_until_s: dict[str, float] = {}
 
+    def subject(self, stream: str) -> str:
+        """Return the subject of the requests for a stream."""
+        return self._jetstream.routed(f"$JS.API.DIRECT.GET.{stream}")
+
     async def read(self, stream: str, pattern: str, after: int) -> list[StoredMessage] | None:
         """See `read_batch`."""
         try:
@@ -106,7 +110,7 @@ class DirectReads:
         if not self._inbox:
             self._inbox = f"{wire.inbox}.d{secrets.token_hex(4)}"
             wire.subscribe(f"{self._inbox}.*", self._receive)
-        subject = self._jetstream.routed(f"$JS.API.DIRECT.GET.{stream}")
+        subject = self.subject(stream)
         request = {"seq": after + 1, "next_by_subj": pattern, "batch": MAX_MESSAGES, "max_bytes": MAX_BYTES}
         reply = f"{self._inbox}.{secrets.token_hex(12)}"
         batch = DirectBatch()

@@ -556,6 +556,7 @@ class NatsTransport(DomainAccess):
         return await self._reading.read_current(stream, subjects, storage_timeout_s(self), after)
 
     async def _read_batch(self, stream: str, pattern: str, after: int) -> list[StoredMessage] | None:
+        self._denials.optional.add(self._direct.subject(stream))
         return await self._direct.read(stream, pattern, after)
 
     async def _lost_by_leader(self, stream: str, filters: Sequence[str], after: int) -> StoredMessage | None:
