@@ -136,6 +136,11 @@ def clipped(norm: float) -> AggregationRule:
     return _Clipped(norm)
 
 
+def is_robust(rule: AggregationRule | None) -> bool:
+    """Return whether this is one of the built-in rules against poisoning."""
+    return isinstance(rule, _TrimmedMean | _MultiKrum | _Clipped)
+
+
 def combine(
     rule: AggregationRule, updates: Sequence[Vector], samples: Sequence[int], at: Vector, layout: ModelLayout
 ) -> Combined:
@@ -149,7 +154,7 @@ def combine(
     if trained is None or isinstance(rule, _Mean):
         return rule(updates, samples, at)
     others = np.flatnonzero(~trained)
-    if isinstance(rule, _TrimmedMean | _MultiKrum | _Clipped):
+    if is_robust(rule):
         part, refused = rule([each[trained] for each in updates], samples, at[trained])
         vector = np.empty(at.size)
         vector[trained] = part

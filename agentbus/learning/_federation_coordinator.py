@@ -17,14 +17,15 @@ from .._support._validation import count as whole_number
 from ..errors import AgentBusError, ConfigurationError, Conflict
 from ..faults import LEFT_OUT, Fault
 from ..runtime._node import Node
-from ._aggregation_rules import SPARE, AggregationRule, mean
+from ._aggregation_rules import SPARE, AggregationRule, is_robust, mean
 from ._codec import LearnerHere, LearnRequest, from_offer, from_plan
 from ._data_schema import DataSchema, schema_of
 from ._learner_discovery import LearnerDiscovery
 from ._learner_requests import LearnerClient, RoundLimits
 from ._list_and_drop_runs import described
-from ._model import COUNTED, DIED, LATE, REFUSED, Done, Evaluated
-from ._round_orchestration import Participants, Settings
+from ._missing_learners import MissingLearners
+from ._model import COUNTED, DIED, LATE, Done, Evaluated
+from ._round_orchestration import GRACE_S, Participants, Settings
 from ._run_checkpoints import RunCheckpoints
 from ._run_identity import RunIdentity, setting
 from ._server_optimizers import ServerRule, optimize
@@ -36,6 +37,7 @@ from ._weight_layout import ModelLayout, check_finite
 from ._weight_serialization import Array, Weights, arrays
 from .privacy._gaussian_noise import Noise
 from .privacy._privacy_requirements import Privacy, PrivacyPolicy
+from .privacy._resolution import ResolutionWarning, rounded_in_sum
 from .standby import CoordinatorFailover
 
 ROUNDS = 5
@@ -107,7 +109,8 @@ class Federation:
     limited to 1 MB.
 
     A learner that is left out five times in a row through its own fault (not `"late"` or `"died"`) causes a
-    ``left-out`` `Fault` on the coordinator's node, where a `Detection` agent accuses it.
+    ``left-out`` `Fault` on the coordinator's node, where a `Detection` agent accuses it. A warning names each learner
+    that was late in at least half of its recent rounds or evaluations.
 
     Args:
         start: the initial weights, a list of numpy arrays whose types and shapes never change. They may hold booleans,
@@ -117,11 +120,12 @@ class Federation:
             updates, including those that the rule excludes, is repeated. With None, a round waits for all online
             learners. With `noise`, it only sets how many must be online.
         sample: the fraction of the learners that is drawn at random for each round.
-        grace_s: how long a round waits after `enough` learners have answered.
+        grace_s: how long a round waits after `enough` learners have answered. By default, it waits 1 s. Under a robust
+            rule, it waits for all online learners until the deadline, because an attacker can always answer first.
         deadline_s: the time limit for a round's training, and again for the evaluation and each step of `masks`.
-        rule: `mean` (the default), `median`, `trimmed_mean`, `multi_krum` or `clipped`. Unless `privacy` is set, the
-            updates of learners that share an identity are first averaged, so that more learners give an attacker no
-            more votes.
+        rule: `mean` (the default), `median`, `trimmed_mean`, `multi_krum` or `clipped`. Only the last four count as
+            robust rules. Unless `privacy` is set, the updates of learners that share an identity are first averaged, so
+            that more learners give an attacker no more votes.
         server: the server optimizer for the combined change, `momentum` or `adam`.
         compress: `top_k` or `eight_bit`. Whatever compression loses is added to the learner's next update.
         privacy: `masks` or `homomorphic`, `noise`, or a list of both kinds. `masks` and `homomorphic` need the rule
@@ -146,7 +150,7 @@ class Federation:
         name: str = "default",
         enough: int | None = None,
         sample: float = 1.0,
-        grace_s: float = 1.0,
+        grace_s: float | None = None,
         deadline_s: float = 60.0,
         rule: AggregationRule | None = None,
         server: ServerRule | None = None,
@@ -158,6 +162,9 @@ class Federation:
         self._node = node
         weights = [each.copy() for each in arrays(start, "start")]
         check_finite(start)
+        robust = is_robust(rule)
+        waits_for_all = robust and grace_s is None
+        grace_s = GRACE_S if grace_s is None else grace_s
         _check(enough, sample, grace_s, deadline_s)
         if isinstance(rule, Noise) and privacy is None:
             rule, privacy = None, rule
@@ -170,7 +177,9 @@ class Federation:
                 "Convert the arrays that the learners train to floating-point numbers."
             )
         terms = RoundLimits(enough, grace_s, deadline_s)
-        self._settings = Settings(name=self.name, terms=terms, sample=sample, policy=policy)
+        self._settings = Settings(
+            name=self.name, terms=terms, sample=sample, policy=policy, robust=robust, waits_for_all=waits_for_all
+        )
         self._rule = rule or mean()
         self._server = server
         self._compress = compress
@@ -185,10 +194,11 @@ class Federation:
         self._plan = "{}"
         self._saved_run = 0
         self._reports = ExclusionReporter(self.name)
-        self._unevaluated: set[str] = set()
+        self._missing = MissingLearners(self._warn)
+        self._resolution = ResolutionWarning()
         self._post = CoordinatorFailover(node, self.name)
         self._ids = 0
-        self._changes = WeightChanges(lambda text: node.log.warning(text, federation=self.name))
+        self._changes = WeightChanges(self._warn)
 
     @property
     def weights(self) -> list[Array]:
@@ -312,6 +322,9 @@ class Federation:
             )
         return found
 
+    def _warn(self, text: str, **fields: object) -> None:
+        self._node.log.warning(text, federation=self.name, **fields)
+
     def _take_changes(self) -> None:
         """Replace the model by a new object, with a new hash of its frozen arrays, if the program has changed it."""
         self._training.model = self._changes.apply(self._training.model)
@@ -387,6 +400,8 @@ class Federation:
         if account is not None:
             release = settings.policy.release(settings.sample, len(learners.there))
             await checkpoints.count(replace(account, learners=divisor or len(learners.there)).plus(release))
+        self._missing.trained(found.outcomes)
+        self._check_resolution(training.model, found)
         training.advance(stage, self._stepped(training.model, found, learners.schema), ended=False)
         learners.load(training.model)
         evaluated = await self._evaluate(learners)
@@ -394,6 +409,12 @@ class Federation:
             with suppress(AgentBusError):  # The broker is unreachable. The learner stays left out.
                 await self._node.publish(report, topic=self._node.name)
         return found.done(number, evaluated)
+
+    def _check_resolution(self, model: GlobalModel, found: RoundResult) -> None:
+        if self._settings.policy.scheme is not None and self._noise is None and found.vector is not None:
+            at = model.layout.vector(model.weights)
+            rounded = rounded_in_sum(model.layout, at, found.vector - at)
+            self._resolution.report(model.identity.training, model.layout, rounded, self._warn)
 
     def _stepped(self, model: GlobalModel, found: RoundResult, schema: DataSchema) -> GlobalModel:
         """Return the model after a round."""
@@ -418,12 +439,7 @@ class Federation:
 
     async def _evaluate(self, learners: Participants) -> Evaluated:
         found = await learners.evaluate(self._training.model.number)
-        failed = {name: each.detail for name, each in found.evaluations.items() if each.outcome == REFUSED}
-        for name in sorted(failed.keys() - self._unevaluated):
-            self._node.log.warning(
-                "a learner is missing from the evaluation", federation=self.name, learner=name, reason=failed[name]
-            )
-        self._unevaluated = set(failed)
+        self._missing.evaluated(found)
         return found
 
 

@@ -70,10 +70,13 @@ class LearnerDiscovery:
     async def __aexit__(self, *_: object) -> None:
         await cancel_and_wait(self._task)
 
-    async def ready(self, enough: int | None, grace_s: float, deadline_s: float) -> list[str]:
+    async def ready(
+        self, enough: int | None, grace_s: float, deadline_s: float, *, thorough: bool = False
+    ) -> list[str]:
         """Wait until `enough` learners are online, and return the sorted names of those that are `awake`.
 
-        If `enough` is None, wait until at least one learner is online and no others are expected.
+        If `enough` is None, wait until at least one learner is online and no others are expected. With `thorough`, also
+        wait for a roll call of the full length, because only the quickest learners may have answered the first call.
 
         Raises:
             TooFewReplies: too few learners were online after `deadline_s`.
@@ -88,10 +91,11 @@ class LearnerDiscovery:
             settled = enough is not None or grace_left_s <= 0
             awake = self.awake
             returning = now < self.no_link_s + RETURN_S and bool(self.announcements.keys() - awake)
+            searching = thorough and self._calls < 2
             if (
                 len(self.names) >= (enough or 1)
                 and awake
-                and ((settled and not returning) or now - begun_s >= deadline_s)
+                and ((settled and not returning and not searching) or now - begun_s >= deadline_s)
             ):
                 return awake
             if self._task.done():

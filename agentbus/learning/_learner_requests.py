@@ -80,6 +80,8 @@ class RoundTracker:
 
 LEAST_S = 0.001
 """The minimum time left for a round, in seconds, so that the round still ends by its own rules."""
+SLOWEST_BYTES_PER_S = 25_000
+"""A step of secure aggregation counts as lost only after the time that it needs on a line of this speed."""
 
 
 class LearnerAnswer(NamedTuple):
@@ -343,13 +345,11 @@ class LearnerClient:
             raise Refused(DUPLICATE_NAME)
         loop = asyncio.get_running_loop()
 
-        def moved() -> None:
-            self._moved_s[name] = loop.time()
-
         async def request(message: LearnRequest, step: bytes = b"") -> LearnReply:
-            moved()
+            # A learner reports that it is idle while its node downloads a large step, such as an encrypted sum.
+            self._moved_s[name] = loop.time() + len(step) / SLOWEST_BYTES_PER_S
             found = await self._node.request(_with(message, step), LearnReply, to=name, timeout_s=timeout_s)
-            moved()
+            self._moved_s[name] = loop.time()
             return found
 
         version, have = question.bare.version, self._have.get(name)

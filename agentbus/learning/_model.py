@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
+from math import isnan, nan
 from typing import Any
 
 from ._weight_serialization import Weights
@@ -77,7 +78,8 @@ class Evaluation:
         outcome: ``"counted"``, ``"refused"``, ``"late"`` or ``"died"``.
         metrics: the result of `Learner.evaluate`; empty unless the outcome is ``"counted"``.
         samples: the learner's number of examples.
-        detail: the reason for the outcome, if known, such as an error.
+        detail: the reason for the outcome, if known, such as an error. For a counted learner, it names the metrics that
+            were omitted because they are NaN.
     """
 
     outcome: str
@@ -86,8 +88,16 @@ class Evaluation:
     detail: str = ""
 
 
+def _coverage(evaluations: Mapping[str, Evaluation]) -> float:
+    complete = sum(each.outcome == COUNTED and not each.detail for each in evaluations.values())
+    return complete / len(evaluations) if evaluations else 0.0
+
+
 class Evaluated(dict[str, float]):
     """The result of `Federation.evaluate`: a dictionary with each metric's mean, weighted by `Evaluation.samples`.
+
+    A learner's NaN is omitted, so a metric is NaN only if no learner has a number for it. Under a robust rule, each
+    metric is the median instead, with one vote for each identity, and is NaN if most votes are NaN.
 
     Attributes:
         evaluations: each learner's `Evaluation`, by name.
@@ -96,10 +106,15 @@ class Evaluated(dict[str, float]):
     def __init__(self, evaluations: Mapping[str, Evaluation]) -> None:
         weighted = [each for each in evaluations.values() if each.samples]
         for metric in sorted({metric for each in weighted for metric in each.metrics}):
-            having = [each for each in weighted if metric in each.metrics]
+            having = [each for each in weighted if not isnan(each.metrics.get(metric, nan))]
             total = sum(each.metrics[metric] * each.samples for each in having)
-            self[metric] = total / sum(each.samples for each in having)
+            self[metric] = total / sum(each.samples for each in having) if having else nan
         self.evaluations = evaluations
+
+    @property
+    def coverage(self) -> float:
+        """The fraction of the learners in `evaluations` that have replied in time, without an error or a NaN."""
+        return _coverage(self.evaluations)
 
     @property
     def evaluation(self) -> Mapping[str, float]:
@@ -119,10 +134,11 @@ class Done:
             learner is refused if `fit` raised an error or returned no `Update`, the rule rejected the update, or the
             learner requires more privacy, has different columns or classes, or shares its name with another learner.
         metrics: the mean of each training metric, weighted by `Update.samples` unless secure aggregation hides them.
-        evaluation: the weighted mean of each metric that `Learner.evaluate` returned for the new weights, if any. It
-            omits failed evaluations, so check `evaluations`.
+            Under a robust rule, it is the median.
+        evaluation: the metrics that `Learner.evaluate` returned for the new weights, combined as in `Evaluated`. It
+            omits late and failed evaluations, so check `coverage`.
         details: any further details on why each learner was left out.
-        evaluations: the result of each learner that has an `evaluate` method.
+        evaluations: the result of each online learner that has an `evaluate` method.
     """
 
     number: int
@@ -132,3 +148,8 @@ class Done:
     evaluation: Mapping[str, float] = field(default_factory=dict[str, float])
     details: Mapping[str, str] = field(default_factory=dict[str, str])
     evaluations: Mapping[str, Evaluation] = field(default_factory=dict[str, Evaluation])
+
+    @property
+    def coverage(self) -> float:
+        """The fraction of the learners that `evaluation` covers. See `Evaluated.coverage`."""
+        return _coverage(self.evaluations)

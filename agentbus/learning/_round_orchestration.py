@@ -20,6 +20,7 @@ from ._data_schema import DataSchema
 from ._learner_discovery import RETURN_S, LearnerDiscovery
 from ._learner_requests import LEAST_S, LearnerAnswer, LearnerClient, RoundAnswers, RoundLimits, accept
 from ._model import COUNTED, DIED, LATE, REFUSED, Evaluated, Evaluation
+from ._robust_metrics import medians
 from ._training_state import GlobalModel
 from ._update_collection import RoundInput, RoundResult, UpdateCollector
 from ._weight_layout import ModelLayout, digest
@@ -32,6 +33,8 @@ EXTENSIONS = 3
 """How often a round gets a new deadline, because other learners can take over or because a message was lost."""
 RETRY_S = 0.1
 """The pause before the same learners repeat a round, if `grace_s` is 0."""
+GRACE_S = 1.0
+"""The default of `grace_s`, and the longest pause before a round is repeated."""
 FAILURES = 2
 """A run with noise and sampling ends when every learner has failed this often since the last usable update."""
 
@@ -44,6 +47,13 @@ class Settings:
     terms: RoundLimits
     sample: float
     policy: PrivacyPolicy
+    robust: bool = False
+    waits_for_all: bool = False
+
+    @property
+    def request_limits(self) -> RoundLimits:
+        """The conditions that end a request to several learners."""
+        return self.terms._replace(grace_s=math.inf) if self.waits_for_all else self.terms
 
     @property
     def poisson(self) -> bool:
@@ -96,7 +106,7 @@ class Participants:
 
     async def ready(self) -> list[str]:
         """Wait for enough learners. Raises `TooFewReplies`."""
-        self.there = await self._roster.ready(*self._settings.terms)
+        self.there = await self._roster.ready(*self._settings.terms, thorough=self._settings.waits_for_all)
         return self.there
 
     async def introduce(self, model: GlobalModel) -> GlobalModel:
@@ -164,7 +174,7 @@ class Participants:
             previous = found
             if not others:
                 # They may still compute for an earlier coordinator, or start again.
-                await asyncio.sleep(grace_s or RETRY_S)
+                await asyncio.sleep(min(grace_s, GRACE_S) or RETRY_S)
 
     async def _attempt(
         self,
@@ -190,7 +200,8 @@ class Participants:
             may_be_empty=settings.poisson,  # another draw would make each learner more likely than `sample`
         )
         # With noise, `enough` does not end the round either, because one learner could then make others late.
-        terms = settings.terms._replace(enough=settings.enough, deadline_s=max(LEAST_S, ends_s - self._loop.time()))
+        left_s = max(LEAST_S, ends_s - self._loop.time())
+        terms = settings.request_limits._replace(enough=settings.enough, deadline_s=left_s)
         found = await collecting.collect(self._asker, begun, terms)
         roster.has_trained = True
         roster.note(found.outcomes)
@@ -225,7 +236,7 @@ class Participants:
 
     async def evaluate(self, number: int) -> Evaluated:
         """Have all learners that are there evaluate the loaded weights."""
-        roster, terms = self._roster, self._settings.terms
+        roster, terms = self._roster, self._settings.request_limits
         self._compare_schemas()
         able = [name for name in self.there if roster.announcements[name].evaluates]
         asleep = roster.names.difference(roster.awake)
@@ -241,7 +252,11 @@ class Participants:
             if not (lost and outage):
                 break
             await asyncio.sleep(RETURN_S / 20)
-        return _evaluated(dict.fromkeys(able, LATE) | answers.outcomes, answers, roster.outdated)
+        found = _evaluated(dict.fromkeys(able, LATE) | answers.outcomes, answers, roster.outdated)
+        if self._settings.robust:
+            reports = {name: each.metrics for name, each in found.evaluations.items() if each.samples}
+            found.update(medians(reports, roster.keys))
+        return found
 
     # -- what the learners know of the model ---------------------------------------------------------------------------
 
@@ -250,7 +265,7 @@ class Participants:
         names = [name for name in self.there if self._roster.announcements[name].has_model]
         if 2 * len(names) <= len(self.there):
             return layout
-        answers = await self._asker.ask(dict.fromkeys(names, b""), 0, DESCRIBE, accept, self._settings.terms)
+        answers = await self._asker.ask(dict.fromkeys(names, b""), 0, DESCRIBE, accept, self._settings.request_limits)
         self._roster.note(answers.outcomes)
         agreeing: dict[frozenset[tuple[str, str]], list[ModelLayout]] = {}
         for _, answer in sorted(answers.replies.items()):
@@ -266,7 +281,7 @@ class Participants:
     async def recall(self, layout: ModelLayout) -> tuple[int, list[Array]] | None:
         """Return the round and the shared arrays that most learners still have of the saved run, if any."""
         names = [name for name in await self.ready() if name not in self._roster.outdated]
-        answers = await self._asker.ask(dict.fromkeys(names, b""), 0, RECALL, accept, self._settings.terms)
+        answers = await self._asker.ask(dict.fromkeys(names, b""), 0, RECALL, accept, self._settings.request_limits)
         votes, models = Counter[tuple[int, bytes]](), dict[tuple[int, bytes], list[Array]]()
         for answer in answers.replies.values():
             with suppress(ValueError):
@@ -301,7 +316,10 @@ def _evaluated(outcomes: Mapping[str, str], answers: RoundAnswers, outdated: Col
             metrics = {
                 key: value for key, value in sorted(answers.replies[name].reply.metrics.items()) if key != SAMPLES
             }
-            found[name] = Evaluation(outcome, metrics, known.get(name, usual))
+            samples = known.get(name, usual)
+            omitted = [key for key, value in metrics.items() if samples and math.isnan(value)]
+            detail = f"evaluate returned NaN for {', '.join(omitted)}" if omitted else ""
+            found[name] = Evaluation(outcome, metrics, samples, detail)
         else:
             found[name] = Evaluation(outcome, detail=answers.details.get(name, ""))
     return Evaluated(found)

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple, Protocol
 
 import numpy as np
 
-from ._aggregation_rules import AggregationRule, Combined, combine, mean
+from ._aggregation_rules import AggregationRule, Combined, combine, is_robust, mean
 from ._codec import FIT, HIDE, to_weights
 from ._learner_requests import LearnerAnswer, LearnerClient, RoundLimits, accept, all_trained
 from ._model import COUNTED, DIED, LATE, NOT_FINITE, REFUSED, Done, Evaluated
+from ._robust_metrics import by_identity, medians
 from ._update_compression import Compression, for_layout
 from ._weight_layout import ModelLayout
 from ._weight_serialization import Forms, Vector, Weights, fault, flat
@@ -152,7 +153,7 @@ class PlainCollector:
         if too_few := _too_few(len(names), terms):
             return RoundResult(None, answers.outcomes, details=answers.details, failure=too_few)
         # Epsilon assumes that each learner is clipped separately, so learners share no vote under noise.
-        voters = list(_voters(names, {} if isinstance(self._rule, Noise) else begun.keys))
+        voters = by_identity(names, {} if isinstance(self._rule, Noise) else begun.keys)
         samples = {name: max(1, answers.replies[name].reply.samples) for name in names}
         rule = self._rule.expecting(begun.expected) if isinstance(self._rule, Noise) else self._rule
 
@@ -169,7 +170,11 @@ class PlainCollector:
             answers.outcomes[name] = REFUSED
             answers.details[name] = why
             del answers.replies[name]
-        return RoundResult(vector, answers.outcomes, means(answers.replies), answers.details)
+        if is_robust(self._rule):
+            metrics = medians({name: answer.reply.metrics for name, answer in answers.replies.items()}, begun.keys)
+        else:
+            metrics = means(answers.replies)
+        return RoundResult(vector, answers.outcomes, metrics, answers.details)
 
     def _read(self, answer: LearnerAnswer, begun: RoundInput, outdated: bool) -> Vector | list[int] | str:
         """Return the vector of a reply, the frozen arrays that the learner has changed, or what is wrong."""
@@ -275,14 +280,6 @@ def _too_few(updates: int, terms: RoundLimits) -> str:
     if terms.enough is None or updates >= terms.enough:
         return ""
     return f"enough={terms.enough} updates are needed, but only {updates} could be used"
-
-
-def _voters(names: Sequence[str], keys: Mapping[str, bytes]) -> Iterable[list[str]]:
-    """Group the learners by identity. Without identities, each learner is a group of its own."""
-    groups: dict[bytes | str, list[str]] = {}
-    for name in names:
-        groups.setdefault(keys.get(name) or name, []).append(name)
-    return groups.values()
 
 
 def _vote(updates: Sequence[Vector], samples: Sequence[int], at: Vector) -> Vector:

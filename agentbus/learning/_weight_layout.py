@@ -237,12 +237,16 @@ class ModelLayout:
                 np.maximum(array, 0, out=array)
         return self.merge(shared, weights)
 
+    def split(self, vector: Vector) -> dict[int, Vector]:
+        """Return a view of each shared array's numbers in a vector, by the array's position."""
+        ends = np.cumsum([_size(form) for form in self.shared_forms], dtype=np.intp)
+        return dict(zip(self.shared, np.split(vector, ends), strict=False))
+
     def convert(self, vector: Vector, source: ModelLayout) -> Vector:
         """Convert a change or an optimizer's state from another layout of the same model. New arrays get zeros."""
         if source.shared == self.shared:
             return vector
-        ends = np.cumsum([_size(form) for form in source.shared_forms], dtype=np.intp)
-        parts = dict(zip(source.shared, np.split(vector, ends), strict=False))
+        parts = source.split(vector)
         rows = [parts[at] if at in parts else np.zeros(_size(self.forms[at]), vector.dtype) for at in self.shared]
         return np.concatenate([vector[:0], *rows])
 

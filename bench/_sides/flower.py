@@ -21,6 +21,8 @@ from flwr.simulation import run_simulation
 
 from agentbus.demos.learn import _digits_dataset as digits
 
+from .unequal_sites import unequal_parts
+
 BACKEND = {
     "client_resources": {"num_cpus": 1, "num_gpus": 0.0},
     "init_args": {"include_dashboard": False, "_node_ip_address": "127.0.0.1"},
@@ -28,9 +30,9 @@ BACKEND = {
 
 
 @cache
-def parts(clients: int) -> list[digits.Images]:
-    """Return the clients' data, which each process loads once."""
-    return digits.parts(digits.load("f8")[0], clients)
+def parts(sites: str) -> list[digits.Images]:
+    """Return the clients' data, which each process loads once. `sites` is a number of equal sites, or "unequal"."""
+    return unequal_parts() if sites == "unequal" else digits.parts(digits.load("f8")[0], int(sites))
 
 
 class Client(NumPyClient):
@@ -56,8 +58,9 @@ class Averaging(FedAvg):
 
 
 def main() -> None:
-    """Takes rounds, clients and a file from the command line. Writes the weights, and when each round was over."""
-    rounds, clients, file = int(sys.argv[1]), int(sys.argv[2]), sys.argv[3]
+    """Takes rounds, sites and a file from the command line. Writes the weights, and when each round was over."""
+    rounds, sites, file = int(sys.argv[1]), sys.argv[2], sys.argv[3]
+    clients = len(parts(sites))
     averaging = Averaging(
         fraction_evaluate=0.0,
         min_fit_clients=clients,
@@ -69,7 +72,7 @@ def main() -> None:
 
     def client(context):
         number = int(context.node_config["partition-id"])
-        return Client(parts(clients)[number]).to_client()
+        return Client(parts(sites)[number]).to_client()
 
     def server(context):
         return ServerAppComponents(strategy=averaging, config=ServerConfig(num_rounds=rounds))

@@ -6,6 +6,8 @@
 * ``lora``: the bytes of a LoRA round. Run ``make torch`` first, and set ``PYTHONPATH=.venv-interop``.
 * ``accuracy``: the accuracy after 100 rounds, with a coordinator and peer to peer.
 * ``poison``: the accuracy when two of ten clients flip the signs of their updates.
+* ``unequal``: the accuracy when two slow sites of five have most of the data.
+* ``race``: the accuracy of the median when two poisoners of seven answer first.
 * ``hidden``: a round with secure aggregation, in which the coordinator sees only the sum of the updates.
 * ``epsilon``: the epsilon of differential privacy, compared with ``dp-accounting``.
 * ``kills``: a learner, the coordinator or a neighbour is killed at a random time.
@@ -40,6 +42,7 @@ from .digits import Row, accuracy, pace, poison, same
 from .kills import kills
 from .large import hidden, large
 from .lora import lora
+from .speeds import race, unequal
 
 
 async def epsilon(quick: bool, rounds: int, python: str | None) -> AsyncIterator[Row]:
@@ -55,7 +58,7 @@ async def epsilon(quick: bool, rounds: int, python: str | None) -> AsyncIterator
 
 
 PARTS: dict[str, Callable[[bool, int, str | None], AsyncIterator[Row]]] = {
-    each.__name__: each for each in (same, pace, large, lora, accuracy, poison, hidden, epsilon, kills)
+    each.__name__: each for each in (same, pace, large, lora, accuracy, poison, unequal, race, hidden, epsilon, kills)
 }
 
 

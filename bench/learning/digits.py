@@ -94,12 +94,12 @@ def plain_gossip(rounds: int, iid: bool) -> list[Model]:
     return models
 
 
-async def flower(python: str, rounds: int) -> tuple[Model, list[float]]:
+async def flower(python: str, rounds: int, sites: str = str(CLIENTS)) -> tuple[Model, list[float]]:
     """Run the same training with Flower, in Flower's own environment."""
     with tempfile.TemporaryDirectory(prefix="bench-flower-") as folder:
         file = f"{folder}/weights.npz"
         process = await asyncio.create_subprocess_exec(
-            *(python, "-c", FLOWER, str(rounds), str(CLIENTS), file), env=alone(folder), cwd=ROOT
+            *(python, "-c", FLOWER, str(rounds), sites, file), env=alone(folder), cwd=ROOT
         )
         try:
             async with asyncio.timeout(DEADLINE_S):

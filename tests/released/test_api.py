@@ -58,6 +58,8 @@ NEW_DEFAULTS = re.compile(
     r"|.*LedgerConfig append_s: default 10\.0 became 30\.0"
     r"|.* replicas: default 1\.0 became 3\.0"
     r"|.*AggregationConfig (period_s: default 0\.5 became 0\.2|epochs: default 2\.0 became 1\.5)"
+    # None means 1 s, except under a robust rule, which an attacker could otherwise defeat by answering first.
+    r"|.*Federation grace_s: default 1\.0 became None"
     # The default is the same constant, whose type has gained fields.
     r"|.*Port\.route(_to)? asking: default \(0\.0\) became \(0\.0, '', False\)"
 )

@@ -56,10 +56,15 @@ class Mean(NamedTuple):
     not_finite: tuple[str, ...]
 
 
+def age(share: PushSumShare, number: int) -> int:
+    """Return the divisor of a share's mass in round `number`, which is 1 unless the share is late."""
+    return 1 + max(0, number - share.number)
+
+
 def mean(own: PushSumShare, shares: Mapping[str, PushSumShare]) -> Mean:
     """Average a learner's own model with the received shares, weighted by mass. This is slow for large models."""
     finite = {name: share for name, share in sorted(shares.items()) if bool(np.isfinite(share.model).all())}
-    masses = [share.mass / (1 + max(0, own.number - share.number)) for share in finite.values()]
+    masses = [share.mass / age(share, own.number) for share in finite.values()]
     total = own.mass + sum(masses)
     model = own.model * own.model.dtype.type(own.mass / total)
     for share, mass in zip(finite.values(), masses, strict=True):

@@ -32,7 +32,7 @@ from ._majority import MajorityTracker
 from ._neighbour_selection import Neighbours
 from ._participation import Participation
 from ._peer_discovery import ExperimentIdentity, PeerDiscovery
-from ._push_sum import PushSumShare, PushSumState, mean
+from ._push_sum import PushSumShare, PushSumState, age, mean
 from ._share_sender import ShareSender
 from ._shared_and_frozen_weights import OTHER_FROZEN, GossipModel
 from ._topologies import Graph
@@ -292,7 +292,7 @@ class RoundLoop:
             self._refuse(name, NOT_FINITE, ctx)
         mixing.end(mixed)
         near.end(patience_s)
-        self._note(trained, mixed.counted)
+        self._note(trained, {name: age(shares[name], own.number) for name in mixed.counted})
         if mixing.number == self._task.rounds:
             self._end(mixing.model, ctx)
 
@@ -365,7 +365,8 @@ class RoundLoop:
 
     # -- results -------------------------------------------------------------------------------------------------------
 
-    def _note(self, trained: TrainingResult, counted: Sequence[str]) -> None:
+    def _note(self, trained: TrainingResult, counted: Mapping[str, int]) -> None:
+        """Record a round. `counted` has the `age` of each share in the mean."""
         there, silent = self.meeting.names, self._near.sources - set(counted)
         left_out = {name: self._refused.get(name, LATE if name in there else DIED) for name in sorted(silent)}
         if trained.fault:
@@ -376,7 +377,7 @@ class RoundLoop:
         self.done.append(
             Done(number=number, counted=tuple(names), left_out=left_out, metrics=trained.metrics, details=details)
         )
-        self._participation.record(self.done[-1])
+        self._participation.record(self.done[-1], counted, there - self._near.sources)
         self._tell()
 
     def _end(self, final: Vector, ctx: Context) -> None:

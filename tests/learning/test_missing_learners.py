@@ -1,0 +1,116 @@
+"""Late learners are named, and neither quick nor lying learners decide the result of a robust rule."""
+
+import asyncio
+from math import isnan, nan
+
+import numpy as np
+import pytest
+
+from agentbus.learning import Federation, Update, clipped, masks, median, multi_krum, trimmed_mean
+from agentbus.learning._missing_learners import MissingLearners
+from agentbus.learning._robust_metrics import medians
+
+from .test_evaluation import START, Reports, first_round
+from .toys import Adds, Judges, simulate
+
+ROBUST = [median(), trimmed_mean(0.3), multi_krum(1), clipped(1.0)]
+
+
+def unequal():
+    return {"a": Judges(1), "b": Judges(1), "c": Judges(1), "slow": Judges(9, takes_s=4)}
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"enough": 3},
+        {"deadline_s": 2},
+        {"enough": 3, "privacy": masks(2)},
+        {"enough": 3, "rule": median(), "grace_s": 1},
+    ],
+)
+def test_late_learner_is_named_once_and_lowers_the_coverage(options):
+    async def work(sim, node):
+        rounds = [done async for done in Federation(node, START, name="toys", **options).rounds(3)]
+        assert [done.coverage for done in rounds] == [0.75] * 3
+        for consequence in ("the model may not reflect", "the evaluation omits"):
+            assert [entry["learners"] for entry in sim.logs if consequence in entry["event"]] == [["slow"]]
+
+    simulate(unequal(), work)
+
+
+@pytest.mark.parametrize(("history", "warnings"), [("....L....", 0), ("......L.L.L.L", 1), ("LL......LLL", 2)])
+def test_lateness_is_reported_when_it_is_frequent_and_again_after_a_recovery(history, warnings):
+    logged = []
+    missing = MissingLearners(lambda text, **_: logged.append(text))
+    for each in history:
+        missing.trained({"a": "late" if each == "L" else "counted"})
+    assert len(logged) == warnings
+
+
+@pytest.mark.parametrize("options", [{"grace_s": 60}, *({"rule": rule} for rule in ROBUST)], ids=str)
+def test_round_waits_for_all_under_a_robust_rule_or_with_a_long_grace(options):
+    logged = []
+    done = first_round(unequal(), logged, enough=2, **options)
+    assert (done.left_out, done.coverage) == ({}, 1.0)
+    assert not [text for text in logged if "late" in text]
+
+
+def test_robust_round_ends_at_the_deadline():
+    assert first_round(unequal(), enough=3, rule=median(), deadline_s=3).left_out == {"slow": "late"}
+
+
+def test_poisoners_do_not_win_by_answering_the_roll_call_first():
+    async def work(sim, node):
+        for name in "abc":
+            sim.uplink(name, delay_s=(0.6, 0.6))
+        federation = Federation(node, START, name="toys", enough=2, rule=median())
+        return [federation.weights[0][0] async for _ in federation.rounds(1)]
+
+    assert simulate({name: Adds(1 if name in "abc" else 1000) for name in "abcxy"}, work) == [1]
+
+
+def test_long_grace_does_not_delay_the_repetition_of_a_round():
+    async def work(sim, node):
+        rounds = Federation(node, START, name="toys", enough=2, grace_s=600).rounds(2)
+        await anext(rounds)
+        await sim.stop("b")
+        second = asyncio.ensure_future(anext(rounds))
+        await sim.sleep(2)
+        await sim.node("c", agents=[Adds(1)])
+        assert (await second).counted == ("a", "c")
+        await rounds.aclose()
+        return sim.now()
+
+    assert simulate({"a": Adds(1), "b": Adds(1)}, work) < 10
+
+
+@pytest.mark.parametrize(("rule", "lie"), list(zip(ROBUST, [0.0, -np.inf, 1e300, nan], strict=True)), ids=str)
+def test_liar_decides_neither_the_evaluation_nor_the_metrics_of_a_robust_rule(rule, lie):
+    class Liar(Reports):
+        def fit(self, weights, plan):
+            return Update(weights, samples=10**6, metrics={"loss": lie})
+
+    honest = {name: Reports(2, {"loss": 3.0}) for name in "abcd"}
+    done = first_round(honest | {"liar": Liar(1, {"loss": lie})}, rule=rule)
+    assert (done.evaluation, done.metrics) == ({"loss": 3.0}, {"loss": 0.5})
+
+
+def test_medians_give_an_identity_one_vote_and_show_a_diverged_model():
+    reports = {name: {"loss": 3.0 if name in "ab" else 0.0} for name in "abxyz"}
+    assert medians(reports, dict.fromkeys("xyz", b"key")) == {"loss": 3.0}
+    assert isnan(medians({"a": {"loss": nan}, "b": {"loss": nan}, "x": {"loss": 0.0}}, {})["loss"])
+
+
+def test_nan_is_omitted_from_an_evaluation_and_its_learner_is_named():
+    async def work(sim, node):
+        found = await Federation(node, START, name="toys").evaluate()
+        assert (found, found.coverage) == ({"auc": 0.8, "loss": 2.0}, 0.5)
+        warnings = [(entry["learner"], entry["reason"]) for entry in sim.logs if "missing from" in entry["event"]]
+        assert warnings == [("b", "evaluate returned NaN for auc")]
+
+    simulate({"a": Reports(1, {"auc": 0.8, "loss": 1.0}), "b": Reports(1, {"auc": nan, "loss": 3.0})}, work)
+
+
+def test_metric_that_is_nan_everywhere_stays_in_the_evaluation():
+    assert isnan(first_round({"a": Reports(1, {"loss": nan})}).evaluation["loss"])
