@@ -19,11 +19,12 @@ from .._concurrency._backoff import backoff_s
 from .._concurrency._retry import retry
 from .._concurrency._tasks import spawn
 from .._lowlevel import Speaker
-from ..errors import AgentBusError, NoResponders, Refused, SchemaMismatch, UnknownTab
+from ..errors import AgentBusError, EscrowRefused, NoResponders, Refused, SchemaMismatch, UnknownTab
+from ..market._model import Reason
 from ._codec import ConfirmTab, TabConfirmed, TabUpdate
 from ._job_journal import JobJournal
 from ._model import MAX_AMOUNT, Payment, TabTerms
-from ._payments import ChannelPayments, Payments
+from ._payments import ChannelPayments, Payments, spendable
 from ._refusals import refused
 
 # pyright: reportPrivateUsage=false
@@ -134,6 +135,10 @@ class BuyerTab:
         if self.refused and self.failure is not None:
             raise self.failure
 
+    async def balance(self) -> float:
+        """Read how much more the buyer can pay, which may be infinite."""
+        return await spendable(self._payments, self._speaker, self.terms)
+
     async def _pay(self) -> None:
         try:
             if not self._due() and not self.closed:
@@ -142,7 +147,7 @@ class BuyerTab:
                     with suppress(AgentBusError):  # it may also mean that the seller was restarted
                         await self._request_confirmation()
             while self._due() or self._finished():
-                await (self._transfer() if self._due() else self._release())
+                await (self._pay_debt() if self._due() else self._release())
         except Exception as error:  # raised to the tab's user
             self.failure, self.refused, self._paying = error, True, self.payment.total
             for call in self.reading.values():
@@ -158,8 +163,20 @@ class BuyerTab:
     def _finished(self) -> bool:
         return self._channel is not None and self.ended and not self.closed and not self.reading
 
-    async def _transfer(self) -> None:
-        total = self._paying = self._interrupted if self._interrupted > self._sent.total else self.total
+    async def _pay_debt(self) -> None:
+        """Pay the whole debt. If the money was spent elsewhere meanwhile, pay what is left, and raise the refusal."""
+        total = self._interrupted if self._interrupted > self._sent.total else self.total
+        try:
+            await self._transfer(total)
+        except EscrowRefused as error:
+            if error.reason == Reason.OVERDRAFT:
+                balance = await self._repeat(self.balance)
+                if 0 < balance < total - self._sent.total:
+                    await self._transfer(self._sent.total + int(balance))
+            raise
+
+    async def _transfer(self, total: int) -> None:
+        self._paying = total
         if self._journal is not None:
             await self._journal.paying(self.terms.id, self._sent, total)
         self._sent = await self._repeat(partial(self._payments.pay, self._speaker, self.terms, self._sent, total))

@@ -206,6 +206,15 @@ class EscrowPayments:
             )
 
 
+async def spendable(payments: Payments, speaker: Speaker, tab: TabTerms) -> float:
+    """Return the balance from which a tab is paid, or infinity if no balance is known to limit the payments."""
+    # A subclass with its own `pay` may get the money from elsewhere, or make a deposit first.
+    if not isinstance(payments, EscrowPayments) or type(payments).pay is not EscrowPayments.pay:
+        return inf
+    account = await EscrowClient(speaker, payments.ledger).account(tab.payer)
+    return inf if account is None or account.issuer else account.balance
+
+
 def method_name(payments: Payments | None) -> str:
     """Name a buyer's payment method, so that a later process can check that it continues a tab in the same way."""
     payments = payments or EscrowPayments()

@@ -371,6 +371,9 @@ class Seller:
     async def stop(self) -> None:
         tabs = [tab for debtor in self._debtors.values() for tab in debtor.tabs.values()]
         if self.channel is None:
+            # A transfer on the ledger needs no running seller, so the stop does not wait for it.
+            for buyer in sorted({tab.terms.buyer for tab in tabs if tab.debt}):
+                await self._demand(buyer, urgent=False)
             await asyncio.gather(*map(self._close, tabs))
             return
         tabs = [tab for tab in tabs if tab.recorded and not tab.closed]

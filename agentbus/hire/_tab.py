@@ -15,7 +15,17 @@ from typing import Any, Generic, Self, TypeVar, overload
 from google.protobuf.message import DecodeError, Message
 
 from .._concurrency._tasks import cancel_and_wait
-from .._lowlevel import AnswerControl, Speaker, TaggedSpeaker, full_name, in_loop, logger_of, pair_of, port_of
+from .._lowlevel import (
+    AnswerControl,
+    Speaker,
+    TaggedSpeaker,
+    full_name,
+    in_loop,
+    logger_of,
+    node_local,
+    pair_of,
+    port_of,
+)
 from .._lowlevel.frames import Inbound
 from .._support._validation import shown
 from ..agents._behavior_specs import Endpoint
@@ -34,9 +44,11 @@ from ..errors import (
 from ..transports._interface import Subscription
 from ._buyer import QUICK_ATTEMPTS, BuyerTab
 from ._codec import OpenTab, PaymentDue, TabOpened, same_prices, write_price, write_tag
+from ._funds import Funds
 from ._job_journal import JobJournal
 from ._listings import listings
 from ._model import Listing, Payee, TabTerms, check_amount
+from ._open_tabs import OpenTabs
 from ._payments import ChannelPayments, EscrowPayments, Payments
 from ._refusals import refused
 
@@ -66,6 +78,10 @@ async def hire(
     """Open a tab with a seller: ``async with hire(node, listing, limit=50_000) as tab``.
 
     The buyer pays when its debt reaches half of `listing.credit`, when the seller asks, and at the end of the block.
+    It also pays when the seller or the buyer's own node stops gracefully.
+
+    On an escrow ledger, a call or a part that the buyer's account cannot cover raises `EscrowRefused`, and the tab
+    works again after a deposit. If the money is spent elsewhere while the tab is open, the seller gets what is left.
 
     A buyer pays for each part, whatever its quality. A call that still runs at the end of the block ends with `Closed`,
     and the seller stops its work.
@@ -152,6 +168,8 @@ class Tab:
         self._spent = 0
         self._reserved = 0  # the least price of the calls that wait for their first part
         self._tabs: dict[str, BuyerTab] = {}
+        self._funds = Funds(self._tabs.values())
+        self._open_tabs = node_local(speaker, OpenTabs)
         self._current: BuyerTab | None = None
         self._opening = asyncio.Lock()
         self._subscription: Subscription | None = None
@@ -203,7 +221,7 @@ class Tab:
         Raises:
             BudgetExceeded: The next part would exceed the limit. That part is neither returned nor paid.
             Refused: The `reason` is `new price`, `unpaid`, `too large` or `expired` (see `hire`).
-            EscrowRefused: The ledger refused a payment.
+            EscrowRefused: The buyer's account cannot cover the next part, or the ledger refused a payment.
             AgentBusError: The other errors of `Node.stream`.
         """
         message, kind = pair_of(what, reply, "stream")
@@ -259,7 +277,9 @@ class Tab:
             return port.bus.listen(subject, receive, name)
 
         self._subscription = await in_loop(port, subscribe)
+        self._open_tabs.add(self._pay_at_stop)
         await self._usable()
+        await self._funds.refresh()
 
     async def _usable(self) -> BuyerTab:
         """Return the tab for the next call, and open one if necessary."""
@@ -357,6 +377,10 @@ class Tab:
         for tab in self._tabs.values():
             tab.stop_paying()
 
+    async def _pay_at_stop(self) -> None:
+        self._closed = True
+        await asyncio.gather(*(tab.settle() for tab in self._tabs.values()), return_exceptions=True)
+
     async def _close(self) -> None:
         self._closed = True
         tabs = list(self._tabs.values())
@@ -372,6 +396,7 @@ class Tab:
                 await asyncio.wait([settling], timeout=CLOSE_S - RELEASE_S)
             finished = settling.done()
         finally:
+            self._open_tabs.remove(self._pay_at_stop)
             settling.cancel()
             await cancel_and_wait(*(tab.task for tab in tabs))
             await asyncio.gather(settling, return_exceptions=True)
@@ -438,6 +463,7 @@ class TabAnswer(Generic[R]):
         "_options",
         "_reserved",
         "_tab",
+        "_uncounted",
     )
 
     def __init__(self, tab: Tab, message: Message, kind: type[R], options: dict[str, Any]) -> None:
@@ -450,6 +476,7 @@ class TabAnswer(Generic[R]):
         self._number = self._cost = self._reserved = 0
         self._due = tab.listing.call
         self._ahead = 0  # parts that are counted but not read
+        self._uncounted: R | None = None  # a part that waits for the balance, and survives a cancelled read
 
     @property
     def id(self) -> str:
@@ -474,12 +501,7 @@ class TabAnswer(Generic[R]):
         attempts = rejections = 0
         while True:
             try:
-                part = await self._answer.__anext__()
-                if self._ahead:
-                    self._ahead -= 1
-                else:
-                    self._count(self._kind.ByteSize(part) if self._tab.listing.byte else 0)
-                return part
+                return await self._next_part(self._answer)
             except StopAsyncIteration:
                 await self._leave(report=False)
                 raise
@@ -499,6 +521,24 @@ class TabAnswer(Generic[R]):
                     raise
             await self._send()
 
+    async def _next_part(self, answer: Answer[R]) -> R:
+        owner = self._tab
+        part = await answer.__anext__() if self._uncounted is None else self._uncounted
+        if self._ahead:
+            self._ahead -= 1
+            return part
+        size = self._kind.ByteSize(part) if owner.listing.byte else 0
+        if owner._funds.total < owner._spent + self._price(size) <= owner.limit and not owner._closed:
+            self._uncounted = part
+            await owner._funds.refresh()
+        self._uncounted = None
+        self._count(size)
+        return part
+
+    def _price(self, size: int) -> int:
+        listing = self._tab.listing
+        return self._due + listing.part + listing.byte * size
+
     async def _send(self) -> None:
         owner, listing = self._tab, self._tab.listing
         owner._admit()
@@ -507,13 +547,17 @@ class TabAnswer(Generic[R]):
             tab = await owner._usable()
         if tab.refused:
             await tab.settle()  # the account may have been filled meanwhile
+        least = listing.call + listing.part
+        if owner._spent + owner._reserved + least > owner._funds.total:
+            await owner._funds.refresh()
         owner._admit()  # other calls may have started meanwhile
+        owner._funds.check(owner._spent + owner._reserved, least)
         self._number = tab.calls
         sender = TaggedSpeaker(owner._speaker, write_tag(tab.terms.id, self._number, tab.terms.payer))
         self._answer = sender.stream(self._message, self._kind, to=listing.agent, **self._options)
         self._on, tab.reading[self._number] = tab, self
         tab.calls += 1
-        self._reserve(listing.call + listing.part)
+        self._reserve(least)
         try:
             await self._answer.__aenter__()
         except BaseException:
@@ -526,14 +570,15 @@ class TabAnswer(Generic[R]):
 
     def _count(self, size: int) -> None:
         """Add a part of `size` bytes to the bill."""
-        owner, listing, tab = self._tab, self._tab.listing, self._on
+        owner, tab = self._tab, self._on
         if tab is None or owner._closed:
             raise Closed("this tab is closed. Read the reply within the block of `hire`")
         if tab.refused and tab.failure is not None:
             raise tab.failure
-        cost = self._due + listing.part + listing.byte * size
+        cost = self._price(size)
         if owner._spent + cost > owner.limit:
             raise owner._exceeded(cost)
+        owner._funds.check(owner._spent, cost)
         if self._reserved:
             self._reserve(0)
         self._due = 0
@@ -543,7 +588,7 @@ class TabAnswer(Generic[R]):
 
     def _count_unread(self) -> None:
         """Count the parts that have arrived but were not read, so that a paused reader does not block the seller."""
-        if self._answer is not None:
+        if self._answer is not None and self._uncounted is None:
             with suppress(AgentBusError):  # the reader gets the error when it reaches that part
                 for size in AnswerControl(self._answer).unread_sizes(self._ahead):
                     self._count(size)

@@ -3,6 +3,7 @@
 * ``overhead``: a call of ten chunks on an open tab, against the same call without a price;
 * ``kills``: 2,000 calls while the seller and the ledger's writer are killed, against the buyer's own count;
 * ``debt``: what a killed buyer and a buyer that never pays receive for free, against the credit;
+* ``funds``: what a seller earns from a buyer whose money runs out, against the price of its work;
 * ``wasm``: protein alignment in the sandbox, against ``clang -O3`` (needs clang and wasi-libc);
 * ``checking``: the work and the wrong results of adaptive checking with two cheats, simulated.
 
@@ -68,6 +69,20 @@ class Seller(Agent):
     async def free(self, asked: Free, ctx: Context) -> AsyncIterator[Paid]:
         for _ in range(10):
             yield Paid(text=asked.text)
+
+
+class Reader(Agent):
+    delivered = 0
+
+    @on_start
+    async def open_account(self, ctx: Context) -> None:
+        await EscrowClient(ctx).open(f"{ctx.me}-opens", ctx.me)
+
+    @rpc(Paid, Paid)
+    @priced(call=7)
+    async def read(self, asked: Paid, ctx: Context) -> Paid:
+        self.delivered += 7
+        return asked
 
 
 class NeverPays(EscrowPayments):
@@ -193,6 +208,22 @@ async def debt(node: Node, children: Children) -> None:
     show("debt of a buyer that never pays", str(owed), f"credit {CREDIT}", "not more", owed <= CREDIT)
 
 
+async def funds(node: Node) -> None:
+    escrow = EscrowClient(node)
+    for balance in (100, 5_000, 25_000):
+        reader, name = Reader(), f"reader-{balance}"
+        async with Node(agents={name: reader}), Node(name=f"customer-{balance}") as customer:
+            await EscrowClient(customer).open(f"{customer.name}-opens", customer.name)
+            await escrow.transfer(f"{customer.name}-in", "buyer", customer.name, balance)
+            with suppress(Refused):
+                async with hire(customer, (await listings(customer, Paid, to=name))[0], limit=50_000) as tab:
+                    while True:
+                        await tab.request(WORD, Paid)
+        earned = await escrow.balance(name)
+        met = earned >= 0.99 * reader.delivered > 0
+        show(f"earned from a buyer with {balance} ticks", str(earned), f"{reader.delivered} delivered", "99%", met)
+
+
 def wasm(folder: Path) -> None:
     module, native = build(folder / "align.wasm").read_bytes(), build(folder / "align", wasm=False)
     rng = Random(1)
@@ -225,6 +256,8 @@ async def on_a_broker(parts: list[str]) -> None:
             await kills(node, children)
         if "debt" in parts:
             await debt(node, children)
+        if "funds" in parts:
+            await funds(node)
 
 
 def main(arguments: list[str]) -> int:
@@ -232,14 +265,14 @@ def main(arguments: list[str]) -> int:
     if arguments[:1] == ["--child"]:
         asyncio.run(child(arguments[1]))
         return 0
-    known = ["overhead", "kills", "debt", "wasm", "checking"]
+    known = ["overhead", "kills", "debt", "funds", "wasm", "checking"]
     parts = arguments or known
     if set(parts) - set(known):
         print(__doc__)
         return 0 if "--help" in parts else 2
     with tempfile.TemporaryDirectory() as folder:
         os.environ.update(AGENTBUS_HOME=folder, AGENTBUS_URL="embedded://")
-        if set(parts) & set(known[:3]):
+        if set(parts) & set(known[:4]):
             asyncio.run(on_a_broker(parts))
         if "wasm" in parts:
             wasm(Path(folder))

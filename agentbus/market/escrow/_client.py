@@ -193,17 +193,23 @@ class EscrowClient:
         deadline, why = time() + self.timeout_s, "the timeout expired"
         retries, timeouts, reported = 0, 0, ""
         query = isinstance(question, EscrowQuery)
+        search_s = self.attempt_s
         while (left := deadline - time()) > 0:
             writer, attempt_s = self._writer, min(left, backoff_s(timeouts, self.attempt_s) + query * CONFIRM_S)
+            started_s = time()
             try:
                 if query and retries:  # every host can answer, and the writer may be cut off from the majority
                     replies = await self._speaker.gather(question, kind, timeout_s=attempt_s, at_least=1, at_most=1)
                     return replies[0].message
-                writer = writer or await self._find(min(left, self.attempt_s))
+                writer = writer or await self._find(min(left, search_s))
                 reply = await self._speaker.request(question, kind, to=writer, timeout_s=min(left, attempt_s))
             except (NoResponders, DeadlineExceeded, Busy, NotConnected, StorageFailed, TooFewReplies) as error:
                 if isinstance(error, DeadlineExceeded) or (query and isinstance(error, TooFewReplies)):
                     timeouts += 1  # do not flood an overloaded writer with retries
+                elif isinstance(error, TooFewReplies) and time() - started_s > search_s / 2:
+                    # The search for the writer has not failed at once, so the line may be slower than its timeout.
+                    search_s *= 2
+                    timeouts += 1
                 why, other = f"{type(error).__name__}: {error}", ""
                 errors = error.failures.values() if isinstance(error, TooFewReplies) else [error]
                 reported = next((str(each) for each in errors if isinstance(each, StorageFailed)), reported)
