@@ -15,7 +15,8 @@ from functools import cache
 import numpy as np
 from flwr.client import ClientApp, NumPyClient
 from flwr.common import ndarrays_to_parameters, parameters_to_ndarrays
-from flwr.server import ServerApp, ServerAppComponents, ServerConfig
+from flwr.server import Server, ServerApp, ServerAppComponents, ServerConfig, SimpleClientManager
+from flwr.server.client_proxy import ClientProxy
 from flwr.server.strategy import FedAvg
 from flwr.simulation import run_simulation
 
@@ -44,6 +45,19 @@ class Client(NumPyClient):
     def fit(self, parameters, config):
         new, loss = digits.train(parameters, self.images, seed=config["round"])
         return new, len(self.images.y), {"loss": loss}
+
+
+class LocalProxy(ClientProxy):
+    """Connects Flower's server to a client in the same process."""
+
+    get_properties = get_parameters = evaluate = reconnect = None  # The strategy only trains.
+
+    def __init__(self, number: int, images: digits.Images) -> None:
+        super().__init__(str(number))
+        self.client = Client(images).to_client()
+
+    def fit(self, ins, timeout, group_id):
+        return self.client.fit(ins)
 
 
 class Averaging(FedAvg):
@@ -77,5 +91,11 @@ def main() -> None:
     def server(context):
         return ServerAppComponents(strategy=averaging, config=ServerConfig(num_rounds=rounds))
 
-    run_simulation(ServerApp(server_fn=server), ClientApp(client_fn=client), clients, backend_config=BACKEND)
+    if sites == "unequal":  # Only the accuracy is compared, which needs no Ray. Ray fails to start on a busy machine.
+        manager = SimpleClientManager()
+        for number, images in enumerate(parts(sites)):
+            manager.register(LocalProxy(number, images))
+        Server(client_manager=manager, strategy=averaging).fit(rounds, timeout=None)
+    else:
+        run_simulation(ServerApp(server_fn=server), ClientApp(client_fn=client), clients, backend_config=BACKEND)
     np.savez(file, *averaging.weights, times=averaging.times)
