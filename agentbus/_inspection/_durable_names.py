@@ -225,7 +225,8 @@ class DurableNames:
     async def _count_after(self, filters: tuple[str, ...], sequence: int, log: Json) -> int:
         """Count the events after a position. Only a consumer can do that, so a temporary consumer is created.
 
-        If the broker refuses that consumer, the result is the lower bound 1.
+        If the broker refuses that consumer, or places it on a server that has just died, the result is the lower
+        bound 1.
         """
         if sequence >= log["state"]["last_seq"] or await self._fetch(filters, sequence) is None:
             return 0
@@ -235,7 +236,7 @@ class DurableNames:
         request = {"stream_name": self._log, "config": config}
         try:
             created = await call_jetstream(self._link, f"CONSUMER.CREATE.{consumer}", request, self._timeout_s)
-        except ApiError:  # The stream may have reached its limit of consumers.
+        except StorageFailed:  # For example, the stream may have reached its limit of consumers.
             return 1
         with suppress(StorageFailed):  # The server also deletes an unused consumer by itself.
             await call_jetstream(self._link, f"CONSUMER.DELETE.{consumer}", {}, self._timeout_s)

@@ -47,7 +47,8 @@ def joining(arguments: Namespace) -> Generator[None]:
         if "--realm" in arguments.link and arguments.realm != token.joiner.realm.realm:
             raise UsageError(f"the join token is for the realm {token.joiner.realm.realm!r}. Leave out --realm")
         agent = (arguments.name or [arguments.agents[0].partition("=")[0].rpartition(":")[2]])[0]
-        with claimed_file(token, check_name(arguments.node_name or default_node_name(agent), "node")) as path:
+        name = arguments.node_name or default_node_name(agent, token.joiner.realm)
+        with claimed_file(token, check_name(name, "node")) as path:
             arguments.identity_file = str(path)
             yield
 

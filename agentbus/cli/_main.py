@@ -98,6 +98,10 @@ A TIME is a number of seconds, or has a unit: 500ms, 30s, 5m, 1h or 7d.
 
 def main(words: Sequence[str] | None = None) -> int:
     """Run the command in `words`, which defaults to the process's arguments, and return the exit status."""
+    if words is None and sys.argv[1:2] in (["run"], ["server"]):  # A program that passes `words` owns its process.
+        from agentbus._concurrency._init_process import fork_if_init
+
+        fork_if_init()
     words = sys.argv[1:] if words is None else words
     for stream in (sys.stdout, sys.stderr):
         if reconfigure := getattr(stream, "reconfigure", None):

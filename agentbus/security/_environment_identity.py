@@ -15,6 +15,7 @@ import re
 import socket
 from collections.abc import Collection, Sequence
 from contextlib import ExitStack, suppress
+from hashlib import sha256
 from pathlib import Path
 
 from .._support._subjects import check_name, node_of
@@ -25,8 +26,12 @@ from ..transports._interface import Transport
 from ._credentials import Credentials, RealmFile, read_secret
 from ._node_credential_rotation import Identity
 from ._removed_token import RemovedToken, find_removed_token, record_token_use
+from ._state_folder import existing_identity_folders
 from ._token_enrolment import NAME_LENGTH, claimed_file, covers, enroll_by_token
 from .realm._join_token import PREFIX, JoinToken
+
+HOST_LENGTH = 36
+"""The number of characters that the host may take in a node's default name."""
 
 
 def read_join_token(setting: str) -> JoinToken:
@@ -67,9 +72,22 @@ def other_server(realm: RealmFile) -> str | None:
     return url if url.startswith("tls://") and not {*url.split(",")} <= {*realm.urls} else None
 
 
-def default_node_name(agent: str) -> str:
-    """Combine the host's name and the first agent, so that each program on a machine keeps its own identity."""
-    words = f"{socket.gethostname().partition('.')[0][:36]}-{agent}"
+def default_node_name(agent: str, realm: RealmFile) -> str:
+    """Combine the host's name and the first agent, so that each program on a machine keeps its own identity.
+
+    The long names of pods differ only at the end, so a hash replaces their middle. A node that has enrolled under the
+    start of such a name keeps its name.
+    """
+    host = socket.gethostname().partition(".")[0]
+    name = _node_name(host[:HOST_LENGTH], agent)
+    if len(host) <= HOST_LENGTH or any((folder / f"{name}.id").exists() for folder in existing_identity_folders(realm)):
+        return name
+    end = f"-{sha256(os.fsencode(host)).hexdigest()[:8]}-{host[-5:]}"
+    return _node_name(host[: HOST_LENGTH - len(end)] + end, agent)
+
+
+def _node_name(host: str, agent: str) -> str:
+    words = f"{host}-{agent}"
     return (re.sub(r"[^a-z0-9_]+", "-", words.lower()).strip("-") or "node")[:NAME_LENGTH]
 
 
@@ -158,10 +176,8 @@ def identity_source(
     if (identity := _agent_identity()) is not None:
         variable, source = IDENTITY, FileIdentitySource(identity, name)
     elif setting := join_setting():
-        variable, source = (
-            JOIN,
-            TokenIdentitySource(resolve_join_token(setting), name or default_node_name(first_agent)),
-        )
+        token = resolve_join_token(setting)
+        variable, source = JOIN, TokenIdentitySource(token, name or default_node_name(first_agent, token.joiner.realm))
     else:
         return None
     if realm not in (None, source.realm):

@@ -31,6 +31,7 @@ from nacl.exceptions import BadSignatureError, CryptoError
 from nacl.signing import SigningKey
 
 from .._support._file_operations import open_file, permissions, restrict_command
+from .._support._state_folders import remove_group_access
 from .._text._secret_masking import register_if_secret
 from ..errors import ConfigurationError, Unauthorized
 
@@ -192,6 +193,8 @@ def read_private(path: Path) -> str:
     """
     register_if_secret(path)
     with path.open("rb") as file:
+        if permissions(file.fileno()) & 0o020:
+            remove_group_access(path)
         if (mode := permissions(file.fileno())) & 0o027:
             access = "changed" if mode & 0o022 else "read"
             raise ConfigurationError(f"{path} can be {access} by others. Run: {restrict_command(path)}")

@@ -18,6 +18,7 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from ..._support._file_operations import permissions, replace_file
+from ..._support._state_folders import remove_group_access
 from ..._web import error_response
 from ...errors import ConfigurationError
 
@@ -34,6 +35,7 @@ def load_token(path: Path) -> str:
         if not path.exists():
             path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             replace_file(path, f"{secrets.token_urlsafe(32)}\n".encode())
+        remove_group_access(path)
         token, mode = path.read_bytes().decode(errors="replace").strip(), permissions(path)
     except OSError as error:
         raise ConfigurationError(

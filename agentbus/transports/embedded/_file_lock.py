@@ -20,6 +20,7 @@ from agentbus._support._file_operations import (
     restrict_command,
     unlock,
 )
+from agentbus._support._state_folders import remove_group_access
 from agentbus.errors import ServerFailed
 
 _HELD: WeakSet[ServerLock] = WeakSet()
@@ -84,6 +85,7 @@ def make_private(folder: Path) -> Path:
     try:
         create_private_folder(folder)
         real = folder.resolve(strict=True)
+        remove_group_access(real)
         own, mode = is_own(real), permissions(real) & 0o077
     except OSError as error:
         raise ServerFailed(

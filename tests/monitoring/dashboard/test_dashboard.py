@@ -25,6 +25,7 @@ from agentbus.faults import PEER_EVENT_KIND_FAILED, PEER_EVENT_KIND_SUSPECTED, P
 from agentbus.healing._codec import HealingAction
 from agentbus.messaging._durable._realm_event_history import HistoryEntry, HistoryWriter
 from agentbus.monitoring._dashboard import Dashboard, _history_index, _network
+from agentbus.monitoring._dashboard._access import load_token
 from agentbus.monitoring._dashboard._agent_problems import agent_problems
 from agentbus.monitoring._dashboard._fleet import Fleet
 from agentbus.monitoring._dashboard._history_index import HistoryIndex
@@ -192,6 +193,13 @@ async def test_access_needs_the_token_and_an_own_address(tmp_path, url):
         (tmp_path / "token").chmod(0o644)
         with pytest.raises(ConfigurationError, match="other users may read"):
             Dashboard(page.dashboard.facts.node, folder=tmp_path)
+
+
+def test_token_survives_a_volume_with_fs_group(tmp_path, monkeypatch):
+    monkeypatch.setenv("AGENTBUS_HOME", str(tmp_path))
+    token = load_token(tmp_path / "token")
+    (tmp_path / "token").chmod(0o660)
+    assert load_token(tmp_path / "token") == token
 
 
 @pytest.mark.slow
