@@ -156,6 +156,6 @@ async def test_doctor_says_that_a_mistyped_realm_has_no_nodes(server):
     assert "Agents run in these realms: city." in done.stderr
 
 
-async def test_doctor_refuses_a_folder_together_with_a_url(tmp_path):
-    done = await agentbus("doctor", tmp_path, "--url", "nats://127.0.0.1:1")
-    assert (done.returncode, "Leave out --url" in done.stderr) == (2, True)
+async def test_doctor_refuses_a_folder_together_with_a_realm(tmp_path):
+    done = await agentbus("doctor", tmp_path, "--realm", "other")
+    assert (done.returncode, "Leave out --realm" in done.stderr) == (2, True)

@@ -8,13 +8,16 @@ import os
 import pty
 import signal
 from datetime import UTC, datetime, timedelta
+from itertools import count
 
 import pytest
 
 from agentbus import Agent, Context, HandlerFailed, Node, Supervision, on
 from agentbus._inspection._discovery import read_services
 from agentbus.cli.commands._ps import duration, fitted
+from agentbus.testing import Cluster
 from agentbus.transports import open_transport
+from agentbus.transports.nats._snapshots import call
 from bench._harness.nats_server import NatsServer
 from bench._harness.waiting import until
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
@@ -243,3 +246,28 @@ async def test_backlog_without_a_subscriber_has_a_row(server: NatsServer, realm:
         table, as_json = await agentbus(*words), await agentbus(*words, "--json")
     assert " ".join(table.out.splitlines()[-1].split()) == f"archive - {realm} unsubscribed durable - - - - 3 -"
     assert [each["name"] for each in as_json.objects] == ["echo"]
+
+
+@pytest.mark.slow
+async def test_backlog_is_shown_while_a_server_with_a_temporary_consumer_is_down() -> None:
+    class Archive(Agent):
+        @on(Reading, durable="archive")
+        async def store(self, reading: Reading, ctx: Context) -> None: ...
+
+    log = "agentbus_default_log"
+    config = {"num_replicas": 1, "ack_policy": "explicit", "inactive_threshold": 600 * 10**9}
+    async with Cluster() as cluster, Node(cluster.url_of(0)) as node:
+        async with Node(cluster.url, agents=[Archive()]):
+            pass
+        for number in count():
+            made = await call(
+                node.transport, f"CONSUMER.CREATE.{log}.c{number}", {"stream_name": log, "config": config}
+            )
+            if made["cluster"]["leader"] == cluster._name(2):
+                break
+        cluster.kill(2)
+        await node.publish(Reading(), durable=True, timeout_s=DEADLINE_S)
+        async with asyncio.timeout(1.5 * DEADLINE_S):  # The consumers may still be electing their leaders.
+            while "archive" not in (table := await agentbus("ps", "--url", cluster.url)).out:
+                assert table.status == 0, table.err
+    assert "unsubscribed" in table.out
