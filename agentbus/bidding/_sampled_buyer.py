@@ -62,7 +62,7 @@ class SampledDelegation(Delegation[R]):
     def _send_call(self) -> None:
         sample: list[str] = []
         if self._may_sample():
-            sample = self._queue.pool.choose(self._sample, self._expected, self._records.rng, self._time())
+            sample = self._queue.pool.choose(self._sample, self._expected, self._records.rng.sample, self._time())
         if not sample:
             self._has_called_all = True
             super()._send_call()
@@ -114,7 +114,8 @@ class SampledDelegation(Delegation[R]):
     def draw_helpers(self) -> list[str]:
         if not self._may_sample():
             return []
-        return self._queue.pool.draw(self._sample, self._awaited().difference(self._queue.working), self._records.rng)
+        without_jobs = self._awaited().difference(self._queue.working)
+        return self._queue.pool.draw(self._sample, without_jobs, self._records.rng.sample)
 
     # -- answers ---------------------------------------------------------------------------------------------------
 

@@ -9,9 +9,8 @@ Source: K. Ousterhout et al., "Sparrow: Distributed, Low Latency Scheduling", SO
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from math import inf
-from random import Random
 
 from .._support._subjects import LONGEST, check_name
 from ..errors import AgentBusError, SubjectError
@@ -21,6 +20,9 @@ from ._standing_offer import StandingOffer
 
 REDISCOVERY_S = 30.0
 """Seconds after which the next job goes to all bidders, even if there have been few jobs."""
+
+Picker = Callable[[list[str], int], list[str]]
+"""Returns the given number of random bidders, like `random.sample`."""
 
 
 def _is_valid_node(node: str) -> bool:
@@ -52,7 +54,7 @@ class BidderPool:
         if len(self.nodes) > REMEMBER:
             del self.nodes[next(iter(self.nodes))]
 
-    def choose(self, size: int, known: frozenset[str], rng: Random, now: float) -> list[str]:
+    def choose(self, size: int, known: frozenset[str], pick: Picker, now: float) -> list[str]:
         """Return the bidders for a job's first call, or an empty list if it must go to all bidders."""
         # With n bidders, one such call for every n jobs adds three messages to the average job.
         is_due = self._samples >= len(known) or now >= self._called_s + REDISCOVERY_S
@@ -63,14 +65,14 @@ class BidderPool:
             self._samples = 0
             return []
         self._samples += 1
-        return self.draw(size, known, rng)
+        return self.draw(size, known, pick)
 
-    def draw(self, size: int, among: frozenset[str], rng: Random) -> list[str]:
+    def draw(self, size: int, among: frozenset[str], pick: Picker) -> list[str]:
         """Return random bidders, or an empty list if there are too few, or if any of them does not support samples."""
         bidders = [bidder for bidder in self.nodes if bidder in among]
         if len(bidders) <= size or not all(map(self.nodes.get, bidders)):
             return []
-        return rng.sample(bidders, size)
+        return pick(bidders, size)
 
 
 class SampledOffer(StandingOffer):

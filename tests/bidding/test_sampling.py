@@ -204,7 +204,7 @@ def test_pool_draws_no_bidder_without_a_usable_inbox(node, drawn):
     nodes = {"a@1": "a", "b@1": "b", "c@1": "c", "d@1": node}
     for bidder, name in nodes.items():
         pool.add(bidder, name)
-    assert len(pool.draw(3, frozenset(nodes), Random(1))) == drawn
+    assert len(pool.draw(3, frozenset(nodes), Random(1).sample)) == drawn
 
 
 def test_bid_that_is_only_a_last_resort_does_not_complete_a_sample():
