@@ -5,7 +5,7 @@ copy's own heartbeats that have come back from the bucket. An outage of the stor
 make other copies look dead.
 
 While every copy is confirmed by its node's heartbeat, no heartbeat is stored, and so nothing is counted. A copy that
-misses a confirmation asks all copies for stored heartbeats.
+misses two confirmations asks all copies for stored heartbeats.
 """
 
 from __future__ import annotations
@@ -22,10 +22,12 @@ from ._model import PARTITIONS, missing_types
 
 HEARTBEAT_S = 1.0
 LATE_S = 1.25 * HEARTBEAT_S
+SILENT_S = LATE_S + HEARTBEAT_S
+"""A late copy is only probed. After this long, stored heartbeats must decide, which is costly for a busy broker."""
 REFRESH_S = 30.0
 """Seconds after which a copy stores its heartbeat in any case, because the bucket removes old heartbeats."""
 DOUBT_S = 5.0
-"""Seconds for which a copy asks for stored heartbeats after its start, and after another copy was late."""
+"""Seconds for which a copy asks for stored heartbeats after its start, and after another copy was silent."""
 MISSED_HEARTBEATS = 5
 FAILED_PROBES = 2
 RESTART_S = 60.0
@@ -84,12 +86,19 @@ class CopyView:
             self.others[copy.epoch] = copy
             self._answered_s.update(dict.fromkeys(copy.requests - self.requests, copy.received_s))
         elif copy.received_s - self._counted_s >= 0.8 * HEARTBEAT_S:
+            self._count_skipped(copy.received_s)
             self._counted_s = copy.received_s
             for other in self.others.values():
                 other.missed += 1
             self.others = {epoch: other for epoch, other in self.others.items() if other.missed < MISSED_HEARTBEATS}
             if self.claims_keys:
                 self.claim_keys()
+
+    def _count_skipped(self, now: float) -> None:
+        """Count the silence before the first stored heartbeat, unless an outage has delayed that heartbeat."""
+        if self._skipped_s > self._counted_s and now - self._skipped_s < LATE_S:
+            for other in self.others.values():
+                other.missed = int(min(SILENT_S, now - other.received_s) / HEARTBEAT_S)
 
     def node_heartbeat(self, epoch: int, revision: int, now: float) -> None:
         """Record that a node has confirmed the stored heartbeat of its copy."""
@@ -103,8 +112,8 @@ class CopyView:
             self._answered_s.update(dict.fromkeys(copy.requests - self.requests, now))
 
     def check_node_heartbeats(self, now: float) -> bool:
-        """Return whether node heartbeats are enough for this copy, because no copy has been late for `DOUBT_S`."""
-        if self.suspects(now) or not self.is_current(now):
+        """Return whether node heartbeats are enough for this copy, because no copy was silent within `DOUBT_S`."""
+        if any(now - each.received_s > SILENT_S for each in self.others.values()) or not self.is_current(now):
             self._doubted_s = now
         return now - self._doubted_s >= DOUBT_S
 
@@ -114,8 +123,6 @@ class CopyView:
         if not self.check_node_heartbeats(now) or not all(each.accepts_node_heartbeats for each in others):
             return False
         self._skipped_s = now
-        for other in others:
-            other.missed = max(other.missed, 1)  # The time until a copy is late counts towards its takeover.
         return True
 
     def claim_keys(self) -> None:

@@ -38,7 +38,7 @@ T = TypeVar("T")
 READS_AT_ONCE = 64
 """The replies to this many reads of the largest state fit into the broker's buffer for one connection."""
 WARN_EVERY_S = 600.0
-SLOW_S = 0.5
+SLOW_S = 1.0
 """A copy whose call to the storage takes longer must prove with stored heartbeats that it still works."""
 _delay_s = partial(backoff_s, first_s=0.1, max_s=2.0)
 

@@ -88,6 +88,25 @@ async def test_idle_copies_take_over_from_a_failed_node(sim, fault, within_s):
     await sim.until(lambda: [held(a, name) for name in NAMES] == [16, 16], timeout_s=within_s)
 
 
+@simulated
+async def test_short_pause_of_a_node_causes_no_stored_heartbeats(sim):
+    await idle_nodes(sim)
+    sim.freeze("b")
+    assert await count(sim, 1.8, "store") == 0
+    sim.thaw("b")
+    assert await count(sim, 5, "store") == 0
+
+
+@pytest.mark.parametrize(("stored_s", "missed"), [(2.5, 3), (12.0, 1)])
+def test_silence_before_the_first_stored_heartbeat_does_not_count_after_an_outage(stored_s, missed):
+    view = CopyView("a", 1)
+    view.heartbeat(RunningCopy("a", 1, True, frozenset(), 0.0))
+    view.heartbeat(RunningCopy("b", 2, True, frozenset(), 0.0, accepts_node_heartbeats=True))
+    assert view.skip_heartbeat(2.0)
+    view.heartbeat(RunningCopy("a", 1, True, frozenset(), stored_s))
+    assert view.others[2].missed == missed
+
+
 def break_bucket(patch, node, *, hangs):
     async def write(*_, **__):
         if hangs:
@@ -155,7 +174,7 @@ def test_node_heartbeat_confirms_only_a_known_stored_heartbeat(epoch, revision, 
     view.heartbeat(RunningCopy("b", 2, True, frozenset(), 0.0, revision=7))
     view.node_heartbeat(2, revision, 1.0)
     view.node_heartbeat(epoch, revision, 1.0)
-    assert view.check_node_heartbeats(2.0) == is_enough
+    assert view.check_node_heartbeats(2.5) == is_enough
 
 
 @simulated
