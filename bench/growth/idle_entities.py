@@ -3,25 +3,28 @@
 from __future__ import annotations
 
 import asyncio
-import tempfile
-import time
-from contextlib import AsyncExitStack
+from collections import Counter
 from pathlib import Path
-from typing import Any, cast
 
 from agentbus import Message, Node, on
 from agentbus.entities import Entity, EntityContext
-from agentbus.transports.nats._snapshots import call, list_streams
+from agentbus.testing import Simulation
 
 from .._harness.frame import Ground, Measures
 from .._harness.processes import child
-from .._harness.realm_servers import World
 from ..child import Channel
 from .sweep import Cost, Sweep
 
 NODES = 8
-ROOM_BYTES = 64 << 20
-"""With its default size, a release may have no room for all buckets."""
+SETTLE_S = 12.5
+WINDOW_S = 70
+"""Each periodic write occurs at least once in this time."""
+COSTS = (
+    Cost(measure="writes", unit="stored writes a second", bar=60),
+    Cost(measure="busy_writes", unit="stored writes a second, beside other events", bar=60),
+    Cost(measure="calls", unit="calls to the storage a second"),
+    Cost(measure="busy_calls", unit="calls to the storage a second, beside other events"),
+)
 
 
 class Posting(Message, package="growth"):
@@ -33,6 +36,8 @@ class Visit(Message, package="growth"):
 
 
 def entity_for(topic: str) -> Entity:
+    """Return an entity with its own events, because classes with the same events would share more reads."""
+
     class Accounts(Entity):
         state = Posting
 
@@ -43,56 +48,35 @@ def entity_for(topic: str) -> Entity:
     return Accounts()
 
 
-async def totals(operator: Node) -> tuple[int, int]:
-    """Return the server's own counts of stored writes and of API calls."""
-    transport = cast("Any", operator.transport)
-    writes = sum(each["state"]["last_seq"] for each in await list_streams(transport))
-    return writes, (await call(transport, "INFO", {}))["api"]["total"]
+async def rates(sim: Simulation, seconds: int, publisher: Node | None) -> tuple[float, float]:
+    """Return the writes and the answered calls per second. A publisher adds one unrelated event each second."""
+    began_s = sim.now()
+    for _ in range(seconds):
+        if publisher is not None:
+            await publisher.publish(Visit(), durable=True)
+        await sim.sleep(1)
+    kinds = Counter(event.kind for event in sim.log.find() if event.at_s >= began_s)
+    return kinds["store"] / seconds, kinds["answer"] / seconds
 
 
-async def rates(operator: Node, seconds: int, *, other_events: bool) -> tuple[float, float]:
-    """Return the writes and the API calls per second."""
-    writes, calls = await totals(operator)
-    began_s = time.monotonic()
-    while time.monotonic() - began_s < seconds:
-        if other_events:
-            await operator.publish(Visit(), durable=True)
-        await asyncio.sleep(1)
-    later_writes, later_calls = await totals(operator)
-    took_s = time.monotonic() - began_s
-    return (later_writes - writes) / took_s, (later_calls - calls) / took_s
-
-
-async def measure(channel: Channel, *, classes: int, seconds: int) -> Measures:
-    """Run in a child process, which creates the realm with its own version."""
+async def stay_idle(sim: Simulation, classes: int, seconds: int) -> Measures:
     names = [f"book{number}" for number in range(classes)]
-    async with AsyncExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        world = World(folder, entities=names, rooms=dict.fromkeys(names, ROOM_BYTES))
-        stack.callback(world.stop)
-        world.start()
-        await stack.enter_async_context(world.enroller())
-        operator = await stack.enter_async_context(world.node("admin", role="operator", valid_s=3600))
-        for number in range(NODES):
-            agents = {name: entity_for(name) for name in names}
-            await stack.enter_async_context(world.node(f"n{number}", agents, names=names, valid_s=3600))
-        await asyncio.sleep(seconds / 3)
-        writes, calls = await rates(operator, seconds, other_events=False)
-        busy_writes, busy_calls = await rates(operator, seconds, other_events=True)
+    for number in range(NODES):
+        await sim.node(f"n{number}", agents={name: entity_for(name) for name in names})
+    await sim.sleep(SETTLE_S)
+    writes, calls = await rates(sim, seconds, None)
+    busy_writes, busy_calls = await rates(sim, seconds, await sim.node("publisher"))
     return {"writes": writes, "calls": calls, "busy_writes": busy_writes, "busy_calls": busy_calls}
 
 
-COSTS = (
-    Cost(measure="writes", unit="stored writes a second", bar=60),
-    Cost(measure="busy_writes", unit="stored writes a second, beside other events", bar=60),
-    Cost(measure="calls", unit="API calls a second"),
-    Cost(measure="busy_calls", unit="API calls a second, beside other events"),
-)
+async def simulate(channel: Channel, *, classes: int, seconds: int) -> Measures:
+    """Run in a child process. The simulation has its own event loop, and therefore needs its own thread."""
+    return await asyncio.to_thread(Simulation(1).run, lambda sim: stay_idle(sim, classes, seconds))
 
 
 async def run(ground: Ground, size: int, packages: Path) -> Measures:
-    options = {"classes": size, "seconds": ground.count(60, 1)}
-    async with child(f"{__name__}:measure", options, deadline_s=900.0, packages=packages) as process:
+    options = {"classes": size, "seconds": ground.count(WINDOW_S, 2)}
+    async with child(f"{__name__}:simulate", options, deadline_s=900.0, packages=packages) as process:
         results = await process.expect("done")
     return {cost.measure: results[cost.measure] for cost in COSTS}
 
@@ -102,13 +86,13 @@ SWEEPS = (
         name="idle-entities",
         title=f"Idle entity classes on {NODES} nodes",
         method=(
-            f"{NODES} nodes with identities share one process and one nats-server, and each hosts all classes. The "
-            "server counts for a minute without events, and for a minute with one unrelated durable event a second. "
-            "Its count of API calls omits reads of single messages."
+            f"In the simulation, each of {NODES} nodes without identities hosts all classes. The counts cover "
+            f"{WINDOW_S} s without events, and {WINDOW_S} s with one unrelated durable event a second."
         ),
         grows="classes",
         sizes=(1, 30),
         run=run,
         costs=COSTS,
+        plotted=False,
     ),
 )
