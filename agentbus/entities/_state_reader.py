@@ -139,10 +139,14 @@ class _BucketScan:
         unread = set(await self._transport.subjects(self._stream, pattern))
         position = 0
         with closing(PacedFollower(self._transport, self._stream, [pattern])) as follower:
-            # If the subscription stalls, the reads below either finish the partition or report the outage.
-            while unread and position < end and (messages := await follower.read(position, CHUNK)):
-                position = messages[-1].sequence
+            while unread and position < end:
+                if not (messages := await follower.read(position, CHUNK)):
+                    # This read reports an outage. Otherwise the subscription is slow, or keys have been purged.
+                    _, (newest,) = await read_current(self._transport, self._stream, [pattern])
+                    end = min(end, newest.sequence if newest else 0)
+                    follower.expected = end
                 for message in messages:
+                    position = message.sequence
                     if message.subject in unread:
                         unread.remove(message.subject)
                         yield message

@@ -1,5 +1,6 @@
 """`read_states` yields each key once, converts old states, and refuses to misread them."""
 
+import asyncio
 from itertools import islice
 
 import pytest
@@ -7,8 +8,9 @@ import pytest
 from agentbus.entities import _follower, read_states
 from agentbus.entities._codec import DeleteEntityKey, EntityKeyDeleted
 from agentbus.entities._model import bucket_name, entry_key, partition_of
-from agentbus.errors import AgentNotFound, ConfigurationError, SchemaMismatch
+from agentbus.errors import AgentNotFound, ConfigurationError, ConnectionFailed, SchemaMismatch
 from agentbus.storage import Bucket
+from tests.rare_moments import HeldCall
 
 from .journal import simulated
 from .releases.shop import Cents, Shop, message, release, stored
@@ -55,6 +57,27 @@ async def test_slow_reader_gets_each_busy_key_once(sim, monkeypatch):
         for key in keys:
             await stored(node, key, Cents(cents=1 + len(found)))
     assert sorted(found) == sorted(keys)
+
+
+@pytest.mark.parametrize("fault", ["purge", "outage"])
+@simulated
+async def test_iteration_ends_if_a_listed_key_never_arrives(sim, fault):
+    web = await sim.node("web")
+    await sim.node("a", agents=release())
+    await stored(web, "k", Cents(cents=1))
+    await sim.stop("a")
+    follow = HeldCall(web.transport, "follow")
+    reading = asyncio.create_task(states(web))
+    await sim.sleep(1)
+    await (await Bucket.open(web, bucket_name("shop"))).purge(entry_key("k"))
+    follow.release()
+    await sim.sleep(1)
+    if fault == "outage":
+        sim.crash("broker")
+        with pytest.raises(ConnectionFailed):
+            await reading
+    else:
+        assert await reading == {}
 
 
 @simulated
