@@ -5,7 +5,7 @@ from itertools import islice
 
 import pytest
 
-from agentbus.entities import _follower, read_states
+from agentbus.entities import _state_reader, read_states
 from agentbus.entities._codec import DeleteEntityKey, EntityKeyDeleted
 from agentbus.entities._model import bucket_name, entry_key, partition_of
 from agentbus.errors import AgentNotFound, ConfigurationError, ConnectionFailed, SchemaMismatch
@@ -45,18 +45,20 @@ async def test_states_are_read_and_converted_without_a_running_copy(sim):
 
 
 @simulated
-async def test_slow_reader_gets_each_busy_key_once(sim, monkeypatch):
+async def test_keys_that_move_past_the_end_of_the_scan_are_read(sim, monkeypatch):
     keys = list(islice((key for key in map(str, range(999)) if partition_of(key) == 0), 6))
     node = await sim.node("a", agents=release())
     for key in keys:
         await stored(node, key, Cents(cents=1))
-    monkeypatch.setattr(_follower, "BUFFER_BYTES", 1000)
-    found = []
-    async for read, _ in read_states(node, Shop()):
-        found.append(read)
-        for key in keys:
-            await stored(node, key, Cents(cents=1 + len(found)))
-    assert sorted(found) == sorted(keys)
+    monkeypatch.setattr(_state_reader, "CHUNK", 1)
+    web = await sim.node("web")
+    follow = HeldCall(web.transport, "follow")
+    reading = asyncio.create_task(states(web))
+    await follow.reached()
+    for key in keys:
+        await stored(node, key, Cents(cents=2))
+    follow.release()
+    assert await reading == {key: Cents(cents=2) for key in keys}
 
 
 @pytest.mark.parametrize("fault", ["purge", "outage"])

@@ -46,7 +46,7 @@ class Broken(Billing):
 async def test_series_neither_drifts_nor_starves_its_key(sim, takes_s):
     node, _ = await start(sim, agent := Billing(calls := [], takes_s, start=series(every_s=0.5)))
     await lines(node, "k", "start")
-    await sim.until(lambda: len(calls) == 14, every_s=0.1)
+    await sim.until(lambda: len(calls) == 30, every_s=0.1)
     await lines(node, "k", timeout_s=4)
     due_s = agent.times[0] + 0.5
     for time_s, _, occurrences in calls:
