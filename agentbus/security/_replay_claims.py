@@ -182,12 +182,11 @@ class SharedClaims:
             for number in own.open.keys() - other.open.keys():
                 if number <= own.highest and other.look(number, place := own.open[number]) in _OVER:
                     own.complete(number, place)
-        for other in self._others:
-            for number in other.open.keys() - own.open.keys():
-                place = other.open[number]
-                if len(own.open) < MAX_OPEN and self.look(number, place) is ClaimVerdict.AGAIN:
-                    own.open[number] = place
-                    self.changed = True
+        # The other nodes have mostly adopted the same claims, and each claim needs only one verdict.
+        for number, place in dict.fromkeys(chain.from_iterable(other.open.items() for other in self._others)):
+            if number not in own.open and len(own.open) < MAX_OPEN and self.look(number, place) is ClaimVerdict.AGAIN:
+                own.open[number] = place
+                self.changed = True
 
     def look(self, number: int, place: int) -> ClaimVerdict:
         """Return the verdict on a delivery from the claims of all nodes, without changing anything."""
