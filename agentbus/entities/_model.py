@@ -77,6 +77,11 @@ class Reminder(NamedTuple):
         """Whether this only stands for a dead letter. See `_dead_reminders`."""
         return self.due_s == inf
 
+    @property
+    def cancelled(self) -> bool:
+        """Whether this only records the time that a cancelled series has covered. See `without_reminders`."""
+        return self.series is not None and self.series.next_s == inf
+
 
 @dataclass(slots=True, init=False)
 class KeyEntry:

@@ -33,7 +33,12 @@ class OccurrenceCounter:
         self._transactions = transactions
 
     async def count(self, lane: Lane, reminder: Reminder) -> None:
-        """Store the count in the lane's earliest reminder. This runs as the task of the lane."""
+        """Store the count in the lane's earliest reminder, or remove a tombstone. This runs as the task of the lane."""
+        if reminder.cancelled:
+            assert lane.entry is not None
+            lane.add_outcome(entry=lane.entry.with_reminders(lane.entry.reminders[1:]))
+            await self._transactions.committed(lane)
+            return
         try:
             counted = await _counted(reminder, max(reminder.due_s, lane.partition.time_s, self._clock.now()))
         except ConfigurationError as error:  # The copy that has set the series may know more time zones.
@@ -56,4 +61,5 @@ async def _counted(reminder: Reminder, now_s: float) -> Reminder:
         count, next_s = count_occurrences(series.schedule, next_s, min(now_s, next_s + STEP_S))
         total += count
         await asyncio.sleep(0)
-    return reminder._replace(series=series._replace(next_s=next_s, counted_s=now_s), occurrences=total)
+    counted_s = now_s if total > 1 else reminder.due_s
+    return reminder._replace(series=series._replace(next_s=next_s, counted_s=counted_s), occurrences=total)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from math import inf
 
 from google.protobuf.message import Message
 
 from ..messaging._encoding._idempotency import derived_id
 from ..messaging._encoding._serialization import decode_frame, encode_frame
-from ._model import KeyEntry, Reminder
+from ._model import KeyEntry, Reminder, Schedule, Series
+from ._schedules import next_occurrence
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,6 +48,26 @@ def after_first_reminder(entry: KeyEntry) -> KeyEntry:
     return with_reminder(rest, Reminder(first.series.next_s, first.name, encode_frame(frame), first.series))
 
 
-def counted_until_s(entry: KeyEntry, name: str) -> float:
-    """Return the time up to which the series of this name has caused calls, or 0."""
-    return next((each.series.counted_s for each in entry.reminders if each.name == name and each.series), 0.0)
+def without_reminders(entry: KeyEntry, name: str | None, time_s: float) -> KeyEntry:
+    """Cancel the reminders of one name, or all reminders if `name` is None.
+
+    After downtime, a call covers occurrences beyond the key's time, and waiting events can cancel the series and set it
+    again. A tombstone therefore stays until the key's time has caught up, so that no occurrence counts twice.
+    """
+    rest = entry.with_reminders(each for each in entry.reminders if name not in (None, each.name))
+    for each in entry.reminders:
+        if name in (None, each.name) and each.series is not None and each.series.counted_s > time_s:
+            ended = each.series._replace(next_s=inf)
+            rest = with_reminder(rest, Reminder(ended.counted_s, each.name, each.frame, ended))
+    return rest
+
+
+def new_series(entry: KeyEntry, name: str, schedule: Schedule, due_s: float, first_id: bytes, now_s: float) -> Series:
+    """Start a series. If it replaces a series with the same period, it skips the occurrences that were counted."""
+    old = next((each.series for each in entry.reminders if each.name == name and each.series), None)
+    if old is None or old.schedule._replace(start_s=schedule.start_s) != schedule:
+        return Series(schedule, first_id, due_s, 0.0)
+    counted_s = min(old.counted_s, now_s)  # The clock may have been ahead.
+    if counted_s:
+        due_s = max(due_s, next_occurrence(schedule, counted_s))
+    return Series(schedule, first_id, due_s, counted_s)

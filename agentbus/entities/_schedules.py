@@ -1,14 +1,16 @@
 """Checks the time arguments of `EntityContext.remind`, and calculates the occurrences of a series.
 
 Every occurrence follows from the schedule alone, and not from the time at which a handler ran, so a series cannot
-drift. Cron expressions are evaluated by cronsim, which treats daylight saving time as Debian's cron does.
+drift. Cron expressions are evaluated by cronsim, and daylight saving time is treated as in Debian's cron.
 """
 
 from __future__ import annotations
 
+import re
+from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import lru_cache
 from math import floor, inf
 from numbers import Real
@@ -22,7 +24,10 @@ from ._model import Schedule
 MIN_DELAY_S = 0.001
 """A reminder that sets itself again must move the key's time, or the key would never reach its next event."""
 MAX_CRON_LENGTH = 256
-_CRON_REMEDY = "Write the minute, hour, day, month and weekday, as in '30 2 * * MON-FRI'."
+_CRON_REMEDY = (
+    "Write the minute, hour, day, month and weekday, as in '30 2 * * MON-FRI'. A range ends on Sunday with 7."
+)
+_LARGEST_STEPS = (60, 24, 31, 12, 7)
 
 
 @dataclass(slots=True)
@@ -48,6 +53,8 @@ class ReminderTiming:
             if every_s < MIN_DELAY_S:
                 raise ConfigurationError(f"remind: every_s={every_s!r} is too short. Pass at least {MIN_DELAY_S} s.")
             schedule = Schedule(start_s=now_s + every_s if start_s is None else start_s, every_s=every_s)
+            if schedule.start_s <= now_s < schedule.start_s + every_s - MIN_DELAY_S:
+                return now_s + MIN_DELAY_S, schedule  # A sender's "now" has passed when its message is handled.
             return next_occurrence(schedule, now_s), schedule
         if start_s is None:
             raise ConfigurationError("remind: the reminder has no time. Pass after_s=, at=, every_s= or cron=.")
@@ -73,6 +80,9 @@ class ReminderTiming:
             raise ConfigurationError(f"remind: cron={self.cron!r:.80} does not have five fields. {_CRON_REMEDY}")
         if len(self.cron) > MAX_CRON_LENGTH:
             raise ConfigurationError(f"remind: cron= exceeds {MAX_CRON_LENGTH} characters. Use ranges or steps.")
+        for field, largest in zip(self.cron.split(), _LARGEST_STEPS, strict=True):
+            if any(int(step) > largest for step in re.findall("/([0-9]+)", field)):
+                raise ConfigurationError(f"remind: the step in {field!r} exceeds its cron field. Use every_s= instead.")
         return Schedule(cron=self.cron, timezone="UTC" if self.timezone is None else str(self.timezone))
 
 
@@ -112,13 +122,35 @@ def _count_cron_times(schedule: Schedule, first_s: float, until_s: float) -> tup
 
 
 def _cron_times(schedule: Schedule, after_s: float) -> Iterator[float]:
+    start = datetime.fromtimestamp(after_s, _zone(schedule.timezone))
     try:
-        times = CronSim(schedule.cron, datetime.fromtimestamp(after_s, _zone(schedule.timezone)))
+        if any(field.startswith("*") for field in schedule.cron.split()[:2]):
+            times_s = _clock_matches(schedule.cron, start)
+        else:
+            times_s = (each.timestamp() for each in CronSim(schedule.cron, start))
+        # While an hour is being repeated, both sources can return a time from the first pass through that hour.
+        yield from (time_s for time_s in times_s if time_s > after_s)
     except CronSimError as error:
         raise ConfigurationError(f"remind: cron={schedule.cron!r} is invalid ({error}). {_CRON_REMEDY}") from None
-    # While an hour is being repeated, cronsim can return a time from the first pass through that hour.
-    yield from (time_s for each in times if (time_s := each.timestamp()) > after_s)
     raise ConfigurationError(f"remind: cron={schedule.cron!r} matches no date. Check its day, month and weekday.")
+
+
+def _clock_matches(cron: str, start: datetime) -> Iterator[float]:
+    """Yield each time at which the local clock matches, in order.
+
+    cronsim gets times without a zone. With a zone, it loses times or loops forever where the clocks change at midnight,
+    by half an hour, or within an hour.
+    """
+    setback = timedelta(seconds=start.replace(fold=1).timestamp() - start.timestamp())
+    second_pass_s = deque[float]()
+    for local in CronSim(cron, start.replace(tzinfo=None) - setback):
+        first_s, second_s = (local.replace(tzinfo=start.tzinfo, fold=fold).timestamp() for fold in (0, 1))
+        while second_pass_s and second_pass_s[0] < first_s:
+            yield second_pass_s.popleft()
+        if first_s <= second_s:  # Otherwise, the clocks skip this time (PEP 495).
+            yield first_s
+        if first_s < second_s:
+            second_pass_s.append(second_s)
 
 
 def _zone(name: str) -> ZoneInfo:
@@ -126,6 +158,6 @@ def _zone(name: str) -> ZoneInfo:
         return ZoneInfo(name)
     except (ZoneInfoNotFoundError, ValueError, OSError):
         raise ConfigurationError(
-            f"remind: the time zone {name!r:.80} is unknown. Use an IANA name such as 'Europe/Berlin'. For a new zone, "
-            "upgrade the package tzdata."
+            f"remind: the time zone {name!r:.80} is unknown. Use an IANA name in its exact case, such as 'UTC' or "
+            "'Europe/Berlin'. For a new zone, upgrade the package tzdata."
         ) from None

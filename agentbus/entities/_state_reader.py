@@ -80,6 +80,8 @@ def _converter(entity: Entity, name: str, record: EntityTypes) -> StateConverter
     causes: list[str] = []
     if history and history[-1].version > release.version:
         causes = [f"they have state_version {history[-1].version}"]
+    elif history and history[-1].version < release.version and type(entity).upgrade_state is Entity.upgrade_state:
+        causes = [f"they have state_version {history[-1].version}, and the class has no upgrade_state"]
     elif not release.converts(record):
         changes = message_changes(described_fields(record.files, record.state), release.state.DESCRIPTOR)
         causes = [change.cause for _, change in changes]

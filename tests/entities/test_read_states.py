@@ -92,6 +92,8 @@ async def test_mistakes_are_reported(sim):
     await sim.node("a", agents=release())
     with pytest.raises(SchemaMismatch, match="'cents'"):
         await states(web, state=Mills)
+    with pytest.raises(SchemaMismatch, match="no upgrade_state"):
+        await states(web, state_version=2)
     await (await Bucket.open(web, bucket_name("shop"))).put(entry_key("damaged"), b"\xff")
     with pytest.raises(SchemaMismatch, match="key 'damaged'"):
         await states(web)

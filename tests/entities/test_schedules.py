@@ -1,6 +1,6 @@
 """The times of reminders, and the errors for invalid ones."""
 
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -23,6 +23,8 @@ def resolve(now_s=NOW_S, after_s=None, at=None, every_s=None, cron=None, timezon
         ({"at": NOW.replace(year=2020)}, 0.001),
         ({"every_s": 60}, 60),
         ({"every_s": 60, "after_s": 0}, 0.001),
+        ({"every_s": 60, "at": NOW}, 0.001),
+        ({"every_s": 60, "at": NOW - timedelta(seconds=2)}, 0.001),
         ({"every_s": 60, "at": NOW.replace(hour=1)}, 3600),
         ({"every_s": 60, "at": NOW.replace(year=2020, second=7)}, 7),
         ({"cron": "0 0 * * *"}, 86400),
@@ -46,6 +48,7 @@ def test_first_due_time(options, delay_s):
         ({"cron": "* * * * *", "every_s": 1}, "cannot be combined"),
         ({"cron": "@daily"}, "five fields"),
         ({"cron": "0 0 3 * * *"}, "five fields"),
+        ({"cron": "*/90 * * * *"}, "Use every_s"),
         ({"cron": "0 25 * * *"}, "Bad hour"),
         ({"cron": "0 0 30 2 *"}, "Bad day"),
         ({"cron": "0 0 */31 2 MON#5"}, "matches no date"),
@@ -67,6 +70,24 @@ def test_daily_cron_fires_once_on_each_day_of_a_year(zone, cron):
         assert datetime.fromtimestamp(time_s, ZoneInfo(zone)).toordinal() == day
         count, time_s = count_occurrences(schedule, time_s, time_s + 7200)
         assert count == 1
+
+
+@pytest.mark.parametrize("zone", ["Pacific/Chatham", "America/Santiago", "Australia/Lord_Howe"])
+@pytest.mark.parametrize("hours", ["0", "1,2,3", "6", "23"])
+def test_cron_with_a_wildcard_fires_whenever_the_local_clock_matches(zone, hours):
+    def local(time_s):
+        return datetime.fromtimestamp(time_s, ZoneInfo(zone))
+
+    _, schedule = resolve(cron=f"*/15 {hours} * * *", timezone=zone)
+    days_s = range(int(NOW_S), int(NOW_S) + 365 * 86400, 86400)
+    changes_s = [each for each in days_s if local(each).utcoffset() != local(each + 86400).utcoffset()]
+    assert len(changes_s) == 2
+    for day_s in changes_s:
+        quarters_s = range(day_s, day_s + 3 * 86400, 900)
+        matches_s = [each for each in quarters_s if str(local(each).hour) in hours.split(",")]
+        for time_s in quarters_s[:96]:
+            assert next_occurrence(schedule, time_s) == min(each for each in matches_s if each > time_s)
+        assert count_occurrences(schedule, matches_s[0], matches_s[-1])[0] == len(matches_s)
 
 
 def test_cron_that_is_set_in_a_repeated_hour_is_not_due_in_the_past():

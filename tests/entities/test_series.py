@@ -1,6 +1,7 @@
 """A repeating reminder continues through outages and dead letters, and counts each occurrence once."""
 
 import asyncio
+from datetime import UTC, datetime
 
 import pytest
 
@@ -26,7 +27,7 @@ class Billing(Scripted):
 
     @reminder(Ring)
     async def ring(self, ring, ctx):
-        self.calls.append((ctx.time_s, ctx.idempotency_key, ctx.occurrences))
+        self.calls.append((ctx.delivery.stored_s, ctx.idempotency_key, ctx.occurrences))
         await asyncio.sleep(self.takes_s)
         await self.write(f"{ring.text} {ctx.occurrences}", ctx)
 
@@ -65,6 +66,57 @@ async def test_missed_occurrences_cause_one_call_even_if_it_sets_the_series_agai
     assert await lines(await sim.restart("a"), "k") == ["start", "bill 50"]
 
 
+@pytest.mark.slow
+@pytest.mark.sampled
+@pytest.mark.parametrize("options", [{"every_s": 3600}, {"cron": "0 * * * *"}])
+@pytest.mark.parametrize("events", ["cancel start", "delete start", "cancel once start", "cancel", "delete"])
+@simulated
+async def test_series_that_is_paused_during_downtime_counts_no_occurrence_twice(sim, options, events):
+    script = {
+        "start": series(**options),
+        "once": series(after_s=60),
+        "cancel": lambda ctx: ctx.cancel_reminder("bill"),
+        "delete": lambda ctx: ctx.delete(),
+    }
+    await start(sim, Billing(calls := [], **script))
+    web = await sim.node("web")
+    await lines(web, "k", "start")
+    await sim.stop("a")
+    await sim.skip(2.1 * 3600)
+    for event in events.split():
+        await note(web, "k", event)
+    await sim.skip(8.4 * 3600)
+    await sim.restart("a")
+    await lines(web, "k")
+    await sim.skip(3600)
+    assert [count for _, _, count in calls] == ([10, 1] if "start" in events else [10])
+
+
+@pytest.mark.parametrize("down_s", [2.5, 9])
+@simulated
+async def test_series_with_another_period_keeps_its_first_call(sim, down_s):
+    def upgrade(ctx):
+        ctx.remind("bill", Ring(text="paid"), every_s=600, after_s=0)
+
+    node, _ = await start(sim, Billing([], **dict.fromkeys(("bill 1", "bill 4"), upgrade)))
+    await lines(node, "k", "start")
+    await sim.stop("a")
+    await sim.sleep(down_s)
+    assert (await lines(await sim.restart("a"), "k"))[2:] == ["paid 1"]
+
+
+@simulated
+async def test_start_that_has_just_passed_runs_once_even_if_the_series_is_set_again(sim):
+    def subscribe(ctx):
+        ctx.remind("bill", Ring(text="bill"), every_s=600, at=datetime.fromtimestamp(agent.times[0] - 1, UTC))
+
+    node, _ = await start(sim, agent := Billing(calls := [], again=subscribe))
+    for text in ("first", "again", "again"):
+        await lines(node, "k", text)
+        await sim.sleep(1)
+    assert len(calls) == 1
+
+
 @simulated
 async def test_interrupted_call_keeps_its_key_and_its_count(sim):
     node, _ = await start(sim, Billing(calls := [], 0.5))
@@ -96,6 +148,7 @@ async def test_dead_letters_of_a_series_can_be_retried_until_it_ends(sim, change
     await lines(node, "k")
     assert [count for _, _, count in calls[:3]] == [3, 1, 1]
     assert [each[1:] for each in calls[3:]] == [each[1:] for each in calls[:2] if change == "none"]
+    assert all(abs(retry[0] - call[0]) < 0.001 for retry, call in zip(calls[3:], calls, strict=False))
     await sim.sleep(2)
     assert len(calls) == (6 if change == "none" else 3)
 

@@ -212,7 +212,7 @@ async def _show(arguments: Namespace) -> None:
     )
     if types.files:
         known.add_set(types.files, f"the description of {types.state}")
-    reminders = [_reminder(known, each) for each in entry.reminders if not each.dead]
+    reminders = [_reminder(known, each) for each in entry.reminders if not each.dead and not each.cancelled]
     shown = {"key": key, **_decoded(known, "state", types.state, entry.state), "reminders": reminders}
     version = entry.version or types.first_version
     if entry.state and any(version < last.version for last in decode_history(types.history)[-1:]):
