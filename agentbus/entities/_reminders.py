@@ -8,7 +8,8 @@ from math import inf
 from google.protobuf.message import Message
 
 from ..messaging._encoding._idempotency import derived_id
-from ..messaging._encoding._serialization import decode_frame, encode_frame
+from ..messaging._encoding._serialization import decode_frame, encode_frame, full_name
+from ._codec import reminder_message
 from ._model import KeyEntry, Reminder, Schedule, Series
 from ._schedules import next_occurrence
 
@@ -60,6 +61,16 @@ def without_reminders(entry: KeyEntry, name: str | None, time_s: float) -> KeyEn
             ended = each.series._replace(next_s=inf)
             rest = with_reminder(rest, Reminder(ended.counted_s, each.name, each.frame, ended))
     return rest
+
+
+def has_series(entry: KeyEntry, name: str, message: Message, schedule: Schedule, *, has_start: bool) -> bool:
+    """Return whether this series is already running. The start of an interval counts only if the caller chose it."""
+    for each in entry.reminders:
+        if each.name == name and each.series is not None and not each.cancelled:
+            running = each.series.schedule if has_start else each.series.schedule._replace(start_s=schedule.start_s)
+            type_name, payload = reminder_message(each)
+            return running == schedule and type_name == full_name(message) and message.FromString(payload) == message
+    return False
 
 
 def new_series(entry: KeyEntry, name: str, schedule: Schedule, due_s: float, first_id: bytes, now_s: float) -> Series:

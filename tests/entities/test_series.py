@@ -130,7 +130,7 @@ async def test_interrupted_call_keeps_its_key_and_its_count(sim):
     assert calls[2][2] >= 10
 
 
-@pytest.mark.parametrize("change", ["none", "cancel", "replace", "delete"])
+@pytest.mark.parametrize("change", ["none", "start", "cancel", "replace", "delete"])
 @simulated
 async def test_dead_letters_of_a_series_can_be_retried_until_it_ends(sim, change):
     script = {"cancel": lambda ctx: ctx.cancel_reminder("bill"), "delete": lambda ctx: ctx.delete()}
@@ -147,10 +147,10 @@ async def test_dead_letters_of_a_series_can_be_retried_until_it_ends(sim, change
     await retry_letters(node)
     await lines(node, "k")
     assert [count for _, _, count in calls[:3]] == [3, 1, 1]
-    assert [each[1:] for each in calls[3:]] == [each[1:] for each in calls[:2] if change == "none"]
+    assert [each[1:] for each in calls[3:]] == [each[1:] for each in calls[:2] if change in ("none", "start")]
     assert all(abs(retry[0] - call[0]) < 0.001 for retry, call in zip(calls[3:], calls, strict=False))
     await sim.sleep(2)
-    assert len(calls) == (6 if change == "none" else 3)
+    assert len(calls) == (6 if change in ("none", "start") else 3)
 
 
 @simulated
