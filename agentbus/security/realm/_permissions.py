@@ -15,7 +15,9 @@ Invariants:
 * Only `operator` and `enroller` may create, change, purge or delete a stream, because a stream's settings can copy
   another stream's messages to subjects that more nodes may read.
 * The broker refuses other ways to read a stream, such as direct gets, mirrors, sources and alternative consumer names.
-  The exception is a direct get of replay records in a realm without sites. Only `operator` may take snapshots.
+  Only `operator` may take snapshots.
+* No role may use a direct get, even on a stream that it may read. The reply repeats a stored body and its headers under
+  the reply subject, so a member could publish anything on any subject of the users' account.
 * Streams are in a separate NATS account without users, because JetStream replies to any reply subject without checking
   permissions. In a shared account, an agent could have a reply overwrite another agent's entry in a bucket.
 * No stream allows rollups or message schedules, with which a write reaches other subjects.
@@ -241,7 +243,6 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
                 *forwarded,
                 *_streams(used, _READ, _CONSUME),
                 *_streams([seen, content], _READ),
-                f"$JS.API.DIRECT.GET.{seen}",
                 *_settled(used),
             ),
             subscribe=(

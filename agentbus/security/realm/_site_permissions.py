@@ -12,7 +12,6 @@ the other sites, nor the hub's dead letters, claims or history. It cannot reach 
 A member chooses the subject of JetStream's reply, and the server forwards that reply over ``users`` without checking
 the member's permissions. That connection therefore carries no call that purges or deletes. It carries the writes to
 the hub's buckets and jobs on subjects that cannot be reply subjects (see `_site_write_route`).
-No role may use a direct get, whose reply has a body that a member can choose, and could thus update a site's streams.
 """
 
 from __future__ import annotations
@@ -64,9 +63,7 @@ def with_sites(layout: Layout) -> dict[str, Permissions]:
     }
     return {
         role: replace(
-            own,
-            publish=(*_also_at_hub(_without_direct_gets(own.publish)), *added.get(role, ())),
-            mute=tuple(_also_at_hub(own.mute)),
+            own, publish=(*_also_at_hub(own.publish), *added.get(role, ())), mute=tuple(_also_at_hub(own.mute))
         )
         for role, own in permissions(layout).items()
     }
@@ -86,10 +83,6 @@ def domain_mappings(sites: Iterable[str], hub_cluster: str) -> dict[str, list[di
         for domain, cluster in clusters.items()
         for suffix, target in _DOMAIN_SUBJECTS.items()
     }
-
-
-def _without_direct_gets(subjects: tuple[str, ...]) -> tuple[str, ...]:
-    return tuple(subject for subject in subjects if not subject.startswith("$JS.API.DIRECT."))
 
 
 def _also_at_hub(subjects: tuple[str, ...]) -> list[str]:

@@ -3,8 +3,11 @@
 Any replica may answer, so the caller must check that the result is recent enough. The read is optional, and is never
 retried. If the stream or the permissions do not allow it, or if the batch is incomplete, the caller asks the leader.
 
-Any client can direct such replies to a subject of its choice, so each read has a random reply subject. A reply starts
-with the headers that the message's writer has chosen. The server appends its own headers, and the last value counts.
+A client can direct such replies to any subject, and so bypass its permissions. The transport therefore enables and uses
+direct gets only on a server that requires no login.
+
+A reply starts with the headers that the message's writer has chosen. The server appends its own headers, and the last
+value counts.
 
 Reference: NATS ADR-31, "JetStream Direct Get".
 """
@@ -73,10 +76,6 @@ class DirectReads:
         self._enabled: set[str] = set()  # the streams that are known to allow direct reads
         self._paused_until_s: dict[str, float] = {}
 
-    def subject(self, stream: str) -> str:
-        """Return the subject of the requests for a stream."""
-        return self._jetstream.routed(f"$JS.API.DIRECT.GET.{stream}")
-
     async def read(self, stream: str, pattern: str, after: int) -> list[StoredMessage] | None:
         """See `read_batch`."""
         try:
@@ -110,7 +109,7 @@ class DirectReads:
         if not self._inbox:
             self._inbox = f"{wire.inbox}.d{secrets.token_hex(4)}"
             wire.subscribe(f"{self._inbox}.*", self._receive)
-        subject = self.subject(stream)
+        subject = self._jetstream.routed(f"$JS.API.DIRECT.GET.{stream}")
         request = {"seq": after + 1, "next_by_subj": pattern, "batch": MAX_MESSAGES, "max_bytes": MAX_BYTES}
         reply = f"{self._inbox}.{secrets.token_hex(12)}"
         batch = DirectBatch()

@@ -39,10 +39,9 @@ class PermissionErrorTracker:
 
     Attributes:
         denied: The subjects of the latest messages that the broker has rejected.
-        optional: The subjects that a role may lack without any harm.
     """
 
-    __slots__ = ("_asked", "_asked_s", "_failed", "_interests", "_refused", "denied", "optional")
+    __slots__ = ("_asked", "_asked_s", "_failed", "_interests", "_refused", "denied")
 
     def __init__(
         self, interests: SubscriptionRegistry, failed: Callable[[ParserSubscription, Exception], None]
@@ -53,7 +52,6 @@ class PermissionErrorTracker:
         self._asked_s: dict[str, float] = {}
         self._refused: deque[str] = deque(maxlen=REFUSED)
         self.denied: deque[str] = deque(maxlen=SUBJECTS)
-        self.optional: set[str] = set()
 
     def asked(self, subject: str, reply: str) -> None:
         """Record a request to `subject` that expects a reply on `reply`."""
@@ -71,14 +69,6 @@ class PermissionErrorTracker:
         """Return whether an ``-ERR`` line denies a recorded request."""
         found = _VIOLATION.search(text)
         return found is not None and found[2] in self._asked
-
-    def is_expected(self, text: str, *, restricted: bool) -> bool:
-        """Return whether an ``-ERR`` line denies an optional request, which is not a fault.
-
-        Without a role, only optional requests are recorded.
-        """
-        found = _VIOLATION.search(text)
-        return found is not None and (found[2] in self.optional or (not restricted and self.awaits(text)))
 
     def said(self, text: str) -> None:
         """Handle an ``-ERR`` line from the server."""

@@ -78,8 +78,7 @@ def test_every_pattern_is_one_and_none_opens_the_whole_api(layout: Layout) -> No
             assert tokens[0] not in (">", "*")
             if tokens[:2] == ["$JS", "API"]:
                 assert ">" not in tokens
-                if ".".join(tokens) != f"$JS.API.DIRECT.GET.agentbus_{layout.realm}_seen":
-                    assert not {"DIRECT", "LIST", "NAMES", "SNAPSHOT", "RESTORE"} & set(tokens)
+                assert not {"DIRECT", "LIST", "NAMES", "SNAPSHOT", "RESTORE"} & set(tokens)
                 *verb, stream = [token for token in tokens if token != "*"]
                 for job in layout.jobs if JOB in stream else ("",):
                     assert filled(stream, job=job) in layout.streams, "an API call names a stream of the realm"

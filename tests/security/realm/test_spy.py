@@ -210,7 +210,7 @@ ALLOWED = {
     "joiner": {stream: frozenset[str]() for stream in STREAMS},
     "agent": {
         **dict.fromkeys((DEAD, *JOB), frozenset[str]()),
-        SEEN: frozenset({"info", "message", "direct get"}),
+        SEEN: frozenset({"info", "message"}),
         **{
             stream: frozenset({"info", "message", "named push consumer", "next"})
             for stream in (LOG, EPOCHS, LEASES, LEDGER, ESCROW, "KV_plant_checkpoints")
