@@ -76,6 +76,7 @@ def test_each_alert_fires_in_trouble_and_only_then(tmp_path):
         for kind, each in DEFINITIONS.items()
         if each.alert
     ]
+    never_reached = "AgentbusDashboardDown", {'up{job="agentbus-realm"}': ("1x90", "0x90")}
     tests = [
         {
             "interval": "1m",
@@ -88,7 +89,7 @@ def test_each_alert_fires_in_trouble_and_only_then(tmp_path):
                 }
             ],
         }
-        for alert, series in (*CASES.items(), *of_realm)
+        for alert, series in (*CASES.items(), *of_realm, never_reached)
         for trouble in (False, True)
     ]
     (tmp_path / "tests.yml").write_text(json.dumps({"rule_files": [str(ALERTS)], "tests": tests}))

@@ -12,7 +12,7 @@ groups:
           summary: "{{ $labels.instance }} cannot reach the broker."
           remedy: "Check the broker and the node's network. The node's /readyz reports an expired identity."
       - alert: AgentbusDashboardDown
-        expr: "up == 0 and on (job, instance) max_over_time(agentbus_realm_connected[1d])"
+        expr: "up{job='agentbus-realm'} == 0 or (up == 0 and on (job, instance) max_over_time(agentbus_realm_connected[1d]))"
         for: 1m
         labels: {"severity": "warning"}
         annotations:
