@@ -28,6 +28,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from time import time
+from typing import TYPE_CHECKING
 
 from agentbus._support._file_operations import WINDOWS, lock
 from agentbus.errors import ConfigurationError
@@ -41,6 +42,9 @@ from .._operator_connection import open_realm
 from .._output import note
 from ._backup import nats_transport, run_until_terminated, show_progress
 
+if TYPE_CHECKING:
+    from agentbus.security.realm._operator_folder import RealmFolder
+
 
 def configure(parser: ArgumentParser) -> None:
     parser.add_argument("file", type=Path, metavar="FILE", help="the backup file")
@@ -51,6 +55,11 @@ def configure(parser: ArgumentParser) -> None:
     )
     parser.add_argument("--realm-dir", type=Path, metavar="DIR", help="the folder of a realm with identities")
     parser.add_argument("--realm", help="refuse the file unless it is a backup of this realm")
+    parser.add_argument(
+        "--check",
+        action="store_true",
+        help="only check that the file is complete, and that --realm-dir has its keys; contact no server",
+    )
     parser.add_argument(
         "--replicas",
         type=int,
@@ -85,10 +94,13 @@ async def _restore(arguments: Namespace, backup: BackupReader) -> None:
         raise ConfigurationError(
             f"{arguments.file} is a backup of realm {origin.realm!r}. Give a backup of realm {arguments.realm!r}."
         )
-    if arguments.realm_dir:
-        warnings = await _restore_with_identities(arguments, backup)
-    elif origin.account:
+    if origin.account and not arguments.realm_dir:
         raise ConfigurationError(f"realm {origin.realm!r} has identities. Give its folder with --realm-dir.")
+    realm = _matching_folder(arguments, backup) if arguments.realm_dir else None
+    if arguments.check:
+        warnings = backup.warnings
+    elif realm:
+        warnings = await _restore_with_identities(arguments, backup, realm)
     else:
         note_default_broker(arguments.url, None, "--url")
         async with linked(arguments.url, origin.realm) as link:
@@ -99,14 +111,15 @@ async def _restore(arguments: Namespace, backup: BackupReader) -> None:
         note(warning)
     taken = datetime.fromtimestamp(backup.ended_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     tell(arguments, {"realm": origin.realm, "streams": len(backup.streams), "backup_time": taken})
-    if arguments.realm_dir:
+    if arguments.check:
+        note("The file has passed the check. Nothing was restored.")
+    elif realm:
         note("Restart each server without --no-enroller, or start the realm's own enroller. Then start the nodes.")
 
 
-async def _restore_with_identities(arguments: Namespace, backup: BackupReader) -> list[str]:
-    from agentbus.security.realm._operator_records import share
-    from agentbus.security.realm._permissions import register_stream
-    from agentbus.security.realm._restore_access import operator_connection, streams_connection
+def _matching_folder(arguments: Namespace, backup: BackupReader) -> RealmFolder:
+    """Open ``--realm-dir``. Raises `ConfigurationError` unless the folder has the keys that the restore needs."""
+    from agentbus.security._nkeys import Kind
 
     realm, origin = open_realm(arguments.realm_dir, arguments.url), backup.origin
     if not origin.account:
@@ -116,6 +129,19 @@ async def _restore_with_identities(arguments: Namespace, backup: BackupReader) -
             f"{arguments.file} is a backup of a realm {origin.realm!r} whose keys differ from the keys in "
             f"{realm.folder}. Give the folder of the realm that was backed up."
         )
+    realm.offline("operator", Kind.OPERATOR)
+    realm.offline("streams", Kind.ACCOUNT)
+    realm.system_user(int(time()))
+    realm.signing("operator")
+    return realm
+
+
+async def _restore_with_identities(arguments: Namespace, backup: BackupReader, realm: RealmFolder) -> list[str]:
+    from agentbus.security.realm._operator_records import share
+    from agentbus.security.realm._permissions import register_stream
+    from agentbus.security.realm._restore_access import operator_connection, streams_connection
+
+    origin = backup.origin
     async with operator_connection(realm) as transport:
         await plan(transport, backup)  # Refuse before the streams' account is opened.
     async with streams_connection(realm) as transport:

@@ -29,6 +29,7 @@ from agentbus.storage._backup import _saving
 from agentbus.testing import Cluster, RealmCluster
 from agentbus.transports.nats._snapshots import call
 from bench._harness.folders import total_size
+from bench._harness.machine_fleet import Fleet
 from bench._harness.nats_server import free_port
 from bench._harness.waiting import until
 from tests.cli.commands import ROOT, Ended, environment, finish, line, line_with, running, start
@@ -75,6 +76,28 @@ async def test_both_commands_work_without_the_extra_security(agentbus, old, new,
         (("backup", str(file), "--url", "memory://"), "stores nothing on disk"),
     ):
         ended = await agentbus(*words)
+        assert (ended.status, error in ended.err) == (1, True), ended.err
+
+
+async def test_check_needs_a_whole_file_and_its_keys_but_no_server(agentbus, file, tmp_path):
+    async with Fleet(tmp_path) as fleet:
+        await fleet.start()
+        await fleet.admitted("north")
+        assert (await agentbus("backup", str(file), "--realm-dir", "realm")).status == 0
+    ended = await agentbus("restore", str(file), "--realm-dir", "realm", "--check", "--json")
+    assert (ended.status, json.loads(ended.out)["realm"]) == (0, "plant"), ended.err
+
+    (tmp_path / "cut.backup").write_bytes(file.read_bytes()[:-1])
+    (tmp_path / "empty.backup").touch()
+    (tmp_path / "realm/offline").rename(tmp_path / "vault")
+    create(tmp_path / "other", Layout(realm="plant"), now_s=int(time.time()))
+    for name, folder, error in (
+        ("cut.backup", "realm", "damaged or incomplete"),
+        ("empty.backup", "realm", "is not a backup"),
+        (str(file), "other", "whose keys differ"),
+        (str(file), "realm", "offline"),
+    ):
+        ended = await agentbus("restore", name, "--realm-dir", folder, "--check")
         assert (ended.status, error in ended.err) == (1, True), ended.err
 
 
