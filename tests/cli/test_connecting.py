@@ -8,9 +8,12 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from agentbus._inspection._cluster_state import list_streams
+from agentbus._inspection._queries import CommandConnection
 from agentbus.security import Identity, KeyPair
+from agentbus.security.realm._server_push_and_drift import OPERATOR_NODE, connect_as
 from agentbus.security.realm._site_folders import make_hub
-from bench._harness.machine_fleet import Fleet, now
+from bench._harness.machine_fleet import Fleet, eventually, now
 from bench._harness.nats_server import free_cluster_port, free_port
 from bench._harness.shaped_line import ShapedLine
 from tests.cli import forked
@@ -111,6 +114,13 @@ async def deviations(folder, calls, selected, options="", *, at_once=4, **variab
     return "".join(await asyncio.gather(*(run(name) for name in calls if name in selected)))
 
 
+async def has_settled(realm):
+    """Return whether the cluster and all streams have leaders. A command rightly reports an election."""
+    async with connect_as(realm, "operator", now(), 30) as transport:
+        streams = await list_streams(CommandConnection(transport, f"{OPERATOR_NODE}.test", "plant"), "plant", 5)
+    return all(each.get("cluster", {}).get("leader") in ("plant-1", "plant-2") for each in streams)
+
+
 def failing_with(text):
     return {name: Call(call.arguments, 1, text) for name, call in WITH_IDENTITY.items()}
 
@@ -124,8 +134,7 @@ def test_every_command_that_connects_takes_an_address_and_is_in_the_tables():
 
 
 @selections
-@pytest.mark.parametrize("credentials", ["identity", "folder"])
-async def test_commands_work_through_a_distant_forwarded_port_while_a_server_is_down(folder, selected, credentials):
+async def test_commands_work_through_a_distant_forwarded_port_while_a_server_is_down(folder, selected):
     async with Fleet(folder, servers=3, hosts=["localhost"]) as fleet:
         if "site add" in selected:
             make_hub(fleet.realm, f"localhost:{free_cluster_port()}", now())
@@ -135,14 +144,13 @@ async def test_commands_work_through_a_distant_forwarded_port_while_a_server_is_
         await fleet.admitted("joined")
         await fleet.stop(3)
         await fleet.admitted("later")
+        await eventually(lambda: has_settled(fleet.realm))
         urls = fleet.realm.public.urls
         ports = " ".join(str(urlsplit(url).port) for url in urls)
         async with DistantLine(urls[0]) as line:
             run = partial(deviations, folder, FORBIDDEN_PORTS=ports)
-            if credentials == "identity":
-                found = await run(WITH_IDENTITY, selected, f"--url {line.url} --identity {{node}}.id")
-            else:
-                found = await run(WITH_FOLDER, selected, f"--url {line.url}", at_once=1)
+            found = await run(WITH_IDENTITY, selected, f"--url {line.url} --identity {{node}}.id")
+            found += await run(WITH_FOLDER, selected, f"--url {line.url}", at_once=1)
     assert not found, found
 
 

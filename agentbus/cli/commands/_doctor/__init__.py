@@ -31,6 +31,7 @@ from time import time
 from typing import TYPE_CHECKING, Any
 
 from agentbus import __version__
+from agentbus._concurrency._tasks import OwnedTasks
 from agentbus._inspection._broker_observer import PARTS, BrokerObserver
 from agentbus._inspection._broker_problems import MAJORITY
 from agentbus._inspection._cluster_state import list_streams
@@ -59,7 +60,7 @@ from ._gateway_checks import gateway_findings
 from ._isolation_checks import realm_rollup_findings, rollup_findings, uplink_findings
 from ._key_checks import key_findings, running_key_findings
 from ._member_checks import member_findings
-from ._server_checks import PING_ADVICE, clock_findings, enroller_findings, ping_findings, register_findings
+from ._server_checks import PING_ADVICE, enroller_findings, register_findings, server_findings
 
 if TYPE_CHECKING:
     from agentbus.security._credentials import RealmFile
@@ -176,9 +177,7 @@ async def _check_link(arguments: Namespace) -> AsyncIterator[Problem]:
 
 
 async def _check_folder(arguments: Namespace) -> AsyncIterator[Problem]:
-    from agentbus._inspection._server_drift import server_drift
     from agentbus.security.enroller._stream_specs import entity_specs, stream_specs
-    from agentbus.security.realm._server_push_and_drift import ask_servers
 
     configure_logs("error")
     realm, now_s, timeout_s = realm_folder(arguments), int(time()), arguments.timeout
@@ -186,14 +185,10 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Problem]:
     for finding in folder_findings(realm):  # These come first, because they may be why no server can be reached.
         yield finding
     push = f"Run: {folder_command(realm, 'realm', 'push')}"
-    for finding in await server_drift(realm, now_s, timeout_s):
+    problems, settings = await server_findings(realm, now_s, timeout_s)
+    for finding in problems:
         yield finding
-    asked_s = time()
-    (settings,) = await ask_servers(realm, ["$SYS.REQ.SERVER.PING.VARZ"], now_s, timeout_s)
-    pings = ping_findings(settings, folder, machines=bool(realm.state.machines))
-    for finding in (*clock_findings(settings, asked_s, time()), *pings):
-        yield finding
-    async with operator_link(arguments) as (link, name, _):
+    async with operator_link(arguments) as (link, name, _), OwnedTasks() as tasks:
         if await _is_being_restored(link, name, timeout_s):
             yield _INCOMPLETE_RESTORE
             return
@@ -202,6 +197,13 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Problem]:
             yield finding
         if not storage_works:
             return
+        specs = [*stream_specs(realm.state, StreamLimits()), content_spec(name, StreamLimits())]
+        specs += entity_specs(realm.state.layout, StreamLimits(), None)[1:]  # The log is already in the list.
+        streams = _check_streams(link, name, specs, "the enroller of this version", timeout_s, required=True, push=push)
+        # These checks need many round trips, so they run beside the checks of the nodes.
+        storage = tasks.spawn(
+            _findings_of(register_findings(realm, now_s, push), streams), "storage checks", expected=Exception
+        )
         services = await _services(link, timeout_s)
         if realm.state.machines:
             for finding in findings_beside_machines(realm, settings.values(), {each.node for each in services}):
@@ -212,13 +214,7 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Problem]:
             yield finding
         for finding in await key_findings(link, realm, timeout_s):
             yield finding
-        async for finding in register_findings(realm, now_s, push):
-            yield finding
-        specs = [*stream_specs(realm.state, StreamLimits()), content_spec(name, StreamLimits())]
-        specs += entity_specs(realm.state.layout, StreamLimits(), None)[1:]  # The log is already in the list.
-        async for finding in _check_streams(
-            link, name, specs, "the enroller of this version", timeout_s, required=True, push=push
-        ):
+        for finding in await storage:
             yield finding
         for finding in (*await realm_rollup_findings(link, realm, timeout_s), *uplink_findings(realm)):
             yield finding
@@ -233,6 +229,10 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Problem]:
             "No older node answered, so signed durable events can share signatures, which is faster. If no older node "
             f"will start again, run: {shell_command('agentbus', 'realm', 'change', folder, '--batch-signatures')}"
         )
+
+
+async def _findings_of(*checks: AsyncIterator[Problem]) -> list[Problem]:
+    return [finding for check in checks async for finding in check]
 
 
 async def _is_being_restored(link: CommandConnection, realm: str, timeout_s: float) -> bool:

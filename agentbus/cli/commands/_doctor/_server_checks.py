@@ -6,8 +6,10 @@ from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
+from time import time
 from typing import TYPE_CHECKING, Any
 
+from agentbus._concurrency._tasks import OwnedTasks
 from agentbus._inspection._discovery import Service
 from agentbus._inspection._problem_tracking import Problem, setup_problem
 from agentbus._text._terminal_escaping import shell_command
@@ -24,6 +26,22 @@ MAX_SKEW_S = 2.0
 MAX_SILENT_S = 30.0
 """A server should drop a silent client within this many seconds."""
 PING_ADVICE = 'Set ping_interval: "5s" and ping_max: 2 at the top level of the configuration of each server.'
+
+
+async def server_findings(
+    realm: RealmFolder, now_s: int, timeout_s: float
+) -> tuple[list[Problem], dict[str, dict[str, Any]]]:
+    """Return the servers' problems, and each server's ``VARZ`` report. Raises `NotConnected`."""
+    from agentbus._inspection._server_drift import server_drift
+    from agentbus.security.realm._server_push_and_drift import ask_servers
+
+    async with OwnedTasks() as tasks:
+        drift = tasks.spawn(server_drift(realm, now_s, timeout_s), "server drift", expected=Exception)
+        asked_s = time()
+        (settings,) = await ask_servers(realm, ["$SYS.REQ.SERVER.PING.VARZ"], now_s, timeout_s)
+        clocks = clock_findings(settings, asked_s, time())
+        pings = ping_findings(settings, realm.folder, machines=bool(realm.state.machines))
+        return [*await drift, *clocks, *pings], settings
 
 
 def ping_findings(

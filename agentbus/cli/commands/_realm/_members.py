@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from time import time
 from typing import TYPE_CHECKING, Any
 
+from agentbus._concurrency._tasks import OwnedTasks
 from agentbus.errors import ConnectionFailed, Unauthorized
 from agentbus.observability._log_setup import configure as configure_logs
 
@@ -50,19 +51,21 @@ async def known_members(realm: RealmFolder, *, connect: bool = True) -> KnownMem
 
     now_s, gap, replica = int(time()), "", None
     connected: list[Member] = []
-    try:
-        if connect and realm.state.machines:
-            replica = await read_replica(realm, now_s, timeout_s=CONNECT_S)
-    except ConnectionFailed as error:
-        gap = f"the register on the servers cannot be read, so some nodes may be missing: {error}"
-    try:
-        if connect and not gap:
-            connected = await connected_keys(realm, now_s, timeout_s=CONNECT_S)
-    except (ConnectionFailed, Unauthorized):
-        gap = (
-            "the servers did not list their connections, so unregistered nodes are not shown. Check that the "
-            "servers are running, and that agentbus realm push was run after the last upgrade."
-        )
+    if connect:
+        async with OwnedTasks() as tasks:
+            listing = tasks.spawn(connected_keys(realm, now_s, timeout_s=CONNECT_S), "connections", expected=Exception)
+            try:
+                if realm.state.machines:
+                    replica = await read_replica(realm, now_s, timeout_s=CONNECT_S)
+            except ConnectionFailed as error:
+                gap = f"the register on the servers cannot be read, so some nodes may be missing: {error}"
+            try:
+                connected = [] if gap else await listing
+            except (ConnectionFailed, Unauthorized):
+                gap = (
+                    "the servers did not list their connections, so unregistered nodes are not shown. Check that the "
+                    "servers are running, and that agentbus realm push was run after the last upgrade."
+                )
     if realm.state.machines:
         replica = replica or cached_replica(realm)
         register, complete = register_of(replica), assembled(replica.nodes().values())
