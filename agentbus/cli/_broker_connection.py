@@ -6,18 +6,17 @@ import os
 import secrets
 from argparse import Namespace
 from collections.abc import AsyncGenerator
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager
 from typing import Any
 
 from agentbus._inspection._queries import CommandConnection
 from agentbus.observability._log_setup import configure as configure_logs
+from agentbus.runtime._command_connection import connecting, refuse_embedded_fallback
 from agentbus.runtime._node import Node
 from agentbus.runtime._node_identity_interface import NodeIdentity, follow_keys, unfollow_keys
 from agentbus.transports import open_transport
 from agentbus.transports._interface import LinkState, LinkWatcher, Transport
-from agentbus.transports.nats._transport import NatsTransport, wait_for_slow_servers
 
-from ._missing_identity import detecting_secure_realm, refuse_embedded_fallback
 from ._output import note
 
 CONNECT_S = 3.0
@@ -53,22 +52,6 @@ def link_watcher() -> LinkWatcher:
         was[-1] = state
 
     return watch
-
-
-@asynccontextmanager
-async def connecting(transport: Transport, url: str | None, *, anonymous: bool) -> AsyncGenerator[None]:
-    """Apply the rules of all commands while the block connects a transport. `url` is the value of ``--url``.
-
-    Raises:
-        ConfigurationError: The environment names a realm, but the command would use the embedded server.
-        Unauthorized: The server needs an identity, and the command has none.
-    """
-    if anonymous:
-        refuse_embedded_fallback(url)
-    if isinstance(transport, NatsTransport):
-        wait_for_slow_servers(transport)
-    async with detecting_secure_realm(transport) if anonymous else nullcontext():
-        yield
 
 
 class CommandNode(Node):

@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING
 from agentbus._inspection._queries import CommandConnection
 from agentbus._text._terminal_escaping import shell_command
 from agentbus.observability._log_setup import configure as configure_logs
+from agentbus.runtime._command_connection import connecting
 from agentbus.transports.nats._broker_url import Endpoint, servers
 
-from ._broker_connection import CONNECT_S, connecting, linked, note_default_broker, own_name
+from ._broker_connection import CONNECT_S, linked, note_default_broker, own_name
 from ._common_options import again
 from ._error_output import UsageError
 
@@ -79,10 +80,12 @@ def temporary_operator(realm: RealmFolder, wait_s: float) -> Identity:
     from agentbus.security import Credentials, Identity, KeyPair
     from agentbus.security.realm._account_jwts import SYSTEM_S
     from agentbus.security.realm._identity_issuer import Wanted, issue
+    from agentbus.security.realm._machine_files import retired_pins
     from agentbus.security.realm._server_push_and_drift import OPERATOR_NODE
 
     class FolderOperator(Identity):
         _servers_only = True
+        _retired_pins = retired_pins(realm.folder, realm.state)
 
     pair = KeyPair.create()
     wanted = Wanted(key=pair.key, node=OPERATOR_NODE, role="operator")

@@ -101,7 +101,8 @@ class Identity:
     """
 
     _renewed_elsewhere = False
-    _servers_only = False  # See `trusting_at`.
+    _servers_only = False  # See `trusting_at` for these two values, which only a realm's folder sets.
+    _retired_pins: frozenset[str] = frozenset()
 
     def __init__(
         self,
@@ -416,6 +417,6 @@ class Identity:
             url=url or held.realm.url,
             jwt=held.jwt,
             sign=held.pair.sign,
-            tls=trusting_at(held.realm, url, servers_only=self._servers_only),
+            tls=trusting_at(held.realm, url, servers_only=self._servers_only, retired=self._retired_pins),
             tls_first=held.realm.tls_first,
         )

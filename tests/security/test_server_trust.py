@@ -1,6 +1,8 @@
 """Which certificates a folder and an identity accept at an address that the realm does not list."""
 
 import asyncio
+import json
+import socket
 import ssl
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
@@ -8,9 +10,11 @@ from datetime import UTC, datetime
 import pytest
 
 from agentbus.cli._operator_connection import temporary_operator
+from agentbus.errors import NotConnected
 from agentbus.security import Identity
 from agentbus.security.realm import Layout, RealmFolder, create
 from agentbus.security.realm._certificates import authority, server_certificate
+from agentbus.security.realm._machine_files import KEY
 from agentbus.security.realm._server_membership import retire_in_folder
 from agentbus.security.realm._server_push_and_drift import connect_as
 from agentbus.transports.nats._handshake import TlsRefused
@@ -25,8 +29,23 @@ CERTIFICATES = {
     "site": (["north.invalid"], set()),
     "site on a server's host": (["one.invalid"], set()),
     "site at its own address": (["one.invalid", "127.0.0.1"], {"identity"}),
+    "site that poses as the hub": (["one.invalid", "127.0.0.1"], set()),
+    "site that poses as a server without sites": (["127.0.0.1"], set()),
+    "server that is newer than the identity": (["127.0.0.1"], {"identity"}),
+    "removed server at its own address": (["127.0.0.1"], set()),
+    "removed server on a server's host": (["one.invalid"], set()),
+    "removed server that poses as a server on the same host": (["one.invalid"], {"identity"}),
 }
 """The names in each certificate, and the clients that accept it at 127.0.0.1."""
+GREETINGS = {
+    "site": {"domain": "north"},
+    "site on a server's host": {"domain": "north"},
+    "site at its own address": {"domain": "north"},
+    "site that poses as the hub": {"domain": "hub"},
+    "removed server at its own address": {"server_name": "plant-4"},
+    "removed server on a server's host": {"server_name": "plant-4"},
+}
+"""The fields in which a holder's greeting differs from the greeting of the first server."""
 
 
 @pytest.fixture(scope="module")
@@ -39,15 +58,14 @@ def realm(tmp_path_factory):
 
 
 @asynccontextmanager
-async def recording_server(certificate_file, received):
+async def recording_server(certificate_file, greeting, received):
     """Yield the URL of a server that accepts every client, and records what the client sends."""
     ended = []
 
     async def serve(reader, writer):
         ended.append(asyncio.current_task())
-        writer.write(
-            b'INFO {"version":"2.14.0","headers":true,"max_payload":65536,"auth_required":true,"nonce":"a"}\r\n'
-        )
+        info = {"version": "2.14.0", "headers": True, "max_payload": 65536, "auth_required": True, "nonce": "a"}
+        writer.write(f"INFO {json.dumps({**info, 'server_name': 'plant-1', **greeting})}\r\n".encode())
         with suppress(OSError):
             async for line in reader:
                 received.append(line)
@@ -78,10 +96,21 @@ async def test_only_an_accepted_certificate_receives_the_credentials(realm, hold
     names, accepting = CERTIFICATES[holder]
     today = datetime.now(UTC)
     issuer = authority("plant", today) if "another realm" in holder else (realm.public.ca, realm.ca_key())
+    key = (realm.server(4) / KEY).read_text() if holder.startswith("removed") else ""
     file = tmp_path / "server.pem"
-    file.write_text("".join(server_certificate(*issuer, names, today, routes=not holder.startswith("site"))))
+    file.write_text("".join(server_certificate(*issuer, names, today, routes=not holder.startswith("site"), key=key)))
     received = []
-    async with recording_server(file, received) as url:
+    async with recording_server(file, GREETINGS.get(holder, {}), received) as url:
         with suppress(TlsRefused):
             await connect(client, realm, url)
     assert any(b'"jwt"' in line for line in received) == (client in accepting)
+
+
+async def test_unresolved_server_name_suggests_a_forwarded_port(realm, monkeypatch):
+    def unresolved(*_arguments, **_options):
+        raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+
+    monkeypatch.setattr(socket, "getaddrinfo", unresolved)
+    with pytest.raises(NotConnected, match="forward a port to a server, and pass --url"):
+        async with connect_as(realm, "operator", now(), 0.01, realm.public.urls[0]):
+            pass

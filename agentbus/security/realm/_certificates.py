@@ -6,7 +6,6 @@ import ipaddress
 import re
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
-from hashlib import sha256
 
 from .._enrolment_model import MissingPackage
 
@@ -20,12 +19,12 @@ from cryptography.hazmat.primitives.serialization import (
     Encoding,
     NoEncryption,
     PrivateFormat,
-    PublicFormat,
     load_pem_private_key,
 )
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from ...errors import ConfigurationError
+from .._peer_certificates import pin_of
 
 AUTHORITY_DAYS = 3650
 SERVER_DAYS = 365
@@ -96,8 +95,7 @@ def server_certificate(
 
 def key_pin(certificate: str) -> str:
     """Return the hash of a certificate's key, as nats-server's ``pinned_certs`` lists it."""
-    key = _read(certificate).public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
-    return sha256(key).hexdigest()
+    return pin_of(_read(certificate).public_bytes(Encoding.DER))
 
 
 def end_of(certificate: str) -> datetime:
@@ -109,15 +107,6 @@ def hosts_of(certificate: str) -> list[str]:
     """The names and addresses in a server's certificate. Raises `ConfigurationError`."""
     names = _read(certificate).extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     return [str(name.value) for name in names]
-
-
-def admits_to_cluster(certificate: bytes) -> bool:
-    """Return whether a certificate in DER format is valid for routes. The certificate of a site is not."""
-    try:
-        uses = x509.load_der_x509_certificate(certificate).extensions.get_extension_for_class(x509.ExtendedKeyUsage)
-    except x509.ExtensionNotFound:  # Such a certificate is valid for every use.
-        return True
-    return ExtendedKeyUsageOID.CLIENT_AUTH in uses.value
 
 
 def _read(certificate: str) -> x509.Certificate:

@@ -113,6 +113,16 @@ def write_machine_files(folder: Path, state: RealmState) -> None:
         MachineFile(number=number, files=files).save(folder / name)
 
 
+def retired_pins(folder: Path, state: RealmState) -> frozenset[str]:
+    """Return the `key_pin` of each retired server whose certificate is still in the realm's folder."""
+    pins: set[str] = set()
+    for number, url in enumerate(state.public.urls, 1):
+        if not url:
+            with suppress(ConfigurationError):
+                pins.add(key_pin(read_secret(folder / "servers" / str(number) / CERTIFICATE, "")))
+    return frozenset(pins)
+
+
 def _version_tag(files: Mapping[str, str], settings: str, pins: Sequence[str]) -> str:
     """Return a server tag that changes whenever the file must be copied again. `doctor` compares it."""
     # The other files reach a machine over the bus. Join tokens work without the current join key.

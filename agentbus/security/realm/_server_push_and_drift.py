@@ -16,10 +16,12 @@ from contextlib import asynccontextmanager, suppress
 from datetime import datetime
 from typing import Any
 
+from ..._concurrency._tasks import OwnedTasks
 from ...errors import ConfigurationError, NotConnected, ServerFailed, StorageFailed, Unauthorized
 from ...messaging._durable._realm_event_history import history_spec
+from ...runtime._command_connection import connecting
 from ...transports._interface import Headers
-from ...transports.nats._transport import Endpoint, NatsTransport, wait_for_slow_servers
+from ...transports.nats._transport import Endpoint, NatsTransport
 from .._credentials import read_secret
 from .._nkeys import KeyPair, Kind
 from .._server_trust import trusting_at
@@ -28,7 +30,7 @@ from ._account_jwts import SYSTEM_S, system_account_jwt
 from ._certificates import end_of
 from ._identity_issuer import OPERATOR_NODE, Wanted, issue
 from ._jwt import decode
-from ._machine_files import TAG, MachineFile
+from ._machine_files import TAG, MachineFile, retired_pins
 from ._operator_folder import RealmFolder
 
 QUIET_S = 2.0
@@ -107,11 +109,11 @@ async def ask_servers(
 ) -> list[dict[str, dict[str, Any]]]:
     """Send each request of the system account to all servers. Returns the answers to each, by the server's name."""
     await _enter(realm, now_s, timeout_s)
-    async with system_connection(realm, now_s, timeout_s) as transport:
-        answers = [
-            await ask(transport, subject, b"", realm.state.servers, timeout_s, retired_servers(realm))
-            for subject in subjects
+    async with system_connection(realm, now_s, timeout_s) as transport, OwnedTasks() as tasks:
+        requests = [
+            ask(transport, each, b"", realm.state.servers, timeout_s, retired_servers(realm)) for each in subjects
         ]
+        answers = await asyncio.gather(*(tasks.spawn(each, "ask the servers", expected=Exception) for each in requests))
     return [{_name(answer): answer.get("data") or {} for answer in each} for each in answers]
 
 
@@ -206,16 +208,16 @@ async def _link(
 ) -> AsyncGenerator[NatsTransport]:
     """Connect to the realm's servers, or to `url`, which may be a site. Raises `NotConnected`, `Unauthorized`."""
     public = realm.public
-    tls = trusting_at(public, url or realm.url, servers_only=not url)
+    tls = trusting_at(public, url or realm.url, servers_only=not url, retired=retired_pins(realm.folder, realm.state))
     url = url or realm.url or public.url
 
     async def endpoint() -> Endpoint:
         return Endpoint(url=url, jwt=user, sign=pair.sign, tls=tls, tls_first=public.tls_first)
 
     transport = NatsTransport(url, name="operator", tls=tls, inbox_prefix=inbox, resolve=endpoint)
-    wait_for_slow_servers(transport)
     try:
-        await transport.connect(timeout_s=timeout_s)
+        async with connecting(transport, url, anonymous=False):
+            await transport.connect(timeout_s=timeout_s)
     except Unauthorized as error:  # The server does not report why, and there is no identity to enroll again.
         raise Unauthorized(
             f"the server refused the temporary credentials that were created from {realm.folder}. They expire after "

@@ -18,6 +18,7 @@ import asyncio
 import importlib.metadata
 import json
 import re
+import socket
 import ssl
 from base64 import b64encode
 from collections.abc import AsyncGenerator, Callable
@@ -62,7 +63,7 @@ class TlsRefused(NotConnected):
 class NameCheckingContext(ssl.SSLContext):
     """A TLS context with its own rule for the names in a certificate. OpenSSL can expect only a single name."""
 
-    def check_names(self, peer: ssl.SSLObject, host: str) -> None:
+    def check_names(self, peer: ssl.SSLObject, host: str, greeting: dict[str, Any]) -> None:
         """Raise `TlsRefused` unless the server at `host`, whose certificate chain is valid, may get the credentials."""
         raise NotImplementedError
 
@@ -187,7 +188,7 @@ class _Handshake(Client):
             # nats-py creates the protocol manually, so asyncio would warn if the server closed the connection now.
             writer.transport.get_protocol()._over_ssl = True  # pyright: ignore
             if isinstance(peer.context, NameCheckingContext):
-                peer.context.check_names(peer, self._server.host)
+                peer.context.check_names(peer, self._server.host, self._server_info)
         if self._signature_cb is not None and "nonce" in self._server_info:
             check_nonce(self._server_info["nonce"], self._server.where)
         return super()._connect_command()
@@ -301,6 +302,11 @@ def _explained(error: Exception, server: EndpointServer, timeout_s: float, *, id
 def _unreachable(error: OSError, where: str, *, identity: bool) -> Exception:
     if error.filename:
         return Unauthorized(f"the credentials for {where} can't be read: {error.strerror}: {error.filename}")
+    if identity and isinstance(error, socket.gaierror):
+        return NotConnected(
+            f"{where} can't be reached ({error}). Check the name. If it resolves only in the servers' network, forward "
+            "a port to a server, and pass --url tls://127.0.0.1:PORT."
+        )
     own = not identity and where.startswith(("127.", "localhost:", "[::1]:"))
     hint = "check the address, or leave the URL out to start an embedded server" if own else "or check the address"
     return NotConnected(f"{where} can't be reached ({error}): start a nats-server there, {hint}")

@@ -35,10 +35,10 @@ from agentbus.messaging._sites._site_server_config import (
     split_address,
     with_ping_max,
 )
+from agentbus.runtime._command_connection import connecting
 from agentbus.transports._interface import Transport
 from agentbus.transports.nats._transport import NatsTransport
 
-from ..._broker_connection import connecting
 from ..._output import note
 
 STATE = "sites.json"

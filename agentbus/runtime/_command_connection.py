@@ -1,4 +1,7 @@
-"""Explain that a command needs an identity, instead of using the wrong broker or reporting a failed handshake.
+"""The rules by which every command connects: with a realm's folder, with an identity, or anonymously.
+
+A command waits for distant servers. If it needs an identity, it reports that, instead of using the wrong broker or
+reporting a failed handshake.
 
 The servers of a realm with identities wait for the client to start TLS, while an anonymous client waits for the
 server's greeting. If a connection takes long, a second connection therefore reads the server's certificate.
@@ -10,13 +13,14 @@ import asyncio
 import os
 import ssl
 from collections.abc import AsyncGenerator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 
-from agentbus._concurrency._tasks import cancel_and_wait, spawn
-from agentbus.errors import ConfigurationError, Unauthorized
-from agentbus.runtime._environment_credentials import IDENTITY, JOIN
-from agentbus.transports._interface import Transport
-from agentbus.transports.nats._broker_url import Endpoint, EndpointServer, servers
+from .._concurrency._tasks import cancel_and_wait, spawn
+from ..errors import ConfigurationError, Unauthorized
+from ..transports._interface import Transport
+from ..transports.nats._broker_url import Endpoint, EndpointServer, servers
+from ..transports.nats._transport import NatsTransport, wait_for_slow_servers
+from ._environment_credentials import IDENTITY, JOIN
 
 GREETING_S = 1.5
 """The time after which a server that has not accepted the connection is asked for its certificate."""
@@ -26,6 +30,22 @@ _REMEDY = (
     "To reach the realm, pass --identity FILE, or its folder if the command takes one. Create an identity with: "
     "agentbus identity enroll FILE --realm-dir DIR --node NAME --role operator"
 )
+
+
+@asynccontextmanager
+async def connecting(transport: Transport, url: str | None, *, anonymous: bool) -> AsyncGenerator[None]:
+    """Apply the rules while the block connects a transport, or starts its node. `url` is the value of ``--url``.
+
+    Raises:
+        ConfigurationError: The environment names a realm, but the command would use the embedded server.
+        Unauthorized: The server needs an identity, and the command has none.
+    """
+    if anonymous:
+        refuse_embedded_fallback(url)
+    if isinstance(transport, NatsTransport):
+        wait_for_slow_servers(transport)
+    async with _detecting_secure_realm(transport) if anonymous else nullcontext():
+        yield
 
 
 def refuse_embedded_fallback(url: str | None) -> None:
@@ -41,7 +61,7 @@ def refuse_embedded_fallback(url: str | None) -> None:
 
 
 @asynccontextmanager
-async def detecting_secure_realm(transport: Transport) -> AsyncGenerator[None]:
+async def _detecting_secure_realm(transport: Transport) -> AsyncGenerator[None]:
     """End the block with `Unauthorized` if an anonymous transport is waiting for a server that needs an identity."""
     found: list[EndpointServer] = []
 
