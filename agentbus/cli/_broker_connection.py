@@ -63,7 +63,7 @@ class CommandNode(Node):
 
     async def start(self, *, timeout_s: float = START_S) -> None:
         anonymous = self._identity is None and self._identity_source is None
-        async with connecting(self.transport, self._given_url, anonymous=anonymous):
+        async with connecting(self.transport, self._given_url, anonymous=anonymous, node=True):
             await super().start(timeout_s=timeout_s)
 
 

@@ -19,7 +19,7 @@ from .._concurrency._tasks import cancel_and_wait, spawn
 from ..errors import ConfigurationError, Unauthorized
 from ..transports._interface import Transport
 from ..transports.nats._broker_url import Endpoint, EndpointServer, servers
-from ..transports.nats._transport import NatsTransport, wait_for_slow_servers
+from ..transports.nats._transport import NatsTransport, tolerate_stalls, wait_for_slow_servers
 from ._environment_credentials import IDENTITY, JOIN
 
 GREETING_S = 1.5
@@ -33,8 +33,13 @@ _REMEDY = (
 
 
 @asynccontextmanager
-async def connecting(transport: Transport, url: str | None, *, anonymous: bool) -> AsyncGenerator[None]:
+async def connecting(
+    transport: Transport, url: str | None, *, anonymous: bool, node: bool = False
+) -> AsyncGenerator[None]:
     """Apply the rules while the block connects a transport, or starts its node. `url` is the value of ``--url``.
+
+    A tunnel can stall for seconds, and a command with one address has no other server to move to. Such a command keeps
+    its connection to a realm, unless it runs a `node`, whose leases and requests depend on noticing an outage quickly.
 
     Raises:
         ConfigurationError: The environment names a realm, but the command would use the embedded server.
@@ -44,6 +49,8 @@ async def connecting(transport: Transport, url: str | None, *, anonymous: bool) 
         refuse_embedded_fallback(url)
     if isinstance(transport, NatsTransport):
         wait_for_slow_servers(transport)
+        if url and "," not in url and not (anonymous or node):
+            tolerate_stalls(transport)
     async with _detecting_secure_realm(transport) if anonymous else nullcontext():
         yield
 

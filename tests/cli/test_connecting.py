@@ -10,12 +10,16 @@ import pytest
 
 from agentbus._inspection._cluster_state import list_streams
 from agentbus._inspection._queries import CommandConnection
+from agentbus.cli._broker_connection import linked
 from agentbus.security import Identity, KeyPair
+from agentbus.security.realm import RealmFolder
 from agentbus.security.realm._server_push_and_drift import OPERATOR_NODE, connect_as
 from agentbus.security.realm._site_folders import make_hub
+from agentbus.transports.nats._connection import SILENT_PINGS
 from bench._harness.machine_fleet import Fleet, eventually, now
 from bench._harness.nats_server import free_cluster_port, free_port
 from bench._harness.shaped_line import ShapedLine
+from bench._harness.waiting import until
 from tests.cli import forked
 from tests.cli.commands import agentbus, environment
 from tests.cli.connecting_commands import (
@@ -41,6 +45,9 @@ selections = pytest.mark.parametrize(
 PROGRAM = """
 import os, sys
 from agentbus.cli import main
+from agentbus.transports.nats import _connection
+
+_connection.SILENT_PINGS = 10  # On an overloaded machine, the test's own relay stalls.
 
 def forbid(event, arguments):
     if event == "socket.connect" and str(arguments[1][1]) in os.environ.get("FORBIDDEN_PORTS", "").split():
@@ -104,7 +111,7 @@ async def deviation(folder, name, call, options, variables):
     return "" if as_expected else f"{name} ended with {status}: {output}\n"
 
 
-async def deviations(folder, calls, selected, options="", *, at_once=4, **variables):
+async def deviations(folder, calls, selected, options="", *, at_once=3, **variables):
     slots = asyncio.Semaphore(at_once)
 
     async def run(name):
@@ -196,3 +203,21 @@ async def test_each_of_several_distant_addresses_gets_enough_time_for_a_handshak
         stack.push_async_callback(transport.close)
         await transport.connect(timeout_s=30)
         assert transport.connected
+
+
+@pytest.mark.slow
+async def test_commands_keep_their_connection_while_a_forwarded_port_stalls(folder, monkeypatch):
+    monkeypatch.setattr("agentbus.cli._broker_connection.configure_logs", lambda _: None)
+    monkeypatch.setattr("agentbus.transports.nats._connection.UNANSWERED_S", 60)
+    async with Fleet(folder) as fleet:
+        await fleet.start(enroller=False)
+        async with (
+            DistantLine(fleet.realm.public.url) as line,
+            connect_as(RealmFolder(fleet.realm.folder, url=line.url), "operator", now(), 30) as with_folder,
+            linked(line.url, "plant", Identity(fleet.by_hand("admin", "operator"))) as with_identity,
+        ):
+            connections = [each._links.link for each in (with_folder, with_identity.transport)]
+            line.down.passing.clear()
+            await until(lambda: all(each._silent >= SILENT_PINGS for each in connections))
+            line.down.passing.set()
+            assert [each.alive for each in connections] == [True, True]

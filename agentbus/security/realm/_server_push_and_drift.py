@@ -216,7 +216,7 @@ async def _link(
 
     transport = NatsTransport(url, name="operator", tls=tls, inbox_prefix=inbox, resolve=endpoint)
     try:
-        async with connecting(transport, url, anonymous=False):
+        async with connecting(transport, realm.url, anonymous=False):
             await transport.connect(timeout_s=timeout_s)
     except Unauthorized as error:  # The server does not report why, and there is no identity to enroll again.
         raise Unauthorized(

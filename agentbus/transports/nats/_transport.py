@@ -714,6 +714,11 @@ def wait_for_slow_servers(transport: NatsTransport) -> None:
     transport._links.slow_connect_s = SLOW_CONNECT_S  # pyright: ignore[reportPrivateUsage]
 
 
+def tolerate_stalls(transport: NatsTransport) -> None:
+    """Keep a silent connection for 10 s instead of 2 s. Call this before `connect`."""
+    transport._links.tolerates_stalls = True  # pyright: ignore[reportPrivateUsage]
+
+
 def prefer_local_server(transport: NatsTransport, probed: str) -> None:
     """Let a transport start at a server on its own machine, and leave any server at which the stream `probed` fails."""
     transport._links.prefers_local = True  # pyright: ignore[reportPrivateUsage]
