@@ -7,7 +7,8 @@ import pytest
 
 from agentbus import Node, rpc
 from agentbus.errors import AgentBusError, EscrowRefused
-from agentbus.hire import hire, listings
+from agentbus.hire import EscrowPayments, Payment, hire, listings
+from agentbus.hire._funds import Funds
 from agentbus.market import EscrowClient, EscrowLedger, Reason
 from agentbus.testing import Simulation
 
@@ -44,6 +45,28 @@ async def test_calls_beyond_the_balance_cause_no_work(sim):
         ends = await asyncio.gather(*(tab.request(Word(), Word) for _ in range(6)), return_exceptions=True)
     assert [end.reason for end in ends[2:]] == [Reason.OVERDRAFT] * 4
     assert (tab.paid, seller.started) == (100, 2)
+
+
+@simulated
+async def test_stream_ends_with_the_last_part_that_the_balance_covers(sim):
+    bank, buyer = await market(sim, funds=cost(3) + 1)
+    async with hire(buyer, await offer(buyer), limit=10**6) as tab:
+        with pytest.raises(EscrowRefused, match=f"has 1 of the {cost(4) - cost(3)} ticks"):
+            await read(tab, Words(count=9))
+    assert await earned(bank) == cost(3)
+
+
+@simulated
+async def test_payment_method_that_makes_its_own_deposits_may_exceed_the_balance(sim):
+    class Depositing(EscrowPayments):
+        async def pay(self, speaker, tab, previous, total):
+            await EscrowClient(bank).transfer(f"deposit-{total}", "bank", "buyer", total - previous.total)
+            return await super().pay(speaker, tab, previous, total)
+
+    bank, buyer = await market(sim, funds=1)
+    async with hire(buyer, await offer(buyer), limit=1000, payments=Depositing()) as tab:
+        await read(tab, Words(count=3))
+    assert await earned(bank) == cost(3)
 
 
 @simulated
@@ -146,3 +169,18 @@ def test_payments_work_on_a_slow_line(distant, round_trip_s):
         assert await earned(bank) == cost(8)
 
     Simulation(seed=1).run(scenario)
+
+
+async def test_balance_is_read_again_if_a_payment_has_overtaken_the_query():
+    class OvertakenTab:
+        payment = Payment()
+        unconfirmed = 0
+        task = None
+
+        async def balance(self):
+            self.payment = Payment(1, 30)
+            return 70
+
+    funds = Funds([OvertakenTab()])
+    await funds.refresh()
+    assert funds.total == 100

@@ -11,10 +11,12 @@ from agentbus import Agent, Context, Node, on_start, on_stop
 from agentbus.errors import AgentStopped
 from agentbus.ledger import Folder, InBucket, Kind, Ledger, LedgerConfig, Log, Witness, download, verify
 from agentbus.testing import Simulation
+from agentbus.votes import propose
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
 from tests.ledger.logs import LOG, LOG_KEY, TWO, entries
 from tests.ledger.test_service import Thermostat, contents, done, ledger, witnesses
 from tests.monitoring.reports import root_problems
+from tests.votes.city import CHARTER, KEYS, Use, city
 
 
 class Announcer(Agent):
@@ -88,6 +90,22 @@ def test_a_failing_witness_is_a_problem_until_it_cosigns(quorum: int, replaced: 
         await sim.restart("two")
         await sim.sleep(12.0)
         assert "witness" not in {each.kind for each in await root_problems(observer)}
+
+    Simulation(1).run(scenario)
+
+
+@pytest.mark.slow
+def test_an_absent_witness_of_a_clerk_is_a_problem_until_it_returns() -> None:
+    async def scenario(sim: Simulation) -> None:
+        hall, _ = await city(sim)
+        await sim.stop("w1")
+        await propose(hall, CHARTER, Use(version=1), key=KEYS["north"])
+        await sim.sleep(35.0)
+        (problem,) = await root_problems(hall)
+        assert problem.title.startswith("The witness w1 does not cosign")
+        await sim.restart("w1")
+        await sim.sleep(12.0)
+        assert "witness" not in {each.kind for each in await root_problems(hall)}
 
     Simulation(1).run(scenario)
 
