@@ -155,6 +155,10 @@ async def fetch_module(address: str, ctx: Context) -> bytes:
         async with ctx.content.open(address) as file:
             if (size := await file.size()) > MAX_PROGRAM:
                 raise Refused(f"the program has {size} bytes. An owner runs at most {MAX_PROGRAM}")
-            return await file.read()
+            module = await file.read()
     except ContentFailed as error:
         raise Refused(f"{ctx.me} cannot fetch the program: {error_text(error)}") from None
+    # A wrong file would cost two approvals. The sandbox also accepts the text format, which may start with a comment.
+    if not module.lstrip().startswith((b"\0asm", b"(", b";;")):
+        raise Refused("the program is not a WebAssembly module. Compile it for wasm32-wasi, and send the .wasm file")
+    return module

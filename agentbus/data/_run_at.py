@@ -137,6 +137,8 @@ async def _poll(
                 return status.result
             expires_s = sent_s + status.remaining_s
             current = f"{to} has stored the request {message.id!r}, whose {status.waits_for} needs approval"
+            if status.waits_for == "output":  # The status omits the end of the run, whose time depends on the table.
+                current += " once the approved program has finished"
         if current != progress:
             progress = current
             on_progress(progress)

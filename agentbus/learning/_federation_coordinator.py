@@ -303,7 +303,7 @@ class Federation:
         """Have the learners evaluate the current weights, and return an `Evaluated`. The saved run does not change.
 
         Args:
-            plan: by default, the plan of the last call of `rounds`.
+            plan: the whole plan for this evaluation. By default, it is the plan of the last call of `rounds`.
 
         Raises:
             TooFewReplies: not enough learners came before `deadline_s`.
@@ -400,7 +400,7 @@ class Federation:
         if account is not None:
             release = settings.policy.release(settings.sample, len(learners.there))
             await checkpoints.count(replace(account, learners=divisor or len(learners.there)).plus(release))
-        self._missing.trained(found.outcomes)
+        self._missing.trained(found.outcomes, found.reports)
         self._check_resolution(training.model, found)
         training.advance(stage, self._stepped(training.model, found, learners.schema), ended=False)
         learners.load(training.model)

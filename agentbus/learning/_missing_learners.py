@@ -2,14 +2,31 @@
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Callable, Mapping
+from collections import Counter, deque
+from collections.abc import Callable, Iterable, Mapping
+from math import isfinite, isinf, isnan
 
 from ._model import COUNTED, LATE, REFUSED, Evaluated
 
 RECENT = 6
 """The number of recent requests by which a learner is judged."""
 _REMEDY = "raise deadline_s, and also grace_s if you pass enough"
+
+
+def common_metrics(reports: Iterable[set[str]]) -> set[str]:
+    """Return the metrics that at least half of the non-empty reports have. A site may add metrics of its own."""
+    filled = [report for report in reports if report]
+    counts = Counter(metric for report in filled for metric in report)
+    return {metric for metric, count in counts.items() if 2 * count >= len(filled)}
+
+
+def omissions(metrics: Mapping[str, float], expected: set[str]) -> str:
+    """Describe the metrics to which a learner's evaluation contributes nothing, or return an empty string."""
+    omitted = {
+        "NaN": [metric for metric, value in metrics.items() if isnan(value)],
+        "no value": sorted(expected - metrics.keys()),
+    }
+    return "; ".join(f"evaluate returned {what} for {', '.join(names)}" for what, names in omitted.items() if names)
 
 
 class _Lateness:
@@ -44,10 +61,13 @@ class MissingLearners:
         self._warn = warn
         self._training = _Lateness()
         self._evaluation = _Lateness()
-        self._failed: set[str] = set()  # the learners whose last evaluation has failed or had a NaN
+        self._failed: set[str] = set()  # the learners whose last evaluation has failed or was incomplete
+        self._not_finite: set[tuple[str, str]] = set()  # the learners and methods that were named for such a metric
 
-    def trained(self, outcomes: Mapping[str, str]) -> None:
-        """Check the outcomes of a round."""
+    def trained(self, outcomes: Mapping[str, str], reports: Mapping[str, Mapping[str, float]]) -> None:
+        """Check the outcomes of a round, and each counted learner's training metrics."""
+        for name, metrics in sorted(reports.items()):
+            self._report_not_finite(name, "fit", [key for key, value in metrics.items() if not isfinite(value)])
         if late := self._training.record(outcomes):
             self._warn("some learners are late, so the model may not reflect their data", learners=late, remedy=_REMEDY)
 
@@ -69,3 +89,12 @@ class MissingLearners:
                 "a learner is missing from the evaluation", learner=name, reason=results[name].detail, coverage=coverage
             )
         self._failed = failed
+        for name, each in results.items():
+            infinite = [key for key, value in each.metrics.items() if each.samples and isinf(value)]
+            self._report_not_finite(name, "evaluate", infinite)
+
+    def _report_not_finite(self, name: str, method: str, metrics: list[str]) -> None:
+        """Name the source of a value that spoils a mean. The value still counts, because it may show a divergence."""
+        if metrics and (name, method) not in self._not_finite:
+            self._not_finite.add((name, method))
+            self._warn("a learner's metric is not finite", learner=name, method=method, metrics=sorted(metrics))

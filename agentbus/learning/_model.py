@@ -79,7 +79,7 @@ class Evaluation:
         metrics: the result of `Learner.evaluate`; empty unless the outcome is ``"counted"``.
         samples: the learner's number of examples.
         detail: the reason for the outcome, if known, such as an error. For a counted learner, it names the metrics that
-            were omitted because they are NaN.
+            are NaN, or that it lacks although at least half of the learners with metrics report them.
     """
 
     outcome: str
@@ -97,7 +97,7 @@ class Evaluated(dict[str, float]):
     """The result of `Federation.evaluate`: a dictionary with each metric's mean, weighted by `Evaluation.samples`.
 
     A learner's NaN is omitted, so a metric is NaN only if no learner has a number for it. Under a robust rule, each
-    metric is the median instead, with one vote for each identity, and is NaN if most votes are NaN.
+    metric is the median instead, with one vote for each identity that reports it, and is NaN if most votes are NaN.
 
     Attributes:
         evaluations: each learner's `Evaluation`, by name.
@@ -113,7 +113,7 @@ class Evaluated(dict[str, float]):
 
     @property
     def coverage(self) -> float:
-        """The fraction of the learners in `evaluations` that have replied in time, without an error or a NaN."""
+        """The fraction of the learners in `evaluations` that count in full. `Evaluation.detail` explains the rest."""
         return _coverage(self.evaluations)
 
     @property

@@ -19,6 +19,7 @@ from ._codec import DESCRIBE, EVALUATE, RECALL, to_weights
 from ._data_schema import DataSchema
 from ._learner_discovery import RETURN_S, LearnerDiscovery
 from ._learner_requests import LEAST_S, LearnerAnswer, LearnerClient, RoundAnswers, RoundLimits, accept
+from ._missing_learners import common_metrics, omissions
 from ._model import COUNTED, DIED, LATE, REFUSED, Evaluated, Evaluation
 from ._robust_metrics import medians
 from ._training_state import GlobalModel
@@ -310,6 +311,7 @@ def _evaluated(outcomes: Mapping[str, str], answers: RoundAnswers, outdated: Col
         elif reply.samples > (name in outdated):  # version 0.1 sends 1 for an unknown number
             known[name] = reply.samples
     usual = _mean([samples for samples in known.values() if samples])
+    expected = common_metrics(set(reply.metrics) - {SAMPLES} for reply, _ in answers.replies.values())
     found: dict[str, Evaluation] = {}
     for name, outcome in sorted(outcomes.items()):
         if name in answers.replies:
@@ -317,9 +319,7 @@ def _evaluated(outcomes: Mapping[str, str], answers: RoundAnswers, outdated: Col
                 key: value for key, value in sorted(answers.replies[name].reply.metrics.items()) if key != SAMPLES
             }
             samples = known.get(name, usual)
-            omitted = [key for key, value in metrics.items() if samples and math.isnan(value)]
-            detail = f"evaluate returned NaN for {', '.join(omitted)}" if omitted else ""
-            found[name] = Evaluation(outcome, metrics, samples, detail)
+            found[name] = Evaluation(outcome, metrics, samples, omissions(metrics, expected) if samples else "")
         else:
             found[name] = Evaluation(outcome, detail=answers.details.get(name, ""))
     return Evaluated(found)

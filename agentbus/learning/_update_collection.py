@@ -66,6 +66,7 @@ class RoundResult:
         details: the reason for each learner that does not count.
         failure: why there are no new weights, unless the learners' own outcomes explain it.
         thawed: the positions of frozen arrays that training has changed. The round must then be repeated.
+        reports: the metrics of each counted learner.
     """
 
     vector: Vector | None
@@ -74,6 +75,7 @@ class RoundResult:
     details: dict[str, str] = field(default_factory=dict[str, str])
     failure: str = ""
     thawed: Collection[int] = ()
+    reports: Mapping[str, Mapping[str, float]] = field(default_factory=dict[str, Mapping[str, float]])
 
     @property
     def left_out(self) -> dict[str, str]:
@@ -170,11 +172,9 @@ class PlainCollector:
             answers.outcomes[name] = REFUSED
             answers.details[name] = why
             del answers.replies[name]
-        if is_robust(self._rule):
-            metrics = medians({name: answer.reply.metrics for name, answer in answers.replies.items()}, begun.keys)
-        else:
-            metrics = means(answers.replies)
-        return RoundResult(vector, answers.outcomes, metrics, answers.details)
+        reports = _reports(answers.replies)
+        metrics = medians(reports, begun.keys) if is_robust(self._rule) else means(answers.replies)
+        return RoundResult(vector, answers.outcomes, metrics, answers.details, reports=reports)
 
     def _read(self, answer: LearnerAnswer, begun: RoundInput, outdated: bool) -> Vector | list[int] | str:
         """Return the vector of a reply, the frozen arrays that the learner has changed, or what is wrong."""
@@ -270,9 +270,10 @@ class SecureCollector:
         outcomes |= dict.fromkeys(server.counted, COUNTED)
         replies = {name: fitted[name] for name in sorted(server.counted) if name in fitted}
         if self._noise is None:
-            return RoundResult(begun.at + total / samples, outcomes, means(replies), details)
-        vector = self._noise.expecting(begun.expected).add_to_sum(total, begun.at)
-        return RoundResult(vector, outcomes, means(replies), details)
+            vector = begun.at + total / samples
+        else:
+            vector = self._noise.expecting(begun.expected).add_to_sum(total, begun.at)
+        return RoundResult(vector, outcomes, means(replies), details, reports=_reports(replies))
 
 
 def _too_few(updates: int, terms: RoundLimits) -> str:
@@ -284,6 +285,10 @@ def _too_few(updates: int, terms: RoundLimits) -> str:
 
 def _vote(updates: Sequence[Vector], samples: Sequence[int], at: Vector) -> Vector:
     return updates[0] if len(updates) == 1 else mean()(updates, samples, at).vector
+
+
+def _reports(replies: Mapping[str, LearnerAnswer]) -> dict[str, dict[str, float]]:
+    return {name: dict(answer.reply.metrics) for name, answer in replies.items()}
 
 
 def means(replies: Mapping[str, LearnerAnswer]) -> dict[str, float]:

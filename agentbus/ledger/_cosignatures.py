@@ -8,7 +8,7 @@ at a time, because it would take an overtaken request for a rollback.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from .._concurrency._tasks import cancel_and_wait, spawn
@@ -67,6 +67,7 @@ class CosignatureCollector:
         self._timeout_s = timeout_s
         self._held: dict[str, int] = {}
         self._failing_since_s: dict[str, float] = {}  # The witnesses whose latest request brought no cosignature.
+        self._logged: dict[str, tuple[str, dict[str, str]]] = {}  # The latest logged failure of each witness.
         self._monitor: asyncio.Task[None] | None = None  # Runs while a witness fails.
         self._round: _CosigningRound | None = None
         self._askers: dict[str, asyncio.Task[None]] = {}
@@ -213,7 +214,7 @@ class CosignatureCollector:
             try:
                 reply = await self._offer(name, note, checkpoint, ctx)
             except AgentBusError as error:
-                ctx.log.warning("a witness has not cosigned", witness=name, error=str(error))
+                self._log_once(ctx.log.warning, "a witness has not cosigned", name, error=str(error))
                 return None
             outcome = from_outcome(reply.outcome)
             if outcome is Outcome.COSIGNED:
@@ -240,7 +241,13 @@ class CosignatureCollector:
                 self.refused.pop(name, None)
                 return line
         except LedgerInvalid as error:
-            ctx.log.error("a cosignature is invalid", witness=name, error=str(error))
+            self._log_once(ctx.log.error, "a cosignature is invalid", name, error=str(error))
             return None
-        ctx.log.error("a cosignature was not made with the witness's key", witness=name)
+        self._log_once(ctx.log.error, "a cosignature was not made with the witness's key", name)
         return None
+
+    def _log_once(self, log: Callable[..., object], event: str, name: str, **fields: str) -> None:
+        """Log a witness's failure unless it repeats the previous one. The list of problems shows that it lasts."""
+        if name not in self._failing_since_s or self._logged.get(name) != (event, fields):
+            self._logged[name] = (event, fields)
+            log(event, witness=name, **fields)

@@ -314,14 +314,15 @@ class _Audit:
 
 
 async def download(store: Files, folder: Path) -> Checkpoint:
-    """Copies a log, up to its newest checkpoint, into an empty folder. Nothing is verified; call `verify` afterwards.
+    """Copies a log, up to its newest checkpoint, into a folder. Nothing is verified; call `verify` afterwards.
 
     Args:
         store: An open `InBucket`, or a `Folder`, which need not be open. Its writer may keep appending.
-        folder: The destination; created if it is missing.
+        folder: The destination; created if it is missing. It may hold an earlier copy of the same log.
 
     Raises:
-        LedgerInvalid: There is no checkpoint, or a file is missing.
+        LedgerInvalid: There is no checkpoint, a file is missing, or the destination has a running writer or records
+            that the store lacks.
         StorageFailed: The folder can't be written, or the store can't be read.
     """
     for attempt in range(1, ATTEMPTS + 1):
@@ -342,6 +343,10 @@ async def _copied(store: Files, folder: Path) -> Checkpoint:
     files: list[File] = []
     # The writer soon replaces the partial files, so read those of all levels before the rest of a long log.
     partial = {place: await _read_tile(store, place) for place in edge(checkpoint.size)}
+    if await asyncio.to_thread(disk.is_written) or not await _extends(store, checkpoint, folder):
+        raise LedgerInvalid(
+            f"{folder} holds a log that is in use, or that has records which the source lacks. Copy into a new folder."
+        )
     for place in places(checkpoint.size):
         found = partial.get(place) or await _read_tile(store, place)
         files.append((place.path, found))
@@ -357,6 +362,23 @@ async def _copied(store: Files, folder: Path) -> Checkpoint:
     await asyncio.to_thread(disk.write, [(CHECKPOINT, content)])
     await asyncio.to_thread(disk.close)
     return checkpoint
+
+
+async def _extends(store: Files, checkpoint: Checkpoint, folder: Path) -> bool:
+    """Return whether the log in the store starts with the log in the folder, if the folder has one."""
+    disk = LogDirectory(folder)
+    content = await asyncio.to_thread(disk.read, CHECKPOINT)
+    if content is None:
+        return True
+    held = open_checkpoint(content)[1]
+    if held.origin != checkpoint.origin or held.size > checkpoint.size:
+        return False
+    # The partial tiles of all levels cover every record, and a tile grows only at its end.
+    for place in edge(held.size):
+        grown = await _read_tile(store, Reader(folder, checkpoint.size).place(place.level, place.number))
+        if not grown.startswith(await asyncio.to_thread(disk.read, place.path) or b""):
+            return False
+    return True
 
 
 async def _read_tile(store: Files, place: TileAddress) -> bytes:

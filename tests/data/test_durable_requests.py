@@ -71,6 +71,8 @@ async def test_a_waiting_asker_outlasts_an_outage_of_the_owner(tmp_path):
         assert "unavailable" in await progress.get()
         async with north(tmp_path):
             await decide(node, True)
+            while "once the approved program has finished" not in await progress.get():
+                assert not running.done()
             await decide(node, True)
             assert await running == CLEAN
 
@@ -150,3 +152,12 @@ async def test_an_answer_that_cannot_be_stored_does_not_count(tmp_path):
         with pytest.raises(StorageFailed, match="cannot use its folder"):
             await poll(node)
         assert (await waiting(node)).calls[0].approval == "data-program"
+
+
+async def test_a_source_file_is_refused_before_anybody_is_asked(tmp_path):
+    async with north(tmp_path), asker(tmp_path) as node:
+        address = await node.content.put(b"int main(void) {}")
+        for request_id in ("first", None):
+            with pytest.raises(Refused, match="not a WebAssembly module"):
+                await run_at(node, address, to="north", id=request_id, deadline_s=60)
+        assert (await poll(node, module=b'(module (func (export "_start")))')).waits_for == "program"

@@ -11,7 +11,7 @@ from agentbus.learning._missing_learners import MissingLearners
 from agentbus.learning._robust_metrics import medians
 
 from .test_evaluation import START, Reports, first_round
-from .toys import Adds, Judges, simulate
+from .toys import Adds, Judges, numbers, simulate
 
 ROBUST = [median(), trimmed_mean(0.3), multi_krum(1), clipped(1.0)]
 
@@ -44,7 +44,7 @@ def test_lateness_is_reported_when_it_is_frequent_and_again_after_a_recovery(his
     logged = []
     missing = MissingLearners(lambda text, **_: logged.append(text))
     for each in history:
-        missing.trained({"a": "late" if each == "L" else "counted"})
+        missing.trained({"a": "late" if each == "L" else "counted"}, {})
     assert len(logged) == warnings
 
 
@@ -114,3 +114,34 @@ def test_nan_is_omitted_from_an_evaluation_and_its_learner_is_named():
 
 def test_metric_that_is_nan_everywhere_stays_in_the_evaluation():
     assert isnan(first_round({"a": Reports(1, {"loss": nan})}).evaluation["loss"])
+
+
+@pytest.mark.parametrize(
+    ("result", "detail"),
+    [
+        ({}, "evaluate returned no value for auc, loss"),
+        ({"loss": 1.0}, "evaluate returned no value for auc"),
+        ({"auc": 0.8, "loss": 1.0, "own": 9.0}, ""),
+        ({"samples": 0}, ""),
+    ],
+)
+def test_learner_without_a_common_metric_lowers_the_coverage(result, detail):
+    logged = []
+    complete = {name: Reports(1, {"auc": 0.8, "loss": 1.0}) for name in "ab"}
+    done = first_round(complete | {"c": Reports(97, result)}, logged)
+    assert (done.evaluations["c"].detail, done.coverage) == (detail, 2 / 3 if detail else 1)
+    assert ("a learner is missing from the evaluation" in logged) == bool(detail)
+
+
+@pytest.mark.parametrize("privacy", [None, masks(2)], ids=["open", "masks"])
+def test_learner_that_spoils_a_mean_is_named_once(privacy):
+    class Diverges(Reports):
+        def fit(self, weights, plan):
+            return Update(weights, samples=1, metrics={"loss": nan})
+
+    async def work(sim, node):
+        await numbers(Federation(node, START, name="toys", privacy=privacy), 2)
+        return [(entry["learner"], entry["method"]) for entry in sim.logs if "not finite" in entry["event"]]
+
+    learners = {"a": Diverges(1, {"loss": 1.0}), "b": Reports(1, {"loss": np.inf})}
+    assert simulate(learners, work) == [("a", "fit"), ("b", "evaluate")]

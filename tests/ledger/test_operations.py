@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from agentbus import Agent, Context, Node, on_start, on_stop
-from agentbus.errors import AgentStopped
+from agentbus.errors import AgentStopped, LedgerInvalid
 from agentbus.ledger import Folder, InBucket, Kind, Ledger, LedgerConfig, Log, Witness, download, verify
 from agentbus.testing import Simulation
 from agentbus.votes import propose
@@ -85,6 +85,7 @@ def test_a_failing_witness_is_a_problem_until_it_cosigns(quorum: int, replaced: 
         await sim.sleep(20.0)
         titles = [each.title for each in await root_problems(observer)]
         assert titles == ["The witness two does not cosign the log of ledger"]
+        assert [each["witness"] for each in sim.logs if each["event"] == "a witness has not cosigned"] == ["two"]
 
         await sim.stop("wrong")
         await sim.restart("two")
@@ -171,3 +172,36 @@ async def test_a_backup_of_a_growing_log_is_consistent_and_can_be_continued(tmp_
     restored = Ledger(Folder(tmp_path / "backup", sync=False), LOG, witnesses={})
     async with Node("memory://restore", agents=[restored]):
         assert await restored.append(done(1)) == 300
+
+
+async def written(folder: Path, records: list[bytes]) -> Folder:
+    store = Folder(folder, sync=False)
+    await store.open()
+    log = Log(store, LOG)
+    await log.open()
+    await log.append(records)
+    await log.seal()
+    await store.close()
+    return store
+
+
+@pytest.mark.parametrize("kind", ["shorter", "forked", "in use"])
+async def test_a_download_does_not_overwrite_another_log(tmp_path: Path, kind: str) -> None:
+    records = entries(300, 0)
+    destination = await written(tmp_path / "log", records[:260])
+    offered = {"shorter": records[:3], "forked": [records[1], *records[1:]], "in use": records}
+    source = await written(tmp_path / "source", offered[kind])
+    before = verify(tmp_path / "log", [LOG_KEY])
+    if kind == "in use":
+        await destination.open()
+    with pytest.raises(LedgerInvalid, match="Copy into a new folder"):
+        await download(source, tmp_path / "log")
+    await destination.close()
+    assert verify(tmp_path / "log", [LOG_KEY]) == before
+
+
+async def test_a_download_updates_an_earlier_copy(tmp_path: Path) -> None:
+    for size, added in ((0, 3), (3, 253), (256, 10)):
+        source = await written(tmp_path / "log", entries(added, size))
+        assert (await download(source, tmp_path / "copy")).size == size + added
+    assert verify(tmp_path / "copy", [LOG_KEY]).ok

@@ -52,10 +52,7 @@ async def show(arguments: Namespace) -> None:
         for each in waiting:
             output.record(_as_json(each, known))
     else:
-        rows = [
-            [*_row(each), f"{each.call.remaining_ms / 1000:.0f} s", _text(each.call, known, arguments)]
-            for each in waiting
-        ]
+        rows = [[*_row(each), _time_left(each.call), _text(each.call, known, arguments)] for each in waiting]
         output.table(COLUMNS, rows, NUMBERS)
     for desk in desks:
         if desk.more:
@@ -116,6 +113,12 @@ async def _ask(link: CommandConnection, arguments: Namespace, id: str) -> list[W
 
 def _listing(arguments: Namespace) -> str:
     return f"Run {again(arguments, 'approve', 'ls')}"
+
+
+def _time_left(call: WaitingCall) -> str:
+    left_s = call.remaining_ms / 1000
+    days = left_s / 86_400
+    return f"{days:.1f} days" if days > 1 else f"{left_s:.0f} s"
 
 
 def _row(each: ListedCall) -> list[str]:
