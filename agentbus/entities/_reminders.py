@@ -10,8 +10,7 @@ from google.protobuf.message import Message
 from ..messaging._encoding._idempotency import derived_id
 from ..messaging._encoding._serialization import decode_frame, encode_frame, full_name
 from ._codec import reminder_message
-from ._model import KeyEntry, Reminder, Schedule, Series
-from ._schedules import next_occurrence
+from ._model import KeyEntry, Reminder, Schedule
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,12 +72,14 @@ def has_series(entry: KeyEntry, name: str, message: Message, schedule: Schedule,
     return False
 
 
-def new_series(entry: KeyEntry, name: str, schedule: Schedule, due_s: float, first_id: bytes, now_s: float) -> Series:
-    """Start a series. If it replaces a series with the same period, it skips the occurrences that were counted."""
+def counted_until_s(entry: KeyEntry, name: str, schedule: Schedule, *, has_first_call: bool) -> float:
+    """Return the time that a new series must skip, because the calls of the series before it have covered that time.
+
+    Args:
+        has_first_call: Whether the caller has chosen the time of the first call. With another interval, that call is
+            new work, such as the first monthly bill after a trial with daily calls.
+    """
     old = next((each.series for each in entry.reminders if each.name == name and each.series), None)
-    if old is None or old.schedule._replace(start_s=schedule.start_s) != schedule:
-        return Series(schedule, first_id, due_s, 0.0)
-    counted_s = min(old.counted_s, now_s)  # The clock may have been ahead.
-    if counted_s:
-        due_s = max(due_s, next_occurrence(schedule, counted_s))
-    return Series(schedule, first_id, due_s, counted_s)
+    if old is None or (has_first_call and old.schedule.every_s != schedule.every_s):
+        return 0.0
+    return old.counted_s

@@ -23,6 +23,8 @@ from ._model import Schedule
 
 MIN_DELAY_S = 0.001
 """A reminder that sets itself again must move the key's time, or the key would never reach its next event."""
+START_GRACE_S = 10.0
+"""A series that started this recently gets its first call, because a sender's "now" has passed when it is handled."""
 MAX_CRON_LENGTH = 256
 _CRON_REMEDY = (
     "Write the minute, hour, day, month and weekday, as in '30 2 * * MON-FRI'. A range ends on Sunday with 7."
@@ -53,8 +55,8 @@ class ReminderTiming:
             if every_s < MIN_DELAY_S:
                 raise ConfigurationError(f"remind: every_s={every_s!r} is too short. Pass at least {MIN_DELAY_S} s.")
             schedule = Schedule(start_s=now_s + every_s if start_s is None else start_s, every_s=every_s)
-            if schedule.start_s <= now_s < schedule.start_s + every_s - MIN_DELAY_S:
-                return now_s + MIN_DELAY_S, schedule  # A sender's "now" has passed when its message is handled.
+            if schedule.start_s <= now_s < schedule.start_s + min(START_GRACE_S, every_s - MIN_DELAY_S):
+                return now_s + MIN_DELAY_S, schedule
             return next_occurrence(schedule, now_s), schedule
         if start_s is None:
             raise ConfigurationError("remind: the reminder has no time. Pass after_s=, at=, every_s= or cron=.")

@@ -69,9 +69,9 @@ async def read_states(node: Speaker, entity: Entity, *, name: str | None = None)
     for partition in range(PARTITIONS):
         async with aclosing(scan.entries(partition)) as entries:
             async for stored in entries:
-                if stored.body:  # A deleted key leaves an empty marker.
-                    key = key_of(stored.subject)
-                    yield key, _state(converter, key, stored.body)
+                key = key_of(stored.subject)
+                if (state := _state(converter, key, stored.body)) is not None:
+                    yield key, state
 
 
 def _converter(entity: Entity, name: str, record: EntityTypes) -> StateConverter:
@@ -95,9 +95,13 @@ def _converter(entity: Entity, name: str, record: EntityTypes) -> StateConverter
     return converter
 
 
-def _state(converter: StateConverter, key: str, body: bytes) -> Message:
+def _state(converter: StateConverter, key: str, body: bytes) -> Message | None:
+    """Return None for a deleted key, which leaves an empty marker or the tombstones of its series."""
     try:
-        return converter.state.FromString(converter.current(key, decode_entry(body)).state)
+        entry = decode_entry(body)
+        if not entry.state and all(each.cancelled for each in entry.reminders):
+            return None
+        return converter.state.FromString(converter.current(key, entry).state)
     except DecodeError as error:
         raise SchemaMismatch(
             f"the stored state of key {key!r} is not a {full_name(converter.state)} ({error}). Use the class of the "

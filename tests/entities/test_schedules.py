@@ -25,6 +25,7 @@ def resolve(now_s=NOW_S, after_s=None, at=None, every_s=None, cron=None, timezon
         ({"every_s": 60, "after_s": 0}, 0.001),
         ({"every_s": 60, "at": NOW}, 0.001),
         ({"every_s": 60, "at": NOW - timedelta(seconds=2)}, 0.001),
+        ({"every_s": 60, "at": NOW - timedelta(seconds=20)}, 40),
         ({"every_s": 60, "at": NOW.replace(hour=1)}, 3600),
         ({"every_s": 60, "at": NOW.replace(year=2020, second=7)}, 7),
         ({"cron": "0 0 * * *"}, 86400),

@@ -69,11 +69,12 @@ async def test_missed_occurrences_cause_one_call_even_if_it_sets_the_series_agai
 @pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("options", [{"every_s": 3600}, {"cron": "0 * * * *"}])
-@pytest.mark.parametrize("events", ["cancel start", "delete start", "cancel once start", "cancel", "delete"])
+@pytest.mark.parametrize("events", ["cancel start", "delete start", "cancel once start", "start2", "cancel", "delete"])
 @simulated
 async def test_series_that_is_paused_during_downtime_counts_no_occurrence_twice(sim, options, events):
     script = {
         "start": series(**options),
+        "start2": series(cron="10 * * * *", timezone="Europe/Paris"),
         "once": series(after_s=60),
         "cancel": lambda ctx: ctx.cancel_reminder("bill"),
         "delete": lambda ctx: ctx.delete(),
