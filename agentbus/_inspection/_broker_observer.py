@@ -14,6 +14,7 @@ from dataclasses import replace
 from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
 
 from .._readers._singletons import Singletons, SingletonStatus
 from ..errors import AgentBusError, StorageFailed, Unauthorized
@@ -73,6 +74,12 @@ class BrokerObserver:
         self.expiries: Sequence[Expiry] = ()
         self.unreadable: dict[str, str] = {}
         self.denied: set[str] = set()
+
+    def located(self, server: str) -> str:
+        """Return a server's name, with its host if the realm has several. Pods, for example, have other numbers."""
+        urls = self._realm_file.urls if self._realm_file else ()
+        hosts = {f"{self._realm}-{number}": urlsplit(url).hostname for number, url in enumerate(urls, 1) if url}
+        return f"{server} on {hosts[server]}" if server in hosts and len({*hosts.values()}) > 1 else server
 
     @property
     def realm(self) -> str:

@@ -52,7 +52,7 @@ def subscribers(services: Iterable[Service], site: str) -> dict[str, list[Servic
 def broker_problems(broker: BrokerObserver, services: Collection[Service], now_s: float) -> Iterator[Problem]:
     """Yield all problems of the broker except the expiry dates. `services` are the realm's running agents."""
     yield from server_problems(broker)
-    yield from broker.damage.problems()
+    yield from broker.damage.problems(broker.located)
     yield from broker.failed_turns.problems()
     subscribed = subscribers(services, broker.site)
     for durable in broker.durables:

@@ -40,7 +40,7 @@ def collect(
         more: The symptoms that only the caller can find.
         details: Returns the error message and the stack of a report.
     """
-    found = [*store_problems(reports), *broker_problems(broker, services, now_s), *more]
+    found = [*store_problems(reports, broker.located), *broker_problems(broker, services, now_s), *more]
     outages = tuple(each.key for each in found if each.kind in ("server", "unavailable", "uplink"))
     found += failing_writes(services, outages, now_s)
     found += list(full_streams(broker.cluster.streams, found, broker.realm))

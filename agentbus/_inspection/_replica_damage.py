@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import cast
 
 from ..errors import AgentBusError, Unauthorized
@@ -72,14 +72,14 @@ class ReplicaDamage:
             names = ", ".join(sorted(self.denied))
             yield f"Not checked for damage, because this user may not read them: {names}. {UNDECLARED_REMEDY}"
 
-    def problems(self) -> Iterator[Problem]:
+    def problems(self, located: Callable[[str], str] = str) -> Iterator[Problem]:
         """Yield a problem for each damaged server, and one for the streams without a result."""
         servers = sorted({server for server, _ in self.lost})
         for server in servers:
             lost = {stream: count for (name, stream), count in sorted(self.lost.items()) if name == server}
             yield Problem(
                 key=f"damaged/{server}",
-                title=f"Server {server} has damaged replicas",
+                title=f"Server {located(server)} has damaged replicas",
                 count=len(lost),
                 error=" ".join(f"{stream} lacks at least {count:,} of its messages." for stream, count in lost.items()),
                 view=("broker", {}),

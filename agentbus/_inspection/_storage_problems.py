@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import replace
 
 from .._support._subjects import Subjects
@@ -18,20 +18,20 @@ _DISK_EFFECTS = ("unavailable", "uncompared", "cannot_store", "entity_storage", 
 """The kinds of problems that full disks explain, if too few other servers are left."""
 
 
-def store_problems(reports: Iterable[NodeProblem]) -> Iterator[Problem]:
+def store_problems(reports: Iterable[NodeProblem], located: Callable[[str], str]) -> Iterator[Problem]:
     """Yield the full or nearly full disks and the damaged stores that ``agentbus server`` has reported."""
     for report in reports:
         server = report.node
         if report.kind == "disk":
-            yield Problem(key=f"disk/{server}", title=f"The disk of server {server} is full")
+            yield Problem(key=f"disk/{server}", title=f"The disk of server {located(server)} is full")
         elif report.kind == "disk_space":
             # The problem continues as an effect of a full disk, so that no notification calls it resolved.
-            title = f"The disk of server {server} is nearly full"
+            title = f"The disk of server {located(server)} is nearly full"
             yield Problem(
                 key=f"disk_space/{server}", title=title, error=f"{report.detail}.", causes=(f"disk/{server}",)
             )
         elif report.kind == "store":
-            title = f"The store of server {server} is damaged"
+            title = f"The store of server {located(server)} is damaged"
             yield Problem(key=f"store/{server}", title=title, error=f"The store check found: {report.detail}.")
 
 

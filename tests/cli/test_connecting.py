@@ -59,7 +59,7 @@ os.dup2(1, 2)
 sys.exit(main())
 """
 DEGRADED = re.compile(
-    "could not be (checked|reached)|cannot be read|have not received|did not list|has not added|handshake"
+    "could not be (checked|reached)|nodes may be missing|have not received|did not list|has not added|handshake"
 )
 
 

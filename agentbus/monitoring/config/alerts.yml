@@ -182,7 +182,7 @@ groups:
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "If the nodes cannot reach the broker either, no messages are delivered."
-          remedy: "Start the servers, or repair the network between them and the dashboard."
+          remedy: "Start the servers, or repair the network. If the dashboard is refused, replace its identity."
       - alert: AgentbusMonitoringIncomplete
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"unreadable\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}

@@ -109,6 +109,22 @@ async def test_full_disk_hides_only_its_own_warning_about_low_space():
     assert [each.key for each in found] == ["disk/a", "disk_space/b"]
 
 
+async def test_problems_of_a_disk_name_the_host_of_its_server(tmp_path):
+    realm = Fleet(tmp_path, servers=3, hosts=["pod-0", "pod-1", "pod-2"]).realm.public
+    broker = BrokerObserver(
+        CommandConnection(open_transport("memory://", name="test"), "test", "plant"), "plant", realm
+    )
+    broker.damage.lost["plant-3", "log"] = 1
+    kinds = {"plant-1": "disk_space", "plant-2": "store", "north": "disk"}
+    found = current_problems(broker, [], [NodeProblem(kind=kind, node=name, count=1) for name, kind in kinds.items()])
+    assert {each.title for each in found} == {
+        "The disk of server plant-1 on pod-0 is nearly full",
+        "The store of server plant-2 on pod-1 is damaged",
+        "Server plant-3 on pod-2 has damaged replicas",
+        "The disk of server north is full",
+    }
+
+
 @pytest.mark.slow
 async def test_machine_reports_its_filling_disk_and_its_damage_until_they_end(tmp_path, monkeypatch):
     async with Fleet(tmp_path) as fleet, webhook() as (url, posts):
