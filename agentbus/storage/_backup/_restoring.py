@@ -52,10 +52,14 @@ _LONGEST_TTL_S = 1 << 32
 
 
 class Plan(NamedTuple):
-    """The streams to restore, and the names of the streams that an interrupted restore has left incomplete."""
+    """The streams to restore, and the names of the streams that an interrupted restore has left incomplete.
+
+    `aborted` has the streams that a cluster lists as offline, because their upload was interrupted.
+    """
 
     streams: list[SavedStream]
     incomplete: list[str]
+    aborted: list[str]
 
 
 async def plan(transport: NatsTransport, backup: BackupReader) -> Plan:
@@ -71,7 +75,7 @@ async def plan(transport: NatsTransport, backup: BackupReader) -> Plan:
             f"the backup is from the JetStream domain {origin.domain!r}, but the servers use {transport.domain!r}. "
             "Start the servers with the configuration of the same hub or site."
         )
-    streams = await list_streams(transport)
+    streams, aborted = await _existing_streams(transport, backup)
     found = [*realm_streams(origin.realm, streams), *(each for each in streams if each["config"]["name"] in names)]
     configs: dict[str, Json] = {each["config"]["name"]: each["config"] for each in found}
     marked = {name for name, config in configs.items() if config.get("metadata", {}).get(RESTORING) == backup.id}
@@ -84,7 +88,32 @@ async def plan(transport: NatsTransport, backup: BackupReader) -> Plan:
             f"the servers already hold streams of realm {origin.realm!r}, such as {min(foreign)}. Stop all nodes and "
             "enrollers, and start the servers with empty data folders (`agentbus server FILE --no-enroller`)."
         )
-    return Plan(remaining, sorted(staged))
+    return Plan(remaining, sorted(staged), aborted)
+
+
+async def _existing_streams(transport: NatsTransport, backup: BackupReader) -> tuple[list[Json], list[str]]:
+    """Return the servers' streams, and the names of aborted uploads. Waits for all other offline streams.
+
+    An offline stream has no readable metadata. It counts as an aborted upload only if it is in the backup, and if
+    the realm's other streams show that a restore of this backup was still uploading.
+    """
+    pages = [await call(transport, "STREAM.LIST")]
+    for offset in range(pages[0]["limit"], pages[0]["total"], pages[0]["limit"]):
+        pages.append(await call(transport, "STREAM.LIST", {"offset": offset}))
+    streams: list[Json] = []
+    offline: list[str] = []
+    for page in pages:
+        streams += page.get("streams") or ()
+        offline += page.get("missing") or ()
+    configs = [each["config"] for each in realm_streams(backup.origin.realm, streams)]
+    was_uploading = bool(configs) and all(
+        each.get("metadata", {}).get(RESTORING) == backup.id
+        and each.get("subjects") == [_staging(backup, each["name"]) + ">"]
+        for each in configs
+    )
+    if offline and was_uploading and {*offline} <= {stream.name for stream in backup.streams}:
+        return streams, offline
+    return await list_streams(transport), []
 
 
 async def fill(transport: NatsTransport, backup: BackupReader, replicas: int | None, progress: Progress) -> list[str]:
@@ -98,6 +127,8 @@ async def fill(transport: NatsTransport, backup: BackupReader, replicas: int | N
     if todo.incomplete:
         await asyncio.sleep(STALLED_S)  # When the server gives up the old restore, it would delete the new stream.
         todo = await plan(transport, backup)
+    for name in todo.aborted:
+        await _delete(transport, name)
     placeholders, write_s = await _create_placeholders(transport, backup, todo)
     if replicas is None and not (transport.clustered and backup.origin.clustered):
         replicas = 3 if transport.clustered else 1
@@ -209,12 +240,13 @@ async def _stage(
     # The changes are replayed on one replica. Other replicas would apply the subject transform themselves, and could do
     # so too late, for example when they repeat their last writes after a crash.
     of_files = _release(backup.origin.server_version) < [2, 15]
+    reconnects = transport.statistics().reconnects
     try:
         state = await upload(transport, config | staging, stream.state, chunks, of_files=of_files, write_s=write_s)
     except StorageFailed as error:
-        error.args = (
-            f"{str(error).rstrip('.')}. The restore is incomplete. Read the servers' logs, and run it again.",
-        )
+        lost = not transport.connected or transport.statistics().reconnects != reconnects
+        remedy = "The connection was lost, so check the network" if lost else "Read the servers' logs"
+        error.args = (f"{str(error).rstrip('.')}. The restore is incomplete. {remedy}, and run it again.",)
         raise
     end = state["last_seq"]
     if any(backup.changes(stream)):
