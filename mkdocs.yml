@@ -67,8 +67,9 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
           - guides/queries.md
           - guides/storage.md
           - guides/singletons.md
-          - guides/singleton-applications.md
           - guides/state-upgrades.md
+          - guides/changing-entities.md
+          - guides/changing-checkpoints.md
       - Testing:
           - guides/testing.md
           - guides/fault-injection.md

@@ -30,5 +30,5 @@ def test_benchmark_detects_a_faulty_release(mistake, finding):
 
 
 def test_benchmark_has_the_rows_of_the_page():
-    page = (Path(__file__).parents[2] / "docs/guides/state-upgrades.md").read_text("utf-8")
+    page = "".join(path.read_text("utf-8") for path in Path(__file__).parents[2].glob("docs/guides/changing-*.md"))
     assert set(re.findall(r"^\| ([A-Z].*?) \|", page, re.MULTILINE)) == {row.change for row in ROWS if row.listed}

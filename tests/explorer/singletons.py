@@ -13,7 +13,7 @@ SAVED = Promise("singletons.md", "survive a crash only after they are saved")
 ONE_HOLDER = Promise("singletons.md", "One node, the *holder*, runs the agent, and a *standby* takes over")
 OFFLINE = Promise("singletons.md", "A holder that notices a lost connection starts no further handlers or timers.")
 FENCING = Promise("singletons.md", "The token increases with each new holder")
-ORDER = Promise("singleton-applications.md", "handle their events in the order of the stream, one at a time")
+ORDER = Promise("singletons.md", "handle their events in the order of the stream, one at a time")
 TICK_S = 3.0
 
 
