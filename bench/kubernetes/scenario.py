@@ -141,9 +141,10 @@ class Scenario:
         terminal.run(f"umask 077; kubectl exec deployment/greeter -- {read_identity} > pod.id")
         for heading, identity in (("Revoke a join token", "pod.id"), ("Revoke an identity", "backup.id")):
             connect = f"agentbus ps --identity {identity} {FORWARDED}"
-            terminal.run(connect)
+            refused_before = "revoked" in terminal.output(connect)
             terminal.follow(heading)
-            self._figure(f"the servers refuse {identity}", "revoked" in terminal.output(connect))
+            refused = "revoked" in terminal.output(connect)
+            self._figure(f"the servers refuse {identity} after the revocation", refused and not refused_before)
         terminal.follow("Renew the identities")
         terminal.follow("Update the machine files")
 
@@ -178,7 +179,6 @@ class Scenario:
         fetch = "curl --silent --fail --retry 9 --retry-connrefused --output /dev/null"
         terminal.run(f'{fetch} --location --cookie "" "http://127.0.0.1:8470/?token=$(cat token)"')
         terminal.run(f"{fetch} http://127.0.0.1:9090/-/ready")
-        wait_for("the end of all alerts", lambda: not self._firing())
         usage = terminal.output("kubectl exec agentbus-1 -- df --block-size=1 --output=used,avail /var/lib/agentbus")
         used, free = map(int, usage.split()[-2:])
         fill = f"fallocate --length {(used + free) * 9 // 10 - used} /var/lib/agentbus/other-file"
@@ -189,11 +189,14 @@ class Scenario:
         self._alert("AgentbusServerDown", "kubectl scale statefulset agentbus --replicas 2")
 
     def _alert(self, name: str, cause: str) -> None:
+        wait_for(f"the absence of {name}", lambda: name not in self._firing())
         self._posts.clear()
         self._terminal.run(cause)
         began_s = time.monotonic()
         wait_for(f"{name} and its notification", lambda: self._firing().get(name) in self._posts)
-        print(f"  ok: {name} fired, and the webhook was notified, within {time.monotonic() - began_s:.0f} s")
+        print(
+            f"  ok: {name} fired, and the webhook was notified, within {time.monotonic() - began_s:.0f} s", flush=True
+        )
 
     def _firing(self) -> dict[str, str]:
         """Return the titles of the alerts that Prometheus has raised, by their names."""
