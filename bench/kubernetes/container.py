@@ -33,6 +33,7 @@ class Container:
         self._spec = spec
         self._grace_s = pod["spec"]["terminationGracePeriodSeconds"]
         self._started = "startupProbe" not in spec
+        self._began_s = time.monotonic()
         self._probed_s: dict[str, float] = {}
         self._failures = Counter[str]()
         self.ready = "readinessProbe" not in spec
@@ -72,6 +73,8 @@ class Container:
         for kind in ("readinessProbe", "livenessProbe") if self._started else ("startupProbe",):
             probe = self._spec.get(kind)
             if not probe or time.monotonic() < self._probed_s.get(kind, -math.inf) + probe["periodSeconds"]:
+                continue
+            if time.monotonic() < self._began_s + probe.get("initialDelaySeconds", 0):
                 continue
             self._probed_s[kind] = time.monotonic()
             if self._passes(probe, address):

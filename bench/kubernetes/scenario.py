@@ -84,8 +84,8 @@ class Scenario:
 
     def _start_load(self) -> None:
         shutil.copy(Path(__file__).with_name("workload.py"), self._terminal.files)
+        self._terminal.follow("Add an agent, an entity or a bucket")
         self._terminal.run(f"""
-            agentbus realm change prod --entity journals {FORWARDED}
             agentbus realm join-token prod --agent journals --agent caller {FORWARDED} > workload-token
             kubectl create secret generic workload --from-file join-token=workload-token --from-file workload.py
         """)
@@ -97,7 +97,7 @@ class Scenario:
     def _deploy(self, agent: str) -> None:
         """Run an agent of `workload` in a pod like those of the example's agents."""
         text = (self._terminal.files / "agents.yaml").read_text()
-        deployment = yaml.safe_load(text.replace("greeter", agent).replace("agentbus-join", "workload"))
+        deployment, _ = yaml.safe_load_all(text.replace("greeter", agent).replace("agentbus-join", "workload"))
         deployment["spec"]["replicas"] = 1
         (container,) = deployment["spec"]["template"]["spec"]["containers"]
         container["command"].remove("--heal")
@@ -146,6 +146,7 @@ class Scenario:
             refused = "revoked" in terminal.output(connect)
             self._figure(f"the servers refuse {identity} after the revocation", refused and not refused_before)
         terminal.follow("Renew the identities")
+        terminal.follow("Replace the dashboard's tokens")
         terminal.follow("Update the machine files")
 
     def _back_up_and_restore(self) -> None:

@@ -1,4 +1,4 @@
-# A nightly backup. Each weekday has its own file, which is replaced only by a complete backup.
+# A nightly backup. The oldest of seven files is deleted only after a complete backup.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -6,8 +6,9 @@ metadata:
 spec:
   accessModes: [ReadWriteOnce]
   resources:
-    # The volume holds seven backups and the one that is being written. Each can reach the storage limit of 16 GiB.
-    requests: {storage: 140Gi}
+    # The volume holds seven backups, the one that is being written, and one of a damaged store.
+    # Each can reach the storage limit of 16 GiB.
+    requests: {storage: 160Gi}
 ---
 apiVersion: batch/v1
 kind: CronJob
@@ -40,7 +41,15 @@ spec:
           containers:
             - name: backup
               image: agentbus-app:1
-              command: [sh, -c, 'exec agentbus backup "/backups/$(date +%A).backup"']
+              command:
+                - sh
+                - -ec
+                # With one name for new files, failed attempts cannot fill the volume.
+                - |
+                  cd /backups
+                  agentbus backup new
+                  mv -v new "$(date -u +%Y-%m-%dT%H%M%SZ).backup"
+                  ls -r *Z.backup | tail -n +8 | xargs rm -f
               env:
                 - {name: AGENTBUS_IDENTITY, value: /etc/agentbus/backup.id}
               resources:

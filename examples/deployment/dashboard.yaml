@@ -41,6 +41,8 @@ spec:
           command: [install, -D, --mode=0600, "--target-directory=/var/lib/agentbus/dashboard/$(REALM)", /tokens/token, /tokens/metrics-token]
           env:
             - {name: REALM, value: default}
+          resources:
+            requests: {cpu: 10m, memory: 64Mi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

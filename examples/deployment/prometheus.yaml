@@ -56,6 +56,8 @@ spec:
             - |
               import importlib.resources, shutil
               shutil.copy(importlib.resources.files("agentbus") / "monitoring/config/alerts.yml", "/prometheus")
+          resources:
+            requests: {cpu: 10m, memory: 64Mi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -24,7 +24,7 @@ spec:
   replicas: 3
   # The first start needs all three servers.
   podManagementPolicy: Parallel
-  # A server is ready before it has caught up, so a rolling update could stop the next server too early.
+  # A server can be ready before it has caught up, so a rolling update could stop the next server too early.
   # README.md shows how to replace the pods.
   updateStrategy: {type: OnDelete}
   selector:
@@ -68,6 +68,8 @@ spec:
           # There is no liveness probe, because the command itself restarts nats-server and the enroller.
           readinessProbe:
             tcpSocket: {port: clients}
+            # The disruption budget protects the other servers during this delay, so that this server can catch up.
+            initialDelaySeconds: 60
             periodSeconds: 10
           resources:
             requests: {cpu: 500m, memory: 1Gi}

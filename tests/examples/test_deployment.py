@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shlex
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -29,6 +30,7 @@ PODS = {
     if kind in ("StatefulSet", "Deployment", "CronJob")
 }
 SERVERS = SPECS["StatefulSet", "agentbus"]
+BACKUP = PODS["agentbus-backup"]["containers"][0]["command"]
 
 
 def commands() -> list[list[str]]:
@@ -39,8 +41,8 @@ def commands() -> list[list[str]]:
         *map(shlex.split, re.findall(r"^ExecStart=\S+/agentbus (.+)$", units, re.M)),
         *(json.loads(line)[1:] for line in re.findall(r"^CMD (.+)$", (FOLDER / "Dockerfile").read_text(), re.M)),
         *(words[1:] for words in of_pods if words[0] == "agentbus"),
-        *(shlex.split(words[2].removeprefix("exec agentbus ")) for words in of_pods if words[0] == "sh"),
-        *map(shlex.split, re.findall(r"^\$ (?:.* && |.*until )?agentbus ([^>;\n]+)", README, re.M)),
+        *map(shlex.split, re.findall(r"^agentbus (.+)$", BACKUP[2], re.M)),
+        *map(shlex.split, re.findall(r"^\$ (?:.* && |.*until )?agentbus ([^>;&\n]+)", README, re.M)),
     ]
 
 
@@ -86,13 +88,13 @@ def test_the_dashboard_gets_its_tokens_in_the_folder_of_its_realm(realm) -> None
     assert PODS["agentbus-dashboard"]["initContainers"][0]["env"] == [{"name": "REALM", "value": realm.public.realm}]
 
 
-def test_the_volumes_hold_a_repair_without_a_warning_and_eight_backups(realm) -> None:
+def test_the_volumes_hold_a_repair_without_a_warning_and_nine_backups(realm) -> None:
     def size(claim: dict) -> int:
         return int(claim["resources"]["requests"]["storage"].removesuffix("Gi")) << 30
 
     limit = realm.state.disk_bytes
     assert 2 * limit < size(SERVERS["volumeClaimTemplates"][0]["spec"]) * NEARLY_FULL_PERCENT / 100
-    assert 8 * limit < size(SPECS["PersistentVolumeClaim", "agentbus-backups"])
+    assert 9 * limit < size(SPECS["PersistentVolumeClaim", "agentbus-backups"])
 
 
 def test_each_pod_mounts_only_its_own_secrets_and_the_readme_creates_them() -> None:
@@ -113,3 +115,21 @@ def test_each_pod_mounts_only_its_own_secrets_and_the_readme_creates_them() -> N
 
 def test_no_pod_changes_the_modes_of_its_files_at_each_start() -> None:
     assert {pod["securityContext"]["fsGroupChangePolicy"] for pod in PODS.values()} == {"OnRootMismatch"}
+
+
+def test_every_container_requests_resources_as_a_quota_requires() -> None:
+    containers = [each for pod in PODS.values() for each in (*pod.get("initContainers", ()), *pod["containers"])]
+    assert all(each["resources"]["requests"].keys() == {"cpu", "memory"} for each in containers)
+
+
+@pytest.mark.parametrize(("existing", "status", "deleted"), [(0, 0, 0), (6, 0, 0), (7, 0, 1), (7, 1, 0)])
+def test_the_backup_job_deletes_only_the_oldest_file_and_only_after_a_success(
+    tmp_path, existing, status, deleted
+) -> None:
+    old = [tmp_path / f"2020-01-0{day + 1}T030000Z.backup" for day in range(existing)]
+    for file in old:
+        file.touch()
+    script = f'agentbus() {{ touch "$2"; return {status}; }}\n' + BACKUP[2].replace("/backups", ".")
+    assert subprocess.run([*BACKUP[:2], script], cwd=tmp_path, timeout=60, check=False).returncode == status
+    assert [file for file in old if file.exists()] == old[deleted:]
+    assert len({*tmp_path.glob("*Z.backup")} - {*old}) == (status == 0)
