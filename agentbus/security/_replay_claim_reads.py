@@ -19,6 +19,7 @@ found by its write.
 from __future__ import annotations
 
 import asyncio
+from itertools import pairwise, starmap
 from math import inf
 
 from ..errors import StorageFailed
@@ -32,6 +33,8 @@ REPLICA_LAG_S = 0.002
 """The pause before a replica is asked again, because it applies a write slightly later than its leader."""
 READ_COST_S = 0.00025
 """The approximate time by which each record prolongs a read of all records."""
+MIN_ROUND_TRIPS = 3
+"""If a read of all records takes less time than this many round trips, a scan for the changes would be slower."""
 
 
 class RecordCache:
@@ -137,17 +140,38 @@ class RecordReader:
             if _end(cache, batch) >= revision:
                 return batch
             await asyncio.sleep(pause_s)
+        return await self._scan_changes(cache, pattern, revision)
 
-        # Without batches, each change costs a round trip. Faster writers can keep the end out of reach.
-        affordable = int((len(cache.messages) + 1) * READ_COST_S / max(READ_COST_S, self._round_trip_s))
-        if 2 * min(cache.changes, revision - cache.revision) >= affordable:
+    async def _scan_changes(self, cache: RecordCache, pattern: str, revision: int) -> list[StoredMessage] | None:
+        """Read the changes singly. Each costs a round trip, so several ranges of revisions are scanned in parallel."""
+        span = revision - cache.revision
+        expected = min(cache.changes, span)
+        round_trips = int((len(cache.messages) + 1) * READ_COST_S / max(READ_COST_S, self._round_trip_s))
+        if round_trips < MIN_ROUND_TRIPS:
             return None
-        changes: list[StoredMessage] = []
-        for _ in range(affordable):
-            if (message := await self.after(pattern, _end(cache, changes))) is None:
-                return changes
-            changes.append(message)
-        return None
+        ranges = 1 + 2 * expected // round_trips  # The changes are spread unevenly, so half of the time is a reserve.
+        if expected + ranges >= len(cache.messages):
+            return None
+        found: dict[int, StoredMessage] = {}
+
+        async def scan(position: int, end: float) -> bool:
+            """Return whether the scan has reached `end`. Faster writers can keep the stream's end out of reach."""
+            for _ in range(round_trips):
+                if position >= end:
+                    break
+                if (message := await self.after(pattern, position)) is None:
+                    return end == inf  # Otherwise, this server lacks the confirmed revision.
+                position = message.sequence
+                found[position] = message
+            return position >= end
+
+        bounds = [cache.revision + span * index // ranges for index in range(ranges + 1)]
+        if not all(await asyncio.gather(*starmap(scan, pairwise(bounds)))):
+            return None
+        # This scan must be the last, because it finds the records that have left a range meanwhile.
+        if not await scan(max(found, default=revision), inf):
+            return None
+        return [found[sequence] for sequence in sorted(found)]
 
     async def _read_all(self, known: list[str], pattern: str, revision: int) -> list[StoredMessage]:
         """Read the record of every node. This takes one round trip, or two if a subject is not `known`."""

@@ -64,6 +64,8 @@ ATTEMPTS = 64
 """The number of write conflicts after which a claim fails."""
 CONTENDED_ATTEMPTS, CONTENDED_S = 2, 0.1
 """A page is contended if a claim still conflicts after this many attempts, or after this many seconds."""
+FEW_RECORDS = 4
+"""The first read of a page takes this many records one after another. If there are more, it reads all in parallel."""
 FRESH_S = 60.0
 """Seconds without a read after which a page no longer counts as contended."""
 SLOW_S = 0.02
@@ -432,8 +434,11 @@ class ClaimStore:
             return
         kept.own, kept.others, kept.revision, kept.own_revision = b"", {}, 0, 0  # The known records may have expired.
         kept.records.clear(_now_s())
-        while newest is not None and kept.revision < newest.sequence and await self._read_next(name, kept):
-            pass
+        while newest is not None and kept.revision < newest.sequence:
+            if len(kept.others) >= FEW_RECORDS:
+                await self._read_all(name, kept, newest.sequence)
+            elif not await self._read_next(name, kept):
+                return
 
     async def _read_next(self, name: str, kept: _CachedPage) -> bool:
         """Read the write after the cached revision. Returns whether there is one."""

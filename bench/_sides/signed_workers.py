@@ -22,8 +22,6 @@ from ..child import Channel
 
 TIMEOUT_S = 420.0
 """It is shorter than the deadline of the process, which would leave the servers running."""
-GENERATION = 10
-"""The number of former workers that run at the same time."""
 
 
 class Clerk(Agent):
@@ -60,6 +58,23 @@ class Office:
             idle -= await self.send(1)
         return nodes
 
+    async def add_former_workers(self, count: int) -> None:
+        """Run one worker, and store its replay record under the other names, which is far cheaper than running all."""
+        async with AsyncExitStack() as stack:
+            await self.start(stack, range(1))
+        reader, stream = self._publisher.transport, self._publisher.streams.seen
+        subjects = await reader.subjects(stream, f"{self._publisher.subjects.realm}.seen.w0.*.*")
+        (subject,) = (each for each in subjects if each.split(".")[3].startswith("clerk--"))
+        record = await reader.last(stream, subject)
+        assert record is not None
+        for name in (f"w{number}" for number in range(1, count)):
+            transport = self._world.identity(name).connection()
+            await transport.connect(timeout_s=60)
+            try:
+                await transport.store(subject.replace(".w0.", f".{name}."), record.body, message_id=name)
+            finally:
+                await transport.close()
+
     async def costs(self, workers: list[Node], rounds: int, burst: int) -> dict[str, float]:
         """Return the mean costs of an event, and the median duration of a round."""
         transports = [cast("NatsTransport", node.transport) for node in (self._publisher, *workers)]
@@ -89,7 +104,7 @@ async def share(
     servers: int = 1,
     round_trip_s: float = 0.0,
 ) -> dict[str, float]:
-    """Measure `rounds` of `burst` events, after `former` other workers have handled events and stopped."""
+    """Measure `rounds` of `burst` events, beside the replay records of `former` stopped workers."""
     async with AsyncExitStack() as stack, asyncio.timeout(TIMEOUT_S):
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         os.environ["AGENTBUS_HOME"] = str(folder / "home")
@@ -103,9 +118,8 @@ async def share(
             url = f"tls://127.0.0.1:{line.port}"
         await stack.enter_async_context(world.enroller())
         office = Office(world, await stack.enter_async_context(world.node("web")), url)
-        for first in range(0, former, GENERATION):
-            async with AsyncExitStack() as generation:
-                await office.start(generation, range(first, min(former, first + GENERATION)))
+        if former:
+            await office.add_former_workers(former)
         nodes = await office.start(stack, range(former, former + workers))
         await office.costs(nodes, 3 * workers, 1)  # warms up
         return await office.costs(nodes, rounds, burst)

@@ -41,7 +41,7 @@ SWEEPS = (
     Sweep(
         name="signed-former",
         title="Single signed durable events after 100 former workers",
-        method=METHOD,
+        method=f"{METHOD} One former worker runs, and its replay record is stored under the other 99 names.",
         grows="workers",
         sizes=(16,),
         run=partial(run, former=100, rounds=48),

@@ -56,6 +56,31 @@ def test_a_distant_node_claims_in_two_round_trips(round_trip_s):
     run_virtually(scenario())
 
 
+def test_a_starting_node_reads_the_former_workers_in_parallel():
+    async def scenario():
+        async with distant_nodes([*FORMER, "new"], delays_s=(0.05, 0.05)) as (stores, _):
+            await take_turns(stores[:-1], range(1, 21))
+            await asyncio.sleep(10)
+            began_s = asyncio.get_running_loop().time()
+            assert await verdict(stores[-1], 20, 99) is ClaimVerdict.DONE
+            assert asyncio.get_running_loop().time() - began_s < 1
+
+    run_virtually(scenario())
+
+
+def test_former_workers_are_not_read_if_the_changes_are_too_many_for_one_scan():
+    async def scenario():
+        async with distant_nodes([*FORMER, *"abcdef"], delays_s=(0.001, 0.001)) as (stores, link):
+            await take_turns(stores[:-6], range(1, 21))
+            await asyncio.sleep(10)
+            await take_turns(stores[-6:], range(21, 39))
+            link.calls.clear()
+            await take_turns(stores[-6:], [39])
+            assert link.calls == ["store", *["after"] * 7]
+
+    run_virtually(scenario())
+
+
 @pytest.mark.parametrize("names", ["ab", "abcd", "aa"])
 def test_a_redelivery_is_refused_after_another_node_has_completed_the_event(names):
     async def scenario():
@@ -138,6 +163,27 @@ def test_a_record_that_is_rewritten_during_the_read_is_found(rewrites):
             records.reader.after = rewrite_and_read
             await records.write("rival", "own")
             assert await records.refreshed() == {"busy", "rival", "own"}
+
+    run_virtually(scenario())
+
+
+@pytest.mark.parametrize("fault", ["rewrite", "deposed leader"])
+def test_parallel_scans_miss_no_record(fault):
+    async def scenario():
+        async with cached_records() as records:
+            after, first = records.reader.after, records.revision
+
+            async def read_first_range_late(pattern, revision):
+                if revision == first:
+                    await asyncio.sleep(1)
+                    if fault == "deposed leader":
+                        return None
+                    await records.write("rival")
+                return await after(pattern, revision)
+
+            records.reader.after = read_first_range_late
+            await records.write("rival", *FORMER[:12], "own")
+            assert await records.refreshed() == {"rival", "own"}
 
     run_virtually(scenario())
 
