@@ -21,7 +21,7 @@ from ._codec import EntityCopy
 from ._follower import PacedFollower
 from ._model import TYPES_KEY
 from ._node_heartbeat import LocalCopy, NodeHeartbeat
-from ._placement import HEARTBEAT_S, REFRESH_S, CopyView, RunningCopy
+from ._placement import HEARTBEAT_S, REFRESH_S, UPGRADED_REFRESH_S, CopyView, RunningCopy
 from ._releases._entries import ALL_KEPT
 from ._store import EntityStore
 from ._types import RecordedTypes
@@ -107,7 +107,7 @@ class CopyHeartbeats:
                 next_s = now() + HEARTBEAT_S
                 if self._must_store() or not self._view.skip_heartbeat(now()):
                     await self._store.persist(self.send)
-                await wait_for_event(self._urgent, next_s - now())
+                await wait_for_event(self._urgent, min(next_s - now(), self._until_refresh_s()))
 
     def _working_revision(self) -> int:
         """See `LocalCopy`. After a reconnect, only a write shows whether the bucket is still the same."""
@@ -117,8 +117,11 @@ class CopyHeartbeats:
 
     def _must_store(self) -> bool:
         has_come_back = 0 < self._working_revision() <= self._after
-        is_fresh = abs(self._bus.clock_us() - self._stored_us) < REFRESH_S * 1e6
-        return self._urgent.is_set() or not has_come_back or not is_fresh
+        return self._urgent.is_set() or not has_come_back or self._until_refresh_s() < 0.01  # A timer can be early.
+
+    def _until_refresh_s(self) -> float:
+        period_s = REFRESH_S if self._types.allows_rare_heartbeats else UPGRADED_REFRESH_S
+        return period_s - abs(self._bus.clock_us() - self._stored_us) / 1e6
 
     async def follow(self) -> None:
         """Receive the heartbeats of all copies."""

@@ -26,6 +26,8 @@ SILENT_S = LATE_S + HEARTBEAT_S
 """A late copy is only probed. After this long, stored heartbeats must decide, which is costly for a busy broker."""
 REFRESH_S = 30.0
 """Seconds after which a copy stores its heartbeat in any case, because the bucket removes old heartbeats."""
+UPGRADED_REFRESH_S = 4.6
+"""The same for an entity that version 0.4.0 has created, whose tools ignore a heartbeat after five seconds."""
 DOUBT_S = 5.0
 """Seconds for which a copy asks for stored heartbeats after its start, and after another copy was silent."""
 MISSED_HEARTBEATS = 5

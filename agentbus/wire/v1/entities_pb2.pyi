@@ -122,7 +122,7 @@ class EntityMarker(_message.Message):
     def __init__(self, commit: _Optional[int] = ...) -> None: ...
 
 class EntityTypes(_message.Message):
-    __slots__ = ("types", "state", "files", "history", "first_version", "fields", "methods", "active_methods", "cutovers", "unused", "events")
+    __slots__ = ("types", "state", "files", "history", "first_version", "fields", "methods", "active_methods", "cutovers", "unused", "events", "allows_rare_heartbeats")
     class EventsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -141,6 +141,7 @@ class EntityTypes(_message.Message):
     CUTOVERS_FIELD_NUMBER: _ClassVar[int]
     UNUSED_FIELD_NUMBER: _ClassVar[int]
     EVENTS_FIELD_NUMBER: _ClassVar[int]
+    ALLOWS_RARE_HEARTBEATS_FIELD_NUMBER: _ClassVar[int]
     types: _containers.RepeatedScalarFieldContainer[str]
     state: str
     files: bytes
@@ -152,7 +153,8 @@ class EntityTypes(_message.Message):
     cutovers: _containers.RepeatedCompositeFieldContainer[EntityCutover]
     unused: _containers.RepeatedScalarFieldContainer[str]
     events: _containers.MessageMap[str, EventFields]
-    def __init__(self, types: _Optional[_Iterable[str]] = ..., state: _Optional[str] = ..., files: _Optional[bytes] = ..., history: _Optional[bytes] = ..., first_version: _Optional[int] = ..., fields: _Optional[_Iterable[_Union[EntityField, _Mapping]]] = ..., methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., active_methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., cutovers: _Optional[_Iterable[_Union[EntityCutover, _Mapping]]] = ..., unused: _Optional[_Iterable[str]] = ..., events: _Optional[_Mapping[str, EventFields]] = ...) -> None: ...
+    allows_rare_heartbeats: bool
+    def __init__(self, types: _Optional[_Iterable[str]] = ..., state: _Optional[str] = ..., files: _Optional[bytes] = ..., history: _Optional[bytes] = ..., first_version: _Optional[int] = ..., fields: _Optional[_Iterable[_Union[EntityField, _Mapping]]] = ..., methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., active_methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., cutovers: _Optional[_Iterable[_Union[EntityCutover, _Mapping]]] = ..., unused: _Optional[_Iterable[str]] = ..., events: _Optional[_Mapping[str, EventFields]] = ..., allows_rare_heartbeats: bool = ...) -> None: ...
 
 class EventFields(_message.Message):
     __slots__ = ("fields",)
