@@ -122,7 +122,7 @@ class RecordReader:
         messages = None
         if 0 < since <= revision and _now_s() < cache.listed_s + RELIST_S:
             messages = await self._read_changes(cache, pattern, revision)
-        if messages is None or _end(cache, messages) < revision or not cache.is_continued_by(messages):
+        if messages is None or not cache.is_continued_by(messages):
             messages = await self._read_all(list(cache.messages), pattern, revision)
             cache.clear(_now_s())
         for message in messages:
@@ -132,7 +132,7 @@ class RecordReader:
         cache.outdated = ""
 
     async def _read_changes(self, cache: RecordCache, pattern: str, revision: int) -> list[StoredMessage] | None:
-        """Return all records after the cache's revision, or None if it is quicker to read all records."""
+        """Return all records after the cache's revision, or None if they do not reach `revision` quickly."""
         for pause_s in (REPLICA_LAG_S, 0):
             batch = await read_batch(self._transport, self._stream, pattern, cache.revision)
             if batch is None:

@@ -14,6 +14,7 @@ from typing import cast
 from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Agent, Context, Node, on
+from agentbus.security.realm._restore_access import streams_connection
 from agentbus.transports.nats import NatsTransport
 
 from .._harness.realm_servers import World
@@ -67,13 +68,9 @@ class Office:
         (subject,) = (each for each in subjects if each.split(".")[3].startswith("clerk--"))
         record = await reader.last(stream, subject)
         assert record is not None
-        for name in (f"w{number}" for number in range(1, count)):
-            transport = self._world.identity(name).connection()
-            await transport.connect(timeout_s=60)
-            try:
-                await transport.store(subject.replace(".w0.", f".{name}."), record.body, message_id=name)
-            finally:
-                await transport.close()
+        copies = [subject.replace(".w0.", f".w{number}.") for number in range(1, count)]
+        async with streams_connection(self._world.realm) as writer:
+            await asyncio.gather(*(writer.store(each, record.body, message_id=each) for each in copies))
 
     async def costs(self, workers: list[Node], rounds: int, burst: int) -> dict[str, float]:
         """Return the mean costs of an event, and the median duration of a round."""

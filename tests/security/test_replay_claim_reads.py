@@ -11,6 +11,7 @@ from agentbus.security import _replay_claim_reads, _replay_claim_store
 from agentbus.security._replay_claim_reads import RELIST_S, RecordCache, RecordReader
 from agentbus.security._replay_claims import FIRST, ClaimVerdict
 from agentbus.transports import open_transport
+from agentbus.transports._interface import StoredMessage
 from tests.security.test_claim_contention import STREAM, distant_nodes, verdict
 from tests.security.test_replay_claim_store import desks
 from tests.virtual_loop import run_virtually
@@ -107,6 +108,32 @@ def test_a_node_continues_after_its_record_was_purged():
     run_virtually(scenario())
 
 
+def test_a_claim_is_found_at_a_revision_that_a_restore_has_reused():
+    async def scenario():
+        async with distant_nodes([*FORMER, *"abc"], delays_s=NEAR_S) as (stores, link):
+            await take_turns(stores[:-3], range(1, 21))
+            await take_turns(stores[-3:], range(21, 33))
+            assert await verdict(stores[-2], 40, 40) is FIRST
+            # Before the restore, this node had read other records up to the same revision.
+            stores[-1]._lines["c"].pages["s"].revision = (await link.last(SEEN, PATTERN)).sequence
+            assert await verdict(stores[-1], 40, 41) is ClaimVerdict.COPY
+
+    run_virtually(scenario())
+
+
+def test_a_node_continues_after_an_invalid_record_was_purged():
+    async def scenario():
+        async with distant_nodes([*FORMER, *"abc"], delays_s=NEAR_S) as (stores, link):
+            await take_turns(stores[:-3], range(1, 21))
+            await take_turns(stores[-3:], range(21, 33))
+            await link.store("city.seen.liar.c.s", b"invalid", message_id="invalid")
+            assert isinstance(await verdict(stores[-1], 40, 40), StorageFailed)
+            await link.purge(SEEN, "city.seen.liar.>")
+            assert await verdict(stores[-1], 41, 41) is FIRST
+
+    run_virtually(scenario())
+
+
 async def test_the_cache_is_bounded_in_bytes(monkeypatch):
     monkeypatch.setattr(_replay_claim_store, "CACHED_BYTES", 200)
     async with desks("memory://bounded") as (one, _):
@@ -186,6 +213,23 @@ def test_parallel_scans_miss_no_record(fault):
             assert await records.refreshed() == {"rival", "own"}
 
     run_virtually(scenario())
+
+
+def test_all_records_are_read_after_a_restore_to_an_earlier_revision():
+    async def scenario():
+        async with cached_records() as records:
+            records.cache.revision += 10
+            await records.write("rival", "own")
+            assert await records.refreshed() == {"rival", "own"}
+
+    run_virtually(scenario())
+
+
+def test_a_rewritten_record_is_parsed_again():
+    cache = RecordCache()
+    for revision in (1, 2):
+        cache.add(StoredMessage(subject="rival", body=b"", headers=None, sequence=revision, time_s=0))
+        assert cache.others("own")["rival"].revision == revision
 
 
 def test_a_stale_replica_hides_no_record(monkeypatch):
