@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import suppress
 
 from ..._support._storage_defaults import ENTITY_BYTES, REPLICAS, is_default
 from ...errors import AgentBusError
 from ...messaging._durable._durable_streams import seen_spec
 from ...messaging._durable._record_growth import grow_if_half_full, grow_stream_if_half_full
+from ...messaging._durable._stream_growth import FULL_BYTES
 from ...messaging._sites._site_placement import Placement, in_domain
 from ...transports._interface import StreamLimits, Transport
 from ...transports._stream_size import stream_sizing
-from ...transports._stream_specs import WriteRefused
 from ..realm._state_file import RealmState
 from ._stream_specs import BUCKET_BYTES, SMALL_ENTITY_BYTES, entity_specs
 
 GROWTH_CHECK_S = 5.0
 """Seconds between two checks. If a stream fills up sooner, its events wait in the log."""
-EARLY_SHARE = 1 / 8
+EARLY_SHARE = 1 / 4
 """A small bucket of an entity grows at this share of its limit, because receipts alone never fill half of a bucket."""
+SPARE_BYTES = 2 * FULL_BYTES
+"""Such early growth leaves this much storage unreserved, so that the log can still reach its full size."""
 
 
 async def make_room_for_records(transport: Transport, state: RealmState, site: str = "") -> None:
@@ -32,21 +35,25 @@ async def make_room_for_records(transport: Transport, state: RealmState, site: s
     if "checkpoints" in state.layout.buckets and "checkpoints" not in state.layout.rooms:
         with suppress(AgentBusError):
             await grow_stream_if_half_full(there, f"KV_{state.public.realm}_checkpoints", BUCKET_BYTES)
-    for bucket in entity_specs(state.layout, StreamLimits(), Placement(site) if site else None)[1:]:
-        if is_default(bucket.limits.max_bytes):
-            with suppress(AgentBusError):
-                await _grow_entity_bucket(there, bucket.name)
+    buckets = entity_specs(state.layout, StreamLimits(), Placement(site) if site else None)[1:]
+    growing = asyncio.Lock()  # The buckets are read in parallel, but each step must see the storage that is left.
+
+    async def check(stream: str) -> None:
+        with suppress(AgentBusError):
+            await _grow_entity_bucket(there, stream, growing)
+
+    await asyncio.gather(*(check(bucket.name) for bucket in buckets if is_default(bucket.limits.max_bytes)))
 
 
-async def _grow_entity_bucket(transport: Transport, stream: str) -> None:
+async def _grow_entity_bucket(transport: Transport, stream: str, growing: asyncio.Lock) -> None:
     """The bucket may have started with either default size, because the number of entities can change."""
     sizing = stream_sizing(transport, stream, SMALL_ENTITY_BYTES)
     if sizing is None or (size := await sizing.read()) is None or size.used < EARLY_SHARE * size.limit:
         return
-    if size.limit >= ENTITY_BYTES:
-        await grow_stream_if_half_full(transport, stream, ENTITY_BYTES)
-    elif size.is_default:
-        try:
-            await sizing.raise_default(int(ENTITY_BYTES))
-        except WriteRefused:
-            await grow_stream_if_half_full(transport, stream, SMALL_ENTITY_BYTES)
+    is_small = size.limit < ENTITY_BYTES
+    doubled = min(2 * size.limit, int(ENTITY_BYTES))
+    async with growing:
+        if size.used >= size.limit // 2:
+            await grow_stream_if_half_full(transport, stream, SMALL_ENTITY_BYTES if is_small else ENTITY_BYTES)
+        elif is_small and size.is_default and await sizing.has_room_for(doubled + SPARE_BYTES):
+            await sizing.raise_default(doubled)

@@ -19,7 +19,7 @@ from ..realm._register_stream import register_spec
 from ..realm._state_file import RealmState
 from ._site_provisioning import set_up_hub
 from ._stream_rollups import forbid_rollups
-from ._stream_specs import entity_specs, gateway_spec, stream_specs
+from ._stream_specs import FEW_ENTITIES, entity_specs, gateway_spec, stream_specs
 
 ROLLUP_CHECK_S = 30.0
 """Seconds between two checks of whether something has switched rollups on again."""
@@ -79,6 +79,8 @@ class StreamProvisioner:
         with suppress(Unauthorized, StorageFailed):  # Agents work without a history, and `doctor` reports its absence.
             await ctx.transport.ensure_stream(history_spec(state.public.realm, limits.replicas))
         await self.ensure_gateway_bucket(ctx, state)
+        if len(state.layout.entities) > FEW_ENTITIES:
+            ctx.log.info("preparing the entities' buckets: a new realm admits nodes after that")
         for spec in entity_specs(state.layout, limits, Placement(HUB) if is_hub(ctx, state) else None):
             await ctx.transport.ensure_stream(spec)
         if state.machines:  # The register comes last, so that no node is admitted before its streams exist.

@@ -22,7 +22,7 @@ BUCKET_BYTES = default(256 << 20)
 SMALL_ENTITY_BYTES = default(80 << 20)
 FEW_ENTITIES = 8
 """The broker reserves a bucket's whole limit. In a realm with more entities than this, a new bucket therefore starts
-with `SMALL_ENTITY_BYTES`, and gets `ENTITY_BYTES` when it is really used."""
+with `SMALL_ENTITY_BYTES`, and doubles when it is really used."""
 
 
 def stream_specs(state: RealmState, limits: StreamLimits, bucket_bytes: int = BUCKET_BYTES) -> list[StreamSpec]:

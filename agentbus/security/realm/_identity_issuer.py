@@ -103,7 +103,8 @@ class Wanted:
             )
         if len(self.names) > MAX_NAMES:
             raise ConfigurationError(
-                f"{len(self.names)} names are too many for one node. Use at most {MAX_NAMES}, or '*' alone."
+                f"{len(self.names)} names are too many for one node. Use at most {MAX_NAMES}, or '*' alone. "
+                "Divide entities and ledgers among several nodes, because '*' does not include them."
             )
         for name in self.names:
             if name != "*":

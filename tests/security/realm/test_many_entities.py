@@ -2,6 +2,7 @@
 
 import pytest
 
+from agentbus.security.enroller import _replay_record_room
 from agentbus.security.enroller._replay_record_room import make_room_for_records
 from agentbus.security.realm import RealmFolder
 from agentbus.storage import Bucket
@@ -12,7 +13,7 @@ from tests.cli.tabs import Tabs, balance, charge
 pytestmark = pytest.mark.slow
 
 
-async def test_new_realm_holds_100_entities_and_enlarges_the_bucket_that_is_used(tmp_path):
+async def test_new_realm_holds_100_entities_and_enlarges_the_bucket_that_is_used(tmp_path, monkeypatch):
     world = World(tmp_path / "unused")
     names = ["tabs", *(f"book{number}" for number in range(99))]
     options = [f"--entity={name}" for name in names]
@@ -29,11 +30,15 @@ async def test_new_realm_holds_100_entities_and_enlarges_the_bucket_that_is_used
             await charge(node, "ann", 5)
             assert await balance(node, "ann") == 5
             bucket = await Bucket.open(node, "entity-book98")
-            for number in range(22):
-                await bucket.put(f"ballast.{number}", bytes(500_000))
+            with monkeypatch.context() as patch:
+                patch.setattr(_replay_record_room, "SPARE_BYTES", 8 << 30)
+                for number in range(43):
+                    await bucket.put(f"ballast.{number}", bytes(500_000))
+                await make_room_for_records(admin.transport, world.realm.state)
+                assert (await admin.transport.stream_state(bucket.stream)).limits.max_bytes == 80 << 20
             await make_room_for_records(admin.transport, world.realm.state)
             states = [await admin.transport.stream_state(f"KV_plant_entity-{name}") for name in names]
-            assert [each.limits.max_bytes >> 20 for each in states] == [80] * 99 + [512]
+            assert [each.limits.max_bytes >> 20 for each in states] == [80] * 99 + [160]
     finally:
         world.stop()
 
