@@ -268,10 +268,15 @@ class StandingOffer(WeightedNegotiation):
             chosen = (*target, self._price_of(*target))
         del self._until[holder]
         void = self._accepted.pop(holder)
-        self.failures.pop(holder, None)
+        was_replaced = self.failures.pop(holder, None) is not None
         self.former_holders |= {holder}
-        if self._vacancies() <= 0 or self.phase == "bidding":
+        if self.phase == "bidding":
             return []
+        if self._vacancies() <= 0:  # A silent winner keeps its seat, but the job of its replacement must still run.
+            if was_replaced or self.failures.keys().isdisjoint(self._until) or not self._may_add_winner():
+                return []
+            if chosen is None:
+                return [self._accept(self._next.pop(0), now)] if self._next else []
         if chosen is None:
             return self._call_again(now)
         self._next = [(holder, void.bid, void.price), *(each for each in self._next if each[0] != chosen[0])]
