@@ -2,18 +2,20 @@
 
 **Why this is safe.** The cache holds every stored record up to some revision. A read continues from there to the end of
 the stream. A record that is rewritten meanwhile moves towards the end, so the read cannot miss it. The result counts
-only if it reaches a revision that the leader has confirmed, usually the node's own write, so a stale replica hides
+only if it reaches a revision that the leader has confirmed, usually the node's own write, so a deposed leader hides
 nothing. In any case of doubt, all records are read from the leader.
 
 No node is ever declared to be gone. A former worker's record still counts, from the cache, and a worker that returns is
 found by its write.
 
-**Why the cost is not constant.** A node receives one record for each node that has written since its last read.
+**Why the cost is not constant.** A node reads one record for each node that has written since its last read.
 
 * It cannot rely on another node's summary of the records, because any member may write one, and omit a completed event.
 * It cannot rely on the log's deduplication, because a member can make the broker deliver the same position again.
 * It cannot claim events in another place. A reader of version 0.4.0 may start at any time and under any name, and these
   records are all that it reads and writes before it handles an event.
+* It cannot read them with one batched direct get. That permission would let a member publish on any subject, because
+  the reply repeats a stored body under a reply subject that the broker does not check.
 """
 
 from __future__ import annotations
@@ -23,14 +25,11 @@ from itertools import pairwise, starmap
 from math import inf
 
 from ..errors import StorageFailed
-from ..transports._current_reads import read_batch
 from ..transports._interface import StoredMessage, Transport
 from ._replay_claim_records import ClaimRecord
 
 RELIST_S = 600.0
 """Seconds after which all records are read again, so that expired and purged records leave the cache."""
-REPLICA_LAG_S = 0.002
-"""The pause before a replica is asked again, because it applies a write slightly later than its leader."""
 READ_COST_S = 0.00025
 """The approximate time by which each record prolongs a read of all records."""
 MIN_ROUND_TRIPS = 3
@@ -132,18 +131,10 @@ class RecordReader:
         cache.outdated = ""
 
     async def _read_changes(self, cache: RecordCache, pattern: str, revision: int) -> list[StoredMessage] | None:
-        """Return all records after the cache's revision, or None if they do not reach `revision` quickly."""
-        for pause_s in (REPLICA_LAG_S, 0):
-            batch = await read_batch(self._transport, self._stream, pattern, cache.revision)
-            if batch is None:
-                break
-            if _end(cache, batch) >= revision:
-                return batch
-            await asyncio.sleep(pause_s)
-        return await self._scan_changes(cache, pattern, revision)
+        """Return all records after the cache's revision, or None if a read of all records is quicker or safer.
 
-    async def _scan_changes(self, cache: RecordCache, pattern: str, revision: int) -> list[StoredMessage] | None:
-        """Read the changes singly. Each costs a round trip, so several ranges of revisions are scanned in parallel."""
+        Each change costs a round trip, so several ranges of revisions are scanned in parallel.
+        """
         span = revision - cache.revision
         expected = min(cache.changes, span)
         round_trips = int((len(cache.messages) + 1) * READ_COST_S / max(READ_COST_S, self._round_trip_s))
@@ -188,10 +179,6 @@ class RecordReader:
         if new := sorted(listed.keys() - known):
             messages += await read(new)
         return messages
-
-
-def _end(cache: RecordCache, changes: list[StoredMessage]) -> int:
-    return changes[-1].sequence if changes else cache.revision
 
 
 def _now_s() -> float:

@@ -37,16 +37,6 @@ async def read_next(transport: Transport, stream: str, subjects: Sequence[str], 
     return CurrentRead(state, await asyncio.gather(*(transport.after(stream, each, after) for each in subjects)))
 
 
-async def read_batch(transport: Transport, stream: str, pattern: str, after: int) -> list[StoredMessage] | None:
-    """Return all matching messages after a sequence number, oldest first, or None if one request cannot read them.
-
-    The stream needs `StreamSpec.direct_reads`. Any replica may answer, so the result is only as current as its last
-    message.
-    """
-    read = getattr(type(transport), "_read_batch", None)  # A wrapper of a transport must see all reads.
-    return await read(transport, stream, pattern, after) if read else None
-
-
 async def lost_by_leader(transport: Transport, stream: str, filters: Sequence[str], after: int) -> StoredMessage | None:
     """Return the first matching message after a sequence number, if the leader has lost it and another replica has it.
 

@@ -7,7 +7,7 @@ import pytest
 
 from agentbus.errors import StorageFailed
 from agentbus.messaging._durable._durable_streams import seen_spec
-from agentbus.security import _replay_claim_reads, _replay_claim_store
+from agentbus.security import _replay_claim_store
 from agentbus.security._replay_claim_reads import RELIST_S, RecordCache, RecordReader
 from agentbus.security._replay_claims import FIRST, ClaimVerdict
 from agentbus.transports import open_transport
@@ -230,19 +230,6 @@ def test_a_rewritten_record_is_parsed_again():
     for revision in (1, 2):
         cache.add(StoredMessage(subject="rival", body=b"", headers=None, sequence=revision, time_s=0))
         assert cache.others("own")["rival"].revision == revision
-
-
-def test_a_stale_replica_hides_no_record(monkeypatch):
-    async def stale_batch(transport, stream, pattern, after):
-        return [await transport.after(stream, pattern, after)]
-
-    async def scenario():
-        async with cached_records() as records:
-            await records.write("early", "rival", "own")
-            assert await records.refreshed() == {"early", "rival", "own"}
-
-    monkeypatch.setattr(_replay_claim_reads, "read_batch", stale_batch)
-    run_virtually(scenario())
 
 
 def test_a_leader_that_lacks_the_own_write_gives_no_result():

@@ -94,7 +94,6 @@ def seen_spec(realm: str, replicas: int, age_s: float = SEEN_S) -> StreamSpec:
         subjects=(f"{realm}.seen.>",),
         limits=StreamLimits(max_bytes=default(SEEN_BYTES), max_age_s=default(age_s), replicas=replicas),
         per_subject=1,
-        direct_reads=True,
         refuse_when_full=True,
         shrink=False,
     )

@@ -17,7 +17,6 @@ from typing import Any, Self
 from ..._support._subjects import check_name
 from .._domains import EXPECTED_STREAM, NO_STREAM, SourceState, StreamLayout
 from .._interface import Headers
-from ._direct_reads import DirectReads
 from ._jetstream import STREAM_MISSING, ApiError, JetStream
 from ._lost_messages import LostMessageFinder
 from ._reconnect import ConnectionSupervisor
@@ -38,7 +37,6 @@ class DomainAccess:
     _stream: JetStream
     _storing: StreamPublisher
     _reading: StreamMessageApi
-    _direct: DirectReads
     _restores: RestoreDetector
     _lost: LostMessageFinder
     _restricted: bool
@@ -55,7 +53,6 @@ class DomainAccess:
         self._storing = StreamPublisher(stream, self._restores)
         self._lost = LostMessageFinder(stream, self._log)
         self._reading = StreamMessageApi(stream, self._lost)
-        self._direct = DirectReads(stream, lambda: self._links.links)
 
     def _lag_s(self) -> float:
         link = self._links.link

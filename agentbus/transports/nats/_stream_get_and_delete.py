@@ -80,7 +80,7 @@ class StreamMessageApi:
             leased, leadership = holds_lease(before), Leadership.of(before, 0.0)
             if leased and subjects and leadership.replicated:
                 leased = Leadership.of(await info(), 0.0).term == leadership.term
-            return CurrentRead(replace(state_of(before), time_s=unix_time_s(before["ts"])), messages), leased
+            return CurrentRead(replace(state_of(before), time_s=_seconds(before["ts"])), messages), leased
 
         result, leased = await read()
         return result if leased else (await confirmed(self._stream, stream, read, deadline))[0]
@@ -157,12 +157,12 @@ async def get_message(
         body=b64decode(message.get("data", "")),
         headers=own_headers(headers),
         sequence=message["seq"],
-        time_s=unix_time_s(message["time"]),
+        time_s=_seconds(message["time"]),
         message_id=headers.get(MESSAGE_ID, ""),
     )
 
 
-def unix_time_s(text: str) -> float:
+def _seconds(text: str) -> float:
     """Convert a Go timestamp to Unix time. The result equals the time that a consumer computes from nanoseconds."""
     whole, _, fraction = text.removesuffix("Z").partition(".")
     return (int(datetime.fromisoformat(f"{whole}+00:00").timestamp()) * 10**9 + int(fraction.ljust(9, "0"))) / 1e9

@@ -196,11 +196,6 @@ class NatsTransport(DomainAccess):
         return self._restricted and bool(self._links.info.get("cluster"))
 
     @property
-    def _has_permissions(self) -> bool:
-        """Whether the broker may apply any permissions."""
-        return self._restricted or self._has_custom_permissions
-
-    @property
     def _has_custom_permissions(self) -> bool:
         """Whether the broker may apply permissions that agentbus has not generated."""
         return not self._restricted and bool(self._links.info.get("auth_required"))
@@ -490,8 +485,6 @@ class NatsTransport(DomainAccess):
 
     async def ensure_stream(self, spec: StreamSpec, *, timeout_s: float = STORAGE_S) -> None:
         """See `Transport.ensure_stream`. This sends nothing unless `makes_streams` is set."""
-        if spec.direct_reads and self._has_permissions:
-            spec = replace(spec, direct_reads=False)
         await self._stream.ensure_stream(spec, storage_timeout_s(self, timeout_s))
 
     async def store(
@@ -559,9 +552,6 @@ class NatsTransport(DomainAccess):
 
     async def _read_current(self, stream: str, subjects: Sequence[str], after: int | None = None) -> CurrentRead:
         return await self._reading.read_current(stream, subjects, storage_timeout_s(self), after)
-
-    async def _read_batch(self, stream: str, pattern: str, after: int) -> list[StoredMessage] | None:
-        return None if self._has_permissions else await self._direct.read(stream, pattern, after)
 
     async def _lost_by_leader(self, stream: str, filters: Sequence[str], after: int) -> StoredMessage | None:
         return await self._lost.lost_by_leader(stream, filters, after)

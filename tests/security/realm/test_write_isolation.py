@@ -21,7 +21,6 @@ from agentbus.security.realm._permissions import Permissions
 from agentbus.storage import Bucket
 from agentbus.storage._backup._file import SavedMessage
 from agentbus.storage._backup._restoring import _replay_headers
-from agentbus.transports._current_reads import read_batch
 from agentbus.transports.nats._snapshots import call
 from bench._harness.nats_server import NatsServer
 from bench._harness.site_network import SiteNetwork
@@ -70,7 +69,7 @@ async def test_matrix_changes_no_record_of_another_member(worlds, servers):
 
 
 @pytest.mark.slow
-async def test_direct_gets_are_neither_enabled_nor_tried_nor_allowed(world):
+async def test_direct_gets_are_neither_enabled_nor_allowed(world):
     """Their replies would carry a member's own body to any subject, such as another node's inbox for the broker."""
     async with (
         world.enroller(),
@@ -80,8 +79,6 @@ async def test_direct_gets_are_neither_enabled_nor_tried_nor_allowed(world):
         config = (await call(desk, f"STREAM.INFO.{SEEN}"))["config"]
         assert not config["allow_direct"]
         await call(desk, f"STREAM.UPDATE.{SEEN}", {**config, "allow_direct": True})
-        assert await read_batch(shop, SEEN, ">", 0) is None
-        assert shop.statistics().errors == {}
         with pytest.raises(Unauthorized):
             await call(shop, f"DIRECT.GET.{SEEN}", {"seq": 1})
 

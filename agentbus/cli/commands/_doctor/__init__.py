@@ -312,8 +312,7 @@ async def _check_streams(
             continue
         if "config" in answer:
             configs[spec.name] = answer["config"]
-            optional = {"allow_direct", "max_age", "metadata"}
-            if changes := sorted(needed_changes(spec, answer["config"]).keys() - optional):
+            if changes := sorted(needed_changes(spec, answer["config"]).keys() - {"max_age", "metadata"}):
                 problem = f"Stream {spec.name} has outdated settings: {', '.join(changes)}."
                 needs = "" if push else f" Its NATS user needs the permission $JS.API.STREAM.UPDATE.{spec.name}."
                 yield setup_problem("stream", problem, start + needs)
