@@ -21,6 +21,7 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from contextvars import ContextVar
 from itertools import islice
 from math import inf
+from typing import NoReturn
 
 from ..errors import AgentBusError, StorageFull
 from ..transports._interface import Inspecting, Transport
@@ -87,6 +88,7 @@ class BucketReserve:
         self._queue: deque[asyncio.Event] = deque()  # keeps concurrent writes in the order of their calls
         self._read_s = -inf
         self._blind_until_s = -inf
+        self._found_full_s = -inf  # the last check that has refused a write
         self._credit = 0.0
         self._burst_credit = 0.0  # the part of `_credit` that ends at `_burst_until_s`
         self._burst_until_s = -inf
@@ -113,8 +115,14 @@ class BucketReserve:
         size = sum(map(_stored_bytes, changes))
         async with self._turn(size):
             if not self._has_credit(size, now_s):
+                deadline_s = now_s + timeout_s / 2
+                if self._found_full_s >= now_s and size > self.free and any(isinstance(each, Put) for each in changes):
+                    # The write has waited for refusals, not for an outage, so it must not pass unchecked.
+                    if asyncio.get_running_loop().time() >= deadline_s:
+                        self._refuse(changes)
+                    deadline_s = self._found_full_s + timeout_s / 2
                 with suppress(TimeoutError):  # The write itself reports an outage.
-                    async with asyncio.timeout_at(now_s + timeout_s / 2):
+                    async with asyncio.timeout_at(deadline_s):
                         await self._check(changes, size)
             self._take(size)
         return size
@@ -223,13 +231,17 @@ class BucketReserve:
             await self._idle.wait()
             await self._read()
         if size > self.free and not await self._may_send_when_full(changes):
-            error = StorageFull(
-                f"stream {self._stream} is full, except for the {self.size:,} bytes that are reserved for deletions "
-                "and leases. Delete or purge the keys that are not needed, or raise max_bytes. For very small values "
-                "and in a bucket with history, use purge, because delete keeps a marker and the older revisions"
-            )
-            self._refused(changes[-1].key, error)
-            raise error
+            self._found_full_s = asyncio.get_running_loop().time()
+            self._refuse(changes)
+
+    def _refuse(self, changes: Sequence[Put | Delete]) -> NoReturn:
+        error = StorageFull(
+            f"stream {self._stream} is full, except for the {self.size:,} bytes that are reserved for deletions "
+            "and leases. Delete or purge the keys that are not needed, or raise max_bytes. For very small values "
+            "and in a bucket with history, use purge, because delete keeps a marker and the older revisions"
+        )
+        self._refused(changes[-1].key, error)
+        raise error
 
     async def _may_send_when_full(self, changes: Sequence[Put | Delete]) -> bool:
         if any(isinstance(change, Put) and len(change.value) >= self._transport.max_payload for change in changes):

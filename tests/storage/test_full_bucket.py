@@ -47,6 +47,23 @@ async def test_writers_leave_the_reserve_free(sim, writers, tasks):
     assert 0.85 * SIZE < (await node.transport.stream_state(buckets[0].stream)).size < 0.95 * SIZE
 
 
+@pytest.mark.parametrize("gap_s", [0, 0.05])
+@simulated
+async def test_writes_that_queue_behind_refusals_leave_the_reserve_free(sim, gap_s):
+    bucket = await Bucket.open(await sim.node("a"), "things", max_bytes=1 << 20)
+    with suppress(StorageFull):
+        for number in count():
+            await overwrite(bucket, f"k{number}", 1)
+    sim.uplink("a", delay_s=(0.2, 0.2))
+
+    async def add(number):
+        await asyncio.sleep(number * gap_s)
+        with pytest.raises(StorageFull, match="reserved for deletions"):
+            await overwrite(bucket, f"new{number}", 1)
+
+    await asyncio.gather(*map(add, range(100)))
+
+
 async def overwrite(bucket, key, times):
     for _ in range(times):
         await bucket.put(key, bytes(20_000))
