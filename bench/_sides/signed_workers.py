@@ -118,5 +118,5 @@ async def share(
         if former:
             await office.add_former_workers(former)
         nodes = await office.start(stack, range(former, former + workers))
-        await office.costs(nodes, 3 * workers, 1)  # warms up
+        await office.costs(nodes, 2 * workers, 1)  # warms up
         return await office.costs(nodes, rounds, burst)

@@ -19,7 +19,7 @@ REQUESTS = Cost(measure="requests", unit="sent messages per event")
 LATENCY = Cost(measure="latency_ms", unit="ms until an event is handled")
 
 
-async def run(ground: Ground, size: int, packages: Path, *, rounds: int = 160, **options: float) -> Measures:
+async def run(ground: Ground, size: int, packages: Path, *, rounds: int = 48, **options: float) -> Measures:
     """Measure `size` workers. The options are passed to `bench._sides.signed_workers.share`."""
     options |= {"workers": size, "rounds": ground.count(rounds, 2)}
     if "former" in options and ground.quick:
@@ -44,7 +44,7 @@ SWEEPS = (
         method=f"{METHOD} One former worker runs, and its replay record is stored under the other 99 names.",
         grows="workers",
         sizes=(16,),
-        run=partial(run, former=100, rounds=48),
+        run=partial(run, former=100),
         costs=(MESSAGES, REQUESTS, LATENCY),
         plotted=False,
     ),
@@ -64,7 +64,7 @@ SWEEPS = (
         method=METHOD,
         grows="workers",
         sizes=(16,),
-        run=partial(run, round_trip_s=0.05, rounds=48),
+        run=partial(run, round_trip_s=0.05),
         costs=(LATENCY,),
         plotted=False,
     ),
@@ -74,7 +74,7 @@ SWEEPS = (
         method=METHOD,
         grows="workers",
         sizes=(1, 8),
-        run=partial(run, servers=3, rounds=48),
+        run=partial(run, servers=3),
         costs=(Cost(measure="cpu_ms", unit="CPU ms per event", growth_bar=1.6), REQUESTS),
         plotted=False,
         rounds=3,
