@@ -118,6 +118,16 @@ async def test_start_that_has_just_passed_runs_once_even_if_the_series_is_set_ag
     assert len(calls) == 1
 
 
+@pytest.mark.parametrize(("options", "count"), [({}, 1), ({"after_s": 2}, 0), ({"from_now": True}, 0)])
+@simulated
+async def test_equal_interval_restarts_only_on_request(sim, options, count):
+    node, _ = await start(sim, Billing(calls := [], start=series(every_s=2, **options)))
+    for _ in range(2):
+        await lines(node, "k", "start")
+        await sim.sleep(1.5)
+    assert len(calls) == count
+
+
 @simulated
 async def test_interrupted_call_keeps_its_key_and_its_count(sim):
     node, _ = await start(sim, Billing(calls := [], 0.5))
