@@ -111,7 +111,7 @@ def sample_size(sample: object) -> int:
     size = None if isinstance(sample, bool) else whole(sample)
     if size is None or size < 1:
         raise ConfigurationError(
-            f"sample={shown(sample)} is not a number of bidders. Use a whole number from 1, such as sample=8, "
+            f"sample={shown(sample)} is not a number of bidders. Use a positive integer, such as sample=8, "
             "or None to ask all bidders."
         )
     return size

@@ -47,9 +47,9 @@ class Blackboard(Agent):
     read, even with a slow clock. A node warns when its note is overwritten by a node whose clock is over 1 s ahead.
 
     A board stops after the node's other agents, and then sends its last changes and its writer id to a peer. A new
-    board continues the tallies of such an id. While it searches for one, its first additions stay on its node, for one
-    or two round trips, or for three gossip rounds if a peer does not answer. An unsuccessful search lasts at least
-    until the board is a second old.
+    board reuses such an id and its tallies. While the new board searches for an id, it does not send its additions to
+    other nodes. The search takes one or two round trips, or three gossip rounds if a peer does not answer. An
+    unsuccessful search lasts at least until the board is a second old.
 
     A `BoardStatusRequest` to the team's name returns the `Status`, without notes. Gossip messages use the subject
     ``{realm}.ev.agentbus-wire-v1-BoardGossip.{team}.{node}``, so the broker's permissions can restrict a board to its

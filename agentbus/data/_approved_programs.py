@@ -126,7 +126,7 @@ class ApprovedPrograms:
 def new_request(message: RunAtData, ctx: Context, lifetime_s: float, request_id: str = "") -> ProgramRequest:
     """Create the request for the message that `ctx` handles. Raises `Refused`."""
     if not set(message.features) <= set(FEATURES):
-        raise Refused(f"{ctx.me} supports only the options {' and '.join(FEATURES)}. Leave the others out")
+        raise Refused(f"{ctx.me} supports only the options {' and '.join(FEATURES)}. Omit the other options")
     return ProgramRequest(
         id=request_id,
         asker=ctx.sender,

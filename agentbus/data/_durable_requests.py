@@ -81,7 +81,7 @@ class DurableRequests:
                 waiting = sum(each.asker == request.asker and each.needs_module for each in self._requests.values())
                 if waiting >= MAX_WAITING:
                     raise Refused(
-                        f"{waiting} of your programs already wait at {ctx.me}. Ask its approvers to decide them first"
+                        f"{waiting} of your programs are waiting at {ctx.me}. Ask its approvers to review them first"
                     )
                 await in_folder(ctx, self._files.add, request, module)
                 self._requests[request.key] = request

@@ -53,19 +53,21 @@ async def run_at(
     printable ASCII. `agentbus data log` shows both decisions. An approver's ``--reason`` is public, so it must not
     quote the output.
 
-    With `id`, the owner stores the request in its folder for 30 days, and continues it while you are away and after its
-    own restarts. A later call by the same asker and user, with the same id, program and options, gets the outcome of
+    With `id`, the owner stores the request in its folder for 30 days, and keeps processing it even if you
+    disconnect or the owner restarts.
+
+    A later call by the same asker and user, with the same id, program and options, gets the outcome of
     that request, including a rejection. After the 30 days, such a call starts a new request. A waiting call polls the
     owner at least every 30 s, and waits through outages. If an approver is removed from the terms or revoked, that
     person's approval must be given again before the program runs or the result is sent. Up to 100 programs of one
-    asker can wait for their run.
+    asker can be waiting to run.
 
     Ocean Protocol calls this approach compute-to-data. `agentbus approve ls` shows the first approval as
     ``data-program``, with the program's address, and the second as ``data-output``, with only a random id.
 
     Args:
         program: The address from ``node.content.put``.
-        id: Your name for the request, with at most 256 characters. Without an id, the request is withdrawn when you or
+        id: An id that you choose, with at most 256 characters. Without an id, the request is withdrawn when you or
             the owner stop or lose the connection, and both approvals are then needed again.
         deadline_s: How long this call waits for the run and both approvals together.
         fixed_clock: As for `agentbus.hire.run_wasm`.
@@ -104,7 +106,7 @@ async def send_program(
         if offer.programs and not set(request.features) <= set(offer.program_features):
             raise Refused(f"{to} does not support {' and '.join(request.features)}. Ask its owner to upgrade agentbus")
         if request_id and offer.kind == "table" and not offer.program_ids:
-            raise Refused(f"{to} does not support ids. Leave the id out, or ask its owner to upgrade agentbus")
+            raise Refused(f"{to} does not support ids. Omit the id, or ask its owner to upgrade agentbus")
     if request_id:
         reply = await _poll(node, PollProgram(id=request_id, request=request), to, deadline_s, on_progress)
     else:

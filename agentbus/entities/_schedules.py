@@ -27,7 +27,7 @@ START_GRACE_S = 10.0
 """A series that started this recently gets its first call, because a sender's "now" has passed when it is handled."""
 MAX_CRON_LENGTH = 256
 _CRON_REMEDY = (
-    "Write the minute, hour, day, month and weekday, as in '30 2 * * MON-FRI'. A range ends on Sunday with 7."
+    "Write the minute, hour, day, month and weekday, as in '30 2 * * MON-FRI'. To end a range on Sunday, use 7."
 )
 _LARGEST_STEPS = (60, 24, 31, 12, 7)
 
@@ -161,5 +161,5 @@ def _zone(name: str) -> ZoneInfo:
     except (ZoneInfoNotFoundError, ValueError, OSError):
         raise ConfigurationError(
             f"remind: the time zone {name!r:.80} is unknown. Use an IANA name in its exact case, such as 'UTC' or "
-            "'Europe/Berlin'. For a new zone, upgrade the package tzdata."
+            "'Europe/Berlin'. For a new zone, upgrade the tzdata package."
         ) from None

@@ -39,9 +39,9 @@ CHUNK = 4096
 async def read_states(node: Speaker, entity: Entity, *, name: str | None = None) -> AsyncGenerator[tuple[str, Any]]:
     """Yield each key of an entity with its committed state, in no particular order. No copy needs to run.
 
-    The result is no snapshot. A key that exists throughout is yielded once, and a key that is created or deleted
-    meanwhile may be missing. A key that has only reminders has an empty state. The iterator holds the names of a
-    sixteenth of the keys in memory, and about 16 MiB of states.
+    The result is not a snapshot. A key that exists during the whole iteration is yielded once, and a key that is
+    created or deleted meanwhile may be missing. A key that has only reminders has an empty state. The iterator holds
+    the names of a sixteenth of the keys in memory, and about 16 MiB of states.
 
     With identities, the node needs the identity of an operator or of the entity. With sites, it must be connected to
     the entity's home site.

@@ -10,7 +10,7 @@ from ._model import COUNTED, LATE, REFUSED, Evaluated
 
 RECENT = 6
 """The number of recent requests by which a learner is judged."""
-_REMEDY = "raise deadline_s, and also grace_s if you pass enough"
+_REMEDY = "raise deadline_s, and also grace_s if you have set enough="
 
 
 def common_metrics(reports: Iterable[set[str]]) -> set[str]:

@@ -183,7 +183,7 @@ class CosignatureCollector:
         for name, since_s in self._failing_since_s.items():
             for_s = ctx.now() - since_s
             if name in self.refused:
-                detail = "the witness refuses, because it has cosigned records that this log lacks"
+                detail = "the witness refuses the log, because it has cosigned records that this log lacks"
             elif for_s >= ABSENT_S:
                 detail = "the witness is absent, does not know this log, or uses another key"
             else:

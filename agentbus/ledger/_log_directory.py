@@ -97,8 +97,8 @@ class LogDirectory:
             raise StorageFailed(f"{self.root}: {error.strerror}") from None
         if self._lock is None:
             raise LedgerInvalid(
-                f"{self.root} is being written by another process: a log has one writer. Stop that process before you "
-                "start this one, or give each process its own log."
+                f"{self.root} is being written by another process, and a log can have only one writer. Stop that "
+                "process before you start this one, or give each process its own log."
             )
         self._sync_at_once = syncing_all(self.root)
         if self._sync_at_once is not None:

@@ -27,8 +27,8 @@ GREETING_S = 1.5
 _AUTHORITY = b"agentbus realm "
 """The start of the name of every realm's certificate authority."""
 _REMEDY = (
-    "To reach the realm, pass --identity FILE, or its folder if the command takes one. Create an identity with: "
-    "agentbus identity enroll FILE --realm-dir DIR --node NAME --role operator"
+    "To reach the realm, pass --identity FILE, or the realm's folder if the command accepts a folder. "
+    "Create an identity with: agentbus identity enroll FILE --realm-dir DIR --node NAME --role operator"
 )
 
 

@@ -58,7 +58,7 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--check",
         action="store_true",
-        help="only check that the file is complete, and that --realm-dir has its keys; contact no server",
+        help="only check that the file is complete and that --realm-dir has its keys, without contacting a server",
     )
     parser.add_argument(
         "--replicas",

@@ -182,7 +182,7 @@ groups:
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "If the nodes cannot reach the broker either, no messages are delivered."
-          remedy: "Start the servers, or repair the network. If the dashboard is refused, replace its identity."
+          remedy: "Start the servers, or repair the network. If the servers refuse the dashboard, replace its identity."
       - alert: AgentbusMonitoringIncomplete
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"unreadable\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}
@@ -357,7 +357,7 @@ groups:
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "This witness does not protect the log's new records against tampering."
-          remedy: "Start the witness, and check its key and its logs=. If it refuses a log that was restored from a backup, keep the old folder and start a new log."
+          remedy: "Start the witness, and check its key and its logs= argument. If the witness refuses a log that was restored from a backup, keep the old folder and start a new log."
       - alert: AgentbusBoardNearlyFull
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"board\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}

@@ -134,7 +134,7 @@ class ClusterResizer:
         expected = {*self._staying, self._leaving} - {""}
         async with system_connection(self._realm, int(time()), TRY_S, url=self._url) as system:
             if self._realm.url and system.server_name == self._leaving:
-                raise ConfigurationError(f"--url leads to {self._leaving}. Use the address of a server that stays.")
+                raise ConfigurationError(f"--url leads to {self._leaving}. Use the address of a remaining server.")
             survey = await ClusterSurvey.read(system, self._realm.public.realm, expected, retired_servers(self._realm))
         if not survey.leader:
             raise Busy("The cluster has no leader. Start all servers.")

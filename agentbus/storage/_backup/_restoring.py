@@ -246,7 +246,7 @@ async def _stage(
     except StorageFailed as error:
         lost = not transport.connected or transport.statistics().reconnects != reconnects
         remedy = "The connection was lost, so check the network" if lost else "Read the servers' logs"
-        error.args = (f"{str(error).rstrip('.')}. The restore is incomplete. {remedy}, and run it again.",)
+        error.args = (f"{str(error).rstrip('.')}. The restore is incomplete. {remedy}, and repeat the restore.",)
         raise
     end = state["last_seq"]
     if any(backup.changes(stream)):

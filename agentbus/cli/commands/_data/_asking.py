@@ -220,8 +220,8 @@ def _configure_run(parser: ArgumentParser) -> None:
     parser.add_argument("--to", required=True, metavar="OWNER", help="the owner of the table")
     parser.add_argument(
         "--id",
-        help="your name for the request; the owner keeps it for 30 days, and repeating the command continues it "
-        "(default: the request is withdrawn when this command ends)",
+        help="an id that you choose for the request. The owner stores the request for 30 days, and you can repeat the "
+        "command to resume it (default: the request is withdrawn when this command ends)",
     )
     parser.add_argument(
         "--deadline",
