@@ -168,6 +168,8 @@ def _title(report: NodeProblem) -> str:
         return f"The voter {report.agent} has stopped, because its log has forked"
     if report.kind == "witness":
         return f"The witness {report.subject} does not cosign the log of {report.agent}"
+    if report.kind == "audit":
+        return f"The audit log of {report.agent} lacks records"
     if report.kind == "board":
         return f"The blackboard {report.agent} is nearly full"
     if report.kind == "clock":

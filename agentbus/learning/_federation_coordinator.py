@@ -110,7 +110,7 @@ class Federation:
 
     A learner that is left out five times in a row through its own fault (not `"late"` or `"died"`) causes a
     ``left-out`` `Fault` on the coordinator's node, where a `Detection` agent accuses it. A warning names each learner
-    that was late in at least half of its recent rounds or evaluations.
+    that fails, goes offline, or was late in at least half of its recent rounds or evaluations.
 
     Args:
         start: the initial weights, a list of numpy arrays whose types and shapes never change. They may hold booleans,
@@ -401,6 +401,7 @@ class Federation:
             release = settings.policy.release(settings.sample, len(learners.there))
             await checkpoints.count(replace(account, learners=divisor or len(learners.there)).plus(release))
         self._missing.trained(found.outcomes, found.reports)
+        self._missing.refused(found.outcomes, found.details)
         self._check_resolution(training.model, found)
         training.advance(stage, self._stepped(training.model, found, learners.schema), ended=False)
         learners.load(training.model)
@@ -439,6 +440,7 @@ class Federation:
 
     async def _evaluate(self, learners: Participants) -> Evaluated:
         found = await learners.evaluate(self._training.model.number)
+        found.absent = self._missing.absent(learners.there, found.evaluations)
         self._missing.evaluated(found)
         return found
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from math import isfinite, isinf, isnan
 
+from ._aggregation_rules import FAR, SPARE
 from ._model import COUNTED, LATE, REFUSED, Evaluated
 
 RECENT = 6
@@ -63,6 +64,26 @@ class MissingLearners:
         self._evaluation = _Lateness()
         self._failed: set[str] = set()  # the learners whose last evaluation has failed or was incomplete
         self._not_finite: set[tuple[str, str]] = set()  # the learners and methods that were named for such a metric
+        self._online: set[str] = set()  # the learners of the last round or evaluation
+        self._evaluators: set[str] = set()  # all learners that were ever asked for an evaluation
+        self._refused: set[str] = set()  # the learners that were named for an update, and have not counted since
+
+    def absent(self, online: Collection[str], evaluators: Iterable[str]) -> tuple[str, ...]:
+        """Name the learners that have just left, and return all earlier evaluators that are not online."""
+        if left := sorted(self._online.difference(online)):
+            self._warn("some learners are offline, so the rounds and evaluations omit their data", learners=left)
+        self._online = set(online)
+        self._evaluators.update(evaluators)
+        return tuple(sorted(self._evaluators - self._online))
+
+    def refused(self, outcomes: Mapping[str, str], details: Mapping[str, str]) -> None:
+        """Name the learners whose training has started to fail. Krum rejects some updates in every round."""
+        for name, outcome in sorted(outcomes.items()):
+            if outcome == COUNTED:
+                self._refused.discard(name)
+            elif outcome == REFUSED and details.get(name) not in (FAR, SPARE) and name not in self._refused:
+                self._refused.add(name)
+                self._warn("a learner is missing from the round", learner=name, reason=details.get(name, ""))
 
     def trained(self, outcomes: Mapping[str, str], reports: Mapping[str, Mapping[str, float]]) -> None:
         """Check the outcomes of a round, and each counted learner's training metrics."""

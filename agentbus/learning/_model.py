@@ -88,9 +88,11 @@ class Evaluation:
     detail: str = ""
 
 
-def _coverage(evaluations: Mapping[str, Evaluation]) -> float:
+def _coverage(evaluations: Mapping[str, Evaluation], absent: tuple[str, ...]) -> float:
+    if not any(each.samples and each.metrics for each in evaluations.values()):
+        return 0.0
     complete = sum(each.outcome == COUNTED and not each.detail for each in evaluations.values())
-    return complete / len(evaluations) if evaluations else 0.0
+    return complete / (len(evaluations) + len(absent))
 
 
 class Evaluated(dict[str, float]):
@@ -101,6 +103,7 @@ class Evaluated(dict[str, float]):
 
     Attributes:
         evaluations: each learner's `Evaluation`, by name.
+        absent: the learners that took part in an earlier evaluation of this `Federation` object, and are now offline.
     """
 
     def __init__(self, evaluations: Mapping[str, Evaluation]) -> None:
@@ -110,11 +113,12 @@ class Evaluated(dict[str, float]):
             total = sum(each.metrics[metric] * each.samples for each in having)
             self[metric] = total / sum(each.samples for each in having) if having else nan
         self.evaluations = evaluations
+        self.absent: tuple[str, ...] = ()
 
     @property
     def coverage(self) -> float:
-        """The fraction of the learners in `evaluations` that count in full. `Evaluation.detail` explains the rest."""
-        return _coverage(self.evaluations)
+        """The fraction of the learners in `evaluations` and `absent` that count in full; 0 without any metric."""
+        return _coverage(self.evaluations, self.absent)
 
     @property
     def evaluation(self) -> Mapping[str, float]:
@@ -139,6 +143,7 @@ class Done:
             omits late and failed evaluations, so check `coverage`.
         details: any further details on why each learner was left out.
         evaluations: the result of each online learner that has an `evaluate` method.
+        absent: see `Evaluated.absent`.
     """
 
     number: int
@@ -148,8 +153,9 @@ class Done:
     evaluation: Mapping[str, float] = field(default_factory=dict[str, float])
     details: Mapping[str, str] = field(default_factory=dict[str, str])
     evaluations: Mapping[str, Evaluation] = field(default_factory=dict[str, Evaluation])
+    absent: tuple[str, ...] = ()
 
     @property
     def coverage(self) -> float:
         """The fraction of the learners that `evaluation` covers. See `Evaluated.coverage`."""
-        return _coverage(self.evaluations)
+        return _coverage(self.evaluations, self.absent)

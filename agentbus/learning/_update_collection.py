@@ -104,6 +104,7 @@ class RoundResult:
             evaluation=dict(evaluation),
             details=self.details,
             evaluations=evaluation.evaluations if isinstance(evaluation, Evaluated) else {},
+            absent=evaluation.absent if isinstance(evaluation, Evaluated) else (),
         )
 
 

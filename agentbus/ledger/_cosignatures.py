@@ -71,6 +71,7 @@ class CosignatureCollector:
         self._monitor: asyncio.Task[None] | None = None  # Runs while a witness fails.
         self._round: _CosigningRound | None = None
         self._askers: dict[str, asyncio.Task[None]] = {}
+        self._rollback_checks: list[asyncio.Task[None]] = []
         self._collecting = asyncio.Lock()
         self._storing = asyncio.Lock()
 
@@ -86,7 +87,7 @@ class CosignatureCollector:
             if askers and wait_s:
                 await asyncio.wait(askers, timeout=wait_s)
         finally:
-            await cancel_and_wait(self._monitor, *self._askers.values())
+            await cancel_and_wait(self._monitor, *self._rollback_checks, *self._askers.values())
 
     def covering(self, number: int) -> Note | None:
         """Return the witnessed checkpoint if it includes this record."""
@@ -120,6 +121,34 @@ class CosignatureCollector:
             return False
         finally:
             await cancel_and_wait(*asked)
+
+    def check_for_rollback(self, key: Key, ctx: Context) -> None:
+        """Start to ask whether the witnesses know a longer log. A restored backup starts no round while it is idle."""
+        if self.covering(self._log.size - 1) is not None:
+            self._rollback_checks = [
+                spawn(self._compare_size(name, key, ctx), f"{ctx.me}: compare with {name}") for name in self._witnesses
+            ]
+
+    async def _compare_size(self, name: str, key: Key, ctx: Context) -> None:
+        """Ask one witness until it answers, or until a round takes over."""
+        while True:
+            size = await self._held_size(name, key, ctx)
+            if self._round is not None:
+                return
+            if size is not None:
+                break
+            self._failed(name, ctx)
+            await asyncio.sleep(RETRY_S)
+        if size > self._log.size:
+            self._record_refusal(name, Outcome.ROLLBACK, size, ctx)
+            self._failed(name, ctx)
+        else:
+            self._failing_since_s.pop(name, None)
+
+    def _record_refusal(self, name: str, outcome: Outcome, held_size: int, ctx: Context) -> None:
+        if self.refused.get(name) is not outcome:
+            ctx.log.error("a witness refuses this log", witness=name, why=outcome.value, held=held_size)
+        self.refused[name] = outcome
 
     async def _held_size(self, name: str, key: Key, ctx: Context) -> int | None:
         """Return the size of the newest checkpoint that a witness has cosigned, or None without a valid answer."""
@@ -185,7 +214,8 @@ class CosignatureCollector:
             if name in self.refused:
                 detail = "the witness refuses the log, because it has cosigned records that this log lacks"
             elif for_s >= ABSENT_S:
-                detail = "the witness is absent, does not know this log, or uses another key"
+                event, fields = self._logged.get(name, ("the witness is absent, or does not know this log", {}))
+                detail = fields.get("error", event).rstrip(".")
             else:
                 continue
             yield NodeProblem(kind="witness", agent=ctx.me, subject=name, count=1, for_s=for_s, detail=detail)
@@ -220,9 +250,7 @@ class CosignatureCollector:
             if outcome is Outcome.COSIGNED:
                 return self._cosignature(name, note, reply, ctx)
             if outcome is not Outcome.OTHER_SIZE or reply.held_size > checkpoint.size:
-                if self.refused.get(name) is not outcome:
-                    ctx.log.error("a witness refuses this log", witness=name, why=outcome.value, held=reply.held_size)
-                self.refused[name] = outcome
+                self._record_refusal(name, outcome, reply.held_size, ctx)
                 return None
             self._held[name] = reply.held_size
         return None

@@ -19,8 +19,9 @@ from google.protobuf.message import Message
 
 from .._concurrency._retry import OutageLog, retry
 from .._concurrency._tasks import cancel_and_wait, spawn, wait_for_event
-from .._lowlevel import Handling, bus_of, current_instance, full_name, is_from_own_node, last_save
+from .._lowlevel import Handling, bus_of, current_instance, full_name, is_from_own_node, last_save, node_local
 from .._lowlevel.frames import Cause, Frame
+from .._lowlevel.telemetry import ProblemReporter
 from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop
 from ..agents._handler_context import Context
@@ -39,6 +40,7 @@ from ._recording_rules import Rules
 from ._signed_checkpoints import Note
 from ._signing_keys import COSIGNATURE, Key, Signer
 from ._witness_machine import Outcome
+from ._write_problems import WriteProblems
 
 WITNESSES = 2
 """A ledger with fewer witnesses logs a warning."""
@@ -123,6 +125,7 @@ class Ledger(Agent):
         self._cosignatures = CosignatureCollector(self.log, store, witnesses, quorum, self.config.cosign_s)
         self.refused: dict[str, Outcome] = self._cosignatures.refused
         self._store = store
+        self._log_key = Key.of(signer)
         self._witnesses = dict(witnesses)
         self._ctx: Context | None = None
         self._hear = hear
@@ -136,6 +139,7 @@ class Ledger(Agent):
         self._batch: Sequence[Taken] = ()  # The records that are being written.
         self._failure: Closed | None = None  # Set if an unexpected error has ended the writer.
         self._trouble = ""  # The last write error.
+        self._seal_trouble = ""  # The error of the last checkpoint.
         self.broken: LedgerInvalid | None = None
         self._closing = False
 
@@ -316,6 +320,9 @@ class Ledger(Agent):
         if self._hear:
             self._ends = [ctx.hear_decisions(self._intake.take_decision), ctx.hear_sent(self._hear_sent)]
         self._seal_outage = OutageLog(ctx.log, "no checkpoint", "error")
+        self._write_problems = WriteProblems(ctx.me)
+        node_local(ctx, ProblemReporter).sources[f"{ctx.me}: write"] = self._write_problems.problems
+        self._cosignatures.check_for_rollback(self._log_key, ctx)
         self._writer = spawn(self._write(ctx), f"{ctx.me}: write", on_failure=partial(self._writer_failed, ctx))
         self._asker = spawn(self._ask_witnesses(ctx), f"{ctx.me}: witnesses", on_failure=Handling(ctx).host.task_failed)
         if (count := len(self._witnesses)) < WITNESSES:
@@ -326,6 +333,7 @@ class Ledger(Agent):
     @last_save
     async def _end(self, ctx: Context) -> None:
         self._closing = True
+        node_local(ctx, ProblemReporter).sources.pop(f"{ctx.me}: write", None)
         for end in self._ends:
             end()
         self._intake.take_begun()
@@ -420,6 +428,8 @@ class Ledger(Agent):
         The audit log itself can report a loss only after writing has resumed.
         """
         self._intake.take_begun(LONGEST_S)
+        error = self.broken or self._failure or self._trouble or self._seal_trouble
+        self._write_problems.update(ctx.now(), str(error), self.lost)
         if self.lost > self._logged_lost:
             why = "the log has stopped" if self._intake.shut else "the log is behind"
             ctx.log.error(f"{why}: records were dropped", lost=self.lost - self._logged_lost, all=self.lost)
@@ -466,8 +476,10 @@ class Ledger(Agent):
             await self.log.seal()
         except AgentBusError as error:
             self._seal_outage.failed(error)
+            self._seal_trouble = str(error)
         else:
             self._seal_outage.ended()
+            self._seal_trouble = ""
         self._sealed.set()
 
     async def _ask_witnesses(self, ctx: Context) -> None:

@@ -45,14 +45,14 @@ class NodeProblem:
     """A problem that a node has found itself.
 
     Attributes:
-        kind: ``calls``, ``stuck``, ``blocked``, ``clock``, ``forked``, ``incident``, ``witness``, ``board``, or one of
-            `SERVER_PROBLEMS`.
+        kind: ``calls``, ``stuck``, ``blocked``, ``clock``, ``forked``, ``incident``, ``audit``, ``witness``, ``board``,
+            or one of `SERVER_PROBLEMS`.
         agent, subject: The target and the type of the calls, or else the agent and the behavior. They may be empty.
         count: The number of failed calls, of handlers that are still stuck, of blocks, or of seconds by which the
             clock is wrong.
         outcome, calls, caller, responder: See `FailingCalls` and `TargetOutcomes`.
         scope, detail: The scope and the nodes of an incident. Its metric is the subject, and its kind is the outcome.
-            For a witness or a board, `detail` describes the state. The name of a witness is the subject.
+            For a log, a witness or a board, `detail` describes the state. The name of a witness is the subject.
         reading, escalations: The value and the usual range of an incident as a sentence, and how often it has worsened.
         failed_nodes: The nodes whose failure explains the whole incident, separated by a comma and a space.
         node, realm: The reader of a reply sets these.

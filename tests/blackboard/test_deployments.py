@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
 from random import Random
 
 import pytest
 
-from agentbus import Agent, Context, on_start, on_stop
+from agentbus import Agent, Context, Supervision, lifespan, on_start, on_stop
 from agentbus.blackboard import Blackboard, BlackboardConfig
-from agentbus.errors import BoardFull
+from agentbus.errors import AgentStopped, BoardFull
 from agentbus.membership import Membership
 from agentbus.testing import Simulation
 from tests.monitoring.reports import root_problems
@@ -56,6 +57,33 @@ def test_replaced_nodes_pass_their_tallies_on(at_once: int, signed: bool) -> Non
             assert len({item.id.actor for item in board.board}) == 2 * at_once
 
     Simulation(1, signed=signed).run(scenario)
+
+
+def test_a_failed_restart_does_not_hand_an_id_over_again() -> None:
+    class StartsOnce(Blackboard):
+        supervision = Supervision(on_failure="stop")
+        broken = False
+
+        @lifespan
+        async def connect(self, ctx: Context) -> AsyncIterator[None]:
+            if self.broken:
+                raise ValueError("no database")
+            yield
+
+    async def scenario(sim: Simulation) -> None:
+        await start(sim, "peer")
+        board = StartsOnce()
+        node = await sim.node("shop", agents={"members": Membership(), "sales": board})
+        board.seat().add("sold")
+        await sim.sleep(2.0)
+        await node.remove("sales")
+        sent = board.status().messages_sent
+        board.broken = True
+        with pytest.raises(AgentStopped, match="no database"):
+            await node.add(board, name="sales")
+        assert board.status().messages_sent == sent
+
+    Simulation(1).run(scenario)
 
 
 @pytest.mark.slow

@@ -13,12 +13,14 @@ from agentbus.blackboard._codec import decode, encode
 from agentbus.blackboard._crdt import MAX_WHOLE, Board, Tally
 from agentbus.blackboard._model import Add, Effect, Peers, Send
 from agentbus.blackboard._writer_ids import SEARCH_ROUNDS, IdReusingGossip
+from agentbus.errors import BoardFull
 
 
 class Network:
     """Holds the packets in flight, and remembers all that were ever sent."""
 
-    def __init__(self, names: str, seed: int = 0) -> None:
+    def __init__(self, names: str, seed: int = 0, config: BlackboardConfig | None = None) -> None:
+        self.config = config or BlackboardConfig()
         self.rng = Random(seed)
         self.names = list(names)
         self.now = 0.0
@@ -30,7 +32,7 @@ class Network:
             self.start(name)
 
     def start(self, name: str) -> None:
-        self.machines[name] = IdReusingGossip(name, next(self.lives), BlackboardConfig(), self.rng, self.now)
+        self.machines[name] = IdReusingGossip(name, next(self.lives), self.config, self.rng, self.now)
         self.machines[name].handle(Peers(self.names), self.now, self.now)
 
     def restart(self, name: str, successor: str) -> None:
@@ -139,3 +141,33 @@ def test_a_board_that_lists_no_peers_still_shares_its_additions() -> None:
     network.add("a")
     network.run(SEARCH_ROUNDS + 3)
     assert network.machines["b"].board.count("n") == 1
+
+
+@pytest.mark.parametrize("max_entries", [12, 14])
+def test_a_newcomer_on_a_crowded_board_continues_a_spare(max_entries: int) -> None:
+    network = Network("abc", config=BlackboardConfig(max_entries=max_entries))
+    for restarted, successor in ("ab", "bc", "ca"):
+        for name in "abc":
+            for counter in "wxyz":
+                network.add(name, counter)
+        network.run(8)
+        network.restart(restarted, successor)
+        network.run(8)
+    assert {(len(each.board), each.board.count("z")) for each in network.machines.values()} == {(12, 9)}
+
+
+@pytest.mark.parametrize("max_entries", [2, 3])
+def test_a_crowded_board_finds_a_spare_that_appears_later(max_entries: int) -> None:
+    network = Network("abc", config=BlackboardConfig(max_entries=max_entries))
+    network.add("a")
+    network.add("b")
+    network.run(8)
+    network.restart("a", "b")
+    network.run(8)
+    if max_entries == 2:
+        with pytest.raises(BoardFull):
+            network.add("c")
+        network.run(2)
+    network.add("c")
+    network.run(8)
+    assert {(len(each.board), each.board.count("n")) for each in network.machines.values()} == {(2, 3)}

@@ -145,3 +145,39 @@ def test_learner_that_spoils_a_mean_is_named_once(privacy):
 
     learners = {"a": Diverges(1, {"loss": 1.0}), "b": Reports(1, {"loss": np.inf})}
     assert simulate(learners, work) == [("a", "fit"), ("b", "evaluate")]
+
+
+@pytest.mark.parametrize("between_calls", [False, True])
+def test_learner_that_leaves_is_named_once_and_lowers_the_coverage_until_it_returns(between_calls):
+    async def work(sim, node):
+        federation = Federation(node, START, name="toys")
+        async for done in federation.rounds(1 if between_calls else 4):
+            if done.number == 1:
+                await sim.stop("b")
+            else:
+                assert done.coverage == 0.5
+        found = await federation.evaluate()
+        assert (found.absent, found.coverage) == (("b",), 0.5)
+        await sim.restart("b")
+        assert (await federation.evaluate()).coverage == 1
+        return [entry["learners"] for entry in sim.logs if "are offline" in entry["event"]]
+
+    assert simulate({"a": Judges(1), "b": Judges(97)}, work) == [["b"]]
+
+
+def test_learner_whose_training_fails_is_named_once():
+    class Fails(Adds):
+        def fit(self, weights, plan):
+            raise FileNotFoundError("rows.csv")
+
+    async def work(sim, node):
+        await numbers(Federation(node, START, name="toys", rule=multi_krum(1)), 2)
+        return [(entry["learner"], entry["reason"]) for entry in sim.logs if "from the round" in entry["event"]]
+
+    assert simulate({name: Adds(1) for name in "abcde"} | {"x": Fails(1)}, work) == [
+        ("x", "FileNotFoundError: rows.csv")
+    ]
+
+
+def test_evaluation_without_samples_covers_nobody():
+    assert first_round({"a": Reports(1, {"loss": 1.0, "samples": 0})}).coverage == 0

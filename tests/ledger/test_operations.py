@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from agentbus import Agent, Context, Node, on_start, on_stop
-from agentbus.errors import AgentStopped, LedgerInvalid
+from agentbus.errors import AgentStopped, Busy, LedgerInvalid, StorageFailed
 from agentbus.ledger import Folder, InBucket, Kind, Ledger, LedgerConfig, Log, Witness, download, verify
 from agentbus.testing import Simulation
 from agentbus.votes import propose
@@ -125,6 +127,71 @@ def test_a_log_that_has_lost_records_is_a_problem_at_once(records: int) -> None:
             assert ["refuses" in each.error for each in await root_problems(observer)] == [True] * problems
             await node.remove("ledger")
         assert await root_problems(observer) == []
+
+    Simulation(1).run(scenario)
+
+
+@pytest.mark.parametrize(("lost", "problems"), [(0, 0), (2, 2)])
+def test_an_idle_restored_log_is_compared_with_its_witnesses(lost: int, problems: int) -> None:
+    async def scenario(sim: Simulation) -> None:
+        await witnesses(sim)
+        for name, size in (("backup", 3), ("original", 3 + lost)):
+            log = ledger(sim, name)
+            await sim.node(name, agents=[log])
+            for number in range(size):
+                await log.append(replace(done(number), at_us=1, node="bank"))
+            await sim.stop(name)
+        await sim.stop("two")
+        await sim.node("restored", agents=[ledger(sim, "backup")])
+        await sim.sleep(5.0)
+        await sim.restart("two")
+        await sim.sleep(30.0)
+        assert ["refuses" in each.error for each in await root_problems(await sim.node("doctor"))] == [True] * problems
+
+    Simulation(1).run(scenario)
+
+
+@pytest.mark.parametrize(
+    ("method", "error"), [("append", StorageFailed), ("seal", StorageFailed), ("append", LedgerInvalid)]
+)
+def test_a_log_that_cannot_write_is_a_problem(
+    method: str, error: type[Exception], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fail(*_: object) -> None:
+        raise error("the store is gone")
+
+    async def scenario(sim: Simulation) -> None:
+        log = Ledger(InBucket("log"), LOG, witnesses={})
+        node = await sim.node("bank", agents=[log])
+        monkeypatch.setattr(log.log, method, fail)
+        log.put(done(1))
+        await sim.sleep(10.0)
+        assert await root_problems(node) == []
+        await sim.sleep(10.0)
+        (problem,) = await root_problems(node)
+        assert problem.title == "The audit log of ledger lacks records"
+        assert "the store is gone" in problem.error
+        monkeypatch.undo()
+        await sim.sleep(5.0)
+        assert bool(await root_problems(node)) == (error is LedgerInvalid)
+
+    Simulation(1).run(scenario)
+
+
+def test_dropped_records_remain_a_problem_for_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("agentbus.ledger._write_problems.REMEMBER_S", 10.0)
+
+    async def scenario(sim: Simulation) -> None:
+        log = Ledger(InBucket("log"), LOG, witnesses={}, config=LedgerConfig(queue=10))
+        node = await sim.node("bank", agents=[log])
+        for number in range(15):
+            with suppress(Busy):
+                log.put(done(number))
+        await sim.sleep(5.0)
+        (problem,) = await root_problems(node)
+        assert "5 of its records were dropped" in problem.error
+        await sim.sleep(10.0)
+        assert await root_problems(node) == []
 
     Simulation(1).run(scenario)
 
