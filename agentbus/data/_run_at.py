@@ -79,6 +79,7 @@ async def run_at(
             An owner of an earlier release is not sent a program with `id`, `fixed_clock` or `seeded_random`.
         HandlerFailed: The program has failed, and an approver has allowed you to see the cause. The error's
             `error_type` is ``"Trap"``.
+        NoResponders: The owner is not running when the call starts. A stored request is not affected.
         DeadlineExceeded: An approval was not given in time, or the owner has stopped responding.
     """
     if not isinstance(program, str):  # pyright: ignore[reportUnnecessaryIsInstance]
@@ -102,7 +103,15 @@ async def send_program(
     if request_id is not None and not 0 < len(text("id", request_id)) <= MAX_ID:
         raise ConfigurationError(f"id={shown(request_id)} is invalid. Use an id with 1 to {MAX_ID} characters")
     if request.features or request_id:  # An earlier release would ignore features, and fail only after both approvals.
-        offer = await node.request(DescribeData(), DataOffer, to=to, timeout_s=min(deadline_s, OFFER_S))
+        try:
+            offer = await node.request(DescribeData(), DataOffer, to=to, timeout_s=min(deadline_s, OFFER_S))
+        except NoResponders:
+            if not request_id:
+                raise
+            raise NoResponders(
+                f"no owner named {to!r} is running. An owner keeps the requests that it has stored, so check the name, "
+                "or ask again later with the same id"
+            ) from None
         if offer.programs and not set(request.features) <= set(offer.program_features):
             raise Refused(f"{to} does not support {' and '.join(request.features)}. Ask its owner to upgrade agentbus")
         if request_id and offer.kind == "table" and not offer.program_ids:

@@ -167,6 +167,7 @@ class Tab:
         self._journal: JobJournal | None = None
         self._spent = 0
         self._reserved = 0  # the least price of the calls that wait for their first part
+        self._uncovered = 0  # the price of a delivered part that the balance did not cover, until a deposit does
         self._tabs: dict[str, BuyerTab] = {}
         self._funds = Funds(self._tabs.values())
         self._open_tabs = node_local(speaker, OpenTabs)
@@ -530,10 +531,24 @@ class TabAnswer(Generic[R]):
         size = self._kind.ByteSize(part) if owner.listing.byte else 0
         if owner._funds.total < owner._spent + self._price(size) <= owner.limit and not owner._closed:
             self._uncounted = part
-            await owner._funds.refresh()
+            await self._refresh_funds()
+            if owner._funds.total < owner._spent + self._price(size):
+                owner._uncovered = self._price(size)
         self._uncounted = None
         self._count(size)
         return part
+
+    async def _refresh_funds(self) -> None:
+        """Read the balance within the call's time limit. A payment that has started continues in the background."""
+        timeout_s = self._options["timeout_s"] or CLOSE_S
+        try:
+            async with asyncio.timeout(timeout_s):
+                await self._tab._funds.refresh()
+        except TimeoutError:
+            raise DeadlineExceeded(
+                f"the bill has reached the last known balance, and the ledger {self._tab.listing.ledger!r} has not "
+                "answered in time. Check the ledger, and call again"
+            ) from None
 
     def _price(self, size: int) -> int:
         listing = self._tab.listing
@@ -548,10 +563,12 @@ class TabAnswer(Generic[R]):
         if tab.refused:
             await tab.settle()  # the account may have been filled meanwhile
         least = listing.call + listing.part
-        if owner._spent + owner._reserved + least > owner._funds.total:
-            await owner._funds.refresh()
+        needed = max(least, owner._uncovered)  # The seller must not work again for a part that it cannot sell.
+        if owner._spent + owner._reserved + needed > owner._funds.total:
+            await self._refresh_funds()
         owner._admit()  # other calls may have started meanwhile
-        owner._funds.check(owner._spent + owner._reserved, least)
+        owner._funds.check(owner._spent + owner._reserved, needed)
+        owner._uncovered = 0
         self._number = tab.calls
         sender = TaggedSpeaker(owner._speaker, write_tag(tab.terms.id, self._number, tab.terms.payer))
         self._answer = sender.stream(self._message, self._kind, to=listing.agent, **self._options)

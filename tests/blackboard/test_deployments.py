@@ -61,7 +61,7 @@ def test_replaced_nodes_pass_their_tallies_on(at_once: int, signed: bool) -> Non
 
 def test_a_failed_restart_does_not_hand_an_id_over_again() -> None:
     class StartsOnce(Blackboard):
-        supervision = Supervision(on_failure="stop")
+        supervision = Supervision(max_restarts=0)
         broken = False
 
         @lifespan

@@ -11,7 +11,7 @@ from agentbus.data import _durable_requests, run_at
 from agentbus.data._codec import PollProgram, ProgramStatus, RunAtData
 from agentbus.data._owner_folder import read_records
 from agentbus.data._run_at import KEEP_S, send_program
-from agentbus.errors import ConfigurationError, StorageFailed
+from agentbus.errors import ConfigurationError, NoResponders, StorageFailed
 from agentbus.security import KeyPair
 from tests.hire.market import ECHO, RANDOM
 
@@ -69,6 +69,8 @@ async def test_a_waiting_asker_outlasts_an_outage_of_the_owner(tmp_path):
             running = asyncio.create_task(send_program(node, request, "north", "first", 600, progress.put_nowait))
             assert "program needs approval" in await progress.get()
         assert "unavailable" in await progress.get()
+        with pytest.raises(NoResponders, match="ask again later with the same id"):
+            await run_at(node, request.program, to="north", id="first")
         async with north(tmp_path):
             await decide(node, True)
             while "once the approved program has finished" not in await progress.get():

@@ -6,8 +6,8 @@ from contextlib import suppress
 import pytest
 
 from agentbus import Node, rpc
-from agentbus.errors import AgentBusError, EscrowRefused
-from agentbus.hire import EscrowPayments, Payment, hire, listings
+from agentbus.errors import AgentBusError, DeadlineExceeded, EscrowRefused
+from agentbus.hire import EscrowPayments, Payment, hire, listings, priced
 from agentbus.hire._funds import Funds
 from agentbus.market import EscrowClient, EscrowLedger, Reason
 from agentbus.testing import Simulation
@@ -54,6 +54,42 @@ async def test_stream_ends_with_the_last_part_that_the_balance_covers(sim):
         with pytest.raises(EscrowRefused, match=f"has 1 of the {cost(4) - cost(3)} ticks"):
             await read(tab, Words(count=9))
     assert await earned(bank) == cost(3)
+
+
+@simulated
+async def test_reply_that_exceeds_the_balance_stops_further_work_until_a_deposit(sim):
+    started = []
+
+    class Writer(WithAccount):
+        @rpc(Word, Word)
+        @priced(byte=10)
+        async def echo(self, word, ctx):
+            started.append(word)
+            return word
+
+    bank, buyer = await market(sim, Writer(), funds=30)
+    async with hire(buyer, await offer(buyer, Word), limit=1000) as tab:
+        for _ in range(3):
+            with pytest.raises(EscrowRefused):
+                await tab.request(Word(text="long"), Word)
+        assert len(started) == 1
+        await EscrowClient(bank).transfer("deposit", "bank", "buyer", 100)
+        assert (await tab.request(Word(text="long"), Word)).text == "long"
+
+
+@pytest.mark.parametrize("left", [0, 10], ids=["before the call", "before the part"])
+def test_wait_for_the_balance_ends_with_the_timeout_of_the_call(left):
+    async def scenario(sim):
+        bank, buyer = await market(sim, funds=cost(1) + left)
+        async with hire(buyer, await offer(buyer, Word), limit=1000) as tab:
+            await tab.request(Word(text="xxxx"), Word)
+            sim.freeze("bank")
+            with pytest.raises(DeadlineExceeded, match="Check the ledger"):
+                await asyncio.wait_for(tab.request(Word(text="xxxx"), Word, timeout_s=2), 2.5)
+            sim.thaw("bank")
+        assert await earned(bank) == cost(1)
+
+    Simulation(seed=1).run(scenario)
 
 
 @simulated
