@@ -25,6 +25,7 @@ class ProgramRequest:
         program: The content address of the module.
         expires_s: The end of the request, in seconds since 1970.
         approval_ids: The ids under which approvers see the stages ``program`` and ``output``.
+        module_sha256: The hash of the stored module, which `RequestFiles.add` sets.
         proofs: The signed answer that has approved each stage, in hexadecimal.
         output_id: The id of the stored result, once the program has run.
         refusal: The error for the asker, if an approver has rejected a stage.
@@ -39,6 +40,7 @@ class ProgramRequest:
     features: list[str]
     expires_s: float
     approval_ids: dict[str, str]
+    module_sha256: str = ""
     proofs: dict[str, str] = field(default_factory=dict[str, str])
     output_id: str = ""
     refusal: str = ""
@@ -73,6 +75,7 @@ class RequestFiles:
         self._folder.mkdir(mode=0o700, exist_ok=True)
         sync_path(self._folder.parent)
         replace_file(self._module_file(request), module)
+        request.module_sha256 = hashlib.sha256(module).hexdigest()
         self.save(request)
 
     def save(self, request: ProgramRequest) -> None:
@@ -84,7 +87,11 @@ class RequestFiles:
 
     def read_module(self, request: ProgramRequest) -> bytes:
         """Return the module of a request whose program has not run."""
-        return self._module_file(request).read_bytes()
+        file = self._module_file(request)
+        module = file.read_bytes()
+        if hashlib.sha256(module).hexdigest() != request.module_sha256:
+            raise OSError(f"{file} is not the program that was sent. Restore the file, or let the asker use a new id")
+        return module
 
     def remove(self, request: ProgramRequest) -> None:
         """Delete a request. Its result stays in ``outputs/``, as evidence of what was approved."""

@@ -268,7 +268,7 @@ class Federation:
         training = self._training
         stage = training.next_stage(text, count)
         post = self._post = self._post.again()
-        async with post, LearnerDiscovery(self._node, self.name) as roster:
+        async with post, LearnerDiscovery(self._node, self.name, thorough=self._settings.thorough) as roster:
             if self._restart:
                 await self._give_up(post)
             log = self._node.log.bind(federation=self.name)
@@ -311,7 +311,7 @@ class Federation:
         """
         text = from_plan(plan) if plan else self._plan
         self._take_changes()
-        async with LearnerDiscovery(self._node, self.name) as roster:
+        async with LearnerDiscovery(self._node, self.name, thorough=self._settings.thorough) as roster:
             with self._connected(roster, text, self._training.model.identity, self._saved_run) as learners:
                 await learners.introduce(self._training.model)
                 found = await self._evaluate(learners)

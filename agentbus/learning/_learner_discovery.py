@@ -20,6 +20,10 @@ FIRST_S = 0.25
 """Seconds for which the first roll call collects replies. It is short, so that a run starts soon."""
 CALL_S = 1.0
 """Seconds for which later roll calls collect replies. Many learners on a busy machine need longer."""
+LONG_CALL_S = 2.5
+"""Seconds for which the long roll calls of a thorough search collect replies, so that they find distant learners."""
+LONG_CALL_EVERY = 10
+"""One in this many roll calls of a thorough search is long, starting with the second."""
 PAUSE_S = 0.25
 """Seconds between two roll calls."""
 RETURN_S = 5.0
@@ -32,6 +36,8 @@ class LearnerDiscovery:
     Args:
         node: sends the roll calls.
         federation: the name of the federation.
+        thorough: whether to make long roll calls too, and to wait for the first of them. Otherwise, the quickest
+            learners could decide a round.
 
     Attributes:
         names: the learners that are online.
@@ -43,7 +49,8 @@ class LearnerDiscovery:
         idle: is called for each learner that was idle at the last two roll calls, with the time of the earlier call.
     """
 
-    def __init__(self, node: Node, federation: str) -> None:
+    def __init__(self, node: Node, federation: str, *, thorough: bool = False) -> None:
+        self._thorough = thorough
         self._node = node
         self._federation = federation
         self._changed_s = 0.0
@@ -70,13 +77,10 @@ class LearnerDiscovery:
     async def __aexit__(self, *_: object) -> None:
         await cancel_and_wait(self._task)
 
-    async def ready(
-        self, enough: int | None, grace_s: float, deadline_s: float, *, thorough: bool = False
-    ) -> list[str]:
+    async def ready(self, enough: int | None, grace_s: float, deadline_s: float) -> list[str]:
         """Wait until `enough` learners are online, and return the sorted names of those that are `awake`.
 
-        If `enough` is None, wait until at least one learner is online and no others are expected. With `thorough`, also
-        wait for a roll call of the full length, because only the quickest learners may have answered the first call.
+        If `enough` is None, wait until at least one learner is online and no others are expected.
 
         Raises:
             TooFewReplies: too few learners were online after `deadline_s`.
@@ -91,7 +95,7 @@ class LearnerDiscovery:
             settled = enough is not None or grace_left_s <= 0
             awake = self.awake
             returning = now < self.no_link_s + RETURN_S and bool(self.announcements.keys() - awake)
-            searching = thorough and self._calls < 2
+            searching = self._thorough and self._calls < 2
             if (
                 len(self.names) >= (enough or 1)
                 and awake
@@ -161,13 +165,18 @@ class LearnerDiscovery:
                 nodes = sorted(node for node, _ in found)
                 self._node.log.warning(DUPLICATE_NAME, federation=self._federation, learner=name, nodes=nodes)
 
+    def _next_call_s(self) -> float:
+        if not self._calls:
+            return FIRST_S
+        return LONG_CALL_S if self._thorough and self._calls % LONG_CALL_EVERY == 1 else CALL_S
+
     async def _call(self) -> None:
         query = LearnersQuery(federation=self._federation)
         while True:
             ours: dict[str, LearnerHere] = {}
             now = self._loop.time()
             try:
-                found = await self._node.gather(query, LearnerHere, timeout_s=CALL_S if self._calls else FIRST_S)
+                found = await self._node.gather(query, LearnerHere, timeout_s=self._next_call_s())
                 ours = {each.sender: each.message for each in found if each.message.federation == self._federation}
                 self.keys |= {each.sender: each.key for each in found}
                 self._find_duplicates((each.sender, each.message) for each in found if each.sender in ours)

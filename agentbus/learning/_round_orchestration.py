@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from ..errors import TooFewReplies
 from ._codec import DESCRIBE, EVALUATE, RECALL, to_weights
 from ._data_schema import DataSchema
-from ._learner_discovery import RETURN_S, LearnerDiscovery
+from ._learner_discovery import LONG_CALL_S, RETURN_S, LearnerDiscovery
 from ._learner_requests import LEAST_S, LearnerAnswer, LearnerClient, RoundAnswers, RoundLimits, accept
 from ._missing_learners import common_metrics, omissions
 from ._model import COUNTED, DIED, LATE, REFUSED, Evaluated, Evaluation
@@ -55,6 +55,11 @@ class Settings:
     def request_limits(self) -> RoundLimits:
         """The conditions that end a request to several learners."""
         return self.terms._replace(grace_s=math.inf) if self.waits_for_all else self.terms
+
+    @property
+    def thorough(self) -> bool:
+        """Whether the program wants all learners, even if finding the distant ones delays its start."""
+        return self.waits_for_all or self.terms.grace_s >= max(self.terms.deadline_s, LONG_CALL_S)
 
     @property
     def poisson(self) -> bool:
@@ -107,7 +112,7 @@ class Participants:
 
     async def ready(self) -> list[str]:
         """Wait for enough learners. Raises `TooFewReplies`."""
-        self.there = await self._roster.ready(*self._settings.terms, thorough=self._settings.waits_for_all)
+        self.there = await self._roster.ready(*self._settings.terms)
         return self.there
 
     async def introduce(self, model: GlobalModel) -> GlobalModel:

@@ -163,3 +163,14 @@ async def test_a_source_file_is_refused_before_anybody_is_asked(tmp_path):
             with pytest.raises(Refused, match="not a WebAssembly module"):
                 await run_at(node, address, to="north", id=request_id, deadline_s=60)
         assert (await poll(node, module=b'(module (func (export "_start")))')).waits_for == "program"
+
+
+async def test_a_stored_module_that_was_replaced_does_not_run(tmp_path):
+    async with north(tmp_path), asker(tmp_path) as node:
+        await poll(node)
+        (file,) = tmp_path.glob("north/requests/*.wasm")
+        file.write_bytes(RANDOM)
+        await decide(node, True)
+        with pytest.raises(StorageFailed):
+            await run_at(node, await node.content.put(ECHO), to="north", id="first", deadline_s=60)
+    assert not list(tmp_path.glob("north/outputs/*"))

@@ -60,10 +60,21 @@ def test_robust_round_ends_at_the_deadline():
     assert first_round(unequal(), enough=3, rule=median(), deadline_s=3).left_out == {"slow": "late"}
 
 
-def test_poisoners_do_not_win_by_answering_the_roll_call_first():
+@pytest.mark.parametrize(("round_trip_s", "privacy"), [(0.3, masks(2)), (1.2, None)])
+def test_first_round_with_a_long_grace_includes_a_distant_learner(round_trip_s, privacy):
+    async def work(sim, node):
+        sim.uplink("c", delay_s=(round_trip_s, round_trip_s))
+        federation = Federation(node, START, name="toys", enough=2, grace_s=60, privacy=privacy)
+        return [sorted(done.counted) async for done in federation.rounds(1)]
+
+    assert simulate({name: Adds(1) for name in "abc"}, work) == [["a", "b", "c"]]
+
+
+@pytest.mark.parametrize("round_trip_s", [0.6, 1.2])
+def test_poisoners_do_not_win_by_answering_the_roll_call_first(round_trip_s):
     async def work(sim, node):
         for name in "abc":
-            sim.uplink(name, delay_s=(0.6, 0.6))
+            sim.uplink(name, delay_s=(round_trip_s, round_trip_s))
         federation = Federation(node, START, name="toys", enough=2, rule=median())
         return [federation.weights[0][0] async for _ in federation.rounds(1)]
 

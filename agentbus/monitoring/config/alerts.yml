@@ -351,6 +351,13 @@ groups:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The voter casts no votes and enacts no new decisions, and its node is not ready."
           remedy: "Restore the clerk's original log and restart the voter, or agree on a new charter and log."
+      - alert: AgentbusAuditLogIncomplete
+        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"audit\"}[2m]))"
+        labels: {"severity": "critical", "scope": "realm"}
+        annotations:
+          summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
+          description: "The log does not show everything that its node has done."
+          remedy: "Check the log's folder or bucket, and that no other process writes it. If the store is only slow, raise queue= in LedgerConfig, or record less."
       - alert: AgentbusLogNotWitnessed
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"witness\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
@@ -364,7 +371,7 @@ groups:
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "When the board is full, new notes and counters fail with BoardFull."
-          remedy: "Delete notes, raise max_entries= and max_bytes= on all nodes, or keep the counters in entities."
+          remedy: "Raise max_entries= and max_bytes= on all nodes, or keep the counters in entities. Deleting notes frees their entries after forget_s, which is an hour by default."
       - alert: AgentbusCannotStore
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"cannot_store\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
