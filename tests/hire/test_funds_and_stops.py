@@ -140,7 +140,7 @@ async def test_issuer_needs_no_balance(sim):
     assert await earned(bank) == cost(2)
 
 
-@pytest.mark.parametrize("round_trip_s", [0.0, 0.6])
+@pytest.mark.parametrize("round_trip_s", [0.0, 0.6, 1.2])
 @pytest.mark.parametrize("stopped", ["store", "buyer"])
 def test_small_debt_is_paid_at_a_graceful_stop(stopped, round_trip_s):
     async def scenario(sim):
@@ -150,7 +150,7 @@ def test_small_debt_is_paid_at_a_graceful_stop(stopped, round_trip_s):
             sim.uplink("buyer", delay_s=(round_trip_s, round_trip_s))
             assert await earned(bank) == 0
             await sim.stop(stopped)
-            await sim.sleep(3)
+            await sim.sleep(8)
             assert tab.paid == cost(2) == await earned(bank)
 
     Simulation(seed=1).run(scenario)
