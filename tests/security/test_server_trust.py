@@ -114,3 +114,15 @@ async def test_unresolved_server_name_suggests_a_forwarded_port(realm, monkeypat
     with pytest.raises(NotConnected, match="forward a port to a server, and pass --url"):
         async with connect_as(realm, "operator", now(), 0.01, realm.public.urls[0]):
             pass
+
+
+async def test_forwarded_port_without_a_server_is_explained(realm):
+    async def close(reader, writer):
+        await reader.read(1 << 16)
+        writer.transport.abort()
+
+    async with await asyncio.start_server(close, "127.0.0.1", 0) as tunnel:
+        url = f"tls://127.0.0.1:{tunnel.sockets[0].getsockname()[1]}"
+        with pytest.raises(NotConnected, match="check that the server behind it is running"):
+            async with connect_as(realm, "operator", now(), 0.01, url):
+                pass

@@ -307,6 +307,11 @@ def _unreachable(error: OSError, where: str, *, identity: bool) -> Exception:
             f"{where} can't be reached ({error}). Check the name. If it resolves only in the servers' network, forward "
             "a port to a server, and pass --url tls://127.0.0.1:PORT."
         )
+    if identity and isinstance(error, ConnectionResetError):
+        return NotConnected(
+            f"{where} can't be reached (the connection was closed). If this is a forwarded port, check that the server "
+            "behind it is running. Otherwise, read the server's log."
+        )
     own = not identity and where.startswith(("127.", "localhost:", "[::1]:"))
     hint = "check the address, or leave the URL out to start an embedded server" if own else "or check the address"
     return NotConnected(f"{where} can't be reached ({error}): start a nats-server there, {hint}")
