@@ -43,6 +43,14 @@ def logs_as_they_were() -> Iterator[None]:
     structlog.reset_defaults()
 
 
+@pytest.fixture(scope="session", autouse=True)
+def no_warning_about_the_own_disk() -> Iterator[None]:
+    """The result of a test must not depend on how full this computer's disk is."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("agentbus.runtime._store_reporter.low_space_warning", lambda _: "")
+        yield
+
+
 @pytest.fixture(params=["memory"])
 def url(request: pytest.FixtureRequest) -> str:
     """Where a test's nodes meet. A memory broker belongs to the test's event loop, so each test has its own."""

@@ -54,6 +54,8 @@ def serve(descriptor: int) -> int:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C stops the tests, which then stop the server.
     for name in PRELOADED:
         import_module(name)
+    # The result of a test must not depend on how full this computer's disk is.
+    vars(import_module("agentbus.runtime._store_reporter"))["low_space_warning"] = lambda _: ""
     gc.freeze()  # A collection would otherwise copy the shared memory pages into each program.
     connection = socket.socket(fileno=descriptor)
     while True:

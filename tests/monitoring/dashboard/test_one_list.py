@@ -84,6 +84,7 @@ def set_disk_usage(monkeypatch, used_gib, free_gib, reserved_gib=0):
     """Mounting a file system of a chosen size needs root, so only `make kubernetes` fills a real disk."""
     usage = SimpleNamespace(total=(used_gib + free_gib + reserved_gib) << 30, used=used_gib << 30, free=free_gib << 30)
     monkeypatch.setattr(_full_disk, "shutil", SimpleNamespace(disk_usage=lambda _: usage))
+    monkeypatch.setattr("agentbus.runtime._store_reporter.low_space_warning", _full_disk.low_space_warning)
 
 
 @pytest.mark.parametrize(
