@@ -79,6 +79,7 @@ class BrokerObserver:
         """Return a server's name, with its host if the realm has several. Pods, for example, have other numbers."""
         urls = self._realm_file.urls if self._realm_file else ()
         hosts = {f"{self._realm}-{number}": urlsplit(url).hostname for number, url in enumerate(urls, 1) if url}
+        hosts = hosts or {each.name: each.host for each in self.cluster.servers if each.host}
         return f"{server} on {hosts[server]}" if server in hosts and len({*hosts.values()}) > 1 else server
 
     @property

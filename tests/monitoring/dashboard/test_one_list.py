@@ -110,6 +110,13 @@ async def test_full_disk_hides_only_its_own_warning_about_low_space():
     assert [each.key for each in found] == ["disk/a", "disk_space/b"]
 
 
+async def test_host_of_a_server_is_also_known_from_the_state_of_the_cluster():
+    broker = BrokerObserver(CommandConnection(open_transport("memory://", name="test"), "test", "shop"), "shop", None)
+    broker.cluster = ClusterState([ServerStatus(f"shop-{pod + 1}", True, host=f"pod-{pod}") for pod in range(3)], [])
+    (found,) = current_problems(broker, [], [NodeProblem(kind="disk_space", node="shop-2", count=1)])
+    assert found.title == "The disk of server shop-2 on pod-1 is nearly full"
+
+
 async def test_problems_of_a_disk_name_the_host_of_its_server(tmp_path):
     realm = Fleet(tmp_path, servers=3, hosts=["pod-0", "pod-1", "pod-2"]).realm.public
     broker = BrokerObserver(
