@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from ..._support._storage_defaults import ENTITY_BYTES, REPLICAS, is_default
 from ...errors import AgentBusError
-from ...messaging._durable._durable_streams import seen_spec
+from ...messaging._durable._durable_streams import log_spec, seen_spec
 from ...messaging._durable._record_growth import grow_if_half_full, grow_stream_if_half_full
 from ...messaging._durable._stream_growth import FULL_BYTES
 from ...messaging._sites._site_placement import Placement, in_domain
@@ -20,8 +20,8 @@ GROWTH_CHECK_S = 5.0
 """Seconds between two checks. If a stream fills up sooner, its events wait in the log."""
 EARLY_SHARE = 1 / 4
 """A small bucket of an entity grows at this share of its limit, because receipts alone never fill half of a bucket."""
-SPARE_BYTES = 2 * FULL_BYTES
-"""Such early growth leaves this much storage unreserved, so that the log can still reach its full size."""
+SPARE_BYTES = 1 << 30
+"""Such early growth leaves at least this much storage unreserved for the other streams."""
 
 
 async def make_room_for_records(transport: Transport, state: RealmState, site: str = "") -> None:
@@ -40,12 +40,12 @@ async def make_room_for_records(transport: Transport, state: RealmState, site: s
 
     async def check(stream: str) -> None:
         with suppress(AgentBusError):
-            await _grow_entity_bucket(there, stream, growing)
+            await _grow_entity_bucket(there, state.public.realm, stream, growing)
 
     await asyncio.gather(*(check(bucket.name) for bucket in buckets if is_default(bucket.limits.max_bytes)))
 
 
-async def _grow_entity_bucket(transport: Transport, stream: str, growing: asyncio.Lock) -> None:
+async def _grow_entity_bucket(transport: Transport, realm: str, stream: str, growing: asyncio.Lock) -> None:
     """The bucket may have started with either default size, because the number of entities can change."""
     sizing = stream_sizing(transport, stream, SMALL_ENTITY_BYTES)
     if sizing is None or (size := await sizing.read()) is None or size.used < EARLY_SHARE * size.limit:
@@ -55,5 +55,14 @@ async def _grow_entity_bucket(transport: Transport, stream: str, growing: asynci
     async with growing:
         if size.used >= size.limit // 2:
             await grow_stream_if_half_full(transport, stream, SMALL_ENTITY_BYTES if is_small else ENTITY_BYTES)
-        elif is_small and size.is_default and await sizing.has_room_for(doubled + SPARE_BYTES):
+        elif is_small and size.is_default and await sizing.has_room_for(doubled + await _spare_bytes(transport, realm)):
             await sizing.raise_default(doubled)
+
+
+async def _spare_bytes(transport: Transport, realm: str) -> int:
+    """The log takes at most half of the unreserved storage, so it needs twice its remaining growth."""
+    log = log_spec(realm, StreamLimits())
+    sizing = stream_sizing(transport, log.name, log.limits.max_bytes)
+    if sizing is None or (size := await sizing.read()) is None or not size.is_default:
+        return SPARE_BYTES
+    return max(SPARE_BYTES, 2 * (FULL_BYTES - size.limit))
