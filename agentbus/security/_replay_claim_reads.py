@@ -99,20 +99,24 @@ class RecordReader:
         self._transport = transport
         self._stream = stream
         self._timeout_s = timeout_s
-        self._round_trip_s = inf  # of the fastest read
+        self._round_trip_s = inf  # of the fastest call
+
+    def note_round_trip(self, seconds: float) -> None:
+        """Record the duration of a call. Writes count too, because parallel reads delay one another."""
+        self._round_trip_s = min(self._round_trip_s, seconds)
 
     async def last(self, pattern: str) -> StoredMessage | None:
         """Return the newest matching record."""
         began_s = _now_s()
         message = await self._transport.last(self._stream, pattern, timeout_s=self._timeout_s)
-        self._round_trip_s = min(self._round_trip_s, _now_s() - began_s)
+        self.note_round_trip(_now_s() - began_s)
         return message
 
     async def after(self, pattern: str, revision: int) -> StoredMessage | None:
         """Return the first matching record after a revision."""
         began_s = _now_s()
         message = await self._transport.after(self._stream, pattern, revision, timeout_s=self._timeout_s)
-        self._round_trip_s = min(self._round_trip_s, _now_s() - began_s)
+        self.note_round_trip(_now_s() - began_s)
         return message
 
     async def refresh(self, cache: RecordCache, pattern: str, revision: int) -> None:

@@ -414,6 +414,7 @@ class ClaimStore:
         kept.records.add(StoredMessage(subject=subject, body=body, headers=headers, sequence=stored.sequence, time_s=0))
         kept.own, kept.own_revision, kept.unchecked = body, stored.sequence, False
         self._fastest_write_s = write_s = min(self._fastest_write_s, _now_s() - began_s)
+        self._reader.note_round_trip(_now_s() - began_s)
         kept.siblings = {writer: seen_s for writer, seen_s in kept.siblings.items() if began_s - seen_s < 100 * write_s}
         if write_s > SLOW_S:  # A process that always wins sees no sibling, so it sometimes pauses for one.
             turns, round_trips = len(kept.siblings) or is_probe, 2 if tentative is None else 3
