@@ -80,7 +80,7 @@ class StreamProvisioner:
             await ctx.transport.ensure_stream(history_spec(state.public.realm, limits.replicas))
         await self.ensure_gateway_bucket(ctx, state)
         if len(state.layout.entities) > FEW_ENTITIES:
-            ctx.log.info("preparing the entities' buckets: a new realm admits nodes after that")
+            ctx.log.info("preparing the entities' buckets, which a new realm needs before it admits nodes")
         for spec in entity_specs(state.layout, limits, Placement(HUB) if is_hub(ctx, state) else None):
             await ctx.transport.ensure_stream(spec)
         if state.machines:  # The register comes last, so that no node is admitted before its streams exist.
