@@ -28,7 +28,7 @@ def fork_if_init() -> None:
         _serve_as_init(command, awaited)
     for number in harmless:  # These signals do not end a container's first process, unless it handles them.
         if signal.getsignal(number) is signal.SIG_DFL:
-            signal.signal(number, lambda *_: None)
+            signal.signal(number, lambda _number, _frame: None)
     signal.pthread_sigmask(signal.SIG_SETMASK, mask)
 
 
