@@ -10,6 +10,9 @@ saw. The credit shrinks as the bucket fills, and near the limit each write is ch
 Other writers may fill the bucket before a credit is used, so a credit is also limited to a quarter of the reserve.
 Concurrent writes would use that up at once, and then all wait for the next read. They therefore get the whole share,
 but the *burst credit* above the limit ends when they pause, or when others could have filled the room.
+
+At the limit, a check also needs the value that a write replaces. Queued writes share the reads of the size, and their
+values are read in parallel, so that a deletion does not wait for two round trips for each write before it.
 """
 
 from __future__ import annotations
@@ -43,6 +46,8 @@ READ_S = 1.0
 """The timeout for reading the size."""
 BLIND_S = 5.0
 """Seconds for which writes are not checked after a failed read. The broker still enforces the limit."""
+PREFETCH_WRITES, PREFETCH_BYTES = 32, 1 << 20
+"""The maximum number and the estimated total size of the queued writes whose keys are read in parallel."""
 _PRIVILEGED = ContextVar("agentbus_uses_reserve", default=False)
 
 
@@ -88,7 +93,12 @@ class BucketReserve:
         self._queue: deque[asyncio.Event] = deque()  # keeps concurrent writes in the order of their calls
         self._read_s = -inf
         self._blind_until_s = -inf
-        self._found_full_s = -inf  # the last check that has refused a write
+        self._queued_changes: dict[object, Sequence[Put | Delete]] = {}  # for each running call of `admit`
+        self._prefetched: dict[str, Entry | None] = {}  # An entry serves only the next queued write of its key.
+        self._reads = 0  # the reads of the size that have started
+        self._exact_read = 0  # the number of the last read, or 0 if writes were in flight during it
+        self._taken = 0  # the bytes that were admitted since the last read
+        self._checked_s = -inf  # the end of the last complete check
         self._credit = 0.0
         self._burst_credit = 0.0  # the part of `_credit` that ends at `_burst_until_s`
         self._burst_until_s = -inf
@@ -113,18 +123,21 @@ class BucketReserve:
     async def admit(self, changes: Sequence[Put | Delete], now_s: float, timeout_s: float) -> int:
         """Wait for a check of the room. Raise `StorageFull`, or return the bytes that the caller must `release`."""
         size = sum(map(_stored_bytes, changes))
-        async with self._turn(size):
-            if not self._has_credit(size, now_s):
-                deadline_s = now_s + timeout_s / 2
-                if self._found_full_s >= now_s and size > self.free and any(isinstance(each, Put) for each in changes):
-                    # The write has waited for refusals, not for an outage, so it must not pass unchecked.
-                    if asyncio.get_running_loop().time() >= deadline_s:
-                        self._refuse(changes)
-                    deadline_s = self._found_full_s + timeout_s / 2
-                with suppress(TimeoutError):  # The write itself reports an outage.
-                    async with asyncio.timeout_at(deadline_s):
-                        await self._check(changes, size)
-            self._take(size)
+        earlier_reads = self._reads
+        call = object()
+        self._queued_changes[call] = changes
+        try:
+            async with self._turn(size):
+                if not self._has_credit(size, now_s):
+                    # The write itself reports an outage. Waiting for checks that complete is not an outage.
+                    with suppress(TimeoutError):
+                        async with asyncio.timeout_at(max(now_s, self._checked_s) + timeout_s / 2):
+                            await self._check(changes, size, earlier_reads)
+                self._take(size)
+        finally:
+            del self._queued_changes[call]
+            for change in changes:
+                self._prefetched.pop(change.key, None)
         return size
 
     async def try_take(self, size: int, now_s: float, *, borrow: bool = False) -> bool:
@@ -190,6 +203,7 @@ class BucketReserve:
         if size and not self._in_flight:
             self._idle.clear()
         self._in_flight += size
+        self._taken += size
         self._credit -= size
         self.free -= size
 
@@ -207,6 +221,8 @@ class BucketReserve:
             return
         now, in_flight = asyncio.get_running_loop().time, self._in_flight
         asked_s = now()
+        self._reads += 1
+        self._exact_read = 0
         try:
             state = await self._transport.stream_state(self._stream, timeout_s=READ_S)
         except AgentBusError:
@@ -219,20 +235,58 @@ class BucketReserve:
         self.free = limit - self.size - state.size - in_flight if limit > 0 else inf
         self._credit = min(self.free / WRITERS, self.size / 4) if limit > 0 else inf
         self._read_s = now()
+        self._exact_read = 0 if in_flight else self._reads
+        self._taken = 0
         is_burst = limit > 0 and (in_flight > 0 or len(self._queue) > 1)
         self._burst_credit = self.free / WRITERS - self._credit if is_burst else 0.0
         self._burst_until_s = asked_s + self.free / FILL_BYTES_PER_S
         self._credit += self._burst_credit
 
-    async def _check(self, changes: Sequence[Put | Delete], size: int) -> None:
-        is_exact = self._idle.is_set()
+    async def _check(self, changes: Sequence[Put | Delete], size: int, earlier_reads: int) -> None:
+        is_prefetched = all(change.key in self._prefetched for change in changes if isinstance(change, Put))
+        if is_prefetched and self._exact_read > earlier_reads and size > self.free:
+            # `free` counts the writes since the read as new data. They can cause a wrong refusal, so it needs a new
+            # read. A cluster also counts them like that while they are in flight, so only a few may share a read.
+            fits_in_flight = self._taken + size <= (self.free + self.size) / 4
+            if not self._taken:
+                accepted = await self._may_send_when_full(changes)
+            elif fits_in_flight and await self._may_send_when_full(changes):
+                accepted = True
+            else:
+                accepted = await self._read_and_decide(changes, size, prefetch=False)
+        else:
+            accepted = await self._read_and_decide(changes, size, prefetch=not is_prefetched)
+        self._checked_s = asyncio.get_running_loop().time()
+        if not accepted:
+            self._refuse(changes)
+
+    async def _read_and_decide(self, changes: Sequence[Put | Delete], size: int, *, prefetch: bool) -> bool:
         await self._read()
-        if size > self.free and not is_exact:  # The writes in flight may only replace values.
+        if size > self.free and not self._exact_read:  # The writes in flight may only replace values.
             await self._idle.wait()
             await self._read()
-        if size > self.free and not await self._may_send_when_full(changes):
-            self._found_full_s = asyncio.get_running_loop().time()
-            self._refuse(changes)
+        if size <= self.free:
+            return True
+        if prefetch and len(self._queued_changes) > 1:
+            await self._prefetch(min(PREFETCH_WRITES, PREFETCH_BYTES // max(1, size)))
+        return await self._may_send_when_full(changes)
+
+    async def _prefetch(self, writes: int) -> None:
+        """Read the values that the next queued writes replace. A write repeats a failed read, and gets its error."""
+
+        async def read(key: str, call: object) -> None:
+            async with asyncio.timeout(READ_S):
+                entry = await self._last_entry(key)
+            if call in self._queued_changes:  # A cancelled call would not remove the entry.
+                self._prefetched[key] = entry
+
+        queued = islice(self._queued_changes.items(), writes)
+        calls = {change.key: call for call, changes in queued for change in changes if isinstance(change, Put)}
+        reads = [read(key, call) for key, call in calls.items() if key not in self._prefetched]
+        await asyncio.gather(*reads, return_exceptions=True)
+
+    async def _replaced_entry(self, key: str) -> Entry | None:
+        return self._prefetched[key] if key in self._prefetched else await self._last_entry(key)
 
     def _refuse(self, changes: Sequence[Put | Delete]) -> NoReturn:
         error = StorageFull(
@@ -250,7 +304,7 @@ class BucketReserve:
         has_slack = self.free > -self.size / 2
         if all(isinstance(change, Delete) and (has_slack or change.ttl_s) for change in changes):
             return True
-        entries = await asyncio.gather(*(self._last_entry(change.key) for change in changes))
+        entries = await asyncio.gather(*(self._replaced_entry(change.key) for change in changes))
         growth = 0
         for change, entry in zip(changes, entries, strict=True):
             if change.expected not in (None, entry.revision if entry else 0):

@@ -64,6 +64,39 @@ async def test_writes_that_queue_behind_refusals_leave_the_reserve_free(sim, gap
     await asyncio.gather(*map(add, range(100)))
 
 
+async def distant_full_bucket(sim):
+    bucket = await Bucket.open(await sim.node("a"), "things", max_bytes=SIZE)
+    keys = await fill(bucket)
+    sim.uplink("a", delay_s=(0.2, 0.2))
+    return bucket, keys
+
+
+@pytest.mark.parametrize("distinct", [1, 40])
+@simulated
+async def test_new_keys_that_queue_behind_overwrites_are_refused(sim, distinct):
+    bucket, keys = await distant_full_bucket(sim)
+    written = [keys[number % distinct] for number in range(60)] + [f"new{number}" for number in range(20)]
+    results = await asyncio.gather(*(bucket.put(key, bytes(1000)) for key in written), return_exceptions=True)
+    assert list(map(type, results)) == [int] * 60 + [StorageFull] * 20
+
+
+@simulated
+async def test_writes_that_free_room_succeed_soon_behind_refusals(sim):
+    bucket, keys = await distant_full_bucket(sim)
+    refused = [bucket.put(f"new{number}", bytes(1000)) for number in range(100)]
+    accepted = [bucket.put(keys[0], b"x"), bucket.delete(keys[1]), bucket.put("fits", bytes(1000))]
+    async with asyncio.timeout(5):
+        results = await asyncio.gather(*refused, *accepted, return_exceptions=True)
+    assert list(map(type, results)) == [StorageFull] * 100 + [int] * 3
+
+
+@simulated
+async def test_a_queued_write_is_compared_with_the_previous_write_of_its_key(sim):
+    bucket, keys = await distant_full_bucket(sim)
+    writes = [bucket.put(keys[0], b""), bucket.put("new", bytes(600)), bucket.put(keys[0], bytes(1000))]
+    assert list(map(type, await asyncio.gather(*writes, return_exceptions=True))) == [int, int, StorageFull]
+
+
 async def overwrite(bucket, key, times):
     for _ in range(times):
         await bucket.put(key, bytes(20_000))
