@@ -127,6 +127,12 @@ class NodeConnection:
         self.port = Port(bus, bus.node, self._before_publishing)
         self.routes = SharedSubscriptions(bus, self.reporting.coalesced)
 
+    def note_connected(self) -> None:
+        """Checks for changes that the node may have missed while it was disconnected."""
+        self.check_setup()
+        if hasattr(self, "stream_watch"):
+            self.stream_watch.note_interruption()
+
     def check_setup(self) -> None:
         """Checks soon that no leaf node has a second log. This does nothing until the node uses the log."""
         if self._sites is not None:

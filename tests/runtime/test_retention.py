@@ -211,6 +211,42 @@ def test_quiet_consumer_reports_only_the_gap_of_its_downtime(ending, orders):
     Simulation(seed=1).run(scenario)
 
 
+@pytest.mark.parametrize(("begin", "end"), [("pause", "resume"), ("disconnect", "reconnect")])
+@pytest.mark.parametrize(("clicks", "later_orders"), [(50, 1), (110, 0), (110, 1)])
+def test_idle_consumer_reports_only_the_gap_of_a_short_outage(begin, end, clicks, later_orders):
+    async def scenario(sim):
+        shop = await sim.node("shop", durable=SMALL)
+        await sim.node("a", agents=[billing()], durable=SMALL)
+        await sim.sleep(41)
+        getattr(sim, begin)("a")
+        await publish(shop, orders=3, clicks=clicks)
+        await publish(shop, orders=later_orders)
+        await sim.sleep(2)
+        getattr(sim, end)("a")
+        await sim.sleep(30)
+        await publish(shop, clicks=150)
+        await sim.sleep(15)
+        assert [each["at_most"] >= 3 for each in losses(sim)] == ([True] if clicks > SMALL.max_messages else [])
+
+    Simulation(seed=1).run(scenario)
+
+
+def test_events_that_another_node_handled_during_an_outage_are_not_reported():
+    async def scenario(sim):
+        await sim.node("a", agents=[billing()], durable=SMALL)
+        other = await sim.node("b", agents=[billing()], durable=SMALL)
+        await sim.sleep(11)
+        sim.disconnect("a")
+        for _ in range(3):
+            await publish(other, orders=1, clicks=50)
+            await sim.sleep(1)
+        sim.reconnect("a")
+        await sim.sleep(30)
+        assert not losses(sim)
+
+    Simulation(seed=1).run(scenario)
+
+
 def test_event_that_arrives_after_its_agents_stop_is_returned_silently(monkeypatch):
     async def scenario(sim):
         late = []

@@ -29,6 +29,8 @@ from ._retention import EndangeredReader, Reader, RetentionEstimator, RetentionW
 
 LOOK_S = 10.0
 """Seconds between two checks."""
+TICK_S, PAUSE_S = 1.0, 1.5
+"""A node with consumers runs a timer of `TICK_S` seconds. If it takes longer than `PAUSE_S`, the node was paused."""
 FIRST_CHECK_S = 2.0
 """Seconds for which the first check may delay a subscriber, for example one that may not read single events."""
 NEARLY_FULL, CALM = 0.8, 0.7
@@ -86,6 +88,7 @@ class StreamMonitor:
         self._readers: dict[str, tuple[LossDetector, Callable[[int], None]]] = {}
         self.on_log_state: dict[str, Callable[[StreamState], None]] = {}
         self._task: asyncio.Task[None] | None = None
+        self._pause_watch: asyncio.Task[None] | None = None
 
     def begin(self) -> None:
         """Check the streams now, and then every `LOOK_S` seconds."""
@@ -95,6 +98,7 @@ class StreamMonitor:
     def end(self) -> None:
         """Stop the checks."""
         cancel(self._task)
+        cancel(self._pause_watch)
         if self._records is not None:
             self._records.end()
 
@@ -113,12 +117,26 @@ class StreamMonitor:
         self._readers[spec.name] = detector, lost
         detector.subscribe(received)
         if isinstance(self._wire, Inspecting):
+            self._pause_watch = self._pause_watch or spawn(self._watch_pauses(), "streams: pauses")
             try:
                 async with asyncio.timeout(FIRST_CHECK_S):
                     await self._look_at(await self._wire.stream_state(spec.stream), spec.name)
             except (AgentBusError, TimeoutError) as error:
                 self._log.debug("a consumer could not be checked", consumer=spec.name, error=str(error))
         return detector
+
+    def note_interruption(self) -> None:
+        """Note that the node could not ask for events until now, so that even an idle consumer may have lost some."""
+        for detector, _ in self._readers.values():
+            detector.note_interruption()
+
+    async def _watch_pauses(self) -> None:
+        now = asyncio.get_running_loop().time
+        while True:
+            began_s = now()
+            await asyncio.sleep(TICK_S)
+            if now() - began_s > PAUSE_S:
+                self.note_interruption()
 
     async def _run(self, transport: Inspecting) -> None:
         while True:
