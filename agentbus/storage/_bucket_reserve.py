@@ -35,7 +35,7 @@ OVERHEAD_BYTES = 200
 MARKER_BYTES = 64
 """The maximum number of bytes by which the headers of a deletion exceed the headers of a value."""
 WRITERS = 16
-"""The number of writers among which the free room is divided."""
+"""The number of writers among which the free room is divided. It grows up to fourfold as the bucket fills."""
 FRESH_S = 1.0
 """Seconds after which other writers may have filled the bucket, so that all credits must fit into the reserve."""
 FILL_BYTES_PER_S = 500e6
@@ -233,12 +233,13 @@ class BucketReserve:
         self._limit = limit
         self.size = reserve_of(limit) if limit > 0 else 0
         self.free = limit - self.size - state.size - in_flight if limit > 0 else inf
-        self._credit = min(self.free / WRITERS, self.size / 4) if limit > 0 else inf
+        share = self.free / WRITERS * max(0.25, self.free / limit) if limit > 0 else inf
+        self._credit = min(share, self.size / 4) if limit > 0 else inf
         self._read_s = now()
         self._exact_read = 0 if in_flight else self._reads
         self._taken = 0
         is_burst = limit > 0 and (in_flight > 0 or len(self._queue) > 1)
-        self._burst_credit = self.free / WRITERS - self._credit if is_burst else 0.0
+        self._burst_credit = share - self._credit if is_burst else 0.0
         self._burst_until_s = asked_s + self.free / FILL_BYTES_PER_S
         self._credit += self._burst_credit
 

@@ -47,6 +47,17 @@ async def test_writers_leave_the_reserve_free(sim, writers, tasks):
     assert 0.85 * SIZE < (await node.transport.stream_state(buckets[0].stream)).size < 0.95 * SIZE
 
 
+@simulated
+async def test_many_writers_share_the_last_room(sim):
+    node = await sim.node("a")
+    buckets = [await Bucket.open(node, "things", max_bytes=1 << 20) for _ in range(24)]
+    await buckets[0].put("ballast", bytes(900_000))
+    sim.link(delay_s=(0.001, 0.001))
+    writes = [bucket.put(f"k{number}", bytes(700)) for number, bucket in enumerate(buckets * 12)]
+    await asyncio.gather(*writes, return_exceptions=True)
+    assert (await node.transport.stream_state(buckets[0].stream)).size < (1 << 20) - 10_000
+
+
 @pytest.mark.parametrize("gap_s", [0, 0.05])
 @simulated
 async def test_writes_that_queue_behind_refusals_leave_the_reserve_free(sim, gap_s):
