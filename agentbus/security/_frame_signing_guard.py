@@ -605,7 +605,8 @@ def _untimely(header: Header, apart: str, latest_us: int, *, late: bool) -> Unau
     problem = f"a frame in the name of {header.source!r} came {apart}."
     text = f"{problem} Check the clocks of both nodes."
     if not header.durable:
-        return Unauthorized(text) if late else NotYetTrusted(text)
+        delayed = f"{text} If they are right, a paused node or a slow connection has delayed the frame."
+        return Unauthorized(delayed) if late else NotYetTrusted(text)
     if late:
         error = ExpiredFrame(text)
         error.enrolment = header.enrolment

@@ -55,6 +55,7 @@ def test_a_sender_can_not_make_its_frames_live_longer_than_the_receiver_allows()
     sent = speaks.seal(b"", subject="x", reply="", source="a", epoch=1, durable=False)
     other.now += 40.0
     assert "too late" in passes(hears, sent)
+    assert "a paused node" in passes(hears, sent)
 
 
 def test_a_durable_frame_is_good_for_long_also_when_the_enrolment_is_over() -> None:

@@ -51,4 +51,5 @@ async def test_realm_init_refuses_a_plan_that_exceeds_the_storage(tmp_path, kind
     ended = await agentbus("realm", "init", "realm", f"--cluster={servers}", *options, cwd=tmp_path)
     assert ended.status != 0
     assert "on a server that has 16,384 MiB" in ended.err
+    assert ("There is room for 177 entities" in ended.err) == (kind == "entity")
     assert not (tmp_path / "realm").exists()

@@ -69,10 +69,15 @@ def check_new_realm(layout: Layout, servers: int, *, machines: bool) -> None:
     planned = {spec.name: spec.limits for spec in _planned_streams(layout, servers, machines=machines)}
     needed = sum(limits.max_bytes * limits.replicas for limits in planned.values()) / servers
     if needed > NEW_REALM_DISK_BYTES:
+        entities = [planned[spec.name] for spec in entity_specs(layout, StreamLimits(), None)[1:]]
+        for_entities = sum(limits.max_bytes * limits.replicas for limits in entities) / servers
+        left = NEW_REALM_DISK_BYTES - (needed - for_entities)
+        hint = f"There is room for {int(len(layout.entities) * left / for_entities)} entities. " if left > 0 else ""
         raise ConfigurationError(
             f"the realm was not created, because its streams would reserve {needed / 2**20:,.0f} MiB on a server that "
-            f"has {NEW_REALM_DISK_BYTES / 2**20:,.0f} MiB. Start with fewer entities, buckets, jobs or ledgers. Add "
-            'the others with `agentbus realm change` and --room NAME=SIZE, or see "Add storage" in docs/deployment.md.'
+            f"has {NEW_REALM_DISK_BYTES / 2**20:,.0f} MiB. {hint}Start with fewer entities, buckets, jobs or ledgers. "
+            'Add the others with `agentbus realm change` and --room NAME=SIZE, or see "Add storage" in '
+            "docs/deployment.md."
         )
 
 
