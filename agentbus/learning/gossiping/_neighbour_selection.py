@@ -74,6 +74,11 @@ class Neighbours:
         """The neighbours that are not late. A late neighbour gets no shares, because it would not pass the mass on."""
         return self.all - self._late
 
+    @property
+    def distant(self) -> frozenset[str]:
+        """The peers whose shares go only to other learners. A peer that has returned since `meet` is not among them."""
+        return frozenset(self.names) - self.sources - {self._me}
+
     def hear(self, name: str, number: int, present: int) -> None:
         """Record that a learner has reached round `number`, while this learner is in round `present`."""
         self._newest[name] = max(number, self._newest.get(name, 0))

@@ -377,13 +377,13 @@ class RoundLoop:
         self.done.append(
             Done(number=number, counted=tuple(names), left_out=left_out, metrics=trained.metrics, details=details)
         )
-        self._participation.record(self.done[-1], counted, there - self._near.sources)
+        self._participation.record(self.done[-1], counted, self._near.distant)
         self._tell()
 
     def _end(self, final: Vector, ctx: Context) -> None:
         if self.final is None:
             self.final = final
-            for warning, names in self._participation.warnings(self.meeting.names - self._near.sources):
+            for warning, names in self._participation.warnings(self._near.distant):
                 ctx.log.warning(warning, federation=self._task.federation, learners=names)
             self._tell()
 
