@@ -100,7 +100,7 @@ def test_ping_max_reaches_both_ends_of_one_uplink_and_survives_updates(tmp_path,
     if identities:
         create(tmp_path, Layout(realm="shop"), now_s=NOW_S, port=free_port())
     run("site", "init", tmp_path, "--hub", "hub.example:7422", *(() if identities else ("--port", free_port())))
-    hub = _changes._open(tmp_path)
+    hub = _changes._open(tmp_path, None)
     for name in ("north", "south"):
         hub.write_site(name, NORTH)
         (tmp_path / "sites" / name / "jetstream").mkdir()
