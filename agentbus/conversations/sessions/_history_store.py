@@ -216,8 +216,8 @@ def _advice_when_full() -> Generator[None]:
     try:
         yield
     except StorageFull as error:
-        command = "`agentbus session ls` shows the sessions, `agentbus session rm` deletes some"
-        raise StorageFull(f"{error}: {command}") from error
+        remedy = "List the sessions with `agentbus session ls`, and delete some with `agentbus session rm`"
+        raise StorageFull(f"{str(error).rstrip('.')}. {remedy}") from error
 
 
 async def read_rest(store: Store, key: str, head: Head, what: str) -> list[bytes]:

@@ -212,7 +212,7 @@ async def test_a_secure_realm_is_restored_after_a_kill_with_its_revocations_and_
 
 def command_in_guide(name):
     guide = (ROOT / "docs" / "guides" / "backup.md").read_text()
-    return re.search(rf"agentbus ({name} prod.backup [^`\n]+)", guide)[1].split()
+    return re.search(rf"\$ agentbus ({name} prod.backup .+)", guide)[1].split()
 
 
 async def test_machines_are_restored_by_the_guide_and_a_used_token_stays_used(agentbus, tmp_path):
