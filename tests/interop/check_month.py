@@ -20,5 +20,7 @@ def test_quick_month_passes_every_audit(tmp_path):
         month = Month(Operator(Machines(network, tmp_path)), tmp_path, plan)
         month.run(old_version)
     assert [figure for figure in month.figures if not figure.met] == []
+    events = {figure.name.partition(":")[0] for figure in month.figures}
+    assert events >= {"scaling", "restart-a", "restart-b", "restart-c", "bank"}
     early, late = (each.sizes["entity-orders, MiB"] for each in month.measurements)
     assert 0 < early.value < late.value < late.limit

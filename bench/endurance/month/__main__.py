@@ -4,14 +4,16 @@ The shop has two entities, a singleton, three competitive carriers, Alarms, and 
 approval. It runs with self-healing on three servers, with identities and the default settings. Customers place an
 order every two seconds, and ask for a refund of every fourth order. The operator uses only the manual's commands.
 
-agentbus 0.3.0 creates the realm and runs the first release. After the upgrade, each deployment replaces the shop's
+agentbus 0.4.0 creates the realm and runs the first release. After the upgrade, each deployment replaces the shop's
 two nodes with nodes that have new names and keys. Between the deployments, the shop goes through three key rotations,
 a backlog for a stopped reader, a lost machine, a changed state with a rollback, and a backup. That backup is restored
-at the end.
+at the end. Workers are also added and removed beside a backlog, the servers restart one after another, and the bank's
+HTTP service fails in three ways.
 
-Every audit must be exact. No stream, bucket or register may reach its limit if its growth during the last two thirds of
-the deployments continues for 1,000 deployments. The carriers' bill may be at most 1.1 times the bill of a second-price
-auction. The exit status is 1 if a target is missed, and 2 if the run could not be completed.
+Every audit must be exact. The clients never repeat a call, and a call may fail only while the machine is lost. Each
+added worker must take a share of the backlog. No stream, bucket or register may reach its limit if its growth during
+the last two thirds of the deployments continues for 1,000 deployments. The carriers' bill may be at most 1.1 times the
+bill of a second-price auction. The exit status is 1 if a target is missed, and 2 if the run could not be completed.
 
 A run needs Linux, root, iproute2, nftables and 8 GB of disk space. It uses only network namespaces that it creates and
 removes itself.
@@ -38,7 +40,7 @@ from .schedule import Month, Plan
 
 FULL = Plan(deployments=60, period_s=25.0, photos=2000)
 QUICK = Plan(deployments=4, period_s=0.0, photos=10)
-OLD_VERSION = ".venv-released/*/agentbus_network-0.3.0.dist-info"
+OLD_VERSION = ".venv-released/*/agentbus_network-0.4.0.dist-info"
 
 
 def parse(argv: Sequence[str] | None) -> tuple[Plan, Path]:
@@ -47,7 +49,7 @@ def parse(argv: Sequence[str] | None) -> tuple[Plan, Path]:
     parser.add_argument("--deployments", type=int, help=f"the number of deployments (default: {FULL.deployments})")
     parser.add_argument("--period-s", type=float, help=f"minimum seconds per deployment (default: {FULL.period_s:g})")
     parser.add_argument("--photos", type=int, help=f"the backlog, in events of 500 kB (default: {FULL.photos})")
-    parser.add_argument("--old", type=Path, help="the folder in which agentbus 0.3.0 is installed")
+    parser.add_argument("--old", type=Path, help="the folder in which agentbus 0.4.0 is installed")
     options = parser.parse_args(argv)
     chosen = {name: value for name in asdict(FULL) if (value := getattr(options, name)) is not None}
     plan = replace(QUICK if options.quick else FULL, **chosen)
@@ -55,7 +57,7 @@ def parse(argv: Sequence[str] | None) -> tuple[Plan, Path]:
         parser.error(f"--deployments must be at least {QUICK.deployments}")
     old = options.old or next((found.parent for found in ROOT.glob(OLD_VERSION)), None)
     if old is None or not (old / "agentbus").is_dir():
-        parser.error("agentbus 0.3.0 was not found. Run `make released`, or pass the folder with --old.")
+        parser.error("agentbus 0.4.0 was not found. Run `make released`, or pass the folder with --old.")
     return plan, old.resolve()
 
 

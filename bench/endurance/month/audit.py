@@ -62,7 +62,7 @@ def audit(records: Records, statement: Statement, until_s: float = math.inf, res
     findings = Findings()
     finished = {each["order"]: each for each in records["finished"]}
     approved = {each["order"] for each in records["decision"] if each["approved"]}
-    effects = {kind: _count_keys(records[kind]) for kind in ("shipment", "decision", "payout")}
+    effects = {kind: _count_keys(records[kind]) for kind in ("charge", "shipment", "decision", "payout")}
     balances: defaultdict[str, int] = defaultdict(int)
     unchecked_accounts: set[str] = set()
     for placed in records["order"]:
@@ -76,13 +76,11 @@ def audit(records: Records, statement: Statement, until_s: float = math.inf, res
         refunds = int(order in approved)
         lost = restore.backup_end_s <= placed["at_s"] < restore.restored_s
         state = [0, 0, 0, 0] if lost else [placed["cents"], 1, 1, refunds]
-        decisions = effects["decision"][order]
-        if placed["tool"] == "transfer":  # A node of version 0.3.0 can ask for an approval again, but must pay once.
-            decisions = min(decisions, 1)
         findings.compare(f"order {order}, finished", order in finished, True)
         findings.compare(f"order {order}, state", statement["orders"].get(order), state)
+        findings.compare(f"order {order}, charges", effects["charge"][order], 1)
         findings.compare(f"order {order}, shipments", effects["shipment"][order], 1)
-        findings.compare(f"order {order}, decisions", decisions, int(placed["wants_refund"]))
+        findings.compare(f"order {order}, decisions", effects["decision"][order], int(placed["wants_refund"]))
         findings.compare(f"order {order}, payouts", effects["payout"][order], refunds)
         findings.compare(f"order {order}, confirmed", end["answer"].endswith(confirmation(order)), bool(refunds))
         balances[account_of(order)] += 0 if lost or refunds else placed["cents"]

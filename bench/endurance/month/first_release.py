@@ -1,30 +1,34 @@
-"""The shop's first release, which uses only the API of agentbus 0.3.0.
+"""The shop's first release, which uses only the API of agentbus 0.4.0.
 
 The handlers add to their state without checking for duplicates, so that the audit sees each repeated effect.
 """
 
 from __future__ import annotations
 
+import asyncio
 import json
 import math
 from collections import Counter
 from collections.abc import AsyncIterator
 from random import Random
-from typing import Any
 
-from agentbus import Agent, Context, Message, competitive, every, on, rpc
+import httpx
+
+from agentbus import Agent, Context, Message, Node, competitive, every, lifespan, on, rpc
 from agentbus.conversations import Ask, Model, Part, tool
 from agentbus.detection import Alarms, Incident
 from agentbus.entities import Entity, EntityContext, reminder
 from agentbus.storage import CheckpointedAgent
 
 from ...refunds.approver import Approver
-from ...refunds.shop import APPROVAL, IDEMPOTENT, confirmation, desk, scripted
-from . import records
+from ...refunds.shop import APPROVAL, IDEMPOTENT, WORK_S, confirmation, desk, scripted
+from . import bank, records
 
 CARRIERS = ("van", "north", "south")
 ORDERS_PER_ACCOUNT = 5
 INVOICE_AFTER_S = 5.0
+REFUND_S = 500.0
+"""The deadline of a refund, which covers its approval and an outage of the bank."""
 READING_S = 0.2
 SURGE = "surge"
 """While the run's folder has a file of this name, all sensors read twice their usual value."""
@@ -36,6 +40,10 @@ class Placed(Message, package="month"):
 
 
 class Paid(Message, package="month"):
+    order: str
+
+
+class RefundWanted(Message, package="month"):
     order: str
 
 
@@ -80,6 +88,12 @@ def shipping_cost(carrier: str, order: str) -> float:
     return Random(f"{carrier} {order}").uniform(5, 15)
 
 
+async def ask_for_refund(caller: Node | Context, order: str) -> str:
+    question = Ask(text=f"refund {order}", session=order)
+    async with caller.stream(question, Part, to="assistant", id=order, timeout_s=REFUND_S) as parts:
+        return "".join([part.text async for part in parts])
+
+
 class Orders(Entity):
     state = Order
 
@@ -97,10 +111,11 @@ class Orders(Entity):
     async def invoice(self, due: InvoiceDue, ctx: EntityContext[Order]) -> None:
         ctx.state.invoices += 1
 
-    @on(Refunded, key="order")
-    async def refund(self, refunded: Refunded, ctx: EntityContext[Order]) -> None:
+    @rpc(Refunded, Order, key="order")
+    async def refund(self, refunded: Refunded, ctx: EntityContext[Order]) -> Order:
         ctx.state.refunds += 1
         await self._book(-ctx.state.cents, "refund", ctx)
+        return ctx.state
 
     @rpc(Lookup, Order, key="key")
     async def read(self, lookup: Lookup, ctx: EntityContext[Order]) -> Order:
@@ -147,7 +162,7 @@ class Shipping(Agent):
     @on(Booking, topic="sale", durable="shipping")
     async def ship(self, booking: Booking, ctx: Context) -> None:
         deal = await ctx.negotiate(Parcel(order=booking.order), Parcel, patience_s=math.inf)
-        records.append("shipment", order=booking.order, key=ctx.message_id, price=deal.winners[0].payment)
+        records.append("shipment", order=booking.order, key=ctx.idempotency_key, price=deal.winners[0].payment)
 
 
 class Carrier(Agent):
@@ -163,24 +178,41 @@ class Carrier(Agent):
         return shipping_cost(self._company, parcel.order)
 
 
-class Assistant(Agent):
+class BankClient(Agent):
+    @lifespan
+    async def connect(self, ctx: Context) -> AsyncIterator[None]:
+        async with httpx.AsyncClient(base_url=bank.URL) as self.http:
+            yield
+
+
+class Billing(BankClient):
+    @on(Booking, topic="sale", durable="billing")
+    async def charge(self, booking: Booking, ctx: Context) -> None:
+        await bank.post(self.http, "charge", booking.order, ctx.idempotency_key)
+
+
+class Support(Agent):
+    @on(RefundWanted, durable="support", concurrency=16)
+    async def forward(self, wanted: RefundWanted, ctx: Context) -> None:
+        records.append("finished", order=wanted.order, answer=await ask_for_refund(ctx, wanted.order))
+
+
+class Assistant(BankClient):
     reads_history = True
     model = Model(scripted)
 
     @tool(approval=APPROVAL, annotations=IDEMPOTENT)
-    async def transfer(self, order: str, ctx: Context) -> str:
-        """Refund an order by bank transfer."""
-        records.append("payout", order=order, key=ctx.message_id)
-        await ctx.publish(Refunded(order=order), durable=True, id=order)
+    async def refund(self, order: str, ctx: Context) -> str:
+        """Refund an order to the customer's card."""
+        await bank.post(self.http, "payout", order, ctx.idempotency_key)
+        await ctx.request(Refunded(order=order), Order, to="orders")
+        await asyncio.sleep(WORK_S)
         return confirmation(order)
-
-    def offered_tools(self) -> list[Any]:
-        return [self.transfer]
 
     @rpc(Ask, Part, durable=True)
     async def chat(self, ask: Ask, ctx: Context) -> AsyncIterator[Part]:
         async with ctx.session(ask.session) as session:
-            async for part in self.model.talk(session, ask.text, tools=self.offered_tools()):
+            async for part in self.model.talk(session, ask.text, tools=[self.refund]):
                 yield part
 
 

@@ -4,37 +4,53 @@ from __future__ import annotations
 
 import asyncio
 import json
-from typing import Any
 
-from agentbus import Context, Message, on, rpc
-from agentbus.conversations import tool
+from agentbus import Agent, Context, Message, on, rpc
 from agentbus.entities import Entity, EntityContext
 
-from ...refunds.shop import APPROVAL, IDEMPOTENT, WORK_S, confirmation
-from . import records
-from .first_release import Accounts, Assistant, Balance, Booking, Books, Lookup, Order, Orders, Refunded
+from .first_release import (
+    Accounts,
+    Assistant,
+    Balance,
+    Billing,
+    Booking,
+    Books,
+    Lookup,
+    Order,
+    Orders,
+    Placed,
+    Shipping,
+)
+
+PAGE_S = 0.25
 
 
-class CardOrders(Orders):
-    @rpc(Refunded, Order, key="order")
-    async def refund_to_card(self, refunded: Refunded, ctx: EntityContext[Order]) -> Order:
-        await self.refund(refunded, ctx)
+class Catalog(Agent):
+    @rpc(Lookup, Balance, concurrency=4)
+    async def price(self, lookup: Lookup, ctx: Context) -> Balance:
+        await asyncio.sleep(PAGE_S)
+        return Balance(cents=100)
+
+
+class StrictOrders(Orders):
+    strict_idempotency = True
+
+    @rpc(Placed, Order, key="order")
+    async def place_and_confirm(self, placed: Placed, ctx: EntityContext[Order]) -> Order:
+        await self.place(placed, ctx)
         return ctx.state
 
 
-class CardAssistant(Assistant):
-    """Adds a tool that relies on idempotency keys and on automatic request ids."""
+class StrictAssistant(Assistant):
+    strict_idempotency = True
 
-    @tool(approval=APPROVAL, annotations=IDEMPOTENT)
-    async def refund(self, order: str, ctx: Context) -> str:
-        """Refund an order to the customer's card."""
-        records.append("payout", order=order, key=ctx.idempotency_key)
-        await ctx.request(Refunded(order=order), Order, to="orders")
-        await asyncio.sleep(WORK_S)
-        return confirmation(order)
 
-    def offered_tools(self) -> list[Any]:
-        return [self.transfer, self.refund]
+class StrictBilling(Billing):
+    strict_idempotency = True
+
+
+class StrictShipping(Shipping):
+    strict_idempotency = True
 
 
 class FineBalance(Message, package="month"):

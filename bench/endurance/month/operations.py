@@ -7,12 +7,14 @@ import re
 import shutil
 import time
 from collections.abc import Callable, Mapping
+from itertools import count
 from pathlib import Path
 
 from ...machines.hosts import HOSTS, Machines
 from ...machines.manual import OPERATOR, ROOT
 from ...machines.market import Market
 from ...partitions.network import RunFailed
+from . import bank
 
 PACKAGE = "bench.endurance.month"
 SHOPS = HOSTS[:2]
@@ -38,9 +40,19 @@ FIRST_RELEASE = _SENSOR | agents(
     accounts="Accounts",
     books="Books",
     shipping="Shipping",
+    billing="Billing",
+    support="Support",
     assistant="Assistant",
     approvals="approvals",
 )
+SECOND_RELEASE = {
+    "catalog": "Catalog",
+    "orders": "StrictOrders",
+    "assistant": "StrictAssistant",
+    "billing": "StrictBilling",
+    "shipping": "StrictShipping",
+}
+_PRINTER = agents("labels", printer="Printer")
 _LOCAL_AGENTS = {
     SHOPS[0]: agents("first_release", van="van"),
     PARTNER: _SENSOR | agents("first_release", north="north", south="south", pager="Pager"),
@@ -48,19 +60,26 @@ _LOCAL_AGENTS = {
 }
 
 
+def _node_command(node: str, hosted: Mapping[str, str]) -> str:
+    arguments = " ".join(f"{name}={agent}" for name, agent in hosted.items())
+    return f'AGENTBUS_HOME="$HOME/{node}" AGENTBUS_JOIN="$TOKEN" agentbus run --heal --node-name {node} {arguments}'
+
+
 class Operator:
     """Starts and stops the servers and the application.
 
     Attributes:
         release: The agents of the next shop node.
+        failed_commands: The failures of commands that should succeed at the first attempt.
     """
 
     def __init__(self, machines: Machines) -> None:
         self.machines = machines
         self.release = FIRST_RELEASE
+        self.failed_commands = 0
         self._market = Market(machines, DEFAULT_VALID_S)
         self._logs: dict[tuple[str, str], Path] = {}  # of the running services, by machine and role
-        self._nodes = 0
+        self._node_numbers = count(1)
         self._start_s = time.monotonic()
 
     def report(self, text: str) -> None:
@@ -87,6 +106,15 @@ class Operator:
             self.pause(PAUSE_S)
         raise RunFailed(f"`{command}` did not give the expected result within {PATIENCE_S:g} s.")
 
+    def run_counted(self, command: str) -> None:
+        """Run a command that should succeed at once. After a failure, count it, and repeat it to continue the run."""
+        try:
+            self.run(command)
+        except RunFailed as error:
+            self.failed_commands += 1
+            self.report(str(error))
+            self.repeat(command)
+
     def set_up(self, old_version: Path) -> None:
         """Follow docs/deployment.md, with the version of agentbus that is installed in `old_version`."""
         self.machines.variables["PYTHONPATH"] = f"{old_version}{os.pathsep}{ROOT}"
@@ -96,28 +124,28 @@ class Operator:
         for host in HOSTS:
             self._market.copy_file(host)
             self._start_server(host)
-        self._wait_for_replicas()
-        names = " ".join(f"--agent {name}" for name in sorted({*FIRST_RELEASE}.union(*_LOCAL_AGENTS.values())))
+        self.wait_for_replicas()
+        hosted = {*FIRST_RELEASE}.union(SECOND_RELEASE, _PRINTER, *_LOCAL_AGENTS.values())
+        names = " ".join(f"--agent {name}" for name in sorted(hosted))
         output = self.repeat(f"agentbus realm join-token prod --heal {names}")
         self.machines.variables["TOKEN"] = re.findall(r"\S{500,}", output)[0]
         for node in ("dashboard", "auditor"):
             self.run(f"agentbus identity enroll {node}.id --realm-dir prod --node {node} --role operator --valid 365d")
+        self.start_bank()
         self.deploy(PARTNER, *SHOPS)
         self._restart_dashboard()
-        self.restart_customers("transfer")
+        self.restart_customers("events")
 
     def upgrade(self) -> None:
-        """Follow docs/upgrading-from-0.3.md. The deployment has neither Prometheus nor a gateway."""
+        """Follow docs/upgrading.md. The shop has no gateway, and its entities choose no ids."""
         self.back_up("before-upgrade.backup")
         del self.machines.variables["PYTHONPATH"]
         self.report(self.run("agentbus --version"))
+        self.wait_for_replicas()
         for host in HOSTS:
-            self.stop(host, "server")
-            self._start_server(host)
-            self._wait_for_replicas()
-        self.run("agentbus realm push prod")
+            self.restart_server(host)
         self.deploy_in_turn(*SHOPS, PARTNER)
-        self.restart_customers("transfer")
+        self.restart_customers("events")
         self._restart_dashboard()
         self.report(self.run(DOCTOR))
         self.back_up("after-upgrade.backup")
@@ -128,12 +156,29 @@ class Operator:
         Like a container without storage, each node has a new name and a new key.
         """
         old = {machine: log for machine in machines if (log := self._logs.get((machine, "node")))}
-        self._start("node", {machine: self._node_command(machine) for machine in machines}, "node started")
+        hosted = {each: (self.release if each in SHOPS else {}) | _LOCAL_AGENTS.get(each, {}) for each in machines}
+        self._start_nodes("node", hosted)
         self.machines.stop(old, PATIENCE_S)
 
     def deploy_in_turn(self, *machines: str) -> None:
         for machine in machines:
             self.deploy(machine)
+
+    def start_printers(self, *machines: str) -> list[str]:
+        """Start a worker on each machine, and return the names of their nodes."""
+        return self._start_nodes("printer", dict.fromkeys(machines, _PRINTER))
+
+    def stop_printers(self, *machines: str) -> None:
+        self.machines.stop({machine: self._logs.pop((machine, "printer")) for machine in machines}, PATIENCE_S)
+
+    def restart_server(self, host: str) -> None:
+        """Follow docs/deployment.md. All replicas must be current."""
+        self.stop(host, "server")
+        self._start_server(host)
+        self.wait_for_replicas()
+
+    def wait_for_replicas(self) -> None:
+        self.repeat("agentbus cluster prod", lambda output: "all replicas are current" in output)
 
     def rotate(self) -> None:
         """Rotate the agents' signing key, as in docs/guides/operating-a-realm.md."""
@@ -144,7 +189,6 @@ class Operator:
 
     def replace_machine(self, host: str, down_s: float) -> None:
         """Follow docs/deployment.md. The machine loses its power and its disk, so its node crashes too."""
-        self._wait_for_replicas()
         self.machines.power_off(host)
         del self._logs[host, "node"]
         self.machines.replace_disk(host)
@@ -153,11 +197,11 @@ class Operator:
         self._market.copy_file(host)
         self._start_server(host)
         self.deploy(host)
-        self._wait_for_replicas()
+        self.wait_for_replicas()
 
     def back_up(self, file: str) -> None:
         """Follow docs/guides/backup.md."""
-        self.repeat(f"agentbus backup {file} --realm-dir prod")
+        self.run_counted(f"agentbus backup {file} --realm-dir prod")
 
     def restore(self, file: str) -> None:
         """Follow docs/guides/backup.md."""
@@ -170,24 +214,30 @@ class Operator:
         for host in HOSTS:
             self.stop(host, "server")
             self._start_server(host)
+        self.start_bank()
         self.deploy(PARTNER, *SHOPS, ARCHIVE)
         self._restart_dashboard()
 
-    def restart_customers(self, tool: str) -> None:
+    def restart_customers(self, mode: str) -> None:
         self.stop(OPERATOR, "customers")
-        command = f'AGENTBUS_JOIN="$TOKEN" python -m {PACKAGE}.customers {tool}'
-        self._start("customers", {OPERATOR: command}, "node started")
+        self.start_client("customers", mode)
+
+    def start_client(self, program: str, arguments: str) -> None:
+        command = f'AGENTBUS_JOIN="$TOKEN" python -m {PACKAGE}.{program} {arguments}'
+        self._start(program, {OPERATOR: command}, "node started")
+
+    def start_bank(self) -> None:
+        self._start("bank", {bank.HOST: f"python -m {PACKAGE}.bank"}, bank.URL)
 
     def stop(self, machine: str, role: str) -> None:
         if log := self._logs.pop((machine, role), None):
             self.machines.stop({machine: log}, PATIENCE_S)
 
-    def _node_command(self, machine: str) -> str:
-        hosted = (self.release if machine in SHOPS else {}) | _LOCAL_AGENTS.get(machine, {})
-        self._nodes += 1
-        node = f"node-{self._nodes}"
-        arguments = " ".join(f"{name}={agent}" for name, agent in hosted.items())
-        return f'AGENTBUS_HOME="$HOME/{node}" AGENTBUS_JOIN="$TOKEN" agentbus run --heal --node-name {node} {arguments}'
+    def _start_nodes(self, role: str, hosted: Mapping[str, Mapping[str, str]]) -> list[str]:
+        """Start a node with the given agents on each machine, and return the names of the nodes."""
+        names = {machine: f"node-{next(self._node_numbers)}" for machine in hosted}
+        self._start(role, {each: _node_command(names[each], hosted[each]) for each in hosted}, "node started")
+        return [*names.values()]
 
     def _restart_dashboard(self) -> None:
         self.stop(OPERATOR, "dashboard")
@@ -195,9 +245,6 @@ class Operator:
 
     def _start_server(self, host: str, options: str = "") -> None:
         self._start("server", {host: f"agentbus server {host}.server {options}"}, "tls://")
-
-    def _wait_for_replicas(self) -> None:
-        self.repeat("agentbus cluster prod", lambda output: "all replicas are current" in output)
 
     def _start(self, role: str, commands: Mapping[str, str], ready: str) -> None:
         """Start a service on each machine, and wait until all of them have printed `ready`. Raises `RunFailed`."""

@@ -17,13 +17,15 @@ from ...machines.parts import DOWN_S
 from .. import processes
 from . import records
 from .audit import NO_RESTORE, Findings, Restore, audit, bill_ratio
+from .calls import call_figures
+from .drills import Drills
 from .first_release import INVOICE_AFTER_S, READING_S, SURGE
 from .growth import Measurement, Size
-from .operations import ARCHIVE, DOCTOR, PACKAGE, PAUSE_S, SHOPS, Operator, agents
+from .operations import ARCHIVE, DOCTOR, PACKAGE, PAUSE_S, SECOND_RELEASE, SHOPS, Operator, agents
 
 BACKUP = "prod.backup"
-SETTLE_S = 90.0
-"""The time in which the effects of a finished order, or an alarm, must appear."""
+SETTLE_S = 150.0
+"""The time in which an order's effects, or an alarm, must appear. It covers the backoff after an outage."""
 LEARNING_S = 100 * READING_S
 """The time in which the `Alarms` of a new node learns the usual level."""
 IN_TURN_EVERY = 10
@@ -58,6 +60,8 @@ class Month:
         self._priced = 0  # the shipments that belong to an earlier measurement
         self._pids: dict[str, int] = {}  # of the long-lived processes, at the first measurement
         self._reported: set[str] = set()  # the differences of earlier audits
+        self._failures = 0  # the failed calls that were already reported
+        self._loss_s = (math.inf, math.inf)
         self._backup_s = (math.inf, math.inf)
         self._restore = NO_RESTORE
 
@@ -68,11 +72,15 @@ class Month:
         self._audit("the old version")
         self._operator.upgrade()
         self._audit("the upgrade")
+        drills = Drills(self._operator, self._folder, self._add_figure)
         events: list[tuple[int, str, Callable[[], None]]] = [  # by the day of the month
-            (0, "the second release", self._add_card_refunds),
+            (0, "the second release", self._accept_requests),
+            (1, "the scaling", drills.scale_workers),
+            (1, "the restarted servers", drills.restart_servers),
+            (2, "the bank's outage", drills.fail_bank),
             (3, "the first rotation", self._operator.rotate),
             (5, "the backlog", self._build_backlog),
-            (7, "the replaced server", lambda: self._operator.replace_machine(SHOPS[1], DOWN_S)),
+            (7, "the replaced server", self._lose_machine),
             (10, "the first measurement", self._measure),
             (14, "the changed state", lambda: self._release(accounts="ChangedAccounts", books="ChangedBooks")),
             (16, "the rollback", lambda: self._release(accounts="RevertedAccounts", books="RevertedBooks")),
@@ -90,15 +98,20 @@ class Month:
         self._close("the month")
         self._operator.restore(BACKUP)
         self._restore = Restore(*self._backup_s, restored_s=time.time())
-        self._operator.restart_customers("refund")
+        self._operator.restart_customers("requests")
         self._operator.pause(self._plan.period_s)
         self._operator.deploy(*SHOPS)
         self._close("the restore")
         silent = {node for each in self._records("incident") if each["kind"] == "silent" for node in each["nodes"]}
         self.figures += [
-            Figure("calls that the customers repeated", len(self._records("retry"))),
+            *call_figures(records.read(self._folder), *self._loss_s),
+            Figure("backups and queries of the operator that failed", self._operator.failed_commands, at_most=0),
             Figure("nodes reported as silent, of which one has crashed", len(silent)),
         ]
+
+    def _add_figure(self, figure: Figure) -> None:
+        self.figures.append(figure)
+        self._operator.report(str(figure))
 
     def _release(self, **changes: str) -> None:
         start_s = time.monotonic()
@@ -112,9 +125,9 @@ class Month:
         self._operator.report(f"deployment {self._deployments} took {duration_s:.0f} s")
         self._operator.pause(self._plan.period_s - duration_s)
 
-    def _add_card_refunds(self) -> None:
-        self._release(orders="CardOrders", assistant="CardAssistant")
-        self._operator.restart_customers("refund")
+    def _accept_requests(self) -> None:
+        self._release(**SECOND_RELEASE)
+        self._operator.restart_customers("requests")
         self._operator.deploy(ARCHIVE)
 
     def _build_backlog(self) -> None:
@@ -127,6 +140,12 @@ class Month:
         self._operator.deploy(ARCHIVE)
         self._operator.wait(lambda: not missing())
         self.figures.append(Figure(f"events lost from a backlog of {self._plan.photos}", missing(), at_most=0))
+
+    def _lose_machine(self) -> None:
+        self._operator.wait_for_replicas()
+        start_s = time.time()
+        self._operator.replace_machine(SHOPS[1], DOWN_S)
+        self._loss_s = (start_s, time.time())
 
     def _back_up(self) -> None:
         start_s = time.time()
@@ -173,7 +192,9 @@ class Month:
         self._operator.pause(INVOICE_AFTER_S)
         findings = self._audit(event, everything=True)
         self._operator.report(self._operator.run(DOCTOR))
+        failed_turns = self._stdout_of("agentbus turn ls --failed --json --identity auditor.id").splitlines()
         self.figures += [
+            Figure(f"after {event}: failed turns", len(failed_turns), at_most=0),
             Figure(f"after {event}: audited orders", findings.orders, at_least=1),
             Figure(f"after {event}: approved refunds", findings.refunds, at_least=1),
             Figure(f"after {event}: rejected refunds", findings.rejections, at_least=1),
@@ -195,11 +216,20 @@ class Month:
         totals = f"{findings.orders} orders, {findings.cents} cents, {findings.refunds} refunds"
         self._operator.report(f"audit after {event}: {totals}: {'; '.join(findings.differences) or 'exact'}")
         self.figures.append(Figure(f"after {event}: differences in the audit", len(findings.differences), at_most=0))
+        self._report_failures()
         return findings
 
+    def _report_failures(self) -> None:
+        for failure in self._records("failure")[self._failures :]:
+            self._failures += 1
+            self._operator.report(f"failed call ({failure['call']}): {failure['error']}")
+
     def _output_of(self, program: str) -> Any:
-        self._operator.repeat(f"python -m {PACKAGE}.{program} > {program}.json")
-        return json.loads((self._operator.machines.home(OPERATOR) / f"{program}.json").read_text("utf-8"))
+        return json.loads(self._stdout_of(f"python -m {PACKAGE}.{program}"))
+
+    def _stdout_of(self, command: str) -> str:
+        self._operator.run_counted(f"{command} > stdout.txt")
+        return (self._operator.machines.home(OPERATOR) / "stdout.txt").read_text("utf-8")
 
     def _records(self, kind: str) -> list[records.Record]:
         return records.read(self._folder)[kind]
