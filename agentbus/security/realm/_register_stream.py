@@ -6,6 +6,9 @@ same state, and need no lease. A lease would not help while the storage is down.
 Enrollers may not consume the stream, so each record takes one request. Renewals leave gaps of any length between the
 records. A reader therefore divides the unread sequence numbers into ranges, and reads these ranges in parallel. The
 stream has one record for each key, so their order does not matter.
+
+A record that is replaced during a read leaves a gap, and moves beyond the ranges. A reader that has found a gap
+therefore also reads the records that were stored in the meantime.
 """
 
 from __future__ import annotations
@@ -69,31 +72,50 @@ class RegisterStream:
 
     async def read(self, transport: Transport) -> None:
         """Merge the records that were stored since the last call. A cancelled call keeps its progress."""
+        await self._read_newest(transport)
+        while await self._read_ranges(transport):
+            newest = await transport.last(self._stream, self._pattern, timeout_s=CALL_S)
+            if newest is not None:
+                self._advance(newest)
+
+    async def _read_newest(self, transport: Transport) -> None:
         newest = await transport.last(self._stream, f"{self._prefix}>", timeout_s=CALL_S)
         end = newest.sequence if newest is not None else 0
         if end < self._position:  # The stream was restored, or its newest record has expired.
             self._position = 0
             self._unread.clear()
             self._replica.forget_stream()
-        if newest is not None and end > self._position:
+        if newest is not None:
+            self._advance(newest)
+
+    def _advance(self, newest: StoredMessage) -> None:
+        """Merge a record if it is new, and mark the sequence numbers before it as unread."""
+        if newest.sequence > self._position:
             self._merge(newest)
-            if between := range(self._position + 1, end):
+            if between := range(self._position + 1, newest.sequence):
                 self._unread.append(between)
-            self._position = end
+            self._position = newest.sequence
+
+    async def _read_ranges(self, transport: Transport) -> bool:
+        """Merge all unread records, and return whether there were gaps."""
+        has_gaps = False
         while self._unread:
             self._unread = _split(self._unread)
             async with OwnedTasks() as tasks:
                 reads = [self._read_first(transport, each) for each in self._unread]
-                await asyncio.gather(*(tasks.spawn(each, "read the register", expected=Exception) for each in reads))
+                running = [tasks.spawn(each, "read the register", expected=Exception) for each in reads]
+                has_gaps |= any(await asyncio.gather(*running))
+        return has_gaps
 
-    async def _read_first(self, transport: Transport, unread: range) -> None:
-        """Merge the first record in a range, and shorten the range."""
+    async def _read_first(self, transport: Transport, unread: range) -> bool:
+        """Merge the first record in a range, and shorten the range. Return whether the range began with a gap."""
         found = await transport.after(self._stream, self._pattern, unread.start - 1, timeout_s=CALL_S)
         self._unread.remove(unread)
         if found is not None and found.sequence in unread:
             self._merge(found)
             if rest := range(found.sequence + 1, unread.stop):
                 self._unread.append(rest)
+        return found is None or found.sequence != unread.start
 
     def _merge(self, record: StoredMessage) -> None:
         self._replica.merge({record.subject.removeprefix(self._prefix): record.body}, stored=True)

@@ -70,6 +70,25 @@ def test_interrupted_reads_keep_their_progress_and_skip_no_record(realm):
     assert replica.nodes().keys() >= set(NAMES)
 
 
+@pytest.mark.parametrize("keys", [">", "node.>"])
+def test_read_finds_the_records_that_are_renewed_meanwhile_and_ends_despite_further_renewals(realm, keys):
+    replica = local_replica(realm)
+    model = replica.nodes()["model"]
+
+    async def scenario(sim):
+        transport = await distant_register(sim, replica, NAMES)
+        async with asyncio.TaskGroup() as tasks:
+            reading = tasks.create_task(RegisterStream(replica, keys).read(transport))
+            for name in NAMES[:60]:
+                subject = f"plant.register.node.{name}"
+                tasks.create_task(transport.store(subject, past_record(model, name), message_id=name))
+                await asyncio.sleep(ROUND_TRIP_S / 4)
+            assert reading.done()
+
+    Simulation(1).run(scenario)
+    assert set(NAMES) - replica.nodes().keys() == set()
+
+
 def test_operator_stores_its_records_without_reading_the_past_nodes(realm):
     replica = local_replica(realm)
 
