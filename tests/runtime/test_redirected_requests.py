@@ -113,6 +113,24 @@ def test_new_requests_wait_for_the_standby_of_a_singleton(ask, to):
     assert [node for node, _ in runs] == ["old", "new", "new", "new"]
 
 
+def test_requests_keep_waiting_if_a_standby_stops_while_they_ask_for_it():
+    async def scenario(sim):
+        for name in ("holder", "old", "new"):
+            await sim.node(name, agents=[shop([], is_singleton=True)])
+        web = await sim.node("web")
+        sim.link(delay_s=(0.02, 0.02))
+
+        async def after(delay_s, action):
+            await asyncio.sleep(delay_s)
+            return await action
+
+        calls = [after(number / 200, request(web, Quote(number=number), to="shop")) for number in range(40)]
+        *replies, _, _ = await asyncio.gather(*calls, sim.stop("holder"), after(0.1, sim.stop("old")))
+        assert replies == list(range(40))
+
+    Simulation(seed=1).run(scenario)
+
+
 @both_forms
 def test_requests_stop_waiting_for_an_agent_that_has_dropped_their_type(ask):
     async def scenario(sim):

@@ -131,7 +131,7 @@ class ExclusiveRunner(AgentRunner):
             self._standby = [bus.listen(each, self._answer_query, STANDBY_TYPE, "standby") for each in subjects]
         elif not offer:
             for subscription in self._standby:
-                subscription.unsubscribe()
+                subscription.drain()  # A caller would take an unanswered query to mean that no standby exists.
             self._standby = []
 
     def _answer_query(self, inbound: Inbound) -> None:
