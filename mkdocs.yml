@@ -53,8 +53,11 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
           - guides/requests.md
           - guides/streaming.md
           - guides/events.md
+          - guides/event-log.md
           - guides/jobs.md
+          - guides/job-prices.md
           - guides/lifecycle.md
+          - guides/supervision.md
           - guides/middleware.md
           - guides/causes.md
       - State:
@@ -72,10 +75,12 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
           - guides/changing-checkpoints.md
       - Testing:
           - guides/testing.md
+          - guides/explore.md
           - guides/fault-injection.md
           - guides/testing-releases.md
       - Failures and self-healing:
           - guides/failures.md
+          - guides/disk-failures.md
           - guides/healing.md
           - guides/healing-rules.md
           - guides/membership.md

@@ -47,6 +47,9 @@ class Backoff:
     If an unavailable HTTP server asks for a longer delay with ``Retry-After``, that delay applies, plus a jitter of up
     to a quarter. No delay exceeds `max_s`.
 
+    ``Retry-After`` also applies if the HTTP call has failed in another agent that the handler called. A singleton or an
+    entity can retry earlier if it restarts or moves to another node during the delay.
+
     Attributes:
         first_s: the delay after the first attempt.
         factor: the factor by which each delay is longer than the previous one.

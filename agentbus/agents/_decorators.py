@@ -96,10 +96,19 @@ def on(
 
     * A signature that is `NotYetTrusted` is checked again for up to a day. Neither these checks nor a broker restart
       use up an attempt.
-    * Give a slow handler a small `mailbox`, so that other subscribers get a share of the events.
-    * If a full stream drops waiting events, the node logs an error, and counts them as `lost` in `Node.statistics`,
-      which is a lower bound. If it cannot be sure, for example because the subscriber was not running, it only logs
-      `durable events may have been dropped before they were handled`.
+    * A crash of the process counts as an attempt if the handler had started. Without `max_deliver`, a crash during the
+      first delivery does not count, and neither does an attempt that a stop or a restart interrupts.
+    * An attempt also fails if your code cancels the handler's task, or if the handler or one of its tasks calls
+      ``sys.exit``. If the last attempt exits, the next process stores the dead letter. In an entity, ``sys.exit`` in a
+      task that the handler has started counts as a crash.
+    * A worker holds `concurrency` events, and prefetches about a quarter of a second of work, or more on a connection
+      with high latency. A singleton and a node with a custom `Transport` always fill their `mailbox`. With such a
+      transport, set `mailbox` to the `concurrency` of a slow handler.
+    * If the handler slows down, its prefetched events go to the other workers without using up an attempt. This takes
+      about a second if the broker has no other events left, and otherwise ten seconds. It takes longer on a connection
+      with high latency.
+    * Events that were in transit when a connection broke are delivered again after `ack_wait_s`. In a cluster with
+      identities, a server's restart, ``agentbus realm push`` or a change of permissions can cause the same delay.
     * By default, nats-server allows 1,000 consumers on a stream. Each durable behavior uses two, so a realm can have
       500. To allow more, raise `max_consumers` of the stream `agentbus_REALM_log`.
 
@@ -115,8 +124,7 @@ def on(
         topic: a topic pattern, in which ``{node}`` and ``{agent}`` stand for the names of this node and this agent. The
             default matches every event.
         queue: the name of a queue group, whose members divide the events.
-        durable: the name of a consumer. The behavior then receives only durable events, at least once and in their
-            stored order.
+        durable: the name of a consumer. The behavior then receives only durable events, each at least once.
         concurrency: how many events are handled at once.
         mailbox: how many events may wait. A durable behavior holds at most 256, including those that it is handling.
             Within this limit, the behavior fetches only the events that it can start soon.
@@ -128,7 +136,7 @@ def on(
             counts, even an interrupted one, and each event costs one more stored message. None allows five attempts,
             and retries external failures for up to a day.
         ack_wait_s: how long the broker waits for the node's automatic progress reports before it redelivers a durable
-            event.
+            event. The node sends three reports in this time.
         backoff: the delay between attempts. By default, it doubles from 0.2 s up to ten minutes, or up to 30 s with
             `max_deliver`.
         middleware: functions that wrap this handler.
@@ -234,7 +242,9 @@ def rpc(
 ) -> Callable[[_RequestMethod[A, Q, C, R]], Rpc[Q, R]]:
     """Marks a method that answers requests: ``async def name(self, request, ctx) -> Reply``.
 
-    A generator method streams its reply. See docs/guides/requests.md and docs/guides/streaming.md.
+    A generator method streams its reply. See docs/guides/requests.md and docs/guides/streaming.md. If the method
+    forwards the items of an inner generator, put any ``asyncio.timeout`` in the method itself. A timeout that expired
+    in the paused inner generator would cancel the handler instead of raising `TimeoutError`.
 
     If a request waits in the mailbox for 5 s, the node logs a warning, at most once a minute for each behavior.
 
@@ -247,7 +257,8 @@ def rpc(
       or the handler's default 5 s.
     * There is no order between nodes. A node with many requests for one key releases the lease after each second of
       work.
-    * A node that cannot renew a lease cancels the handler after 11 s, and the caller gets `Busy`.
+    * A node that cannot renew a lease cancels the handler after 11 s, and the caller gets `Busy`. Another node can
+      take the lease after 12 s.
     * If the bucket is full, or does not respond for 30 s, the waiting requests get `Busy`.
     * A behavior holds or waits for at most `concurrency` + 256 leases at once. Further requests wait.
 

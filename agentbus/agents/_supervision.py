@@ -81,6 +81,18 @@ class Supervision:
     A restarted agent remains the same Python object, and keeps its mailboxes and subscriptions. If an agent is stopped
     permanently, its `@on_stop` runs only when you remove the agent or the node stops.
 
+    At the first start, `Node.start` raises `AgentStopped` after `max_restarts` restarts, however long they take. When
+    all agents of a node have been stopped permanently, the node is not ready, and `Node.run` raises `AgentStopped`. An
+    escalation does not interrupt an ``async with Node(...)`` block, but the block's calls to the node raise `Closed`.
+    Restarting only a background task does not affect readiness.
+
+    If an internal task of an agent dies, such as the reader of a singleton's events, the agent is restarted, and the
+    node is not ready meanwhile. If an essential task of the node or of an entity dies, the node stops. If the task that
+    writes the records of a ledger or an anchor dies, the node is not ready until you restart it.
+
+    An HTTP server's ``Retry-After`` does not delay the first three restarts within a minute, and delays each later
+    restart by at most `max_backoff_s`. Leave `supervision` unset if the server's rate limit is strict.
+
     Attributes:
         max_restarts: the number of restarts allowed in any `within_s` seconds. An explicit value also limits the
             restarts during an outage.

@@ -39,6 +39,16 @@ class Aggregator(Agent):
     logged and not sent. Each non-empty bin adds about 10 bytes, or 20 with the running total that makes up for lost
     packets.
 
+    Failures affect the estimates as follows. The times in seconds apply to `lan()`, and scale with `period_s`.
+
+    * A crash delays the next estimate until membership has detected the crash. If the nodes have not agreed for about
+      40 s, each node logs the warning ``the estimates are not updated``.
+    * A node in a crash loop is left out, and a warning names it. A crash loop is detected when nodes have twice ended
+      within about 25 s of starting. While it lasts, every new node must stay up that long before its values count.
+    * If half of the nodes fail at once, the others keep their estimates for five minutes, and a sole survivor waits for
+      another node. In a longer partition, each group of nodes publishes its own estimate.
+    * A node that has never had a peer aggregates only its own values.
+
     Args:
         config: Should be equal on all nodes. The default is `lan()`.
     """

@@ -129,6 +129,9 @@ def second_price() -> AwardRule:
     """Award the job to the lowest bid, and pay the second-lowest bid (a Vickrey auction).
 
     With only one bid, the price is the job's `value`, or else the bid itself.
+
+    A competitive or hybrid agent takes over a waiting job only if its bid is no higher than any other bid, or if the
+    job would be late. The agent could otherwise earn more by overbidding.
     """
     return AwardRule(score=_cheapness, second_price=True)
 
@@ -142,7 +145,12 @@ def best(score: Callable[[Bid], float]) -> AwardRule:
 
 
 def lowest_bids(count: int) -> AwardRule:
-    """Award the job to the `count` lowest bidders. Each winner does the job, and is paid its own bid."""
+    """Award the job to the `count` lowest bidders. Each winner does the job, and is paid its own bid.
+
+    If the buyer sets `strict_idempotency`, a winner and its replacement count as one result. Any other buyer takes the
+    first results, which can come from a slow winner and its replacement. If each result must represent a separate
+    effect, set that attribute or delegate separate jobs.
+    """
     winners = whole(count)
     if winners is None or winners < 1:
         raise ConfigurationError(f"lowest_bids({shown(count)}): use a whole number from 1")

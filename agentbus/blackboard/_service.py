@@ -55,6 +55,10 @@ class Blackboard(Agent):
     ``{realm}.ev.agentbus-wire-v1-BoardGossip.{team}.{node}``, so the broker's permissions can restrict a board to its
     team.
 
+    Allow one entry per counter for each node that runs during a deployment, because a reused id can add to other
+    counters. An id is not reused if its node crashes, is cut off while it stops, or stops within a gossip round of its
+    first addition. Neither is it reused if the peer stops at the same moment, or if the round-trip time exceeds 0.9 s.
+
     Args:
         config: Must be equal within a team. The default is `lan()`.
     """

@@ -98,6 +98,11 @@ else:
 
         A `Time` field takes the same values in the constructor, in an assignment and in `from_dict`. A string needs a
         time zone even in JSON, and may have a space in place of `T`.
+
+        A list field also takes a tuple, a set or a generator, but a string or a dict raises `TypeError`. Passing None
+        for a single-valued field that is not optional causes a warning, because the receiver would read a zero or empty
+        value. These checks do not cover protobuf's own `add` and `extend`, or a JSON ``null``, which means that the
+        field is not set.
         """
 
 

@@ -44,6 +44,18 @@ class Healing:
     The pause before a restart of the node doubles each time, from 0.5 s up to 60 s. In a child of `multiprocessing`,
     `run` raises `AgentStopped` instead of restarting. A fleet that is too small for a conviction logs a warning.
 
+    The whole node of a failing agent restarts only if the agent cannot be stopped, or if it fails again while its
+    copies succeed. Failures are only reported if they continue after a singleton has moved, or if they affect one
+    caller while other callers succeed. An agent without an active copy is faulty if over 90% of its messages fail for a
+    few seconds. With little traffic, four consecutive failures can be enough.
+
+    An agent on probation has the weight 0.25, or 0.125 if it is slow or overloaded. The weight is the probability that
+    its bid is ranked normally. If a more trusted agent can do the work, the weight is also the fraction of the time for
+    which the agent is subscribed.
+
+    A stuck durable handler counts as blocking work if its copy has no free `concurrency` slot, even if other copies
+    handle all later events. Without `stuck_after_s`, its interrupted attempt does not count towards `max_deliver`.
+
     Attributes:
         network: selects the timeouts. See docs/guides/healing-rules.md#timeouts-and-quorum.
         faulty: the number of nodes that may lie at once. The rules quarantine or restart at most `faulty` nodes at

@@ -22,12 +22,18 @@ Scenario = Callable[[Simulation], Coroutine[Any, Any, object]]
 def explore(
     scenario: Scenario, *, runs: int = 200, seed: int = 0, limit_s: float = LIMIT_S, signed: bool = False
 ) -> None:
-    """Run a scenario with many fault plans, and raise its first failure. See docs/guides/testing.md.
+    """Run a scenario with many fault plans, and raise its first failure. See docs/guides/explore.md.
 
     The scenario does its work inside `Simulation.chaos`, and then asserts what must always hold. It first runs twice
     without faults, which shows whether it is deterministic, and where it can be interrupted. A plan that fails is
     shrunk until each remaining fault is needed. The scenario's own exception is then raised, with a note that lists
     these faults and the line that replays them.
+
+    If Ctrl-C or a timeout interrupts the shrinking, a note on that exception shows how to replay the failure.
+
+    Two of every five plans target the fake services that the agents have called in earlier runs. The time of a run
+    grows with ``settle_s``, and with the number of copies and timers. A dependence on the order of a set is not
+    detected as nondeterminism, because that order differs only between processes.
 
     Args:
         scenario: An async function that takes a `Simulation`. It must create all its state itself.

@@ -28,6 +28,24 @@ All errors are in `agentbus.errors` and derive from `AgentBusError`.
 A handler's error keeps its type on the way to the caller if it is, or derives from, one of these classes: {travelling}.
 Every other exception arrives as `HandlerFailed`, with its name in `error_type` and its text in `text`.
 All errors keep their `retryable` value."""
+SPECIAL_CASES = """\
+The [guide to failures](../guides/failures.md#outages-refusals-and-bugs) explains the three classes of exceptions.
+
+* An exception that is raised `from` an outage is an outage, unless it is an agentbus error such as `Refused`. The rules
+  for HTTP statuses also apply to an exception that is raised `from` the client's error.
+* The `ExceptionGroup` of a `TaskGroup` is an outage if all its members are. A group is always logged as an error.
+* A durable handler's own `OSError`, such as a missing file or a full disk, is retried like an outage. If the same error
+  occurs in an agent that the handler calls, it counts as a bug.
+* psycopg gives no error code for a rejected login. If PostgreSQL's messages are not in English, or psycopg's pool
+  reports only a timeout, a wrong password is therefore retried like an outage. It is still logged as an error.
+* In an event handler or a timer, `Unauthorized` is a bug if the broker has denied access to a bucket or a stream.
+* In a request handler, agentbus errors such as `SchemaMismatch` count as refusals, because the caller receives them.
+  `ConfigurationError`, `PayloadTooLarge`, `HopLimitExceeded` and `NotSharing` remain bugs.
+* If a durable turn takes its id from `durable=lambda ...`, its failure is final, so a library's error is not
+  `retryable`. To try again, send a request that gives the turn a new id.
+* The `retry` middleware repeats a handler only after a `retryable` agentbus error, and not after `Closed` or a
+  library's error. It follows `Retry-After` up to its longest delay, and a tool's retries follow it for up to 10 s.
+* A dead letter is logged as a warning, whatever its cause. An entity also warns while a retry blocks a key."""
 
 
 def kinds() -> list[type[AgentBusError]]:
@@ -68,3 +86,5 @@ def page() -> Iterator[str]:
             said = sections(found(errors.__name__, base.__name__)[0])["text"]
             yield f"These errors derive from `{base.__name__}`. {text(said)}"
         yield table(HEAD, [row(kind) for kind in kinds() if kind not in GROUPS and group(kind) is base])
+    yield "## Special cases of outages, refusals and bugs"
+    yield SPECIAL_CASES

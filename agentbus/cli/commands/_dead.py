@@ -5,7 +5,13 @@
 'retry' delivers each event again, but only to the durable subscription in which it failed. Fix the handler first. If
 the event's key has been cut or revoked, the letter is kept unless you pass --accept. Durable events that the handler
 has already published are skipped. If the receipt for one of the handler's requests may have expired, the letter is kept
-unless you pass --force. That request can then take effect twice.
+unless you pass --force. That request can then take effect twice. If a receipt expires while a retried event waits for
+its next attempt, the event becomes a dead letter again.
+
+After a day, a letter also needs --force if its record of sent messages may be incomplete. This happens if the handler
+has published more than 512 events, if the broker has not acknowledged one of them, or if the receiver of a request with
+an id was unknown or unreachable. With strict_idempotency, it also happens after a job, a request to an ordinary agent,
+a failed request to an entity, or a possible crash during the first attempt.
 
 'drop' deletes dead letters permanently.
 

@@ -8,8 +8,8 @@ servers, or after 15 s at the latest. A second signal stops the server at once.
 
 The command verifies the checksums in DIR/jetstream before each start. With FILE, it repeats this check every minute, or
 every 200 s per GB in a larger store. It also reacts to storage errors in nats-server's log, and compares its replicas
-with the other servers after a start and every five minutes. docs/guides/failures.md describes the repair. If a file
-merely ends in an incomplete write, as after a power failure, the server starts even if no repair is possible.
+with the other servers after a start and every five minutes. docs/guides/disk-failures.md describes the repair. If a
+file merely ends in an incomplete write, as after a power failure, the server starts even if no repair is possible.
 
 A damaged server stops even if the cluster then has no majority. A large store delays the start, because all messages
 are read. The checks do not cover consumer files, Raft snapshots or a custom store_dir, and detect a missing file only

@@ -53,6 +53,37 @@ class Alarms(Agent):
     them. A stream that was stuck learns its level again. A sawtooth, such as the size of a heap, needs another
     detector.
 
+    A node that joins a running fleet and fails within 30 s does not count towards the majority.
+
+    An incident has ``grown`` when its scope widens, when the worst deviation becomes about 2.5 times as large, or when
+    a severe deviation spreads to a second node or to the fleet. If single readings are too noisy to show an anomaly,
+    its value and range describe an average of up to 24 readings. After the first day, the range depends on the time of
+    day.
+
+    The profile of each stream follows these rules:
+
+    * A change is scheduled if it occurred at about the same time on each of the last three days, on four of the last
+      seven days, or in two of the last three weeks. Its start may vary by 20 minutes, and it may be up to twice as
+      large as usual.
+    * A profile is stored once an hour and when the node stops, and expires after three weeks. Without JetStream or the
+      permission to write the bucket, the agent logs one warning, and learns in memory only. A damaged profile is
+      learned again.
+    * The profiles take at most 8 MiB, which is enough for 1,000 streams. In a larger fleet, each metric keeps at least
+      one profile, which the other nodes copy.
+    * A restored profile is scaled to match the first three to seven readings, after which a drop to half of the level
+      is reported. The profile of a metric with negative values is not scaled, so a replacement with much larger jumps
+      must learn them again. Without a stored profile, the first 47 readings raise no alarm.
+
+    The built-in rules can miss these anomalies:
+
+    * An outage that both starts and ends gradually is learned as a quiet period. That can hide a gradual outage at the
+      same time in the following week.
+    * An outage within about half an hour of a scheduled drop can be reported late, or be mistaken for that drop.
+    * An outage that starts with a node's first reading counts as normal, unless the stream stays near zero for 20
+      minutes.
+    * A shift by less than half, or any shift of a negative metric, can be missed in the first 48 readings of a process.
+      Its recovery then starts an incident.
+
     Args:
         window_s: How long an alarm stays active after the record that raised it, at least 5 s. An anomaly also
             stays active until the stream has had 8 further records.
@@ -106,15 +137,19 @@ class Alarms(Agent):
         The first call for a metric in a process restores its stored profile. A later call discards what this node has
         learned about the metric. A node can watch 1,000 metrics.
 
+        An anomaly lasts until the level returns or becomes normal. Without a `detector`, each of these changes starts
+        an anomaly, unless the change is scheduled:
+
+        * The level shifts by about five times the noise for 8 readings.
+        * The level is 1.5 widths outside its usual range, even without a jump. This rule needs 130 readings, and also a
+          day of data if the readings are 20 s or more apart.
+        * The level falls to a third of the normal level for the time of day, even gradually.
+        * After a week of data, the level is half or twice the usual level for the time of the week.
+
         Args:
             metric: The name, in at most 200 bytes of printable characters.
-            detector: A detector for this stream alone, or its name. By default, an anomaly is a level shift (see
-                docs/guides/incidents.md#kinds-and-scopes), which ends when the level returns or becomes normal. A level
-                1.5 widths outside its usual range counts even without a jump. This needs 130 records, and also a day of
-                data if the records are 20 s or more apart. A fall to a third of the normal level for the time of day
-                counts too, and so does half or twice the usual level for the time of the week. Scheduled changes are
-                normal. If you choose a detector, only its scores start an anomaly, and they can do so even for a
-                scheduled change. The anomaly then lasts until the level returns or becomes normal.
+            detector: A detector for this stream alone, or its name. Only its scores then start an anomaly, even for a
+                scheduled change. If it flags a gradual change very early, the incident can end and start again.
             threshold: The lowest score of `detector` that is an alarm.
             silent_s: The stream is silent after this many seconds without a reading. The default is ten usual
                 intervals, but at least `window_s`, and at least 15 minutes for the first readings. ``math.inf``

@@ -72,6 +72,9 @@ def make(name: str, values: int = 1) -> Detector:
 
     For several numbers, a univariate detector is wrapped in `EachValue`.
 
+    ``default``, ``best`` and ``novelty`` clip values to the range from -1e150 to 1e150. They treat NaN as a missing
+    reading, which scores 0 and is not learned.
+
     Raises:
         UnknownDetector: no detector has that name.
         ExtraMissing: the detector needs a package that is not installed.

@@ -158,6 +158,9 @@ class Novelty(UnivariateDetector):
 
     A record whose time is not finite scores 0. See docs/guides/detection.md for the threshold and the limits.
 
+    If the first 100 records contain more than three extreme values, the detector misses later anomalies. After those
+    records, one extreme value has the same effect if the stream has been constant.
+
     Args:
         quiet: the number of records after an alarm that score 0. With 0, the detector returns every score.
     """
