@@ -53,6 +53,7 @@ class Aggregator(Agent):
         config: Should be equal on all nodes. The default is `lan()`.
     """
 
+    __agentbus_gossips__ = True
     __agentbus_singleton__ = "a node contributes its values once"
     version = "1.0.0"
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")

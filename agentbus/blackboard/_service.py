@@ -63,6 +63,7 @@ class Blackboard(Agent):
         config: Must be equal within a team. The default is `lan()`.
     """
 
+    __agentbus_gossips__ = True
     __agentbus_singleton__ = "a node has one replica of a board"
     __agentbus_stops_late__ = True
     version = "1.0.0"

@@ -59,7 +59,8 @@ class MembershipConfig:
         max_members: The maximum number of known nodes, dead or alive. Further nodes are ignored.
         packet_bytes: The maximum size of the updates in one packet.
         table_bytes: The maximum size of each packet of a whole table.
-        agents_bytes: The maximum size of a node's list of agents. Agents that do not fit are left out.
+        agents_bytes: The maximum size of a node's list of agents. Agents that do not fit are left out, with a warning.
+            The services of self-healing, `Blackboard`, `Aggregator` and `Alarms` get their space first.
         local_health: Multiply `period_s` and `timeout_s` by ``1 + local health score``.
         nacks: Send nacks.
         buddy: Whether a ping to a suspected node informs that node of the suspicion.

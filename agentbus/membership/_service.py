@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import ClassVar
+from typing import ClassVar, Protocol, runtime_checkable
 
 from .._concurrency._tasks import wait_for_event
 from .._lowlevel import is_from_node, site_of
@@ -81,6 +81,7 @@ class Membership(Agent):
         self._look_at = 0.0
         self._described: Sequence[Peer] | None = None
         self._entries: tuple[AgentEntry, ...] = ()
+        self._omission_logged = False
 
     def peer_view(self, local: PeerView) -> PeerView:
         """Return a view of all live nodes' agents. The hosting node passes its own agents as `local`."""
@@ -249,8 +250,21 @@ class Membership(Agent):
             return
         alive = self._view.local.alive()
         if alive is not self._described or not isinstance(alive, tuple):  # The same tuple means that nothing changed.
-            self._described, self._entries = alive, _entries_of(alive, self.machine.config.agents_bytes)
+            self._described = alive
+            self._entries = _entries_of(self._view.local, self.machine.config.agents_bytes)
+            self._warn_of_omissions(alive)
         self.machine.handle(Describe(self._entries), now)
+
+    def _warn_of_omissions(self, alive: Sequence[Peer]) -> None:
+        if self._omission_logged or self._ctx is None or len(self._entries) == len(alive):
+            return
+        self._omission_logged = True
+        omitted = {peer.id.name for peer in alive} - {entry.name for entry in self._entries}
+        self._ctx.log.warning(
+            "this node has too many agents to announce, so some are missing from ctx.peers on other nodes",
+            example=min(omitted),
+            remedy="divide the agents among more nodes, or raise agents_bytes and packet_bytes of MembershipConfig",
+        )
 
 
 class MembershipView:
@@ -328,16 +342,27 @@ class MembershipView:
         return self._others
 
 
-def _entries_of(peers: Sequence[Peer], room: int) -> tuple[AgentEntry, ...]:
-    """Return the entries of the first peers that fit into `room` bytes."""
+@runtime_checkable
+class AnnouncementPriorities(Protocol):
+    """A view of a node's own agents that also knows which of them the other nodes need most."""
+
+    def must_be_announced(self, name: str) -> bool:
+        """Return whether the agent works only if the other nodes have it among their peers."""
+        ...
+
+
+def _entries_of(local: PeerView, room: int) -> tuple[AgentEntry, ...]:
+    """Return the entries that fit into `room` bytes, sorted by name. Healing and gossip get their space first."""
+    peers = list(local.alive())
+    if isinstance(local, AnnouncementPriorities):
+        peers.sort(key=lambda peer: not local.must_be_announced(peer.id.name))
     entries: list[AgentEntry] = []
     for peer in peers:
         entry = AgentEntry(name=peer.id.name, answers=peer.answers, tags=peer.tags)
-        room -= entry.size
-        if room < 0:
-            break
-        entries.append(entry)
-    return tuple(entries)
+        if entry.size <= room:
+            room -= entry.size
+            entries.append(entry)
+    return tuple(sorted(entries, key=lambda entry: entry.name))
 
 
 def _place(peer: Peer) -> tuple[str, int]:

@@ -188,6 +188,11 @@ class DiscoveryService:
         """This node's running agent of that name."""
         return self._living.get(name)
 
+    def must_be_announced(self, name: str) -> bool:
+        """Returns whether the agent works only if the other nodes have it among their peers."""
+        cell = self._cells.get(name)
+        return cell is not None and (cell.agent.__agentbus_service__ or cell.agent.__agentbus_gossips__)
+
     def _peer(self, cell: AgentRunner) -> Peer:
         return Peer(
             id=PeerId(cell.name, self._epoch),

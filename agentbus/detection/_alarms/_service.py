@@ -89,6 +89,7 @@ class Alarms(Agent):
             stays active until the stream has had 8 further records.
     """
 
+    __agentbus_gossips__ = True
     __agentbus_singleton__ = "a node counts once in the scope of an incident"
     version = "1.0.0"
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
