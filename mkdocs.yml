@@ -66,6 +66,8 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
           - guides/entity-steps.md
           - guides/schedules.md
           - guides/turns.md
+          - guides/turn-streaming.md
+          - guides/turn-events.md
           - guides/failed-turns.md
           - guides/queries.md
           - guides/storage.md
@@ -73,6 +75,7 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
           - guides/state-upgrades.md
           - guides/changing-entities.md
           - guides/changing-checkpoints.md
+          - guides/changing-turns.md
       - Testing:
           - guides/testing.md
           - guides/explore.md
@@ -175,6 +178,7 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
       - Overview: reference/README.md
       - API: reference/*
       - idempotency-rules.md
+      - turn-rules.md
       - glossary.md
       - wire.md
       - CHANGELOG.md

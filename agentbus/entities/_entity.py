@@ -60,8 +60,13 @@ class Entity(Agent):
     give the same result in every copy and release. If several methods handle an event, it runs as one transaction for
     each of its keys.
 
-    Any number of copies may run under the same name, and up to 16 share the keys. Every copy decodes every event, so
-    further copies help only if the handlers cost more than the decoding.
+    Any number of copies may run under the same name, and up to 16 share the keys. With 8 to 15 copies, the busiest copy
+    holds two of the 16 partitions. A frozen copy that resumes cannot commit changes to the keys that it has lost.
+
+    A cancelled handler is rolled back, even if it catches the `CancelledError`. agentbus cancels a handler if its key
+    moves, if its agent stops or restarts, if healing detects that it is stuck, or if its request times out or is
+    cancelled. A healthy copy interrupts an event or a reminder for a move only if the handler has run for over 10 s.
+    The handler's own `asyncio.timeout` causes no rollback if the handler catches the `TimeoutError`.
 
     A failing or slow key delays no other key, up to these limits. A method runs for 1,024 keys at once unless it sets
     `concurrency`. A copy pauses reading while one of the 16 partitions has 1,024 unfinished keys, or while its
@@ -78,8 +83,38 @@ class Entity(Agent):
     have to wait meanwhile.
 
     An event that kills the process becomes a dead letter after up to about nine crashes. Meanwhile, the keys that ran
-    beside it are retried in ever smaller groups. With ``max_deliver=1``, one crash makes a dead letter of every event
-    whose handler was running.
+    beside it are retried in ever smaller groups. A copy waits at most ten minutes for each suspected event, so a
+    handler that crashes later can make dead letters of the events that ran beside it. With ``max_deliver=1``, one crash
+    makes a dead letter of every event whose handler was running.
+
+    These rules apply to an entity's messages:
+
+    * Live events are sent after the commit, at most once.
+    * A commit writes its durable events to the log with a marker, which proves to the next copy that they were sent. If
+      the log drops that marker during a very long outage, the next copy logs a warning, and sends those events again
+      with the same `ctx.message_id`.
+    * A chain of events ends after 64 hops with `HopLimitExceeded`. A reminder restarts the count.
+    * A request whose reply is discarded as `Quarantined` has an unknown outcome.
+    * With identities, requests can take up to three seconds longer while one of three servers is down.
+    * With sites, the order of a key's messages covers the events that have reached the log of the entity's site. Even a
+      local event is copied into that log after `publish` has returned, so a request can overtake it.
+
+    A new release (see docs/guides/changing-entities.md) is checked by these rules:
+
+    * An entity remembers its last 16 declarations. A release with one of them counts as a rollback, and keeps the
+      values of the fields that its state does not declare.
+    * After a field is widened, as from `str` to ``list[str]`` or from `bool` to `int`, old copies hold no keys, and the
+      old release is refused until it declares the wider type. You can roll back a change from `int` to `float` or from
+      `str` to `bytes`, but a key then fails with `SchemaMismatch` if its value does not fit the old type.
+    * A request for a method that no running copy has fails at once with `SchemaMismatch`. A request with an id waits
+      for up to a minute after the last copy with that method has stopped, because the copy may be restarting.
+    * If no other copy runs, a release can be recorded before its node has started. This happens if a start hook calls
+      the entity, or if the start takes 30 s. Another node's request has the same effect, unless the release converts,
+      widens or retires fields, changes ``key=``, or is the first release with `start_from`.
+    * The durable names of a replaced agent without checkpoints are read from the realm's history, which lasts a day.
+      With identities, the agent must have run in the last 30 days.
+    * `start_from` continues from one agent. A method that replaces none of that agent's known handlers starts at the
+      agent's last position, and logs a warning if it skips events.
 
     Attributes:
         state: The message type of a key's state.
@@ -88,7 +123,7 @@ class Entity(Agent):
         keep_receipts_s: How long a key recognizes a repeated request or event by its id, from a second to a year. The
             default is a day. See docs/guides/idempotency.md.
         state_version: The version of the state's format. Increase it to convert the stored states with `upgrade_state`.
-            Releases with a lower version cannot run afterwards. See docs/guides/state-upgrades.md.
+            Releases with a lower version cannot run afterwards.
         retired_fields: The fields that you have removed from the state, such as ``("card", "address.street")``. A path
             names a list or a map without an index. A key loses these values when one of its handlers next succeeds.
             Keep the names here until you increase `state_version`.
@@ -146,6 +181,10 @@ class Entity(Agent):
         Before a new version is recorded, up to 128 keys are converted in a dry run, and an error prevents the start.
         After a later error, the key stays unchanged, its events and reminders wait, and its requests raise
         `SchemaMismatch`. Only a backup undoes a conversion that returns wrong values.
+
+        If a release returns to the fields of an earlier version, the dry run also checks the keys that still have that
+        version. The release is refused if this method changes such a key, and returns the same result when it is called
+        with the last recorded version instead. If you intend that change, make it in the next version.
         """
         raise NotImplementedError  # This method is called only if a subclass overrides it.
 
@@ -183,6 +222,9 @@ def reminder(
 
     `EntityContext.remind` sets a reminder. It runs after the key's events that were stored before it was due, and
     before the later ones. A reminder whose handler fails is retried and becomes a dead letter, like a durable event.
+
+    A key remembers 256 dead reminders. Beyond that limit, it forgets the oldest dead reminder of the name that has the
+    most dead letters. That reminder then counts as cancelled, so you cannot retry it.
 
     Args:
         concurrency: The maximum number of keys that the method handles concurrently in each copy.

@@ -6,7 +6,7 @@ from agentbus.storage.turns import TurnInterrupted
 from .application import Application, Ask, Call, Hooked
 from .promises import Promise
 
-CHUNKS_ONCE = Promise("turns.md", "The caller receives each chunk once.")
+CHUNKS_ONCE = Promise("turn-streaming.md", "The caller receives each chunk once.")
 STEPS_ONCE = Promise("turns.md", "Completed steps return their stored results")
 CONTINUES = Promise("turns.md", "Another process can then continue the *turn*")
 STEPS = 3

@@ -3,7 +3,8 @@
 'ls' shows when each checkpoint was saved or kept.
 
 Before 'restore', stop all copies of the agent, including standbys. The replaced checkpoint is kept. A singleton then
-replays the durable events since the restored checkpoint, but other changes are lost. See docs/guides/state-upgrades.md.
+replays the durable events since the restored checkpoint, but other changes are lost.
+See docs/guides/changing-checkpoints.md.
 
 With identities, use an operator's identity. With sites, connect to the agent's site.
 """

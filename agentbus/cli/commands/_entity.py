@@ -5,6 +5,12 @@ See docs/guides/operating-entities.md. 'show' prints the last committed state as
 'rm', 'skip' and 'rm-type' send requests to a running copy. A later event creates a deleted key again.
 'skip' applies to an event or reminder that has failed, or whose handler has run for 5 s. It cancels that handler.
 'rm-type' refuses while a copy handles the type. If events of the type are waiting, it needs --keep or --discard.
+It refuses --keep if another method still receives the same events. It also refuses --keep if the removed method had a
+key function, and some keys are further ahead in the log than others.
+
+'ls' shows each recorded type as TYPE or TYPE:TOPIC, and a second method for the same events as TYPE#2. The entries
+state:N and keys:N cannot be removed. They keep your earlier releases from holding partitions after a change of
+state_version or key=.
 
 With identities, use an operator's identity. With sites, connect to the entity's home site. Put '--' before a key that
 starts with a dash.

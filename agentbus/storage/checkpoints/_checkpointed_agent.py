@@ -55,16 +55,49 @@ class Checkpointed(Protocol):
 class CheckpointedAgent(Agent):
     """An agent whose state survives restarts. Subclasses implement `snapshot` and `restore`.
 
-    See docs/guides/storage.md for the guarantees, and docs/guides/state-upgrades.md for new releases.
+    See docs/guides/storage.md for the guarantees, and docs/guides/changing-checkpoints.md for new releases.
 
     A starting copy lets the running copy with its name save and stop, and the earlier copy then stays idle. If the
     earlier copy does not answer for 3 s, its next save gets `Conflict`, and it releases its unsaved events. Before each
     handler or timer, an agent checks for a newer copy if it has reconnected or its last check is over 2 s old. A
     connected agent continues if the bucket does not answer for 3 s.
 
+    If neither copy has saved a checkpoint yet, the copy that saves first stays active. If the active copy stops, the
+    idle copy continues after about 12 s, unless the active copy has changed `checkpoint_version` or the durable
+    handlers. The idle copy is restarted, so its ``@on_stop`` has run, and its constructor runs again.
+
     A state with a newer `checkpoint_version` prevents the start, unless you implement `downgrade_checkpoint`. If the
     bucket has no room to keep the other version's last checkpoint, the agent logs a warning and starts without keeping
     it.
+
+    A converted state is saved after all agents of the node have started, and the agent's messages wait until then. So
+    that the start cannot block, requests from start hooks are handled at once, and durable events are handled after 30
+    s. The state is saved early only if a start hook sends a durable request, a request that calls `ctx.caught_up()`, or
+    a request through a third agent. If the node then fails to start, restore the kept checkpoint. A release with the
+    same version and durable names handles messages at once, and keeps those changes even if its node fails to start.
+
+    A new durable handler starts with the oldest stored event, unless it continues from another handler:
+
+    * It continues from a handler that the same release removes, if that handler received some of the same events. If
+      there are several such handlers, the one with the same method name counts. Without that name, the release is
+      refused.
+    * It continues from a handler that an earlier release has removed, if the durable name or the method name is equal.
+    * Events that the old handler may have started keep their idempotency keys, and their messages keep their ids. This
+      holds for the last 32 replaced handlers, and also if you add or remove ``singleton = True``.
+    * If two new handlers with overlapping topics replace one handler, only one of them takes over the ids. agentbus
+      prefers the handler with the same method name.
+    * The ids are recorded with the release's first checkpoint. If the release takes over 30 s to start and then fails,
+      the events that it has handled are repeated with different idempotency keys.
+
+    These rules apply to a singleton (see docs/guides/singletons.md):
+
+    * It reads all events for its durable names, and does not share them with other agents.
+    * An event that crashes the process becomes a dead letter after at most eight crashes, or after `max_deliver`
+      crashes if you set that option. If the holder dies between writing a dead letter and its checkpoint, the event is
+      handled again.
+    * If a stop, a restart or a quarantine cancels a durable handler, the final save is skipped. The singleton logs an
+      error whose field ``lost_requests`` counts the requests that it has confirmed since the previous checkpoint,
+      including requests that changed nothing. If there were no such requests, it logs a warning.
 
     Attributes:
         checkpoint_bucket: The bucket, by default the shared `checkpoints`.
@@ -107,7 +140,8 @@ class CheckpointedAgent(Agent):
         """Convert a state of an older `checkpoint_version`, or return None to drop it with a warning.
 
         In both cases, ``agentbus checkpoint restore`` can recover the unconverted state. The method must have no side
-        effects, because a copy that starts beside a running copy also calls it in a dry run.
+        effects, because a copy that starts beside a running copy also calls it in a dry run. The dry run is skipped if
+        the conversion might need a ``@lifespan``, or an attribute that cannot be copied.
         """
         raise CheckpointInvalid(
             f"it is of version {version}, and {type(self).__name__} has "

@@ -60,7 +60,7 @@ MODEL_GETS_TOOL_ERRORS = ReleasedRule(
 TOOL_IS_NOT_REPEATED = ReleasedRule(
     "../idempotency-rules.md", "The model receives the error, because a repetition is not known to be safe."
 )
-STEP_IS_NOT_REPEATED = ReleasedRule("turns.md", "Without it, agentbus retries only these failures:")
+STEP_IS_NOT_REPEATED = ReleasedRule("../turn-rules.md", "Without it, agentbus retries only these failures:")
 INTERRUPTED_STEP_FAILS = ReleasedRule(
     "failed-turns.md", "a turn also fails if an ordinary agent dies while it handles the request of a step"
 )
