@@ -102,6 +102,7 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
           - configuration.md
           - guides/services.md
           - guides/workers.md
+          - guides/changing-servers.md
           - guides/own-nats.md
           - guides/sites.md
           - guides/slow-lines.md
@@ -178,7 +179,8 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
       - Overview: reference/README.md
       - API: reference/*
       - idempotency-rules.md
-      - turn-rules.md
+      - stored-records.md
+      - nats-permissions.md
       - glossary.md
       - wire.md
       - CHANGELOG.md

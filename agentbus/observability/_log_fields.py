@@ -30,7 +30,11 @@ def log_fields() -> dict[str, str]:
     """Return the ``agent``, ``message_id`` and ``trace_id`` of the running handler, for a logging setup of your own.
 
     `configure` adds these fields to each line by itself. The result is empty outside handlers, and has only ``agent``
-    in a periodic method or a hook.
+    in a periodic method or a hook. A handler's tasks and ``ctx.work`` functions have its fields too, but may have only
+    ``agent`` if they first log during a burst of live events.
+
+    In structlog, add the processor ``lambda logger, method, event: log_fields() | event``. In ``logging``, give your
+    handler a filter that runs ``vars(record).update(log_fields() | vars(record))`` and returns True.
     """
     handled = HANDLED.get()
     if handled is None:

@@ -124,6 +124,18 @@ class Guard:
     1 s slow is therefore refused for a second. If that clock is 1 s fast, a receiver that restarts within that second
     can accept a replay.
 
+    ``agentbus run`` and `agentbus.run` wait for 0.25 s before they start the agents, to tolerate a sender whose clock
+    is slightly behind.
+
+    If a node's clock disagrees with the broker and most senders, the node releases its singletons and its entities'
+    partitions, but reclaims them if no other node takes over. While several senders disagree with its clock, its other
+    agents also unsubscribe. The broker's time comes from the server that leads the event log.
+
+    If a reader's clock is more than 30 days ahead, durable events seem to have expired. Such an event becomes a dead
+    letter only if it has also expired by the broker's clock. Otherwise, it waits for another copy, or until you correct
+    the clock. An entity keeps the order of each key's events, but other agents, including singletons, can handle the
+    postponed events out of order. An event with a future timestamp becomes a dead letter after waiting for a day.
+
     A durable event's position is stored as a *claim* in the stream ``agentbus_{realm}_seen``, and copies at other
     positions are refused.
 

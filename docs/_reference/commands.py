@@ -36,6 +36,14 @@ Results go to standard output, and everything else goes to standard error. An er
 `error: TYPE: cause and remedy`, where `TYPE` is a class from `agentbus.errors`. With `--json`, an error is an object
 with the keys `error`, `text` and `retryable`.
 
+A command waits up to 10 s for a server that neither accepts nor refuses the connection.
+
+In a realm with identities, a command with `--url` requires the certificate of one of the realm's current servers. With
+an identity, and for the backup of a site, it also accepts a certificate that the realm has issued for the address
+itself. A site's certificate is never accepted as the hub's certificate. An identity file lists only the servers' names.
+A removed server can therefore pose as a current server on the same host, or at its own former address. Only a command
+that uses the realm's folder detects such a server.
+
 Names and messages come from other machines, and may contain characters that would manipulate your terminal. The
 commands therefore escape them in all output, including logs and tracebacks. The only exception is
 `agentbus content get -o -`, which writes a file's bytes.

@@ -26,7 +26,8 @@ VARIABLES = {
         "none",
         "A join token, or the path of a file with a token, with which `agentbus run` enrolls its node. `run`, `Node` "
         "and `agentbus gateway` use the token unless they have a URL, a transport or an identity, or `AGENTBUS_URL` is "
-        "set.",
+        "set. They still use the token if `AGENTBUS_URL` starts with `tls://`. If the token lists that server, they "
+        "use all of the token's servers. Otherwise, they connect to that URL, such as a site's server.",
     ),
     "AGENTBUS_NOTIFY": ("none", "The URL of the dashboard's webhook, unless `--notify` or `--notify-file` is given."),
     "AGENTBUS_SEED": (

@@ -109,6 +109,7 @@ PAGES: Mapping[str, Page] = {
             "agentbus.limits:Rate",
             "agentbus.collector:short_pauses",
             "agentbus.observability:configure",
+            "agentbus.observability:log_fields",
         ),
         "A node hosts agents on one connection. It also has the [sending methods of a context](context.md#messages): "
         "`publish`, `send`, `request`, `gather`, `stream`, `stream_all`, `delegate` and `negotiate`.",

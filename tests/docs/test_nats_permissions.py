@@ -1,4 +1,4 @@
-"""Each feature works with exactly its permissions in docs/guides/own-nats.md, and uses each of them."""
+"""Each feature works with exactly its permissions in docs/nats-permissions.md, and uses each of them."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from bench._harness.waiting import until
 from ..cli.tabs import Tabs, balance, charge
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "guides" / "own-nats.md").read_text()
+PAGE = (ROOT / "docs" / "nats-permissions.md").read_text()
 TABLE = PAGE.partition("| feature | publish | subscribe |")[2].partition("\n\n")[0]
 FEATURES = {
     feature.strip(): tuple(re.findall(r"`([^`]+)`", cell) for cell in (publish, subscribe))

@@ -10,6 +10,11 @@ event log. It therefore contains the payments and the events of every step that 
 If a stream lacks messages because a server's store is damaged, the command writes FILE.incomplete instead of FILE, and
 exits with status 1.
 
+The command cannot detect messages that all running servers have lost without a trace, such as the oldest file of a
+stream together with its index. Unless it prints a warning, each bucket is saved as it was at one moment.
+
+If you open buckets with a bare transport and without realm=, back them up separately with --realm agentbus.
+
 For an exact backup of entities, stop their nodes first.
 
 The names of realms without identities on one server should not overlap. The bucket eu_prices of the realm prod has the

@@ -10,6 +10,10 @@ approval.
 The link signs a browser in with an HttpOnly, SameSite=Strict cookie. A request whose Host or Origin header names
 another site gets the status 421 or 403. A proxy may forward requests with or without the path of --public-url.
 
+The view 'Jobs' covers the last 200 jobs of each type, and a job that has moved counts for the agent that did it. The
+view fetches the buyers' decisions from their memory, and only while it is open. If a buyer stops before then, the view
+shows the buyer's awards, but not its failed jobs.
+
 A notification has the fields text, realm, status ('firing' or 'resolved'), kind, key, title, since, count, error,
 cause, explanation, remedy and link. The link contains no token. The effect of another problem is posted only if it
 outlasts its cause, but lost events are always posted. A failed post is retried, and a restart repeats no posts. Posts

@@ -13,8 +13,14 @@ again with empty servers. With identities, sites cannot copy events until the re
 A restored hub copies its sites' events again from the end of the backup. The outbox of a hub or a site is restored
 empty, so a disconnected site or hub misses the events that it had not yet copied.
 
-If events could expire because of the backup's age, the command raises the log's age limit by that age. If the servers
-cannot reserve the log's size limit, the command lowers that limit, but keeps all events. It reports both changes.
+If the log's oldest event has used half of the age limit, the command adds the backup's age to that limit. When the
+nodes have caught up, and not before, you can lower the limit with StreamLimits(max_age_s=..., shrink=True). If the
+servers cannot reserve the size limit of the log, an outbox or the content of large events, the command lowers that
+limit, but keeps all messages. It reports both changes.
+
+The command sends 128 KiB per round trip, and ends when every replica is complete. Until then, backups are refused. With
+'sync_interval: always', a nats-server 2.14 cluster flushes each copied message, so restores and new replicas are slow.
+A single server with that setting or under overload is slow too, because it must receive small blocks.
 
 Revocations come from the realm's folder, and not from the backup.
 """

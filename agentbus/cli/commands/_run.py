@@ -7,7 +7,8 @@ in it.
 the argument's annotated type: bool (true, yes, on, 1, or false, no, off, 0), a number, str, a path, an enum, a Literal,
 or a collection, which is written as JSON. A value that does not fit is an error. null is always None, and a quoted JSON
 string is always a string. If the argument has another annotation or no annotation, VALUE is parsed as JSON if possible,
-and is otherwise passed as a string.
+and is otherwise passed as a string. The elements of a collection are not converted further, and an int argument also
+accepts a number such as 1.5.
 
 docs/guides/workers.md explains --workers, --heal and --reload.
 
@@ -23,6 +24,13 @@ the command prints one object with the keys node, realm and agents when all agen
 
 All workers drain at the same time, including running @every methods, and the command waits for the last one. A worker
 is also restarted if supervision has given up on its agents, but a worker that hangs is restarted only with --heal.
+
+--hang-timeout applies only after all agents have started. During a takeover or an agent's restart, it is extended by
+Supervision.start_s.
+
+A new worker gets its share of the requests within 2 s. Under sustained traffic with quick replies, up to 64 requests go
+to a worker together, and the requests that it cannot start within about 50 ms are redistributed. Workers that share an
+identity take turns to record their durable events, so separate nodes are faster if the broker's writes are slow.
 
 The limit is 256 workers, and several workers cannot share a memory:// broker. Workers that share an identity look like
 one node to the broker. If such a worker dies, only its replacement can take its leases before they are stale, and

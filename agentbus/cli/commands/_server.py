@@ -6,6 +6,11 @@ either one after a failure, and applies changes to FILE while it runs.
 A cluster member stops in lame-duck mode. The server exits when its clients and leader roles have moved to the other
 servers, or after 15 s at the latest. A second signal stops the server at once.
 
+If no other server is running, the first signal stops the server at once. The command can detect remaining clients only
+on Linux, so on other systems it waits for about 11 s. A node that moves to another server holds its outgoing messages
+for 0.3 s. For about a second, it can receive requests and the events of queue groups out of order. Other events and
+streaming replies keep their order.
+
 The command verifies the checksums in DIR/jetstream before each start. With FILE, it repeats this check every minute, or
 every 200 s per GB in a larger store. It also reacts to storage errors in nats-server's log, and compares its replicas
 with the other servers after a start and every five minutes. docs/guides/disk-failures.md describes the repair. If a
@@ -18,6 +23,8 @@ if its stream has other replicas.
 Without FILE, local programs connect to embedded://, or to embedded://DIR with the absolute path of another data folder.
 
 Other clients need the user name and password from credentials.json in that folder.
+
+The command overrides ports_file_dir in the server's configuration, because it reads the server's ports from that file.
 
 On a non-loopback address, the server drops a silent client after 15 to 20 s, so that a lost machine stops receiving
 requests. On loopback it waits for minutes, so that you can pause a node in a debugger.

@@ -85,8 +85,17 @@ class Enroller(Agent):
     node. A key's names stay reserved until the key is revoked or its enrolment can no longer be renewed. Nodes whose
     names already conflict can still renew their enrolments.
 
+    A node may have the name of its own agent, and you can run numbered copies of that node. ``agentbus doctor`` reports
+    existing conflicts. If you revoke a node, its agents' names become free when its identity would have expired, so
+    enroll the replacement before then. After a restore, the names of nodes that joined after the backup are unprotected
+    until those nodes renew their identities.
+
+    A node that is enrolled for ``*`` reserves each agent's name when it starts that agent, up to 1,024 names. If no
+    enroller answers, the name is unprotected until an enroller confirms the reservation. The node refuses to start an
+    agent if a node with a join token has already taken the name.
+
     The enroller publishes a new voter set within about a second of an enrolment, revocation, expiry or end of
-    probation.
+    probation. It sends the whole set to all nodes, which becomes slow with thousands of identities.
 
     A compromised enroller can read every stream, issue identities for the roles whose keys it holds, and redirect
     members to other servers. After a compromise, rotate those keys with ``--cut``. An enroller does not hold the

@@ -35,6 +35,9 @@ def seal(message: Message, *, to: bytes, sender: KeyPair, context: str = "") -> 
 
     The cipher is XChaCha20-Poly1305. See docs/wire.md#encrypted-payloads.
 
+    The holder of the recipient's private key can forge a message to that recipient. To prove the sender to a third
+    party, use a signature.
+
     Args:
         to: The recipient's Ed25519 public key, 32 bytes.
         sender: The key pair that proves the sender.

@@ -44,6 +44,8 @@ class GroupKeeper(Agent):
     The keeper signs the member list with each key, so unlisted senders are refused, and removed members are informed.
     While the keeper is down, the group continues with its current key, and no member can join or leave.
 
+    The keeper knows the key, and encrypts it separately for every member, so groups suit teams and not large audiences.
+
     Each start creates a key that is numbered with the time, so members refuse it if the clock was set back.
 
     Args:

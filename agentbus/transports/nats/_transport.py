@@ -77,6 +77,17 @@ _HEADS, _HEADS_S = 8192, 60.0
 class NatsTransport(DomainAccess):
     """The implementation of `agentbus.transport.Transport` for NATS.
 
+    It needs nats-server's message TTLs (2.11) and atomic batches (2.12). With a server before 2.14, which is untested,
+    a node logs ``nats_server_too_old``.
+
+    When its server enters lame-duck mode, the transport tries the other addresses in its URL, and then its current
+    address, which may belong to a load balancer. It ignores the addresses that the cluster advertises. If no other
+    server accepts the transport, it keeps its connection until the server closes it.
+
+    If the cluster has ``no_advertise``, nodes on the other servers are not notified of the stop. Their watches and
+    entities can then pause for about 5 s, and a durable event that they finish during the change of leader can be
+    delivered again.
+
     Args:
         url: ``nats://host:port`` or ``tls://host:port``, optionally with percent-encoded ``user:password@`` or
             ``token@`` before the host. Separate the servers of a cluster with commas.

@@ -35,7 +35,7 @@ def configure(parser: ArgumentParser) -> None:
         default=[],
         metavar="SERVER",
         help="retire one server, by host or name, after moving its replicas. The server may be down, but all others "
-        "must be healthy. docs/deployment.md lists the other conditions",
+        "must be healthy. docs/guides/changing-servers.md lists the other conditions",
     )
     parser.add_argument(
         "--replicas",

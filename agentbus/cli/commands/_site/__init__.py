@@ -10,9 +10,10 @@ longer --alone time reaches the site's streams over the uplink. In a realm witho
 after a server has lost its disk. Until then, such a hub copies no events, and such a site retains events for only seven
 days.
 
-'add --ping-max' sets ping_max on the site's server. The hub's servers get the largest value of any site. The setting
-applies to every client of these servers, so the servers also take longer to detect a failed machine.
-'rm' does not lower the hub's value.
+'add --ping-max' sets ping_max on the site's server, and raises write_deadline to match. The hub's servers get the
+largest value of any site. The setting applies to every client of these servers, so the servers also take longer to
+detect a failed machine. 'rm' does not lower the hub's value. By default, the servers drop a connection that does not
+answer for 8 s, so a node whose event loop is blocked for that long has to reconnect.
 
 'rm' needs a running hub, and does not delete the site's folder. With identities, it revokes the site's key, and the hub
 disconnects the site. Without identities, the site can exchange live messages until you stop its server.
