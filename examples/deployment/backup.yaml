@@ -45,13 +45,31 @@ spec:
                 - sh
                 - -ec
                 # With one name for new files, failed attempts cannot fill the volume.
+                # As PID 1, the shell ignores SIGTERM without a trap, and a command in the foreground delays the trap.
                 - |
+                  report_failure() {
+                    python - <<'END'
+                  import json, os, urllib.request
+                  if url := os.environ.get("AGENTBUS_NOTIFY", "").strip():
+                      title = "An attempt to back up the realm has failed"
+                      remedy = "Run: kubectl logs --selector app.kubernetes.io/name=agentbus-backup"
+                      body = json.dumps({"title": title, "text": f"{title}. {remedy}"}).encode()
+                      request = urllib.request.Request(url, body, {"Content-Type": "application/json"})
+                      urllib.request.urlopen(request, timeout=10)
+                  END
+                  }
+                  trap '[ $? = 0 ] || report_failure' EXIT
+                  trap 'kill $! && wait; exit 143' TERM
                   cd /backups
-                  agentbus backup new
+                  agentbus backup new &
+                  wait $!
                   mv -v new "$(date -u +%Y-%m-%dT%H%M%SZ).backup"
                   ls -r *Z.backup | tail -n +8 | xargs rm -f
               env:
                 - {name: AGENTBUS_IDENTITY, value: /etc/agentbus/backup.id}
+                - name: AGENTBUS_NOTIFY
+                  valueFrom:
+                    secretKeyRef: {name: agentbus-webhook, key: url, optional: true}
               resources:
                 requests: {cpu: 100m, memory: 256Mi}
               securityContext:

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+import os
 import re
 import shlex
-import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 import yaml
+from starlette.responses import Response
+from starlette.routing import Route
 
+from agentbus._web import WebServer, web_app
 from agentbus.cli._main import parse
 from agentbus.cli.commands._run import find_agent
 from agentbus.security.realm import RealmFolder
@@ -41,7 +46,7 @@ def commands() -> list[list[str]]:
         *map(shlex.split, re.findall(r"^ExecStart=\S+/agentbus (.+)$", units, re.M)),
         *(json.loads(line)[1:] for line in re.findall(r"^CMD (.+)$", (FOLDER / "Dockerfile").read_text(), re.M)),
         *(words[1:] for words in of_pods if words[0] == "agentbus"),
-        *map(shlex.split, re.findall(r"^agentbus (.+)$", BACKUP[2], re.M)),
+        *map(shlex.split, re.findall(r"^agentbus (.+) &$", BACKUP[2], re.M)),
         *map(shlex.split, re.findall(r"^\$ (?:.* && |.*until )?agentbus ([^>;&\n]+)", README, re.M)),
     ]
 
@@ -122,14 +127,53 @@ def test_every_container_requests_resources_as_a_quota_requires() -> None:
     assert all(each["resources"]["requests"].keys() == {"cpu", "memory"} for each in containers)
 
 
+async def run_backup_job(folder: Path, backup: str, webhook: str = "") -> int:
+    """Run the job's script with the shell commands in `backup` in place of agentbus, and return its exit status."""
+    (folder / "agentbus").write_text(f"#!/bin/sh\n{backup}")
+    (folder / "agentbus").chmod(0o755)
+    env = {"PATH": f"{folder}:{Path(sys.executable).parent}:{os.defpath}", "AGENTBUS_NOTIFY": webhook}
+    script = BACKUP[2].replace("/backups", ".")
+    process = await asyncio.create_subprocess_exec(*BACKUP[:2], script, cwd=folder, env=env)
+    return await asyncio.wait_for(process.wait(), 60)
+
+
+TERMINATED_BACKUP = """exec python -c '
+import os, signal
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+os.kill(os.getppid(), signal.SIGTERM)
+if signal.sigtimedwait([signal.SIGTERM], 30):
+    os.mkdir("cleaned-up")
+'"""
+
+
+async def test_the_backup_job_forwards_sigterm_and_waits_for_the_command(tmp_path) -> None:
+    assert await run_backup_job(tmp_path, TERMINATED_BACKUP) == 143
+    assert (tmp_path / "cleaned-up").exists()
+
+
+@pytest.mark.parametrize(
+    ("backup", "count"), [("touch new", 0), ("exit 1", 1), (TERMINATED_BACKUP, 1)], ids=["done", "failed", "stopped"]
+)
+async def test_the_backup_job_posts_only_a_failure(tmp_path, backup, count) -> None:
+    posts = []
+
+    async def receive(request):
+        posts.append(await request.json())
+        return Response()
+
+    app = web_app([Route("/hook", receive, methods=["POST"])], host="127.0.0.1")
+    async with WebServer(app, name="the webhook", host="127.0.0.1", port=0) as server:
+        await run_backup_job(tmp_path, backup, f"{server.url}/hook\n")
+    assert ["has failed" in post["text"] for post in posts] == [True] * count
+
+
 @pytest.mark.parametrize(("existing", "status", "deleted"), [(0, 0, 0), (6, 0, 0), (7, 0, 1), (7, 1, 0)])
-def test_the_backup_job_deletes_only_the_oldest_file_and_only_after_a_success(
+async def test_the_backup_job_deletes_only_the_oldest_file_and_only_after_a_success(
     tmp_path, existing, status, deleted
 ) -> None:
     old = [tmp_path / f"2020-01-0{day + 1}T030000Z.backup" for day in range(existing)]
     for file in old:
         file.touch()
-    script = f'agentbus() {{ touch "$2"; return {status}; }}\n' + BACKUP[2].replace("/backups", ".")
-    assert subprocess.run([*BACKUP[:2], script], cwd=tmp_path, timeout=60, check=False).returncode == status
+    assert await run_backup_job(tmp_path, f"touch new; exit {status}") == status
     assert [file for file in old if file.exists()] == old[deleted:]
     assert len({*tmp_path.glob("*Z.backup")} - {*old}) == (status == 0)
