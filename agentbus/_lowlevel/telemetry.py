@@ -8,6 +8,7 @@ from ..messaging._durable._realm_event_history import (
     HistoryEntry,
     HistoryWriter,
     follow_history,
+    history_restores,
     history_state,
 )
 from ..observability._counters import AgentStatistics, Backlog, NodeStatistics, TimeHistogram
@@ -31,5 +32,6 @@ __all__ = [
     "ProblemReporter",
     "TimeHistogram",
     "follow_history",
+    "history_restores",
     "history_state",
 ]

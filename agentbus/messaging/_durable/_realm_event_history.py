@@ -25,12 +25,14 @@ from ..._concurrency._tasks import cancel, cancel_and_wait, spawn
 from ..._support._storage_defaults import HISTORY_S, REPLICAS, default
 from ..._support._subjects import worker_name, worker_number
 from ...errors import AgentBusError, StorageFailed, error_text
+from ...transports._domains import DomainTransport
 from ...transports._interface import Consumption, Inspecting, RestrictedTransport, Transport
 from ...transports._stream_specs import StoredMessage, StreamLimits, StreamSpec, StreamState
 from ...transports._unguessable_ids import unguessable_id
 from .._bus import Bus
 from .._sites._site_placement import locate, site_of
 from .._sites._site_streams import placed_history
+from ._restore_marks import restore_marks
 
 HISTORY_BYTES = 32 << 20
 TEXT_CHARACTERS = 1000
@@ -148,6 +150,12 @@ async def history_state(transport: Transport, realm: str) -> StreamState:
     except StorageFailed:
         await ensure_history(transport, realm)
         return await transport.stream_state(name)
+
+
+async def history_restores(transport: Transport, realm: str) -> list[int]:
+    """Return the sequence numbers at which restores from a backup have cut the history off. Raises `StorageFailed`."""
+    layout = await transport.stream_layout(history_spec(realm).name) if isinstance(transport, DomainTransport) else None
+    return [end for end, _ in restore_marks(layout.metadata)] if layout else []
 
 
 def keep_private(error: BaseException) -> None:

@@ -3,6 +3,8 @@
 A backup file of version 1 has a log that is older than its checkpoints, so a singleton's position can be ahead of the
 restored log. New events then reuse the sequence numbers up to that position. The marks show the singleton where those
 events start, even if it starts only after further restores, and even if the clocks of the new servers are behind.
+
+The history stream gets marks too. They show the dashboard where the shutdowns of nodes are missing.
 """
 
 from __future__ import annotations

@@ -164,11 +164,31 @@ class HistoryIndex:
         self.dismissed: dict[str, float] = {}
         self._reports: dict[tuple[str, ...], HistoryEntry] = {}
         self._hours: dict[int, TurnTotals] = {}
+        self._restored_ends: list[int] = []
+        self._site = ""
+
+    def expect_restores(self, ends: list[int], site: str) -> None:
+        """Set the sequence numbers at which restores have cut off the stream, which is stored at `site`."""
+        self._restored_ends = ends
+        self._site = site
 
     def add(self, entry: HistoryEntry) -> None:
         """Add the next entry of the stream."""
+        if any(self.sequence < end < entry.sequence for end in self._restored_ends):  # The last entry was unreadable.
+            self._forget_restored_nodes()
         self.sequence = entry.sequence
         self.recent.append(entry)
+        self._apply(entry)
+        if entry.sequence in self._restored_ends:
+            self._forget_restored_nodes()
+
+    def _forget_restored_nodes(self) -> None:
+        """The nodes were stopped for the restore, which has lost their ``stopped`` entries. Other sites still run."""
+        self.running = {
+            node: entry for node, entry in self.running.items() if detail_text(entry, "site") not in ("", self._site)
+        }
+
+    def _apply(self, entry: HistoryEntry) -> None:
         match entry.kind:
             case "started" | "running":
                 self._started(entry)

@@ -23,7 +23,7 @@ from ..._inspection._discovery import Service, StatisticsCensus, read_problems, 
 from ..._inspection._healing_log import log_place, read_events
 from ..._inspection._queries import CommandConnection
 from ..._lowlevel import full_name
-from ..._lowlevel.telemetry import HistoryEntry, HistoryWriter, follow_history, history_state
+from ..._lowlevel.telemetry import HistoryEntry, HistoryWriter, follow_history, history_restores, history_state
 from ...errors import AgentBusError, StorageFailed
 from ...faults import Fault, PeerEvent
 from ...healing._codec import HealingAction
@@ -298,6 +298,7 @@ class NetworkFacts:
             self.history.recent.clear()
             self._searches.clear()
         transport = self.node.transport
+        self.history.expect_restores(await history_restores(transport, self.realm), self.node.site)
         reading = await follow_history(transport, self.realm, self.history.add, after=self.history.sequence)
         try:
             state = await history_state(transport, self.realm)

@@ -255,7 +255,7 @@ async def _stage(
         await call(transport, f"STREAM.PURGE.{stream.name}", {"filter": GAP})
     if config["num_replicas"] > 1:
         await call(transport, f"STREAM.UPDATE.{stream.name}", config | staging)
-    if stream.name == f"agentbus_{realm}_log":
+    if stream.name in (f"agentbus_{realm}_log", f"agentbus_{realm}_history"):
         config["metadata"] = with_mark(metadata, end, backup.ended_s)
     return config
 
