@@ -150,10 +150,13 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
       - Data and learning:
           - guides/learning.md
           - guides/private-data.md
+          - guides/private-programs.md
+          - guides/beacon.md
           - guides/content.md
           - guides/sharding.md
       - Markets and governance:
           - guides/markets.md
+          - guides/payments.md
           - guides/voting.md
           - guides/audit-log.md
           - guides/smart-contracts.md

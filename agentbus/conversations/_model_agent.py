@@ -72,11 +72,19 @@ class Model(models.Model, HostedModel):
     enforce budgets, ``model``, ``messages``, ``tools``, ``stream``, ``n``, ``max_tokens`` and ``max_completion_tokens``
     are not allowed. The error names the argument to use instead.
 
+    **Endpoints.** The model uses chat completions. If the server refuses a request and recommends the Responses API, as
+    OpenAI's reasoning models do for requests with tools, such requests go to that API, with ``store=false``. The
+    session then stores the model's encrypted reasoning for the next request. With either API, write `settings` in the
+    format of chat completions, as in ``{"reasoning_effort": "low"}``.
+
+    A call to an overloaded server is retried three times, even if the server reports the overload at the start of its
+    stream.
+
     **Reasoning models** add fields such as DeepSeek's ``reasoning_content`` or Gemini's signature on a tool call. These
     fields are stored but not yielded, and are sent back only to a model with the same name and URL. A session can still
     switch models, because agentbus adapts its requests to the server.
 
-    **Shared models.** These rules apply to ``Model(to=...)``:
+    **Shared models.** These rules apply to ``Model(to=...)``, which needs JetStream:
 
     * If both sides set `longest`, `context` or `timeout_s`, the lower value applies. The host's `settings` override the
       caller's settings.

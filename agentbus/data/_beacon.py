@@ -40,7 +40,7 @@ class _RangesDisabled(Refused):
 class Beacon(Agent):
     """Serves GA4GH Beacon v2 for several `GenomeOwner` agents. It needs the ``web`` package extra.
 
-    See docs/guides/private-data.md#genomes-a-ga4gh-beacon. The answer is yes if any owner with the requested assembly
+    See docs/guides/beacon.md. The answer is yes if any owner with the requested assembly
     says yes, no if all say no, and otherwise an error. Each owner's `askers` must list this agent's name, by default
     ``beacon``.
 

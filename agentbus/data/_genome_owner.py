@@ -40,7 +40,7 @@ class GenomeOwner(Agent):
     Before alleles are compared, the bases that `REF` and `ALT` share at their start and end are trimmed. Insertions and
     deletions are not left-aligned, because that needs the reference genome. A substitution of up to 50 bases, such as
     `AC` to `GT`, also counts for each base that it changes. A complex allele that also changes the length is not split.
-    Normalize both files and queries (see docs/guides/private-data.md#genomes-a-ga4gh-beacon).
+    Normalize both files and queries (see docs/guides/beacon.md).
 
     In a range query, an allele covers the bases of its trimmed `REF`, which include the base before an insertion or a
     deletion. Its length is the number of bases that it adds (`INS`), removes (`DEL`) or otherwise replaces. A symbolic

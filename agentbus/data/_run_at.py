@@ -41,7 +41,7 @@ async def run_at(
 ) -> bytes:
     """Run a WebAssembly program on the table of a `TableOwner`, and return the program's standard output.
 
-    The program and its result each need approval (see docs/guides/private-data.md#compute-to-data-with-webassembly).
+    The program and its result each need approval (see docs/guides/private-programs.md).
     The output is limited to 64 KiB.
 
     The input is comma-separated UTF-8 with one header line. It includes the column `person` and the columns that the

@@ -78,7 +78,7 @@ async def compute(
 ) -> Job:
     """Run a WebAssembly program on the realm's `Provider` agents, check the results, and pay the providers.
 
-    See docs/guides/markets.md#verified-computation-with-webassembly.
+    See docs/guides/payments.md#verified-computation-with-webassembly.
 
     `BudgetExceeded`, `AllFailed`, `EscrowRefused` and `ChainFailed` carry the checked results in `results`, and
     possibly wrong results from a single provider in `unchecked`. Both map chunk indexes to results, and omit known

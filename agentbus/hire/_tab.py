@@ -78,7 +78,8 @@ async def hire(
     """Open a tab with a seller: ``async with hire(node, listing, limit=50_000) as tab``.
 
     The buyer pays when its debt reaches half of `listing.credit`, when the seller asks, and at the end of the block.
-    It also pays when the seller or the buyer's own node stops gracefully.
+    It also pays when the seller or the buyer's own node stops gracefully. If the ledger stops together with the seller,
+    the buyer pays when the ledger is back.
 
     On an escrow ledger, a call or a part that the buyer's account cannot cover raises `EscrowRefused`, and the tab
     works again after a deposit. If the money is spent elsewhere while the tab is open, the seller gets what is left.

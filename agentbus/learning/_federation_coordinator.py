@@ -96,6 +96,17 @@ class Federation:
     * If the broker is restarted, the round waits for it. The next round waits up to 5 s for learners to reconnect.
     * A new learner takes part from the next round on, even with `masks`.
 
+    The first round starts with the learners that reply within a quarter of a second. If `Membership` lists more
+    learners, the round waits about a second longer. A learner whose round-trip time exceeds 1 s is not discovered. With
+    a robust rule, or with `grace_s` at least as long as `deadline_s`, the coordinator first spends three seconds on
+    discovery, and that limit is 2.5 s.
+
+    Learners that share a name are left out with a warning, and so are learners with unexpected columns or classes. The
+    expected columns and classes come from the initial model. If the model lacks them, the coordinator uses the most
+    common ones among the learners, and a saved run records that choice. A custom learner is checked too if its `fit`
+    returns ``get_weights(model)``. The check uses the model's ``classes_`` and ``feature_names_in_``. A model from
+    `prepared` has no column names until you set ``feature_names_in_``.
+
     A restarted program starts a new run only if the saved run has finished. A standby yields only the rounds that it
     runs itself, and ends with the same `weights`. Both raise `ConfigurationError` if they differ from the saved run in
     the plan, `rule`, `server`, `sample` or `privacy`, or in the shapes, types, names or kinds of the arrays, or if they
@@ -107,6 +118,11 @@ class Federation:
     has lost its store logs a warning, and continues with the weights that most learners have, without the server
     optimizer's state. If no learner has them, the run starts again. In a simulation, the weights and that state are
     limited to 1 MB.
+
+    Secure aggregation rounds all values to about 1e-8 of the largest change in the round, and more coarsely with over
+    ten learners. A learner logs a warning if its values are rounded to zero. That check ignores an array in which under
+    1% of the values are too small, and can miss values below 1e-6. The coordinator sees only the sum, and warns only if
+    a change exceeds a million.
 
     A learner that is left out five times in a row through its own fault (not `"late"` or `"died"`) causes a
     ``left-out`` `Fault` on the coordinator's node, where a `Detection` agent accuses it. A warning names each learner

@@ -59,6 +59,11 @@ class ShardWorker(Agent):
     the segment to be wrong and its author is no longer running. If the exception persists afterwards, the worker
     pauses that shard (see docs/guides/sharding.md#an-input-that-fails).
 
+    A shard's first pause lasts 5 s, and each further pause is twice as long, up to ten minutes. Another worker can take
+    over the shard in the meantime.
+
+    A starting worker reads all logs of the job, and uses about 800 bytes of memory for each segment.
+
     The attestations of a convicted worker no longer count, so an old segment can become unverified again. If its author
     is convicted too, that segment and all later segments are processed again.
 

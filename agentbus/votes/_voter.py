@@ -141,7 +141,7 @@ class Voter(Agent):
 
     The voter verifies each decision's votes, inclusion proof and cosignatures. It skips log records that are not valid
     decisions. If the log forks, the voter logs an error, and neither votes nor applies decisions until it is started
-    again.
+    again. Its node is not ready in the meantime, and the dashboard reports the problem.
 
     A proposal that is logged twice counts once. A decision whose type has no `@enacts` method is skipped. If a file
     with a proposal and its votes is missing from the log's subfolder ``attached/``, the voter logs an error, and enacts

@@ -62,6 +62,9 @@ class Budget:
       counts as three bytes per token or, if higher, as the server's count for the previous request, adjusted for size.
     * A request costs nothing if the server refuses it or is unavailable.
 
+    The monetary amounts of the event `BudgetWarning` are in millionths of a cent. With identities, a budget with
+    ``per="turn"`` pays for at most seven days.
+
     **How far a budget can be exceeded.** In these cases, each call in progress can exceed its reservation, and the
     excess is charged:
 

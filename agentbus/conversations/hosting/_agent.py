@@ -89,6 +89,9 @@ class Hosted(Agent):
     list is over five seconds old. The agent's own tools take precedence in a name conflict, and keep the framework's
     time limits and error handling, except that a durable graph never passes an outage to its model.
 
+    On an overloaded machine, a new process can be so busy with its first turn that the caller gets `DeadlineExceeded`.
+    Warm up a new process with one question.
+
     Args:
         agent: A ``pydantic_ai.Agent``, an ``agents.Agent``, a compiled LangGraph graph, or an `Adapter`.
         name: The name on the bus, by default the agent's name in kebab case, or else ``hosted``.

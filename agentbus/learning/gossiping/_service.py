@@ -36,12 +36,15 @@ class Gossip(Agent):
     Training starts once `enough` peers have joined and one second has passed without another. A round waits until all
     neighbours, or more than half of the learners, have trained. Waiting for a slow minority at most triples the
     average time of a round. Peers that have left or given up do not count towards the majority. Warnings name
-    the learners whose updates were never counted, and the learners that share a name.
+    the learners that share a name, and the learners whose updates were so rare or so late that they had less than two
+    thirds of their normal weight.
+
+    If `fit` hangs on half of the learners, the others wait, and log a warning after a minute. Stop the hung nodes.
 
     Peers compare their models and plans on first contact, and log a warning if they differ:
 
     * Peers with different shapes, columns or classes, a different order of array names, or a different number of rounds
-      do not learn together.
+      do not learn together. A peer without column names learns with the largest group.
     * Different initial weights are accepted. Different plans are accepted until training has started. Plans are
       compared as JSON, in which a function is represented by its name, and any other object by its class.
     * If frozen arrays differ, the version of the peers that already train is chosen, or else the version of the
@@ -49,7 +52,7 @@ class Gossip(Agent):
 
     Args:
         start: the initial weights, the same on each machine. Frozen arrays are not sent, and the others may total 64
-            MiB.
+            MiB, or 32 MiB for float16.
         graph: the topology, which is `exponential()` (the default), `ring()`, `complete()` or `links(...)`.
         rounds: the number of rounds, the same on each machine.
         name: by default, the learner's `federation`.

@@ -65,7 +65,7 @@ CONFIRM_S = 1.5
 class EscrowClient:
     """Moves money on an escrow ledger on behalf of one agent or node.
 
-    The name of `speaker` determines which accounts the client owns. See docs/guides/markets.md#escrow-payments.
+    The name of `speaker` determines which accounts the client owns. See docs/guides/payments.md#escrow-payments.
 
     Every change takes a transaction id that matches ``[A-Za-z0-9_-]{1,128}``. A repeated id is executed once, and
     returns the same receipt. After `DeadlineExceeded`, the outcome is unknown, so repeat the call with the same id.

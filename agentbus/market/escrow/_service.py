@@ -76,6 +76,8 @@ class EscrowLedger(Agent):
     detects but cannot prevent. Clients trust any agent that claims to be the writer, so a malicious agent can confirm
     transactions that were never stored. An audit still shows the true state.
 
+    By default, the ledger has room for about 800,000 transfers or 250,000 settled holds.
+
     A full ledger refuses every change with `Reason.FULL`. Restart all its agents with a larger `max_bytes`, and with
     identities also run ``agentbus realm change DIR --room LEDGER=2GiB``. If the ledger is too full even for the
     writer's lease, calls raise `DeadlineExceeded` with a message that says so. Reading still works.

@@ -67,6 +67,8 @@ def homomorphic() -> Homomorphic:
     coordinator. The coordinator sees each update's order of magnitude, and a round has at most 1,000 learners. As with
     `masks`, the coordinator must follow the protocol, learners can cheat, and the sum can reveal data.
 
+    An encrypted update is 3.5 times as large as the float32 model, and one learner also downloads a sum of that size.
+
     Raises:
         ConfigurationError: the extra ``homomorphic`` or ``security`` is not installed.
     """
