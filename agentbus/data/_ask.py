@@ -36,8 +36,8 @@ class Statistic:
         margin: The 95% margin of error of each value. For a mean, it is an estimate.
         owners: The owners whose answers are included.
         failures: The error of each other owner.
-        read_at: When each owner read the table behind its answer, which may be a stored one. Owners of earlier releases
-            are not listed.
+        read_at: When each owner read the table behind its answer, which may be a stored one. An owner that does not
+            report this time is not listed.
     """
 
     values: dict[str, float]

@@ -76,7 +76,7 @@ async def run_at(
 
     Raises:
         Refused: The owner's terms do not allow the program, or an approver has rejected the program or its result.
-            An owner of an earlier release is not sent a program with `id`, `fixed_clock` or `seeded_random`.
+            A program is not sent if the owner does not support its `id`, `fixed_clock` or `seeded_random`.
         HandlerFailed: The program has failed, and an approver has allowed you to see the cause. The error's
             `error_type` is ``"Trap"``.
         NoResponders: The owner is not running when the call starts. A stored request is not affected.

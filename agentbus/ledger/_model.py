@@ -59,8 +59,7 @@ class Record:
         payload: The payload, if the rules store it.
         outcome: The error's type name, or empty after a success.
         cause: The id of the message whose handler sent this message, or of a reply's request. For an unrecorded
-            request, it has the form ``:epoch:sequence``. It is empty without a cause, and in records of earlier
-            versions.
+            request, it has the form ``:epoch:sequence``. It is empty if no cause was recorded.
         first: The id at the start of the chain of causes, if there is a `cause` and the start is known.
         user: The end user behind the message, stored even if the payload is not. Replies, model calls and tool calls
             have their request's user, if the request was recorded.
