@@ -167,8 +167,8 @@ class Guard:
         capacity: The number of remembered live frame sequences.
         replicas: The replicas of the claims' stream.
         clock: Returns seconds since 1970. The default is the node's clock.
-        batch_signatures: Whether durable events that are published together share a signature. Every guard since
-            version 0.2.0 accepts such events, but older nodes cannot read them.
+        batch_signatures: Whether durable events that are published together share a signature. A guard accepts such
+            events regardless of this setting.
 
     Attributes:
         batch_signatures: The current setting.

@@ -62,7 +62,7 @@ def configure(parser: ArgumentParser) -> None:
         "--durable",
         default="",
         metavar="NAME",
-        help="with retry: the durable subscription, for letters from older versions that do not record it",
+        help="with retry: the durable subscription, for letters that do not record it",
     )
     parser.add_argument(
         "--accept",

@@ -152,7 +152,7 @@ def _show_words(parser: ArgumentParser) -> None:
     parser.description = (
         "Show a realm's settings, and every key that can still connect or renew, with its agents and the id of the "
         "join token with which it last joined. The token is 'none' if the node was admitted without a token, and "
-        "'unknown' if an earlier release admitted the node or its record was lost. A key is 'valid', 'expired' (it can "
+        "'unknown' if the register has no record of the token that admitted it. A key is 'valid', 'expired' (it can "
         "renew for seven days), 'replaced' (its node has a newer key) or 'unregistered'. An unregistered key has "
         "connected to a server but is not in the register, for example after a restore. At a site, such a key is "
         "listed only after its next renewal. The temporary keys of commands and of the machines' enrollers are not "

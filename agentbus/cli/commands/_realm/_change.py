@@ -57,8 +57,7 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--batch-signatures",
         action=BooleanOptionalAction,
-        help="sign durable events in batches, which is faster, and is the default in a new realm. Nodes before "
-        "agentbus 0.2.0 cannot read them",
+        help="sign durable events in batches, which is faster, and is the default in a new realm",
     )
     parser.add_argument(
         "--cluster",
