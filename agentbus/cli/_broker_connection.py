@@ -97,17 +97,12 @@ async def linked(
         await transport.close()
 
 
-def command_node(arguments: Namespace) -> Node:
-    """Create a node without agents for one command, in the realm of its arguments or its identity."""
-    configure_logs("error")
-    realm, name = (None, None) if arguments.identity else (arguments.realm, own_name())
-    return CommandNode(arguments.url, realm=realm, name=name, identity=arguments.identity)
-
-
 @asynccontextmanager
 async def a_node(arguments: Namespace) -> AsyncGenerator[Node]:
-    """Run a `command_node` for the duration of the block."""
-    node = command_node(arguments)
+    """Run a node without agents for one command, in the realm of its arguments or its identity."""
+    configure_logs("error")
+    realm, name = (None, None) if arguments.identity else (arguments.realm, own_name())
+    node = CommandNode(arguments.url, realm=realm, name=name, identity=arguments.identity)
     await node.start()
     try:
         yield node

@@ -3,9 +3,6 @@
 Open the link that the command prints. docs/guides/dashboard.md describes the controls and the access token. The command
 needs the extra `web`.
 
-If no server answers within 10 s, the dashboard starts without a connection, reports the outage, and keeps trying. It
-exits if a server refuses its credentials, or has a certificate that is not trusted.
-
 With identities, the role 'operator' can access all data and controls. The role 'observer' sees only nodes, agents,
 faults and the failures that occur during polling. The role 'approver' only sees and answers the calls that wait for
 approval.
@@ -40,23 +37,16 @@ import os
 import sys
 from argparse import ArgumentParser, Namespace
 from functools import partial
-from math import inf
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from agentbus._concurrency._tasks import race
-from agentbus.errors import ConfigurationError, NotConnected
-from agentbus.runtime._node import Node
-from agentbus.runtime._shutdown_signals import on_signal
+from agentbus.errors import ConfigurationError
 
 from .. import _output as output
-from .._broker_connection import START_S, command_node
+from .._broker_connection import a_node
 from .._common_options import add_link, add_types, port
 from .._error_output import UsageError
 from .._types._message_type_registry import load_types
-
-if TYPE_CHECKING:
-    from agentbus.monitoring._dashboard import Dashboard
 
 PORT = 8470
 
@@ -119,59 +109,30 @@ def _webhook_url(arguments: Namespace) -> str | None:
 
 async def serve(arguments: Namespace) -> None:
     """Serve the page until SIGTERM or Ctrl-C."""
-    from agentbus.monitoring._dashboard import Dashboard  # This needs the extra.
+    from agentbus._web import is_loopback  # These two need the extra.
+    from agentbus.monitoring._dashboard import Dashboard
 
     names = "identity", "host", "port", "tls_cert", "tls_key", "read_only", "notify", "notify_resolved"
     options = {name: getattr(arguments, name) for name in names}
     options |= _approval_options(arguments)
-    node = command_node(arguments)
-    try:
-        await node.start(timeout_s=START_S)
-    except NotConnected as error:
-        if not error.retryable:
-            raise
-        output.note(f"{str(error).rstrip('.')}. The dashboard starts without a connection, and keeps trying.")
-        node = command_node(arguments)  # A node can start only once.
-    try:
-        async with Dashboard(node, public_url=arguments.public_url, **options) as dashboard:
-            _print_addresses(arguments, dashboard)
-            if not dashboard.facts.node_started:
-                if not await _start_unless_signalled(node):
-                    return
-                dashboard.facts.on_node_started()
-            await node.run()
-    finally:
-        await node.stop()
-
-
-async def _start_unless_signalled(node: Node) -> bool:
-    """Wait for a server for any length of time. Return False after SIGTERM or Ctrl-C."""
-    signalled = asyncio.Event()
-    unregister = on_signal(signalled.set)
-    try:
-        await race(node.start(timeout_s=inf), signalled.wait(), name="dashboard: connect")
-    finally:
-        unregister()
-    return not signalled.is_set()
-
-
-def _print_addresses(arguments: Namespace, dashboard: Dashboard) -> None:
-    from agentbus._web import is_loopback  # This needs the extra.
-
-    if arguments.json:
-        addresses = {"url": dashboard.url, "link": dashboard.link, "listens_on": dashboard.local_url}
-        output.record(addresses | {"metrics_token_file": str(dashboard.metrics_token_file)})
-    else:
-        shows_token = arguments.show_token or output.on_terminal()
-        output.line(f"Dashboard of realm {arguments.realm}: {dashboard.link if shows_token else dashboard.url}")
-        if not shows_token:
-            output.note(f"To sign in, open {dashboard.url}/?token=TOKEN with the token in {dashboard.token_file}")
-        output.note(f"Prometheus can scrape {dashboard.url}/metrics with the token in {dashboard.metrics_token_file}")
-    sys.stdout.flush()
-    if arguments.public_url:
-        output.note(f"listening on {dashboard.local_url}")
-    if not is_loopback(arguments.host) and not dashboard.url.startswith("https:"):
-        output.note("The token crosses the network unencrypted. Pass --tls-cert and --tls-key, or use a TLS proxy")
+    async with a_node(arguments) as node, Dashboard(node, public_url=arguments.public_url, **options) as dashboard:
+        if arguments.json:
+            addresses = {"url": dashboard.url, "link": dashboard.link, "listens_on": dashboard.local_url}
+            output.record(addresses | {"metrics_token_file": str(dashboard.metrics_token_file)})
+        else:
+            shows_token = arguments.show_token or output.on_terminal()
+            output.line(f"Dashboard of realm {arguments.realm}: {dashboard.link if shows_token else dashboard.url}")
+            if not shows_token:
+                output.note(f"To sign in, open {dashboard.url}/?token=TOKEN with the token in {dashboard.token_file}")
+            output.note(
+                f"Prometheus can scrape {dashboard.url}/metrics with the token in {dashboard.metrics_token_file}"
+            )
+        sys.stdout.flush()
+        if arguments.public_url:
+            output.note(f"listening on {dashboard.local_url}")
+        if not is_loopback(arguments.host) and not dashboard.url.startswith("https:"):
+            output.note("The token crosses the network unencrypted. Pass --tls-cert and --tls-key, or use a TLS proxy")
+        await node.run()
 
 
 def _approval_options(arguments: Namespace) -> dict[str, Any]:

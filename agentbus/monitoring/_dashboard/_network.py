@@ -75,11 +75,10 @@ class NetworkFacts:
     """The facts about one realm, and the tasks that keep them current.
 
     Args:
-        node: A node without agents. If it has not started, call `on_node_started` when it has.
+        node: A started node without agents.
         identity: The node's identity, or None in a realm without identities.
 
     Attributes:
-        node_started: Whether the node has completed its start. Until then, no source is read.
         errors: Why a source could not be read, by source.
         notices: Which sources are never read, and why.
         durable_behaviors: The agent and behavior of each durable name whose events are being retried.
@@ -98,7 +97,6 @@ class NetworkFacts:
         self.notices: list[str] = []
         self.durable_behaviors: dict[str, tuple[str, str]] = {}
         self.polled_s: float | None = None
-        self.node_started = node.connections > 0
         self._loop, self._started_s = asyncio.get_running_loop(), time.time()
         self._watched = asyncio.Event()
         self._watched_until = self._judge_from = 0.0
@@ -135,12 +133,6 @@ class NetworkFacts:
             else:
                 self._fresh[source] = asyncio.Event()
                 self.spawn(self._poll(source, read, period_s), source)
-        if self.node_started:
-            self.on_node_started()
-
-    def on_node_started(self) -> None:
-        """Subscribe to the live events, and allow polling."""
-        self.node_started = True
         if self.may_read("Agents"):
             self._subscribe(PeerEvent, self.incidents.on_peer)
             self._subscribe(Fault, self.incidents.on_fault)
@@ -169,11 +161,6 @@ class NetworkFacts:
                     await fresh.wait()
 
     @property
-    def connected(self) -> bool:
-        """Whether the node has started, and has a connection."""
-        return self.node_started and self.node.transport.connected
-
-    @property
     def polled(self) -> bool:
         """Whether every source has been tried since polling began."""
         return all(fresh.is_set() for fresh in self._fresh.values())
@@ -181,7 +168,7 @@ class NetworkFacts:
     @property
     def settled(self) -> bool:
         """Whether the sources are `polled`, and the broker is connected."""
-        return self.connected and self.polled
+        return self.node.transport.connected and self.polled
 
     def has_read(self, source: str) -> bool:
         """Whether the last attempt to read a source, or a part of the broker, has succeeded."""
@@ -195,7 +182,7 @@ class NetworkFacts:
                 self._watched.clear()
                 await self._watched.wait()
             began = self._loop.time()
-            if self.connected:
+            if self.node.transport.connected:
                 await self._attempt(source, read)
             self._fresh[source].set()
             if source in ("Agents", "Broker"):

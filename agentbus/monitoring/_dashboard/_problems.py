@@ -96,8 +96,7 @@ class ProblemList:
 def expiries(facts: NetworkFacts) -> list[ExpiryDate]:
     """Return the known expiry dates. What the broker shows now replaces what a node has reported earlier."""
     reports = [entry.details.get("expiries") for entry in facts.history.running.values()]
-    if facts.node_started:
-        reports.append(facts.node.bus.shared(HistoryWriter).expiries())
+    reports.append(facts.node.bus.shared(HistoryWriter).expiries())
     reported = (expiry for report in reports for expiry in reported_expiries(report))
     return list({each.node or each.subject: each for each in (*reported, *facts.broker.expiries)}.values())
 

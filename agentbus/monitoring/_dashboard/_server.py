@@ -47,7 +47,7 @@ class Dashboard:
     """Serves the dashboard of a node's realm inside ``async with``.
 
     Args:
-        node: A node without agents. If it has not started, call ``facts.on_node_started`` when it has.
+        node: A started node without agents.
         identity: The node's identity. Its role decides what the page shows and allows.
         host, port: The address to listen on. Port 0 is any free port.
         public_url: The address of a proxy in front of the dashboard.
@@ -163,7 +163,7 @@ class Dashboard:
             body = None
         if not isinstance(body, dict):
             raise HTTPException(400, "the body of an action must be a JSON object")
-        if not self.facts.connected:
+        if not self.facts.node.transport.connected:
             raise HTTPException(503, "the broker is not reachable, so nothing was done. Try again later")
         try:
             return _json({"text": await action(cast("dict[str, Any]", body))})
