@@ -102,7 +102,9 @@ class WorkerProcess:
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, before)
             self._theirs.close()
-        self._pipe.send_bytes(pickle.dumps(([path or os.getcwd() for path in sys.path], sys.argv, _main_module())))
+        setup = pickle.dumps(([path or os.getcwd() for path in sys.path], sys.argv, _main_module()))
+        with suppress(OSError):  # After an interruption, `run` must still get the process, so that it can reap it.
+            self._pipe.send_bytes(setup)
         return process
 
     def _end(self) -> int:
