@@ -182,6 +182,7 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
       - Overview: reference/README.md
       - API: reference/*
       - idempotency-rules.md
+      - turn-rules.md
       - stored-records.md
       - nats-permissions.md
       - glossary.md

@@ -21,7 +21,7 @@ class SavedRun:
     Attributes:
         state: ``"running"`` while a coordinator is active, otherwise ``"interrupted"`` or ``"finished"``.
         round: the last round that was saved.
-        settings: the `rule`, `server`, `sample` and `privacy` of the run; empty if agentbus 0.1 saved the run.
+        settings: the `rule`, `server`, `sample` and `privacy` of the run; empty if they were not saved.
         plan: the last plan as JSON; empty if it is unknown or very long.
     """
 
@@ -35,7 +35,7 @@ class SavedRun:
     def epsilon(self, delta: float = 1e-5) -> float:
         """Return the privacy loss (epsilon) of the run so far.
 
-        The result is infinite if the run adds no noise, or if agentbus 0.1 saved the run.
+        The result is infinite if the run adds no noise, or if its settings were not saved.
 
         Raises:
             ConfigurationError: `delta` is out of range, or the extra ``privacy`` is missing.
