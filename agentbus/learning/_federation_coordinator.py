@@ -230,7 +230,7 @@ class Federation:
 
         The result covers every released model at its own noise level, including rounds that were repeated after a
         crash. Saved rounds count only after the method `rounds` has started and loaded them. The result is infinite for
-        a run that agentbus 0.1 saved.
+        a saved run that lacks its settings.
 
         A new run starts from zero, so add the epsilons yourself if you reuse the data.
 
