@@ -30,5 +30,6 @@ def test_benchmark_detects_a_faulty_release(mistake, finding):
 
 
 def test_benchmark_has_the_rows_of_the_page():
-    page = "".join(path.read_text("utf-8") for path in Path(__file__).parents[2].glob("docs/guides/changing-*.md"))
+    guides = Path(__file__).parents[2] / "docs/guides"
+    page = "".join((guides / name).read_text("utf-8") for name in ("changing-entities.md", "changing-checkpoints.md"))
     assert set(re.findall(r"^\| ([A-Z].*?) \|", page, re.MULTILINE)) == {row.change for row in ROWS if row.listed}
