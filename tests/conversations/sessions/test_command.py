@@ -123,7 +123,7 @@ async def test_a_full_storage_names_the_command_that_makes_room(server: NatsServ
                 while True:
                     await conversation.add(Said("user", "x" * 3000))
 
-            with pytest.raises(StorageFull, match=r"raise max_bytes.* `agentbus session ls` .* `agentbus session rm`"):
+            with pytest.raises(StorageFull, match=r"raise max_bytes.* `agentbus session ls`.* `agentbus session rm`"):
                 await fill()
         assert (await agentbus("session", "rm", "clerk", "anna", "--url", server.url, "--realm", "full")).status == 0
         async with session(clerk.ctx, "bert") as conversation:
