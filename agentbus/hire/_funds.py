@@ -49,8 +49,8 @@ class Funds:
         if committed + cost > self.total:
             terms = next(iter(self._tabs)).terms
             raise EscrowRefused(
-                f"account {terms.payer!r} has {max(0, self.total - committed)} of the {cost} ticks that the next part "
-                f"from {terms.seller!r} costs. Deposit money, and call again",
+                f"the next part from {terms.seller!r} costs {cost} ticks, but account {terms.payer!r} has only "
+                f"{max(0, self.total - committed)} left. Deposit money, and call again",
                 reason=Reason.OVERDRAFT,
             )
 

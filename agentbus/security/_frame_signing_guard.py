@@ -617,7 +617,7 @@ def _untimely(header: Header, apart: str, latest_us: int, *, late: bool) -> Unau
     problem = f"a frame in the name of {header.source!r} came {apart}."
     text = f"{problem} Check the clocks of both nodes."
     if not header.durable:
-        delayed = f"{text} If they are right, a paused node or a slow connection has delayed the frame."
+        delayed = f"{text} If the clocks are correct, a paused node or a slow connection has delayed the frame."
         return Unauthorized(delayed) if late else NotYetTrusted(text)
     if late:
         error = ExpiredFrame(text)

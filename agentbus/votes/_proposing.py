@@ -158,7 +158,7 @@ async def outcome_of(node: Speaker, charter: Charter, kind: type[T], *, key: Key
 
     Raises:
         NoResponders: No clerk has answered within 30 s.
-        Refused: The id was used for another type or with an earlier key, or the clerk is too old.
+        Refused: The id was used for another type or with an earlier key, or the clerk does not support ids.
         Unauthorized: The clerk's proof is invalid.
     """
     asked = SignedProposal(

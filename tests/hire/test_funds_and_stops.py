@@ -51,7 +51,7 @@ async def test_calls_beyond_the_balance_cause_no_work(sim):
 async def test_stream_ends_with_the_last_part_that_the_balance_covers(sim):
     bank, buyer = await market(sim, funds=cost(3) + 1)
     async with hire(buyer, await offer(buyer), limit=10**6) as tab:
-        with pytest.raises(EscrowRefused, match=f"has 1 of the {cost(4) - cost(3)} ticks"):
+        with pytest.raises(EscrowRefused, match=f"costs {cost(4) - cost(3)} ticks, but .* has only 1 left"):
             await read(tab, Words(count=9))
     assert await earned(bank) == cost(3)
 

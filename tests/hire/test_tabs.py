@@ -331,7 +331,7 @@ async def test_bad_accounts_and_limits_are_refused(sim):
     with pytest.raises(AgentStopped, match="belongs to 'buyer'"):
         await bank.add(Unbanked(), name="new")
     await EscrowClient(bank).transfer("little", "bank", "buyer", 20)
-    with pytest.raises(EscrowRefused, match="has 20 of"):
+    with pytest.raises(EscrowRefused, match="has only 20 left"):
         async with hire(buyer, found, limit=10**6) as tab:
             await read(tab, Words(count=400))
     assert tab.paid == 0

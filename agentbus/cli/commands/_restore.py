@@ -6,9 +6,8 @@ lost, including payments and charges to budgets.
 The command refuses a damaged file, another realm's backup, and servers that already hold the realm's streams. If the
 restore is interrupted, run the command again.
 
-A repeated restore deletes only the incomplete streams that it created. If an older node has opened one of them, start
-again with empty servers. With identities, sites cannot copy events until the restore has ended or you have run
-'agentbus realm push'. One-time tokens that the backup records as used stay used.
+A repeated restore deletes only the incomplete streams that it created. With identities, sites cannot copy events until
+the restore has ended or you have run 'agentbus realm push'. One-time tokens that the backup records as used stay used.
 
 A restored hub copies its sites' events again from the end of the backup. The outbox of a hub or a site is restored
 empty, so a disconnected site or hub misses the events that it had not yet copied.

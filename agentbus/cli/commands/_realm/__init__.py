@@ -224,8 +224,8 @@ def _push_words(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--machines",
         action="store_true",
-        help="convert an older realm: write a file for each machine, and move the register of members to the servers. "
-        "Stop the realm's enroller first",
+        help="convert a realm that has no machine files. This writes a file for each machine, and moves the register "
+        "of members to the servers. Stop the realm's enroller first",
     )
     parser.add_argument(
         "--register",
@@ -247,7 +247,7 @@ def _push(arguments: Namespace) -> int:
     there = take_over(realm, now_s)
     converts = arguments.machines and not realm.state.machines
     if arguments.register and not converts:
-        raise UsageError("--register is only for the conversion of an older realm with --machines")
+        raise UsageError("--register is only for the conversion of a realm with --machines")
     if converts and asyncio.run(any_enroller_runs(realm)):
         raise ConfigurationError(
             "the realm's enroller is still running, and would keep its own register. Stop the enroller, but not "

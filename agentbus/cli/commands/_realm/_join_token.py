@@ -40,9 +40,8 @@ def configure(parser: ArgumentParser) -> None:
         "A node that has been disconnected for about 40 s leaves the voter set until it reconnects, except at a site. "
         "A token replaces only the join key, so vouchers and quotas still apply. It ends early if you rotate the role "
         "joiner or enroller twice, or once with --cut. If --replace cannot reach the servers, the exit status is 1, "
-        "and the old tokens work until you run 'agentbus realm push'. --valid, --gateway and --revoke fail while an "
-        "older enroller runs. --list shows the tokens that were created in this folder, and any other token that has "
-        "admitted a node since the enrollers were upgraded."
+        "and the old tokens work until you run 'agentbus realm push'. --list shows the tokens that were created in "
+        "this folder, and any other token with which the enrollers have recorded an admission."
     )
     parser.add_argument("folder", type=Path, metavar="DIR", help="the realm's folder")
     add_address(parser)
