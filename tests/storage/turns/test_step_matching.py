@@ -222,7 +222,7 @@ def test_strict_turn_fails_if_a_semaphore_holds_back_the_recorded_calls_even_if_
 
     bank = Bank()
     error, _ = run(work, bank, strict=True, crash_at_call=2)
-    assert "Name each step after its subject" in str(error)
+    assert "Name each step after its item" in str(error)
     assert bank.calls == ["a", "b"]
 
 
