@@ -62,6 +62,7 @@ class MemberStates:
         self.out: list[Effect] = []
         self.over = False
         self._config = config
+        self._started = now
         self._met: float | None = None  # When the first packet of another node arrived.
         self._expiries: list[tuple[float, int, MemberRecord, Suspicion]] = []
         self._numbers = count()
@@ -358,13 +359,19 @@ class MemberStates:
     def _hear_of_another_life(self, word: Word, now: float) -> None:
         if word.life < self.own.life:
             return
-        if self._is_new(now) or word.state >= State.FAILED:
+        if self._may_be_later_than(word, now) or word.state >= State.FAILED:
             # An earlier lifetime had a clock that was ahead. The lifetime that is starting takes precedence.
             self._speak(word.life + 1, 0, self.own.agents)
             return
         self.over = True
         why = f"another node named {self.name!r} has started later: epoch {word.epoch}"
         self.out.append(Notify(ChangeKind.SUPERSEDED, self.own, self.own.agents, why, self.own.site))
+
+    def _may_be_later_than(self, word: Word, now: float) -> bool:
+        """Return whether this node may have started after the node with the same name that `word` describes."""
+        if self._met is None:  # A node without peers never finishes joining, so its age and the epochs decide.
+            return now - self._started < self._config.join_s or word.epoch < self.own.epoch
+        return self._is_new(now)
 
     def _speak(self, life: int, incarnation: int, agents: tuple[AgentEntry, ...]) -> None:
         self.own = Word(

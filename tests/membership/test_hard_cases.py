@@ -189,6 +189,22 @@ def test_a_process_that_was_replaced_while_it_stood_still_falls_silent() -> None
     assert world.agrees()
 
 
+@pytest.mark.parametrize(
+    ("age_s", "other_epoch", "is_superseded"),
+    [(60.0, 3, True), (60.0, 1, False), (0.0, 3, False)],
+    ids=["later node", "earlier node", "earlier node with a fast clock"],
+)
+def test_a_node_without_peers_yields_its_name_only_to_a_later_node(
+    age_s: float, other_epoch: int, is_superseded: bool
+) -> None:
+    world = World(3)
+    node = world.start("a", epoch=2)
+    world.run(age_s)
+    word = Word(state=State.ALIVE, node="a", epoch=other_epoch, life=3, incarnation=0)
+    effects = node.handle(gossip("a", word, epoch=other_epoch, kind=PacketKind.JOIN), world.now)
+    assert (ChangeKind.SUPERSEDED in [getattr(effect, "kind", None) for effect in effects]) == is_superseded
+
+
 def test_a_member_that_flaps_is_seen_as_it_is() -> None:
     world = World(6)
     world.populate(16)
