@@ -164,6 +164,11 @@ class CopyView:
         """Return any other copy that accepts partitions."""
         return next((each for each in self.others.values() if each.eligible and not each.failed_probes), None)
 
+    def has_active_others(self) -> bool:
+        """Return whether any other copy holds partitions, or is ready to hold them."""
+        running = (each for each in self.others.values() if not each.failed_probes)
+        return any(each.eligible or each.standby or each.partitions for each in running)
+
     def successor_for(self, request_type: str, *, or_standby: bool) -> RunningCopy | None:
         """Return a copy at which a request can wait for a holder."""
         able = (each for each in self.others.values() if not each.failed_probes and not each.lacks(request_type))

@@ -2,7 +2,7 @@
 
 Any request may be sent again if no handler has started:
 
-* A stopping copy has handed the request back. The copy has unsubscribed, so the broker chooses another copy.
+* A stopping copy has handed the request back. A later attempt reaches another copy, or the successor.
 * The broker has no subscriber, but a standby of the singleton is about to take over. A request without ``to=`` asks
   for a standby of the agent that has last answered its type, or else of any agent with that type.
 

@@ -30,7 +30,7 @@ from ...peers import PeerProvider
 from .._node_state import nodes
 from ._agent_runner import AgentRunner
 from ._agent_statistics import StatisticsSources
-from ._draining import EVENTS_S, StopListeners, finish_handlers, report_unfinished
+from ._draining import EVENTS_S, StopListeners, finish_handlers, report_unfinished, wait_for_successors
 from ._duplicate_agent_detection import left_behind
 from ._exclusive_runner import ExclusiveRunner
 from ._handover_runner import HandoverRunner
@@ -298,6 +298,7 @@ class AgentRegistry:
             await asyncio.shield(removal)
 
     async def _remove(self, cell: AgentRunner) -> None:
+        deadline = self._node.bus.loop.time() + self.drain_s
         if isinstance(cell, ExclusiveRunner):
             await finish_with_nested_calls(cell, self.drain_s)
             report_unfinished(cell)
@@ -306,6 +307,7 @@ class AgentRegistry:
             if unfinished:
                 report_unfinished(cell)
         await cell.end()
+        await wait_for_successors([cell], deadline)
         bus = self._node.bus
         if isinstance(cell.agent, Watcher) and bus.watcher is cell.agent:
             bus.watch(None)
@@ -324,6 +326,7 @@ class AgentRegistry:
         await self._stop_together(ordinary, self.drain_s)
         if late:
             await self._stop_together(late, max(deadline - loop.time(), min(EVENTS_S, self.drain_s)))
+        await wait_for_successors([*ordinary, *late], deadline)
         if membership:
             await self._stop_together(membership, min(EVENTS_S, self.drain_s))
         # Wait until receivers have fetched the large messages that this node has sent.

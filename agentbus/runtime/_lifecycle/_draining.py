@@ -49,6 +49,11 @@ async def finish_handlers(cells: Sequence[AgentRunner], deadline: float, end: Ca
         report_unfinished(cell)
 
 
+async def wait_for_successors(cells: Sequence[AgentRunner], deadline: float) -> None:
+    """Hand back the requests of ended agents until their successors run, or until the loop time `deadline`."""
+    await asyncio.gather(*(cell.redirector.finish(deadline) for cell in cells if isinstance(cell, ExclusiveRunner)))
+
+
 def report_unfinished(cell: AgentRunner) -> None:
     """Log the handlers that a stop is about to cancel. This is routine for long turns, which continue elsewhere."""
     if tasks := cell.tasks():
@@ -60,7 +65,7 @@ def report_unfinished(cell: AgentRunner) -> None:
         )
 
 
-async def _hand_over_when_idle(cell: AgentRunner, end: Callable[[AgentRunner], object]) -> None:
+async def _hand_over_when_idle(cell: ExclusiveRunner, end: Callable[[AgentRunner], object]) -> None:
     async with serving_nested_calls(cell):
         await asyncio.sleep(EVENTS_S)
         while not cell.port.bus.closed:

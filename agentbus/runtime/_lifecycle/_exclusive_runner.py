@@ -23,18 +23,20 @@ from .._behaviors._behavior_worker import answer
 from .._singletons._unsaved_events import UnsavedEvents
 from ._agent_runner import AgentRunner
 from ._handover import CheckpointHandover
+from ._request_redirector import RequestRedirector
 from ._start_hook_access import StartHookAccess
 
 
 class ExclusiveRunner(AgentRunner):
     """The base of `SingletonRunner` and `HandoverRunner`. The arguments are those of `AgentRunner`."""
 
-    __slots__ = ("_early_save", "_handover", "_hook_access", "_node_has_started", "_standby")
+    __slots__ = ("_early_save", "_handover", "_hook_access", "_node_has_started", "_standby", "redirector")
 
     def __init__(self, node: NodeView, port: Port, agent: Agent, supervision: Supervision | None = None) -> None:
         super().__init__(node, port, agent, supervision)
         self._handover = CheckpointHandover(self, self._handover_status) if has_checkpoints(agent) else None
         self._standby: list[Subscription] = []
+        self.redirector = RequestRedirector(self)
         self._node_has_started = False
         self._hook_access: StartHookAccess | None = None  # set while a converted checkpoint is held back
         self._early_save: asyncio.Task[None] | None = None
@@ -110,10 +112,13 @@ class ExclusiveRunner(AgentRunner):
 
     def begin_stop(self) -> None:
         self._offer_to_stand_by(False)
+        if self.state in ("starting", "running"):
+            self.redirector.open()
         super().begin_stop()
 
     def abort(self) -> None:
         super().abort()
+        self.redirector.close()
         cancel(self._early_save)
         self._stop_holding_back()
         self._offer_to_stand_by(False)

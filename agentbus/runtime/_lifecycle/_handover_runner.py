@@ -44,6 +44,7 @@ class HandoverRunner(ExclusiveRunner):
         await super()._bring_up(rebuild=rebuild)
 
     def _run(self) -> None:
+        self.redirector.close()
         self._offer_to_stand_by(self._hook_access is not None)
         super()._run()
 
@@ -90,6 +91,7 @@ class HandoverRunner(ExclusiveRunner):
         """Takes the steps of a graceful stop."""
         for ticker in self._tickers:
             ticker.end()
+        self.redirector.open()
         self._intake.end()
         await self._flush()  # The broker may already have assigned messages to this copy.
         self.refuse_waiting("a newer copy of its agent is taking over")

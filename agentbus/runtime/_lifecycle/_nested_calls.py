@@ -1,8 +1,8 @@
 """Lets a draining singleton or checkpointed agent answer the requests for which draining handlers wait.
 
-Such an agent has unsubscribed, and its callers repeat their requests until the successor has started. The successor
-waits for the running handlers, so a handler that calls back into the agent would deadlock. While a handler waits inside
-agentbus, the agent therefore subscribes again. It accepts two kinds of requests, and hands all others back:
+Such an agent hands its requests back, and its callers repeat them until the successor has started. The successor waits
+for the running handlers, so a handler that calls back into the agent would deadlock. While a handler waits inside
+agentbus, the agent therefore accepts two kinds of requests:
 
 * The request comes later in the causal chain of one of the agent's running handlers or timers.
 * The sender is an agent without a subscription, such as another draining singleton.
@@ -11,27 +11,24 @@ agentbus, the agent therefore subscribes again. It accepts two kinds of requests
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Iterator
+from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
-from functools import partial
 
 from ..._concurrency._tasks import cancel_and_wait, spawn
 from ...agents._behavior_specs import TURNS_OF
 from ...errors import AgentBusError, NoResponders
 from ...messaging._encoding._inbound_message import Inbound
-from ...messaging._encoding._serialization import NotStarted, full_name
 from ...messaging._requests._ping import PingCall
 from ...messaging._requests._redelivery import STANDBY_S
-from ...transports._interface import Subscription
-from .._behaviors._behavior_worker import BehaviorWorker, answer
+from .._behaviors._behavior_worker import BehaviorWorker
 from .._behaviors._running_handlers import RunningHandlers
-from ._agent_runner import AgentRunner
+from ._exclusive_runner import ExclusiveRunner
 
 POLL_S = 0.25
 
 
 @asynccontextmanager
-async def serving_nested_calls(runner: AgentRunner) -> AsyncGenerator[None]:
+async def serving_nested_calls(runner: ExclusiveRunner) -> AsyncGenerator[None]:
     """Accept the nested requests of an agent during a block that waits for its handlers."""
     task = spawn(_NestedCalls(runner).serve(), f"{runner.name}: serve nested calls", expected=AgentBusError)
     try:
@@ -40,7 +37,7 @@ async def serving_nested_calls(runner: AgentRunner) -> AsyncGenerator[None]:
         await cancel_and_wait(task)
 
 
-async def finish_with_nested_calls(runner: AgentRunner, timeout_s: float) -> None:
+async def finish_with_nested_calls(runner: ExclusiveRunner, timeout_s: float) -> None:
     """Wait until one agent has no running handler, or until the timeout."""
     if not runner.tasks():
         return
@@ -52,23 +49,22 @@ async def finish_with_nested_calls(runner: AgentRunner, timeout_s: float) -> Non
 
 
 class _NestedCalls:
-    def __init__(self, runner: AgentRunner) -> None:
+    def __init__(self, runner: ExclusiveRunner) -> None:
         self._runner = runner
         self._bus = runner.port.bus
         self._pinged: set[str] = set()  # the senders whose pings are open
         self._draining: set[str] = set()  # the senders whose pings have found no subscription
 
     async def serve(self) -> None:
-        while True:
-            await asyncio.sleep(POLL_S)
-            if await self._may_deadlock():
-                break
-        subscriptions = list(self._subscribe())
+        redirector = self._runner.redirector
         try:
-            await asyncio.Event().wait()
+            while True:
+                await asyncio.sleep(POLL_S)
+                if await self._may_deadlock():
+                    redirector.intercept = self._take
+                    redirector.open()  # The successor may have appeared after the start of the stop.
         finally:
-            for subscription in subscriptions:
-                subscription.drain()
+            redirector.intercept = None
 
     async def _may_deadlock(self) -> bool:
         """Without a successor, a nested request fails at once."""
@@ -76,27 +72,17 @@ class _NestedCalls:
         is_waiting = any(run.waits_in() for run in self._bus.shared(RunningHandlers).of(name))
         return is_waiting and await self._runner.port.has_standby(name, STANDBY_S)
 
-    def _subscribe(self) -> Iterator[Subscription]:
+    def _take(self, worker: BehaviorWorker, inbound: Inbound) -> bool:
         runner = self._runner
-        subjects = self._bus.subjects
-        for spec in runner.behaviors.rpc:
-            if TURNS_OF + spec.name in runner.workers:  # A draining agent starts no durable turn.
-                continue
-            kind = full_name(spec.type)
-            receive = partial(self._receive, runner.worker_of(spec))
-            yield self._bus.listen(subjects.agent(runner.name, kind), receive, kind, runner.name)
-            yield self._bus.listen(subjects.any(kind), receive, kind, "any")
-
-    def _receive(self, worker: BehaviorWorker, inbound: Inbound) -> None:
-        runner = self._runner
-        if inbound.reply and runner.running and runner.tasks() and self._is_awaited(inbound):
-            reserved_for = worker.reserved_for
-            worker.reserved_for = None
-            worker.offer(inbound)
-            worker.reserved_for = reserved_for
-            return
-        for index in range(len(inbound.frame.payloads)):
-            answer(runner, inbound, index, NotStarted(f"{runner.name}.{worker.spec.name}: its agent is stopping"))
+        if TURNS_OF + worker.spec.name in runner.workers:  # A draining agent starts no durable turn.
+            return False
+        if not (inbound.reply and runner.running and runner.tasks() and self._is_awaited(inbound)):
+            return False
+        reserved_for = worker.reserved_for
+        worker.reserved_for = None
+        worker.offer(inbound)
+        worker.reserved_for = reserved_for
+        return True
 
     def _is_awaited(self, inbound: Inbound) -> bool:
         frame = inbound.frame

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from agentbus import Context, on_start
+from agentbus.testing import Simulation
 from tests.entities.journal import simulated
 
 from .till import Till, booked, state_of
@@ -77,3 +78,21 @@ async def test_standby_is_not_ready_while_its_start_fails(sim, next_holder):
     broken.remove(next_holder)
     assert (await booked(b, 60)).node == next_holder
     await sim.until(lambda: not b.not_ready, timeout_s=1 if next_holder == "b" else 120, every_s=1)
+
+
+@pytest.mark.parametrize(("start_s", "stop_s"), [(None, 0.0), (2.0, 2.0), (20.0, 5.0)])
+def test_stop_waits_for_a_starting_successor_within_the_drain_time(start_s, stop_s):
+    class SlowTill(Till):
+        @on_start
+        async def load(self, ctx):
+            await asyncio.sleep(start_s if ctx.node == "new" else 0)
+
+    async def scenario(sim):
+        old = await sim.node("old", agents=[SlowTill()], drain_s=5.0)
+        if start_s is not None:
+            await sim.node("new", agents=[SlowTill()])
+        began = sim.now()
+        await old.stop()
+        assert sim.now() - began == pytest.approx(stop_s, abs=0.6)
+
+    Simulation(1).run(scenario)
