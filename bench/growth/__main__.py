@@ -1,7 +1,7 @@
 """``python -m bench.growth``: how the cost of a piece of work grows with the fleet, compared with a release.
 
 Each feature has a module that describes its method. Most results are counts, which hardly depend on the machine.
-``--plot docs/images/growth.svg`` updates the plot in the manual.
+``--no-release --plot docs/images/growth.svg`` updates the plot in the manual.
 """
 
 from __future__ import annotations
