@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from ..errors import AgentBusError, AnswerBroken, ModelUnavailable, NoBids, NoResponders, NotConnected
+from ._error_attributes import is_marked
 from ._outage_errors import is_connect_error
 
 REPEATABLE = "__agentbus_repeatable__"
@@ -15,7 +16,7 @@ HANDLER_STARTED = "__agentbus_handler_started__"
 
 def is_repeatable(error: BaseException) -> bool:
     """Return whether a model call or an idempotent tool has raised this error."""
-    return isinstance(error, ModelUnavailable | AnswerBroken) or hasattr(error, REPEATABLE)
+    return isinstance(error, ModelUnavailable | AnswerBroken) or is_marked(error, REPEATABLE)
 
 
 def never_began(error: BaseException) -> bool:
@@ -23,7 +24,7 @@ def never_began(error: BaseException) -> bool:
 
     The class of a received error proves nothing, because a handler passes on the errors of its own requests.
     """
-    if hasattr(error, HANDLER_STARTED):
+    if HANDLER_STARTED in vars(error):
         return not getattr(error, HANDLER_STARTED)
     if isinstance(error, AgentBusError):
         return isinstance(error, NoResponders | NotConnected | NoBids)

@@ -14,6 +14,7 @@ from math import ceil
 from typing import cast
 
 from ..errors import AgentBusError, AllFailed, TooFewReplies
+from ._error_attributes import error_attribute
 from ._http_errors import http_failure_of
 
 _LONGEST_S = 86400
@@ -70,7 +71,7 @@ def _underlying_errors(error: BaseException) -> Iterator[BaseException]:
 
 def _own_wait(error: BaseException) -> RetryAfter:
     if isinstance(error, AgentBusError):
-        return getattr(error, _ATTRIBUTE, RetryAfter())
+        return error_attribute(error, _ATTRIBUTE, RetryAfter())
     response = http_failure_of(error)
     return _parse(response.retry_after.strip()) if response and response.is_outage else RetryAfter()
 

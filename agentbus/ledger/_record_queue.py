@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 
 from .._lowlevel import get_logger
 from .._lowlevel.frames import FAILURE_TYPE, Cause, DecisionRecord, Frame, as_error
+from .._support._error_attributes import error_attribute
 from ..errors import AgentBusError, Busy, LedgerInvalid
 from ..users import NO_CLAIM, NO_USER, User, UserClaim, claim_of
 from ._codec import SPOKEN, join_parts, payload_user, write_record
@@ -107,7 +108,7 @@ class ReplyCollector:
             if answer is not None:
                 answer.frame, answer.index = frame, index
                 error = as_error(frame.payloads[index])
-                answer.outcome = getattr(error, "error_type", "") or type(error).__name__
+                answer.outcome = error_attribute(error, "error_type") or type(error).__name__
                 yield answer
 
     def since(self, before_us: float) -> Iterator[BufferedReply]:

@@ -25,6 +25,7 @@ from .._lowlevel import Handling
 from .._lowlevel.decorators import AgentView, BehaviorMiddleware, OnSpec, RpcSpec
 from .._lowlevel.frames import Inbound
 from .._model_and_tool_metrics import CallTracing, MeteredCall, MeteredTurn
+from .._support._error_attributes import define_notes
 from .._support._validation import shown
 from ..agents._handler_context import Context
 from ..agents._middleware import Handler, Middleware
@@ -204,6 +205,7 @@ class _SpanMiddleware(BehaviorMiddleware):
         span.set_attribute("error.type", type(error).__name__)
         span.set_status(StatusCode.ERROR, type(error).__name__)
         if self._content:
+            define_notes(error)
             span.record_exception(error)
 
     def _mark_overdue(self, span: Span, ctx: Context, cancellation: asyncio.CancelledError) -> None:

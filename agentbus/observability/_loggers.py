@@ -17,6 +17,7 @@ from functools import cache, partial
 from traceback import format_exception
 from typing import TYPE_CHECKING, Any, cast
 
+from .._support._error_attributes import define_notes
 from .._text._secret_masking import mask_secrets
 from .._text._terminal_escaping import printable_lines
 
@@ -160,6 +161,7 @@ def traced(error: BaseException | None) -> dict[str, Any]:
     """
     if error is None:
         return {}
+    define_notes(error)
     structlog = used_structlog()
     if structlog is not None:
         processors = structlog.get_config()["processors"]

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from .._support._error_attributes import is_marked
 from ._fake_services import ServiceWait
 
 _INJECTED = "__agentbus_injected__"
@@ -20,7 +21,7 @@ def service_error_type(kind: str, wait: ServiceWait) -> type[Exception]:
 
 def is_injected(error: object) -> bool:
     """Return whether a service fault has raised an error."""
-    return hasattr(error, _INJECTED)
+    return is_marked(error, _INJECTED)
 
 
 @dataclass(frozen=True, slots=True)

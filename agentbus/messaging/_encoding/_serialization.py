@@ -14,6 +14,7 @@ from google.protobuf import json_format
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import DecodeError, EncodeError, Message
 
+from ..._support._error_attributes import is_marked
 from ..._support._failure_classification import FATAL, REMOTE_REFUSAL, FailureKind, classify, is_fatal
 from ..._support._repeatable_errors import HANDLER_STARTED, UNREPEATABLE
 from ..._support._retry_after import RetryAfter, retry_after_of
@@ -210,13 +211,13 @@ def to_failure(error: BaseException, room: int = 1 << 20) -> Failure:
         failure.needs_stream = True
     if isinstance(error, NotStarted):
         failure.not_started = True
-    if getattr(error, _INTERRUPTED, False):
+    if is_marked(error, _INTERRUPTED):
         failure.interrupted = True
     if kind == "HandlerFailed" and classify(error).kind is FailureKind.REFUSAL:
         failure.refusal = True
-    if getattr(error, IN_CYCLE, False):
+    if is_marked(error, IN_CYCLE):
         failure.in_cycle = True
-    if getattr(error, ID_ACCEPTED, False):
+    if is_marked(error, ID_ACCEPTED):
         failure.id_accepted = True
     wait = retry_after_of(error)
     if wait.delay_s:
@@ -225,7 +226,7 @@ def to_failure(error: BaseException, room: int = 1 << 20) -> Failure:
         failure.retry_at_s = wait.until_s
     if is_fatal(error):
         failure.fatal = True
-    if hasattr(error, UNREPEATABLE):
+    if is_marked(error, UNREPEATABLE):
         failure.unrepeatable = True
     if not retryable and has_unknown_outcome(error):
         failure.outcome_unknown = True

@@ -86,7 +86,7 @@ class ReplyStreamWriter(ABC):
         except BaseException as error:
             self._failed = error
             if self.parts and classify(error).from_agentbus:
-                setattr(error, BEGUN, True)
+                vars(error)[BEGUN] = True
             raise
         return StreamedResult(self.parts)
 

@@ -13,6 +13,8 @@ from contextlib import suppress
 from types import MemberDescriptorType
 from typing import Any, cast
 
+from ..._support._error_attributes import define_notes
+
 MAX_DEPTH = 20
 """The number of causes and nested groups that are sent with an exception."""
 
@@ -53,6 +55,7 @@ class _Portable:
 
     def __reduce__(self) -> tuple[Any, ...]:
         error, depth = self._error, self._depth + 1
+        define_notes(error)
         notes = [str(note) for note in getattr(error, "__notes__", ())]
         if not self._depth and error.__traceback__ is not None:
             notes.append(f"In the process of ctx.work:\n{''.join(traceback.format_exception(error)).rstrip()}")

@@ -17,6 +17,7 @@ from traceback import format_exception
 
 from google.protobuf.message import DecodeError
 
+from ..._support._error_attributes import define_notes
 from ..._support._storage_defaults import FORGOTTEN_S
 from ..._text._terminal_escaping import printable_lines
 from ...agents._handler_context import Context, bus_of
@@ -155,6 +156,7 @@ def _step_traceback(error: Exception) -> dict[str, str]:
             cause = cause.__cause__
     if cause is None or cause is error or isinstance(cause, AgentBusError):
         return {}
+    define_notes(cause)
     return {"exception": printable_lines("".join(format_exception(cause)).rstrip())}
 
 

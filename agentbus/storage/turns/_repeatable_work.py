@@ -15,6 +15,7 @@ from typing import cast
 
 from google.protobuf.message import Message
 
+from ..._support._error_attributes import is_marked
 from ..._support._repeatable_errors import UNREPEATABLE, is_repeatable, never_began
 from ...messaging._encoding._serialization import full_name
 from ._machine import Receiver
@@ -129,5 +130,5 @@ class RepeatableWork:
         if is_repeatable(error) or never_began(error):
             return True
         if any(each.error is error for each in requests):
-            return not hasattr(error, UNREPEATABLE)
+            return not is_marked(error, UNREPEATABLE)
         return self._is_safe(error.__cause__, requests, depth - 1)
