@@ -46,7 +46,8 @@ _OUTSIDE = {
     "a thread": (
         "run_in_executor",
         "use `await ctx.work(function, ..., takes_s=1.0)`, or call the function itself; for a Node write `await "
-        "sim.node(...)`",
+        "sim.node(...)`. `ctx.content` and messages above the broker's size limit use threads too, so test them on a "
+        '`Node("memory://")`',
     ),
     "a name server": ("getaddrinfo getnameinfo", "agents reach one another through nodes of `await sim.node(...)`"),
     "a socket": (
