@@ -235,6 +235,8 @@ class JobMover(AwardSender):
             is_lost = sent.call.not_started or sent.call.is_lost or self._time() - sent.heartbeat_s >= RESEND_S
             if is_lost and not sent.call.has_reply and isinstance(error, DeadlineExceeded | NoResponders):
                 self._gone(bidder)
+            elif isinstance(error, HandlerFailed) and error.error_type == SystemExit.__name__:
+                machine.left(died_running=True)
             elif _has_stopped(error) or (sent.call.not_started and not sent.message.movable):
                 # An earlier release reports a stop in the same way as a full mailbox.
                 machine.left(died_running=False)

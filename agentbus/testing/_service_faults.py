@@ -21,7 +21,7 @@ def service_error_type(kind: str, wait: ServiceWait) -> type[Exception]:
 
 def is_injected(error: object) -> bool:
     """Return whether a service fault has raised an error."""
-    return is_marked(error, _INJECTED)
+    return isinstance(error, BaseException) and is_marked(error, _INJECTED)
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,6 +18,7 @@ from agentbus._support._shared_listeners import SharedListeners
 from agentbus._support._subjects import worker_number
 from agentbus.agents._agent import Agent, is_singleton
 from agentbus.errors import AgentBusError, Closed, ConfigurationError
+from agentbus.runtime._behaviors._program_exit import FAILED_WORK
 from agentbus.runtime._lifecycle._lifecycle_hooks import RunningStarts
 from agentbus.runtime._node import Node
 from agentbus.runtime._problem_reporter import ProblemReporter
@@ -90,16 +91,26 @@ def run_worker(
     try:
         agents, signals = make_agents(), list[bool]()
         on_best_loop(_host(arguments, parent, agents, find_healing(), lambda: signals.append(True)))
+    except SystemExit as exited:
+        if exited.code == 0 and hasattr(exited, FAILED_WORK) and (arguments.workers or 1) > 1:
+            # With status 0, one message would end one worker after another, and none would be restarted.
+            return _request_restart(parent, "a job or a durable handler called sys.exit(0)")
+        raise
     except RestartRequested as error:
-        with suppress(Closed):
-            parent.call(kind="restart", why=str(error))
-        return 1
+        return _request_restart(parent, str(error))
     except (AgentBusError, ModuleNotFoundError):
         with suppress(Closed):
             if parent.call(kind="failed")[0]["report"]:  # All workers find the same mistake, and one reports it.
                 raise
         return 1
     return SIGNALLED if signals else 0
+
+
+def _request_restart(parent: ParentLink, why: str) -> int:
+    """Ask the parent to restart this worker, even during its first start, and return the exit status."""
+    with suppress(Closed):
+        parent.call(kind="restart", why=why)
+    return 1
 
 
 class _WorkerNode(CommandNode):

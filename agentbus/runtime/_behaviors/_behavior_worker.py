@@ -32,6 +32,7 @@ from ...messaging._encoding._inbound_message import Inbound
 from ...messaging._encoding._serialization import full_name, parse_json
 from ...messaging._requests._accepted_request_tracking import HandlerTask
 from ...observability._counters import Counters, TimeHistogram
+from ...observability._loggers import traced
 from ._contextvar_isolation import CleanContexts
 from ._fair_mailbox import FairMailbox
 from ._keyed_queue import KeyedQueue, Taken
@@ -279,10 +280,20 @@ class BehaviorWorker(ABC):
         except SystemExit as raised:
             exited = raised
         if exited is not None and self.host.port.bus.shared(ProgramExit).propagating() is None:
+            self.report_exit(exited)
             raise exited
         # Free the slot now, not in `_ended`. Otherwise a message that arrives in between would be overtaken by later
         # messages to other behaviors.
         self.tasks.pop(task, None)
+
+    def report_exit(self, exited: SystemExit) -> None:
+        """Logs a handler's `sys.exit`, unless it has already been reported."""
+        program = self.host.port.bus.shared(ProgramExit)
+        if program.counted is not exited:
+            program.counted = exited
+            self.host.log.warning(
+                "a handler called sys.exit, which ends the process", behavior=self.spec.name, **traced(exited)
+            )
 
     def _ended(self, task: asyncio.Task[None]) -> None:
         if self._fresh:

@@ -21,6 +21,9 @@ from ..._concurrency._await_chains import await_chains
 from ..._concurrency._tasks import cancel, spawn
 from ...observability._log_fields import HANDLED
 
+FAILED_WORK = "__agentbus_failed_work__"
+"""The attribute that marks the exit of a job or a durable handler. Another process will receive the same work."""
+
 
 class _CancellationHook(asyncio.Future[None]):
     """Calls a function inside `Task.cancel`, and therefore before the event loop runs again."""
@@ -66,6 +69,10 @@ class ProgramExit:
     def caused_by_this_handler(self) -> SystemExit | None:
         """Return the exit if it came from a task that the running handler has started, directly or indirectly."""
         return self.raised if any(cause is HANDLED.get(None) for cause in self._causes) else None
+
+    def behind(self, raised: BaseException) -> SystemExit | None:
+        """Return the exit of the running handler or of one of its tasks, given the exception that has ended it."""
+        return raised if isinstance(raised, SystemExit) else self.caused_by_this_handler()
 
     async def _watch(self) -> None:
         await _CancellationHook(self._find_causes)  # One loop iteration later, the task that has exited may be freed.

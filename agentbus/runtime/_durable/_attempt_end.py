@@ -67,7 +67,7 @@ class AttemptEnder:
 
     async def raised(self, raised: BaseException, job: Job, attempts: Attempts, unsaved: UnsavedEvents | None) -> None:
         """Settles the event of a handler that has failed or exited. A cancellation is raised again."""
-        if exited := (raised if isinstance(raised, SystemExit) else self._exit.program.caused_by_this_handler()):
+        if exited := self._exit.program.behind(raised):
             await self._exit.after(self._charge(job, attempts), self._worker, exited)
             return
         error = failure_of(raised)

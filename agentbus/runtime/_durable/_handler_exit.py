@@ -17,7 +17,7 @@ from ...errors import AgentBusError
 from ...messaging._bus import Bus
 from ...observability._loggers import traced
 from .._behaviors._behavior_worker import BehaviorWorker
-from .._behaviors._program_exit import ProgramExit
+from .._behaviors._program_exit import FAILED_WORK, ProgramExit
 
 RECORD_S = 2.0
 """The longest time in seconds for which an exit waits for the broker."""
@@ -45,6 +45,7 @@ class HandlerExit:
         """
         is_first = not self.requested
         self.requested = True
+        setattr(raised, FAILED_WORK, True)
         worker.counters.failed += 1
         worker.host.log.error(
             "a durable handler called sys.exit, which counts as a failed attempt and ends the process",
