@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -40,3 +41,16 @@ def test_generated_modules_import_each_other(tmp_path, marker):
         assert done.stdout == "7\n", done.stderr
     stub = (out / "shop/v1/order_pb2.pyi").read_text()
     assert f"from {'...' if marker else ''}common import money_pb2" in stub
+
+
+@pytest.mark.parametrize(
+    ("out", "dots"), [("myapp/gen", ".."), (".", ""), ("src", ""), ("api/src", ""), ("on/path", ""), ("my-app/gen", "")]
+)
+def test_stubs_have_relative_imports_in_a_namespace_package(tmp_path, monkeypatch, out, dots):
+    (tmp_path / "protos/common").mkdir(parents=True)
+    for name in ("note.proto", "common/money.proto"):
+        (tmp_path / "protos" / name).write_text(f'syntax = "proto3"; {PROTOS[name]}')
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path / "on/path")
+    compile_python(Path("protos"), Path(out))
+    assert f"from {dots}note_pb2 import Note" in Path(out, "common/money_pb2.pyi").read_text()

@@ -22,6 +22,8 @@ from ._relative_imports import nested_stub, relocatable_module
 
 PROTOC_S = 120.0
 """The time limit for one run of protoc, in seconds."""
+_SOURCE_ROOTS = ("src", "lib", "python")
+"""The usual names of folders that a project puts on the import path."""
 _GENERATED_BY = re.compile(r"^# Protobuf Python Version: (\d+)\.(\d+)\.(\d+)(\S*)", re.MULTILINE)
 
 
@@ -133,4 +135,12 @@ def _install(aside: Path, made: Sequence[Path], out: Path) -> list[Path]:
 
 
 def _is_in_package(out: Path) -> bool:
-    return any((folder / "__init__.py").exists() for folder in (out, out.resolve().parent))
+    """Return whether `out` is in a regular package, or has a path like ``myapp/gen`` that can be imported from here."""
+    out = out.resolve()
+    if any((folder / "__init__.py").exists() for folder in (out, out.parent)):
+        return True
+    if out.name in _SOURCE_ROOTS or any(Path(entry).resolve() == out for entry in sys.path):
+        return False
+    project = Path.cwd().resolve()
+    names = out.relative_to(project).parts if out.is_relative_to(project) else ()
+    return len(names) > 1 and all(name.isidentifier() for name in names)
