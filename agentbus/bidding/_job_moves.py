@@ -187,7 +187,7 @@ class JobMover(AwardSender):
         if bidder not in machine.doing:
             return
         if isinstance(reply, Referral):
-            cheaper = [key for key, _, _ in machine.candidates] if ANY_BIDDER in reply.bidders else reply.bidders
+            cheaper = machine.available_candidates() if ANY_BIDDER in reply.bidders else reply.bidders
             self._void(bidder)
             self._apply(machine.refer(bidder, cheaper, reply.price, self._time()))
             return

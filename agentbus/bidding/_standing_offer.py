@@ -29,6 +29,10 @@ SILENT_BIDDERS_S = 10.0
 """Seconds for which a job without a bid waits for silent bidders."""
 MAX_DEATHS = 3
 """The number of workers that may die while they run one job."""
+LAST_MOMENT_S = 0.06
+LAST_MOMENT = 0.12
+"""A winner that fails with `Busy` is not replaced if less than both `LAST_MOMENT_S` and this fraction of the job's time
+remain. A handler that waits for a slot of `Context.work` gives up within that time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,6 +202,8 @@ class StandingOffer(WeightedNegotiation):
 
     def _failed(self, bidder: str, why: AgentBusError, now: float) -> list[Effect]:
         if self.deaths < MAX_DEATHS and not hasattr(why, FATAL):
+            if self._next and isinstance(why, Busy) and self._is_last_moment(now):
+                return self._failed_at_last_moment(bidder, why)
             return super()._failed(bidder, why, now)
         self.failures[bidder] = why
         error = AllFailed(
@@ -208,6 +214,14 @@ class StandingOffer(WeightedNegotiation):
         error.retryable = False
         setattr(error, FATAL, True)
         return self._end(error)
+
+    def _is_last_moment(self, now: float) -> bool:
+        return self._ends_s - now < min(LAST_MOMENT_S, LAST_MOMENT * self._deadline_s)
+
+    def _failed_at_last_moment(self, bidder: str, why: Busy) -> list[Effect]:
+        del self._until[bidder]
+        self.failures[bidder] = why
+        return [] if self._vacancies() <= 0 else self._late(f"{self._name(bidder)!r} had the job, and failed: {why}")
 
     def _may_add_winner(self) -> bool:
         return self.deaths + self.unresponsive < MAX_DEATHS
@@ -228,6 +242,11 @@ class StandingOffer(WeightedNegotiation):
         if worker not in self._trusted:
             self._trusted = {**self._trusted, worker: bool(self.competes(worker))}
         return self._trusted[worker]
+
+    def available_candidates(self) -> list[str]:
+        """Return the candidates that were not stuck when they bid, best first."""
+        waits_s = self.waits_s or {}
+        return [bidder for bidder, _, _ in self._next if waits_s.get(bidder, 0.0) < inf]
 
     def refusers(self) -> set[str]:
         """Return the agents that have refused the job for another reason than their backlog."""

@@ -160,6 +160,7 @@ class RunningCall:
         ended: completes when the function has really ended.
         abandoned: whether its caller was cancelled.
         has_slot: whether it counts against `work_limit`.
+        in_process: whether it runs in a process, which ends soon after its caller is cancelled.
     """
 
     name: str
@@ -167,6 +168,7 @@ class RunningCall:
     ended: asyncio.Future[Result]
     abandoned: bool = False
     has_slot: bool = True
+    in_process: bool = False
 
 
 class Executor:
@@ -185,12 +187,19 @@ class Executor:
         self._loop = loop
         self._places = WorkSlots()
         self._idle: list[WorkerProcess] = []
+        self._job_types: set[str] = set()  # the types of the jobs whose handlers have asked for a slot
         self.running: dict[asyncio.Future[Result], RunningCall] = {}
 
     @property
     def taken(self) -> int:
         """The number of running functions."""
         return self._places.taken
+
+    def blocks(self, job_type: str, limit: int) -> bool:
+        """Returns whether jobs of this type are known to need a slot, and abandoned threads hold all slots."""
+        if job_type not in self._job_types or self.taken < limit:
+            return False
+        return sum(call.abandoned and call.has_slot and not call.in_process for call in self.running.values()) >= limit
 
     async def work(
         self,
@@ -208,6 +217,8 @@ class Executor:
         if process and not getattr(self._loop, "computes_inline", False):
             require_unix("ctx.work(process=True)", "Leave out process=True to run the function in a thread")
         most = _checked_limit(limit, self._agent)
+        if owner is not None and owner[0].engagement is not None:
+            self._job_types.add(owner[0].frame.type)
         wait_s = None if deadline_s is None else deadline_s - min(ANSWER_S, max(0.0, deadline_s) / 10)
         try:
             async with asyncio.timeout(wait_s):
@@ -219,7 +230,7 @@ class Executor:
             ) from None
         ended: asyncio.Future[Result] = self._loop.create_future()
         ended.add_done_callback(lambda _: self._free_slot(call))
-        call = self.running[ended] = RunningCall(name, owner, ended)
+        call = self.running[ended] = RunningCall(name, owner, ended, in_process=process)
         ended.add_done_callback(self.running.pop)
         interrupt = self._begin(ended, name, function, args, process=process, takes_s=takes_s)
         try:
