@@ -31,13 +31,16 @@ from ._store import EntityStore
 MAX_EVENTS = 100
 """For each pattern, only this many blocked keys and this many unread events are examined."""
 _MISREAD = "this release may misread waiting events, and the events of older publishers"
+_MISREAD_REQUESTS = "this release may misread the requests of unfinished turns, and the requests of older callers"
 
 
-def warn_of_changed_event(host: AgentView, stored: Sequence[EntityField], kind: type[Message]) -> None:
-    """Log a warning if a class may misread the events that were published with the `stored` fields."""
+def warn_of_changed_event(
+    host: AgentView, stored: Sequence[EntityField], kind: type[Message], *, is_request: bool = False
+) -> None:
+    """Log a warning if a class may misread the events or requests that were sent with the `stored` fields."""
     if changes := [change for _, change in message_changes(stored, kind.DESCRIPTOR)]:
         host.log.warning(
-            _MISREAD,
+            _MISREAD_REQUESTS if is_request else _MISREAD,
             type=full_name(kind),
             cause=changes[0].cause,
             remedy=changes[0].remedy,

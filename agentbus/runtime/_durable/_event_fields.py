@@ -3,6 +3,8 @@
 A single event cannot reveal such a change, because a renamed field looks like one added field and one zero value. Each
 handler therefore records its fields in ``{realm}.seen.{node}.reader.fields.{consumer}``, and compares them with the
 newest record of any node. Any member can write such a record, so a difference never prevents a start.
+
+The events of a durable method contain its requests, so its record describes the type of the request.
 """
 
 from __future__ import annotations
@@ -12,18 +14,21 @@ from contextlib import suppress
 from contextvars import Context
 from math import inf
 
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import DecodeError
 
 from ... import _upward as upward
 from ..._concurrency._tasks import cancel, spawn, wait_for_event
 from ...agents._agent_and_node_views import AgentView
+from ...agents._behavior_specs import TURNS_OF, OnSpec
 from ...declared._field_lists import EventFields, fields_of
 from ...errors import AgentBusError, Unauthorized
 from ...messaging._bus import Bus
 from ...messaging._durable._durable_streams import DurableStreams
 from ...messaging._durable._reader_records import RENEW_S
+from ...messaging._encoding._serialization import full_name
 from ...transports._unguessable_ids import unguessable_id
 
+BUILT_IN_TYPES = "agentbus.wire."
 START_S = 1.0
 """How long the start of a handler waits for the comparison, which then continues in the background."""
 ATTEMPT_S = 5.0
@@ -38,18 +43,22 @@ def _renewal_times(_: Bus) -> dict[str, float]:
 class EventFieldRecord:
     """Compares and records the fields of one consumer, and keeps the record from expiring."""
 
-    def __init__(self, host: AgentView, streams: DurableStreams, consumer: str, kind: type[Message]) -> None:
+    def __init__(self, host: AgentView, streams: DurableStreams, consumer: str, spec: OnSpec) -> None:
         self._host = host
         self._bus = host.port.bus
         self._streams = streams
         self._consumer = consumer
-        self._kind = kind
+        method = next((each for each in host.behaviors.rpc if TURNS_OF + each.name == spec.name), None)
+        self._is_request = method is not None
+        self._kind = (method or spec).type
         self._due_s = self._bus.shared(_renewal_times)
         self._attempted = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
     async def begin(self) -> None:
         """Start the work. The caller must call `stop`, even if this call is cancelled."""
+        if full_name(self._kind).startswith(BUILT_IN_TYPES):
+            return
         self._task = spawn(self._run(), f"{self._consumer}: record the fields", context=Context())
         if self._consumer not in self._due_s:
             await wait_for_event(self._attempted, START_S)
@@ -80,7 +89,8 @@ class EventFieldRecord:
         stored = await bus.transport.last(self._streams.seen, self._subject("*"))
         if stored is not None and stored.body != body:
             with suppress(DecodeError, IndexError):  # A malformed record is replaced.
-                upward.warn_of_changed_event(self._host, EventFields.FromString(stored.body).fields, self._kind)
+                fields = EventFields.FromString(stored.body).fields
+                upward.warn_of_changed_event(self._host, fields, self._kind, is_request=self._is_request)
         elif stored is not None and bus.clock_us() / 1e6 - stored.time_s < RENEW_S:
             return
         subject = self._subject(bus.node)
