@@ -155,6 +155,8 @@ class TurnFinder:
         first = await self.bucket.get(f"{key}.0")
         if first is None or (head := TurnRecord.FromString(first.value)).joined:
             return None
+        if last == 0 and await self._lacks_receipt(head):
+            return None
         second = await self.bucket.get(f"{key}.1")
         claims = [each for each in decode(second.value, key) if isinstance(each, TurnClaimed)] if second else []
         summary = TurnSummary(
@@ -170,6 +172,13 @@ class TurnFinder:
             return replace(summary, state="retrying", error=retry.error)
         is_waiting = await self.bucket.get(wait_key(summary.agent, summary.id)) is not None
         return replace(summary, state="waiting") if is_waiting else summary
+
+    async def _lacks_receipt(self, head: TurnRecord) -> bool:
+        """Return whether a request with an id has only created a journal, as a refused or interrupted request does."""
+        if not head.receipt_key:
+            return False
+        receipt = await self.bucket.get(head.receipt_key)
+        return receipt is None or TurnReceipt.FromString(receipt.value).turn != head.id
 
     async def _last_numbers(self, journals: str) -> dict[str, int]:
         """Return the number of the last value of each journal that matches a pattern."""
