@@ -59,8 +59,8 @@ class TurnInterrupted(DeadlineExceeded):
     Unlike other `DeadlineExceeded` errors, this error is not retryable.
 
     Remedy:
-        Do not send the request again, because the work would be done twice. Read the answer later with `Node.follow`,
-        or end the turn with `Node.cancel`.
+        If the request has an ``id=``, send it again with the same id. Otherwise, a new request would do the work twice,
+        so read the answer later with `Node.follow`, or end the turn with `Node.cancel`.
 
     Attributes:
         turn: the turn's id.
@@ -109,5 +109,7 @@ def missing(turn: str) -> TurnNotFound:
     """The error for a turn whose journal is not there."""
     return TurnNotFound(
         f"turn {turn!r} has not started, or its journal was removed. A journal is kept for at least an hour after "
-        "its turn ends, and for at most seven days after it starts"
+        "its turn ends, and for at most seven days after it starts. The id= of a request is not a turn's id. If the "
+        "method has a durable= function, pass the id that the function returns. Otherwise, pass the `id` attribute "
+        "of the request's stream."
     )

@@ -189,8 +189,9 @@ class _ResumingReader:
 
     def _interrupted(self, why: str) -> TurnInterrupted:
         return TurnInterrupted(
-            f"the durable turn {self._turn!r} of agent {self._agent!r} was interrupted, and {why}. Do not send the "
-            f"request again; read the answer later with follow({self._turn!r}, ..., after={self.parts})",
+            f"the durable turn {self._turn!r} of agent {self._agent!r} was interrupted, and {why}. Read the "
+            f"answer later with follow({self._turn!r}, ..., after={self.parts}). Send the request again only if it has "
+            "an id=, because the work would otherwise be done twice.",
             turn=self._turn,
         )
 

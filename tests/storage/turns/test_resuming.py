@@ -120,6 +120,45 @@ def test_the_error_names_follow_and_the_turn_if_no_process_continues(how):
     Simulation(1).run(scenario)
 
 
+@pytest.mark.parametrize("cancels", [False, True])
+def test_interrupted_request_with_an_id_can_be_sent_again(cancels):
+    work = []
+
+    class Oven(Agent):
+        @rpc(Ask, Part, durable=True)
+        async def bake(self, ask: Ask, ctx: Context):
+            await ctx.step("mix", work.append, "mix")
+            yield Part(text="baking")
+            await ctx.step("bake", asyncio.sleep, 9)
+            await ctx.step("pack", work.append, "pack")
+            yield Part(text="done")
+
+    async def scenario(sim):
+        await sim.node("one", agents=[Oven()])
+        buyer = await sim.node("buyer")
+        async with buyer.stream(Oven.bake, Ask(), to="oven", id="cake") as answer:
+            await anext(answer)
+            await end(sim, "kill")
+            with pytest.raises(TurnInterrupted, match="again only if it has an id=") as raised:
+                await anext(answer)
+        await sim.node("two", agents=[Oven()])
+        async with buyer.stream(Oven.bake, Ask(), to="oven", id="cake") as again:
+            assert (await anext(again)).text == "baking"
+            if cancels:
+                await buyer.cancel(again.id)
+            else:
+                assert await texts(again) == ["done"]
+                async with buyer.follow(again.id, Part) as stored:
+                    assert await texts(stored) == ["baking", "done"]
+        await sim.sleep(30)
+        # The repetition has its own id, which refers to the interrupted turn.
+        for turn in (again.id, raised.value.turn):
+            assert (await buyer.turn_state(turn, Part)).status == ("cancelled" if cancels else "completed")
+
+    Simulation(1).run(scenario)
+    assert work == (["mix"] if cancels else ["mix", "pack"])
+
+
 def test_a_caller_reads_on_after_a_restart_of_the_broker():
     async def scenario(sim):
         await sim.node("one", agents=[Baker()])

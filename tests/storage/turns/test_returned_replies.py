@@ -8,6 +8,7 @@ import pytest
 
 from agentbus import Agent, Message, Node, rpc
 from agentbus.errors import HandlerFailed
+from agentbus.storage.turns import TurnNotFound
 from bench._harness.nats_server import NatsServer
 from tests.entities.journal import simulated
 
@@ -76,3 +77,15 @@ async def test_plain_nats_client_gets_one_reply(tmp_path):
         assert "Agentbus-Part" not in reply.headers
     finally:
         server.stop(kill=True)
+
+
+@simulated
+async def test_request_id_in_place_of_a_turn_id_gets_a_remedy_that_works(sim):
+    node = await sim.node("host", agents=[Hotel([])])
+    await node.request(Booking(guest="ann"), Booking, to="hotel", id="7")
+    with pytest.raises(TurnNotFound, match="The id= of a request is not a turn's id"):
+        await node.turn_state("7", Booking)
+    async with node.stream(Booking(guest="ann"), Booking, to="hotel", id="7") as answer:
+        await anext(answer)
+    async with node.follow(answer.id, Booking) as stored:
+        assert (await anext(stored)).guest == "ANN"
