@@ -171,6 +171,7 @@ async def test_an_older_copy_skips_no_event_of_a_new_type(sim, frozen):
     if frozen:
         sim.freeze("old")
     new = await sim.node("new", agents={"journal": Newer()})
+    await new.publish(Extra(key="first"), durable=True)  # A type without any event would be removed automatically.
     await sim.stop("new")
     sim.thaw("old")
     for key in KEYS:

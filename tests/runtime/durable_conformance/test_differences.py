@@ -133,7 +133,9 @@ ROWS = {
     "If the `retry` middleware repeats a handler without `strict_idempotency`, the handler's events are published": (
         events_of_repeated_calls
     ),
-    "Without the `dedupe` middleware, an event whose id is repeated after the broker's duplicate": late_duplicate,
+    "Without the `dedupe` middleware, an event whose id is repeated after the broker's duplicate window is": (
+        late_duplicate
+    ),
 }
 
 
