@@ -25,6 +25,7 @@ from ...bidding._codec import (
     JobRecall,
     Rejection,
 )
+from ...bidding._decision_history import JobKey
 from ...errors import NoResponders, SchemaMismatch, SubjectError
 from ...messaging._bus import Bus
 from ...messaging._encoding._inbound_message import Inbound
@@ -45,10 +46,15 @@ Decided = Callable[[Inbound, int], None]
 
 
 class AwardInbox:
-    """The bidding agents of one node: ``bus.shared(AwardInbox)``."""
+    """The bidding agents of one node: ``bus.shared(AwardInbox)``.
+
+    Attributes:
+        draining: the jobs that stopping agents are still finishing, each with its agent's name.
+    """
 
     def __init__(self, bus: Bus) -> None:
         self._agents: dict[str, Decided] = {}
+        self.draining: set[tuple[str, JobKey]] = set()
         self._port: Port | None = None
         for type_name in ORDERS:
             bus.hear(type_name, self._receive)
@@ -67,9 +73,12 @@ class AwardInbox:
         kind = ORDERS[frame.type]
         for index, payload in enumerate(frame.payloads):
             try:
-                name = kind.FromString(payload).agent
+                order = kind.FromString(payload)
+                name = order.agent
                 if (decided := self._agents.get(name)) is not None:
                     decided(inbound, index)
+                elif isinstance(order, Award) and (name, (frame.source, frame.epoch, order.call)) in self.draining:
+                    continue  # Refusing a repeated award would make the buyer start the running job elsewhere.
                 elif inbound.reply and self._port is not None:
                     error = NoResponders(f"agent {name!r} has stopped since it made its bid")
                     self._port.named(name).reply_error(inbound.inbox, frame.sequence + index, error, frame.hops + 1)
