@@ -17,6 +17,7 @@ from ._call_equality import CallSource
 from ._codec import StepOutcome, decode_outcome, encode_outcome
 from ._declared_classes import DeclaredClasses, needs_declaration
 from ._error_classes import describe_error, restore_error
+from ._renamed_fields import check_field_numbers, with_field_numbers
 from ._tagged_values import from_tagged, to_tagged
 
 _SAMPLED_VALUES = 64
@@ -37,7 +38,7 @@ def encode_typed(value: Any, source: CallSource) -> bytes:
     if isinstance(value, BaseException):
         description = describe_error(value, decode_outcome(outcome, "a step"))
         return outcome + StepOutcome(error_class=description).SerializeToString()
-    return outcome
+    return with_field_numbers(outcome, value)
 
 
 def _encode_tagged(value: Any, source: CallSource) -> bytes:
@@ -79,10 +80,9 @@ def decode_typed(
     stored = StepOutcome.FromString(outcome)
     if stored.error_class:
         return restore_error(value, stored.error_class, original, on_lost)
-    if not stored.HasField("tagged"):
-        return value
     try:
-        return from_tagged(value, DeclaredClasses.of_call(*source))
+        check_field_numbers(stored, value)
+        return from_tagged(value, DeclaredClasses.of_call(*source)) if stored.HasField("tagged") else value
     except Exception as error:
         raise ChangedResultType(
             f"the stored result of {what} does not fit this release: {error}. Keep the result's classes compatible "

@@ -246,7 +246,7 @@ class JournalUpdate(_message.Message):
     def __init__(self, journal: _Optional[str] = ..., first: _Optional[int] = ..., number: _Optional[int] = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class StepOutcome(_message.Message):
-    __slots__ = ("json", "raw", "message", "failure", "tagged", "error_class", "reported")
+    __slots__ = ("json", "raw", "message", "failure", "tagged", "error_class", "derived_numbers", "reported")
     class Written(_message.Message):
         __slots__ = ("type", "message")
         TYPE_FIELD_NUMBER: _ClassVar[int]
@@ -260,6 +260,7 @@ class StepOutcome(_message.Message):
     FAILURE_FIELD_NUMBER: _ClassVar[int]
     TAGGED_FIELD_NUMBER: _ClassVar[int]
     ERROR_CLASS_FIELD_NUMBER: _ClassVar[int]
+    DERIVED_NUMBERS_FIELD_NUMBER: _ClassVar[int]
     REPORTED_FIELD_NUMBER: _ClassVar[int]
     json: str
     raw: bytes
@@ -267,8 +268,9 @@ class StepOutcome(_message.Message):
     failure: _failure_pb2.Failure
     tagged: str
     error_class: str
+    derived_numbers: _containers.RepeatedScalarFieldContainer[int]
     reported: _failure_pb2.Failure
-    def __init__(self, json: _Optional[str] = ..., raw: _Optional[bytes] = ..., message: _Optional[_Union[StepOutcome.Written, _Mapping]] = ..., failure: _Optional[_Union[_failure_pb2.Failure, _Mapping]] = ..., tagged: _Optional[str] = ..., error_class: _Optional[str] = ..., reported: _Optional[_Union[_failure_pb2.Failure, _Mapping]] = ...) -> None: ...
+    def __init__(self, json: _Optional[str] = ..., raw: _Optional[bytes] = ..., message: _Optional[_Union[StepOutcome.Written, _Mapping]] = ..., failure: _Optional[_Union[_failure_pb2.Failure, _Mapping]] = ..., tagged: _Optional[str] = ..., error_class: _Optional[str] = ..., derived_numbers: _Optional[_Iterable[int]] = ..., reported: _Optional[_Union[_failure_pb2.Failure, _Mapping]] = ...) -> None: ...
 
 class CancelTurn(_message.Message):
     __slots__ = ("id",)
