@@ -9,6 +9,7 @@ from ...errors import HandlerFailed, Refused, TurnCancelled
 from ._fan_outs import is_application
 from ._machine import CALLED_TOOLS, HAD_EFFECT, ReplayState, TurnEnded
 from ._reopening import is_final
+from ._step_outcomes import ChangedResultType
 
 
 def is_deliberate(end: TurnEnded, error: Exception) -> bool:
@@ -27,7 +28,7 @@ def may_have_had_effect(replay: ReplayState, error: Exception) -> bool:
     We cannot know what a step does, so each step and each message counts, except for the call that was refused.
     """
     calls = sum(map(len, replay.calls.values())) + replay.sent_messages
-    if CALLED_TOOLS in replay.outcomes:
+    if CALLED_TOOLS in replay.outcomes or isinstance(error, ChangedResultType):
         return True
     is_bug = isinstance(error, HandlerFailed) and classify(error).kind is FailureKind.BUG  # It may follow an effect.
     if _is_refusal(error) and not is_bug:

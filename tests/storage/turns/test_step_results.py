@@ -17,11 +17,13 @@ import pytest
 from google.protobuf.struct_pb2 import ListValue, Value
 from pydantic import BaseModel, ConfigDict, Field, HttpUrl, RootModel, SecretStr, field_validator
 
+from agentbus.errors import AgentBusError
 from agentbus.storage.turns import step_in_pieces
 from agentbus.storage.turns._codec import encode_outcome
 from agentbus.storage.turns._step_outcomes import ChangedResultType, decode_typed, encode_typed
+from tests.entities.journal import simulated
 
-from .banking import Bank, Payout, run
+from .banking import Bank, Payout, office, run
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Sequence
@@ -287,6 +289,30 @@ def test_incompatible_class_ends_the_turn_without_a_compensation(names):
     assert "does not fit this release" in str(error)
     assert "'price'" in str(error)
     assert bank.calls == ["ann"]
+
+
+@simulated
+async def test_unreadable_result_of_the_only_step_counts_as_an_effect(sim):
+    releases = [Old, make_dataclass("Old", ["row", "price"])]
+
+    async def work(ctx, pay):
+        def book():
+            return Old(1, 2)
+
+        book.__annotations__["return"] = releases.pop(0)
+        await ctx.step("book", book)
+        await asyncio.sleep(60)
+
+    web = await sim.node("web")
+    await sim.node("old", agents=[office(work, Bank(), True)], drain_s=0.1)
+    reply = asyncio.create_task(web.request(Payout(), Payout, to="office", id="may", timeout_s=200))
+    await sim.sleep(10)
+    await sim.node("new", agents=[office(work, Bank(), True)])
+    await sim.stop("old")
+    with pytest.raises(AgentBusError, match="does not fit this release"):
+        await reply
+    await sim.sleep(1)
+    assert any("may have had an effect" in each["event"] for each in sim.logs)
 
 
 def test_replay_gets_the_results_of_the_first_run():
