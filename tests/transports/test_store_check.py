@@ -14,7 +14,7 @@ from agentbus.cli.commands._server import _run_single
 from agentbus.transports.embedded import _full_disk
 from agentbus.transports.embedded._foreground_server import serve
 from agentbus.transports.embedded._log_relay import LogRelay
-from agentbus.transports.embedded._store_check import BadBlock, find_bad_blocks
+from agentbus.transports.embedded._store_check import LOSSES, BadBlock, find_bad_blocks, preserve_blocks
 from agentbus.transports.nats._snapshots import call, request
 from agentbus.transports.nats._transport import NatsTransport
 from bench._harness.damaged_stores import blocks_of, flipped_bit, lost_tail, zeroed_block
@@ -70,6 +70,27 @@ async def test_single_server_reports_a_damaged_block_keeps_a_copy_and_starts(tmp
         ended = await end(process, signal.SIGTERM)
     assert "runs with a damaged store" in ended.err
     assert list(contents(tmp_path / "damaged-blocks").values()) == [damaged]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("change", ["none", "more messages", "more damage"])
+async def test_accepted_loss_is_recorded_again_only_for_new_damage(tmp_path, change):
+    async with filled(tmp_path, orders={}):
+        pass
+    flipped_bit(blocks := blocks_of(tmp_path, "orders"))
+    preserve_blocks(tmp_path, await find_bad_blocks(tmp_path))
+    (tmp_path / LOSSES).unlink()
+    if change == "more messages":
+        async with filled(tmp_path, orders={}):
+            pass
+    elif change == "more damage":
+        blocks[0].write_bytes(b"y".join(blocks[0].read_bytes().rsplit(b"x", 1)))
+    found = await find_bad_blocks(tmp_path)
+    assert found == [BadBlock(blocks[0], torn=False)]
+    preserve_blocks(tmp_path, found)
+    is_new = change == "more damage"
+    assert (tmp_path / LOSSES).exists() == is_new
+    assert len(contents(tmp_path / "damaged-blocks")) == 1 + is_new
 
 
 async def test_single_server_restarts_only_when_its_full_disk_has_space_again(tmp_path, monkeypatch):

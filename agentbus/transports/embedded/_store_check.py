@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import glob
 import json
 import mmap
 import os
@@ -35,6 +36,8 @@ STORE = "jetstream"
 """The store's folder in a data folder."""
 LOSSES = f"{STORE}/lost-messages.txt"
 """Lists the damage that the server has run with. No check can detect it after nats-server has truncated the block."""
+COPIES = "damaged-blocks"
+"""The folder for the copies of bad blocks, in a data folder."""
 START_S = 30.0
 _LENGTH_MASK = (1 << 31) - 1
 """A record starts with its length in four bytes, of which the highest bit is a flag."""
@@ -84,19 +87,39 @@ def preserve_blocks(data: Path, blocks: Iterable[BadBlock]) -> None:
     """Report the bad blocks of a server that runs anyway, and copy them before nats-server cuts them off."""
     log = get_logger("agentbus.machine")
     for block in blocks:
-        try:
-            content = block.path.read_bytes()
-            copy = data / "damaged-blocks" / f"{block.stream.name}-{sha256(content).hexdigest()[:8]}-{block.path.name}"
-            copy.parent.mkdir(mode=0o700, exist_ok=True)
-            replace_file(copy, content)
-        except OSError as error:
-            copy = f"none ({error.strerror})"
-        fields = {"file": str(block.path), "copy": str(copy)}
+        if not block.torn and (earlier := _earlier_copy(data, block)):
+            # The operator may have accepted this loss by deleting its record.
+            log.warning("the store still has damage that was reported earlier", file=str(block.path), copy=str(earlier))
+            continue
+        if not block.torn:
+            _record_loss(data / LOSSES, f"bad records in {block.stream.name}")
+        fields = {"file": str(block.path), "copy": _copy_block(data, block)}
         if block.torn:
             log.warning("a file of the store ends in an incomplete write, so messages may be missing", **fields)
         else:
             log.error("the server runs with a damaged store", **fields, remedy="check the disk, and restore a backup")
-            _record_loss(data / LOSSES, f"bad records in {block.stream.name}")
+
+
+def _copy_block(data: Path, block: BadBlock) -> str:
+    """Return the path of the new copy, or the reason why there is none."""
+    try:
+        content = block.path.read_bytes()
+        copy = data / COPIES / f"{block.stream.name}-{sha256(content).hexdigest()[:8]}-{block.path.name}"
+        copy.parent.mkdir(mode=0o700, exist_ok=True)
+        replace_file(copy, content)
+    except OSError as error:
+        return f"none ({error.strerror})"
+    return str(copy)
+
+
+def _earlier_copy(data: Path, block: BadBlock) -> Path | None:
+    """Return a copy of the block that has the same damage. The server may have appended records since then."""
+    with suppress(OSError):
+        content = block.path.read_bytes()
+        for copy in (data / COPIES).glob(f"{glob.escape(block.stream.name)}-????????-{block.path.name}"):
+            if (copied := copy.read_bytes()) and content.startswith(copied):
+                return copy
+    return None
 
 
 def _record_loss(file: Path, finding: str) -> None:
