@@ -8,7 +8,7 @@ registers the site instead.
 After 'add --update', copy the new files to the site, but not the folder 'jetstream', where the site stores its data. A
 longer --alone time reaches the site's streams over the uplink. In a realm without identities, also run 'add --update'
 after a server has lost its disk. Until then, such a hub copies no events, and such a site retains events for only seven
-days.
+days. Never put an earlier copy of 'jetstream' on a new disk, because the hub would then skip new events.
 
 'add --ping-max' sets ping_max on the site's server, and raises write_deadline to match. The hub's servers get the
 largest value of any site. The setting applies to every client of these servers, so the servers also take longer to
