@@ -66,14 +66,15 @@ class Entity(Agent):
     A cancelled handler is rolled back, even if it catches the `CancelledError`. agentbus cancels a handler if its key
     moves, if its agent stops or restarts, if healing detects that it is stuck, or if its request times out or is
     cancelled. A healthy copy interrupts an event or a reminder for a move only if the handler has run for over 10 s.
-    The handler's own `asyncio.timeout` causes no rollback if the handler catches the `TimeoutError`.
+    A longer `drain_s` raises this limit to at most four minutes, unless the new copy adds a type. The handler's own
+    `asyncio.timeout` causes no rollback if the handler catches the `TimeoutError`.
 
     A failing or slow key delays no other key, up to these limits. A method runs for 1,024 keys at once unless it sets
     `concurrency`. A copy pauses reading while one of the 16 partitions has 1,024 unfinished keys, or while its
     unfinished keys take 256 MiB. If the handlers that fill a method's `concurrency` wait for keys that need the same
     method, the requested keys exceed the limit after about a second. This deadlock, like a cycle, is found only if
-    the requests go directly from entity to entity. While a copy is stopping, a slow handler delays the other keys
-    in the same partition for up to `drain_s`.
+    the requests go directly from entity to entity. While a copy stops or joins, a slow handler delays the other
+    keys in the same partition for up to `drain_s`.
 
     A key is blocked between retries, and its requests wait for up to five minutes by default. To avoid overloading a
     slow service, lower the method's `concurrency`.

@@ -112,6 +112,8 @@ class CopyCondition:
         nested_s: How long after the start of its drain a partition may serve nested requests.
         keeps_idle: Whether idle partitions stay for that time too. Another release takes no partition before it can
             take all of them, so nobody else could serve the nested requests for their keys.
+        grace_s: How long each handler may run before a move to a new copy cancels it, if that is longer than
+            `SHORT_HANDLER_S`. A deployment starts the new copy first, which must not undo the node's drain time.
     """
 
     willing: bool
@@ -119,6 +121,7 @@ class CopyCondition:
     handover_s: float
     nested_s: float = 0.0
     keeps_idle: bool = False
+    grace_s: float = 0.0
 
 
 def next_phase(phase: Phase, work: RunningWork, copy: CopyCondition, now: float, *, assigned: bool) -> Phase:
@@ -158,7 +161,7 @@ def _after_surplus(phase: Phase, work: RunningWork, copy: CopyCondition, now: fl
 def _may_release(phase: Phase, work: RunningWork, copy: CopyCondition, now: float) -> bool:
     if not work.has_tasks:
         return not copy.keeps_idle or now - phase.since_s >= copy.nested_s
-    if copy.willing and work.has_short_handler(now):
+    if copy.willing and (work.has_short_handler(now) or now - work.latest_start_s < copy.grace_s):
         return False
     return now - phase.since_s >= _drain_limit_s(work, copy)
 

@@ -84,7 +84,7 @@ class EntityRunner(AgentRunner):
         keyed = [spec for spec in (*self.behaviors.on, *self.behaviors.rpc) if spec.key]
         if all(spec.type in (DeleteEntityKey, SkipEntityWork) for spec in keyed):
             raise DefinitionError(f'the entity {kind.__qualname__} has no keys. Add key="FIELD" to its @on or @rpc.')
-        self._service = EntityService(self, self._node.streams, self._willing, kind.keep_receipts_s)
+        self._service = EntityService(self, self._node.streams, self._willing, kind.keep_receipts_s, self._node.drain_s)
         try:
             await self._service.start(kind.max_bytes, self._service_failed)
         except Unauthorized as error:
