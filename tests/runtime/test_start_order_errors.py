@@ -5,7 +5,7 @@ from contextlib import suppress
 
 import pytest
 
-from agentbus import Agent, Context, on_start, rpc
+from agentbus import Agent, Context, Node, on_start, rpc
 from agentbus.errors import AgentStopped, NoResponders
 from agentbus.testing import Simulation
 from examples.climate.v1.climate_pb2 import Reading, TargetReply, TargetRequest
@@ -76,6 +76,13 @@ def start_error(load) -> str:
 @pytest.mark.parametrize("load", [by_name, by_type, through_another_agent, in_a_task_group])
 def test_the_error_names_the_agent_that_must_come_first(load) -> None:
     assert start_error(load).endswith("so list 'settings' before 'heater'.")
+
+
+async def test_the_error_gives_no_other_remedy() -> None:
+    node = Node("memory://start-order", agents={"heater": Heater(by_name), "settings": Settings()})
+    with pytest.raises(AgentStopped, match="list 'settings' before 'heater'") as raised:
+        await node.start()
+    assert "event loop" not in str(raised.value)
 
 
 @pytest.mark.parametrize("load", [from_an_unknown_agent, with_a_bug])
