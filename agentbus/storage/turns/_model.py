@@ -89,7 +89,8 @@ def withdrawn() -> StorageFailed:
 def died() -> HandlerFailed:
     """Return the error of a turn that no process could finish."""
     error = HandlerFailed(
-        "too many processes have died during this turn. Check whether its handler crashes the process",
+        "too many processes have died or lost access to the broker during this turn. Check whether its handler crashes "
+        "the process, and whether the servers were overloaded",
         error_type="Lost",
     )
     setattr(error, FATAL, True)  # A durable handler that has called the turn must not reopen it.

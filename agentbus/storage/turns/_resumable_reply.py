@@ -2,7 +2,8 @@
 
 The caller reads the journal itself, from the first part that it has not received. A silent journal proves nothing,
 because a step may take days. So the caller pings the agent during silence: a process that hosts the agent either runs
-the turn or takes it over. The call fails only after `CONTINUE_S` with neither a new part nor an answered ping.
+the turn or takes it over. The call fails only after `CONTINUE_S` with neither a new part nor an answered ping. A
+request with an id is then sent again until its deadline, as after any other interruption.
 
 The caller can get `TurnInterrupted` for a turn that never started, if the agent's process died while it was storing the
 request and no other process hosts the agent. `Node.follow` then raises `TurnNotFound`, even when the agent runs again.
@@ -52,18 +53,20 @@ async def read_on(call: RequestCall, responder: Responder, lost: AgentBusError) 
     assert isinstance(call.port, Port)
     assert responder.turn is not None
     kind = responder.turn.type
-    call.interruption = lost  # The reader returns this error if the turn has not started.
     reader = _ResumingReader(call.port, responder.source, responder.turn, lost)
     try:
         if isinstance(call, StreamingCall) and isinstance(responder, ResponderStream):
             reader.parts, put = responder.got, call.reading.put
-            call.end_resumed(responder, await reader.read(lambda payload: put((responder, kind, payload))))
+            error = await reader.read(lambda payload: put((responder, kind, payload)))
+            call.interruption = reader.interruption
+            call.end_resumed(responder, error)
             return
         call.until_s = call.ends_s  # a deadline that the caller has not set does not run during the takeover
         outcome = await reader.read(None) or await reader.join(responder.turn.behavior)
         if isinstance(outcome, bytes):
             call.answer(kind, responder.source, outcome)
         else:
+            call.interruption = reader.interruption
             call.fail(outcome)
     finally:  # the first process may be alive, and still be sending parts
         call.port.bus.heartbeats.leave(call, responder)
@@ -81,6 +84,7 @@ class _ResumingReader:
 
     Attributes:
         parts: how many parts the caller has received.
+        interruption: the error that the reader returns if it gives up. Any other error is the turn's own outcome.
     """
 
     def __init__(self, port: Port, agent: str, note: Signs.Turn, lost: AgentBusError) -> None:
@@ -92,6 +96,7 @@ class _ResumingReader:
         self._now = port.bus.loop.time
         self._alive_s = self._now()
         self.parts = 0
+        self.interruption = lost
 
     async def read(self, deliver: Callable[[bytes], None] | None) -> AgentBusError | None:
         """Reads to the turn's end, and passes each new part to `deliver`. Returns the answer's error, if it has one."""
@@ -157,7 +162,8 @@ class _ResumingReader:
                 return None
         if not values and not await self._is_stored():
             return self._lost  # nothing was done, so the request may be sent again
-        if values > 1 and await self._is_hosted():  # else the request may never have been queued
+        is_queued = values > 1 or not self._note.pending  # A queued turn can wait long behind other turns.
+        if is_queued and await self._is_hosted():
             self._alive_s = self._now()
         elif self._now() - self._alive_s >= CONTINUE_S:
             return self._interrupted(f"no process has continued it within {CONTINUE_S:g} s")
@@ -187,13 +193,14 @@ class _ResumingReader:
         await asyncio.sleep(RETRY_S)
         return True
 
-    def _interrupted(self, why: str) -> TurnInterrupted:
-        return TurnInterrupted(
+    def _interrupted(self, why: str) -> AgentBusError:
+        self.interruption = TurnInterrupted(
             f"the durable turn {self._turn!r} of agent {self._agent!r} was interrupted, and {why}. Read the "
             f"answer later with follow({self._turn!r}, ..., after={self.parts}). Send the request again only if it has "
             "an id=, because the work would otherwise be done twice.",
             turn=self._turn,
         )
+        return self.interruption
 
 
 async def _next(journal: JournalReader[Message], timeout_s: float) -> PartEntry | TurnEnded | None:

@@ -120,6 +120,74 @@ def test_the_error_names_follow_and_the_turn_if_no_process_continues(how):
     Simulation(1).run(scenario)
 
 
+@pytest.mark.parametrize("request_ids", [False, True])
+@pytest.mark.parametrize("how", ["kill", "stop", "pause"])
+def test_callers_of_queued_turns_keep_waiting_while_a_copy_works_through_the_queue(how, request_ids):
+    class Oven(Agent):
+        @rpc(Ask, Part, durable=True, concurrency=1)
+        async def bake(self, ask: Ask, ctx: Context) -> Part:
+            await ctx.step("bake", asyncio.sleep, 25)
+            return Part(text=ask.text)
+
+    async def order(buyer, cake):
+        options = {"id": cake} if request_ids else {}
+        return (await buyer.request(Ask(text=cake), Part, to="oven", timeout_s=400, **options)).text
+
+    async def scenario(sim):
+        await sim.node("one", agents=[Oven()])
+        buyer = await sim.node("buyer")
+        cakes = [f"cake {number}" for number in range(5)]
+        replies = asyncio.gather(*(order(buyer, cake) for cake in cakes))
+        await sim.sleep(2)
+        if how == "pause":
+            sim.pause("one")
+            await sim.sleep(5)
+            sim.resume("one")
+        else:
+            await end(sim, how)
+            await sim.node("two", agents=[Oven()])
+        assert await replies == cakes
+
+    Simulation(1).run(scenario)
+
+
+@pytest.mark.parametrize("streams", [False, True])
+@pytest.mark.parametrize(("absent", "timeout_s"), [("one", 400), ("broker", 400), ("one", 80)])
+def test_request_with_an_id_waits_for_its_interrupted_turn_until_its_deadline(absent, timeout_s, streams):
+    work = []
+
+    class Oven(Agent):
+        @rpc(Ask, Part, durable=True, join=joined)
+        async def bake(self, ask: Ask, ctx: Context):
+            await ctx.step("mix", work.append, "mix")
+            await ctx.step("bake", asyncio.sleep, 9)
+            yield Part(text="done")
+
+    async def order(buyer):
+        options = {"to": "oven", "id": "cake", "timeout_s": timeout_s}
+        if not streams:
+            return [(await buyer.request(Ask(), Part, **options)).text]
+        async with buyer.stream(Ask(), Part, **options) as answer:
+            return await texts(answer)
+
+    async def scenario(sim):
+        await sim.node("one", agents=[Oven()])
+        reply = asyncio.create_task(order(await sim.node("buyer")))
+        await sim.sleep(2)
+        sim.crash(absent)
+        await sim.sleep(75)
+        assert not reply.done()
+        await sim.sleep(25)
+        await sim.restart(absent)
+        if timeout_s > 100:
+            assert await reply == ["done"]
+        else:
+            assert isinstance(reply.exception(), TurnInterrupted)
+        assert work == ["mix"]
+
+    Simulation(1).run(scenario)
+
+
 @pytest.mark.parametrize("cancels", [False, True])
 def test_interrupted_request_with_an_id_can_be_sent_again(cancels):
     work = []

@@ -250,7 +250,7 @@ async def test_a_caller_is_told_to_send_again_only_if_no_process_has_claimed_its
     assert await pending._check(values=1) is lost
     assert await pending._check(values=2) is None
     await sim.sleep(CONTINUE_S)
-    assert isinstance(await accepted._check(values=1), TurnInterrupted)
+    assert await accepted._check(values=1) is None, "the turn is queued, and its agent is running"
 
 
 @simulated
