@@ -174,7 +174,7 @@ class TurnFinder:
         return replace(summary, state="waiting") if is_waiting else summary
 
     async def _lacks_receipt(self, head: TurnRecord) -> bool:
-        """Return whether a request with an id has only created a journal, as a refused or interrupted request does."""
+        """Return whether a request with an id has left a journal but no receipt, as after a refusal or interruption."""
         if not head.receipt_key:
             return False
         receipt = await self.bucket.get(head.receipt_key)

@@ -23,7 +23,7 @@ def is_marked(error: BaseException, mark: str) -> bool:
 
 
 def define_notes(error: BaseException) -> None:
-    """Prepare an error, its causes and its members for `traceback`, which reads their ``__notes__`` with `getattr`."""
+    """Define ``__notes__`` on an error and its nested errors, so that `traceback` does not call ``__getattr__``."""
     pending: list[BaseException | None] = [error]
     seen: set[int] = set()
     while pending:

@@ -31,8 +31,8 @@ MAX_DEATHS = 3
 """The number of workers that may die while they run one job."""
 LAST_MOMENT_S = 0.06
 LAST_MOMENT = 0.12
-"""A winner that fails with `Busy` is not replaced if less than both `LAST_MOMENT_S` and this fraction of the job's time
-remain. A handler that waits for a slot of `Context.work` gives up within that time."""
+"""A winner that fails with `Busy` is not replaced if the remaining time is below both `LAST_MOMENT_S` and this fraction
+of the job's total time. A handler that waits for a slot of `Context.work` gives up within that remaining time."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -66,8 +66,9 @@ class Entity(Agent):
     A cancelled handler is rolled back, even if it catches the `CancelledError`. agentbus cancels a handler if its key
     moves, if its agent stops or restarts, if healing detects that it is stuck, or if its request times out or is
     cancelled. A healthy copy interrupts an event or a reminder for a move only if the handler has run for over 10 s.
-    A longer `drain_s` raises this limit to at most four minutes, unless the new copy adds a type. The handler's own
-    `asyncio.timeout` causes no rollback if the handler catches the `TimeoutError`.
+    If `drain_s` is longer, the limit is `drain_s`, up to four minutes. The limit stays at 10 s if the new copy adds an
+    event or request type. The handler's own `asyncio.timeout` causes no rollback if the handler catches the
+    `TimeoutError`.
 
     A failing or slow key delays no other key, up to these limits. A method runs for 1,024 keys at once unless it sets
     `concurrency`. A copy pauses reading while one of the 16 partitions has 1,024 unfinished keys, or while its

@@ -113,7 +113,8 @@ class CopyCondition:
         keeps_idle: Whether idle partitions stay for that time too. Another release takes no partition before it can
             take all of them, so nobody else could serve the nested requests for their keys.
         grace_s: How long each handler may run before a move to a new copy cancels it, if that is longer than
-            `SHORT_HANDLER_S`. A deployment starts the new copy first, which must not undo the node's drain time.
+            `SHORT_HANDLER_S`. A deployment starts the new copy before it stops the old copy, so handlers would
+            otherwise be cancelled without getting the node's drain time.
     """
 
     willing: bool

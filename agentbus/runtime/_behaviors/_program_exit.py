@@ -22,7 +22,7 @@ from ..._concurrency._tasks import cancel, spawn
 from ...observability._log_fields import HANDLED
 
 FAILED_WORK = "__agentbus_failed_work__"
-"""The attribute that marks the exit of a job or a durable handler. Another process will receive the same work."""
+"""The attribute that marks a `SystemExit` from a job or a durable handler. Another process will get the same work."""
 
 
 class _CancellationHook(asyncio.Future[None]):
@@ -71,7 +71,7 @@ class ProgramExit:
         return self.raised if any(cause is HANDLED.get(None) for cause in self._causes) else None
 
     def behind(self, raised: BaseException) -> SystemExit | None:
-        """Return the exit of the running handler or of one of its tasks, given the exception that has ended it."""
+        """Return the `SystemExit` of the running handler or one of its tasks, if any. `raised` ended the handler."""
         return raised if isinstance(raised, SystemExit) else self.caused_by_this_handler()
 
     async def _watch(self) -> None:

@@ -1,8 +1,8 @@
 """Hands requests back to their callers while a singleton or a checkpointed agent waits for its successor.
 
 If the last member of a queue group unsubscribes while a request travels between two servers, NATS drops the request
-without telling the caller. A copy that stops working therefore stays in its queue groups until the successor has joined
-them. It answers with `NotStarted`, so the callers send their requests again.
+without notifying the caller. A stopping copy therefore stays in its queue groups until the successor has joined them.
+The stopping copy answers with `NotStarted`, so the callers send their requests again.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Keeps the resends of a request from adding to the load of a slow host.
 
-A caller sends a request with an id again whenever its heartbeats are late. An overloaded host would store each resend
-too, and so delay its heartbeats further, until it finishes no request at all. The host therefore drops a resend while
-it is still storing an earlier attempt. The caller gets the heartbeats and the reply of that earlier attempt.
+A caller resends a request with an id whenever the host's heartbeats are late. An overloaded host would store each
+resend too, and so delay its heartbeats further, until it finishes no request at all. The host therefore drops a resend
+while it is still storing an earlier attempt. The caller gets the heartbeats and the reply of that earlier attempt.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class RequestsInAcceptance:
 
     @contextmanager
     def accepting(self, agent: str, inbound: Inbound | None, index: int) -> Generator[None]:
-        """Mark a request during the block."""
+        """Record that the agent is storing this request while the ``with`` block runs."""
         keys = () if inbound is None else (_first_attempt(agent, inbound, index),)
         self._first_attempts.update(keys)
         try:

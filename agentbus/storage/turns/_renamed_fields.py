@@ -1,8 +1,8 @@
 """Detects that a release has renamed a field of a message that a step has returned.
 
 The number of a declared field is derived from its name, so the renamed field would silently be zero. The value alone
-cannot tell this from a removed field, so a stored message also lists the derived numbers of its type. Fields with
-explicit numbers are not listed, because renaming them is harmless.
+does not show whether a field was renamed or removed, so a stored message also lists the derived numbers of its type.
+Fields with explicit numbers are not listed, because renaming them is harmless.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ def with_field_numbers(outcome: bytes, value: object) -> bytes:
 
 
 def check_field_numbers(stored: StepOutcome, value: Any) -> None:
-    """Raise `TypeError` if a decoded message has lost a stored value, and has a new field beside that value."""
+    """Raise `TypeError` if a decoded message has both a new field and a stored value that belongs to no field."""
     old = set(stored.derived_numbers)
     if not old or old.issuperset(_derived_numbers(value.DESCRIPTOR)):
         return

@@ -37,7 +37,7 @@ STORE = "jetstream"
 LOSSES = f"{STORE}/lost-messages.txt"
 """Lists the damage that the server has run with. No check can detect it after nats-server has truncated the block."""
 COPIES = "damaged-blocks"
-"""The folder for the copies of bad blocks, in a data folder."""
+"""The subfolder of a data folder that holds the copies of bad blocks."""
 START_S = 30.0
 _LENGTH_MASK = (1 << 31) - 1
 """A record starts with its length in four bytes, of which the highest bit is a flag."""
