@@ -135,6 +135,7 @@ class Detection(Agent):
 
     __agentbus_singleton__ = "a node has one vote in a verdict"
     __agentbus_service__ = True
+    __agentbus_stops_late__ = True  # The peers would otherwise convict a draining node as silent.
     version = "1.0.0"
     supervision: ClassVar[Supervision] = Supervision(on_failure="resume")
     _tick_s: ClassVar[float] = TICK_S  # the period of `act`
