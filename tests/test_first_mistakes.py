@@ -176,6 +176,7 @@ async def test_a_call_from_the_shell(server: NatsServer, words: list[str], text:
 AGENT = "from agentbus import Agent\nclass Greeter(Agent): ..."
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "text"),
     [

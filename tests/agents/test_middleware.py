@@ -154,6 +154,7 @@ def test_retry_gives_up_when_the_requester_would_be_gone() -> None:
     Simulation(seed=1).run(scenario)
 
 
+@pytest.mark.slow
 def test_limit_is_a_token_bucket() -> None:
     async def scenario(sim: Simulation) -> None:
         node = await sim.node("n", agents={"a": agent(echo, limit(10.0, burst=3))})

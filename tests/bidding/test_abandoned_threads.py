@@ -57,6 +57,7 @@ async def abandon_thread(farm, number=-1, size=40):
         await farm.offer(number, size, deadline_s=5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("concurrency", [1, 4])
 @pytest.mark.parametrize("costs", [(1, 1), (1, 9), (1, 1, 1), (1, 2, 9)])
 @on_a_farm

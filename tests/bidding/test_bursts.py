@@ -168,6 +168,7 @@ def test_lone_bidder_does_occasional_bursts_at_once() -> None:
     Simulation(1).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("others", ["start before", "start during", "pause"])
 def test_bidder_that_was_alone_spreads_long_jobs(others: str) -> None:
     async def scenario(sim: Simulation) -> None:
@@ -190,6 +191,7 @@ def test_bidder_that_was_alone_spreads_long_jobs(others: str) -> None:
     Simulation(1).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("durations_s", [[0.005] * 64, [0.04] + [0.0] * 200])
 def test_free_handlers_do_not_wait_for_slow_offers(durations_s: list[float]) -> None:
     async def scenario(sim: Simulation) -> None:

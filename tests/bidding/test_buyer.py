@@ -134,6 +134,7 @@ async def town(url: str, **agents: Agent) -> AsyncIterator[tuple[Node, Node]]:
 # -- a job is done -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_the_cheapest_does_it_and_all_are_told(url: str) -> None:
     notes: dict[str, Any] = {}
     agents = {"near": Courier(2.0, notes), "far": Courier(5.0), "greedy": Greedy(3.0)}
@@ -152,6 +153,7 @@ async def test_the_cheapest_does_it_and_all_are_told(url: str) -> None:
         assert [past.won for past in agents["near"].policy("deliver").history] == [True]
 
 
+@pytest.mark.slow
 async def test_a_job_takes_a_message_a_bidder_and_four(url: str) -> None:
     async with town(url, **{f"c{number}": Courier(float(number)) for number in range(8)}) as (buyer, there):
         for _ in range(3):
@@ -163,6 +165,7 @@ async def test_a_job_takes_a_message_a_bidder_and_four(url: str) -> None:
         assert there.statistics().frames_sent <= 3 * 2, "the bids of one node's agents travel together"
 
 
+@pytest.mark.slow
 async def test_calls_for_proposals_share_frames_of_a_limited_size(url):
     async with town(url, only=Courier(1.0)) as (buyer, _):
         await buyer.delegate(Delivery(), Receipt)
@@ -189,6 +192,7 @@ async def test_a_job_that_is_over_is_freed_without_the_garbage_collector() -> No
             gc.enable()
 
 
+@pytest.mark.slow
 async def test_many_jobs_at_once(url: str) -> None:
     async with town(url, **{f"c{number}": Courier(float(number)) for number in range(4)}) as (buyer, _there):
         receipts = await asyncio.gather(*(buyer.delegate(Delivery(number=n), Receipt) for n in range(64)))
@@ -241,6 +245,7 @@ def test_a_thousand_bidders_on_one_node() -> None:
     run_virtually(scenario())
 
 
+@pytest.mark.slow
 async def test_award_rules_of_ones_own(url: str) -> None:
     trust = {"near": 0.1, "far": 0.9}
     async with town(url, near=Courier(2.0), far=Courier(5.0)) as (buyer, _there):
@@ -250,6 +255,7 @@ async def test_award_rules_of_ones_own(url: str) -> None:
         assert [winner.agent for winner in deal.winners] == ["near", "far"]
 
 
+@pytest.mark.slow
 async def test_the_weight_is_changed_while_the_agent_runs(url: str) -> None:
     async with town(url, near=Courier(2.0), greedy=Greedy(1.5)) as (buyer, there):
         assert (await buyer.delegate(Delivery(), Receipt)).courier == "near"
@@ -258,6 +264,7 @@ async def test_the_weight_is_changed_while_the_agent_runs(url: str) -> None:
         assert (await buyer.delegate(Delivery(), Receipt)).courier == "greedy"
 
 
+@pytest.mark.slow
 async def test_the_queue_is_part_of_the_cost(url: str) -> None:
     notes: dict[str, Any] = {}
     async with town(url, sleeper=Sleeps(2.0, notes), far=Courier(3.0)) as (buyer, there):
@@ -281,6 +288,7 @@ async def test_a_job_that_nobody_has_a_policy_for_fails_at_once(url: str) -> Non
             await buyer.delegate(Delivery(), Receipt, bid_window_s=60.0, deadline_s=60.0)
 
 
+@pytest.mark.slow
 async def test_who_answers_with_a_service_error_does_not_end_the_job_for_the_others(url: str) -> None:
     """As a node does that takes only what is signed."""
     async with town(url, a=Courier(1.0)) as (buyer, _), wire(url) as bare:
@@ -293,6 +301,7 @@ async def test_who_answers_with_a_service_error_does_not_end_the_job_for_the_oth
         assert (await buyer.delegate(Delivery(), Receipt)).courier == "a"
 
 
+@pytest.mark.slow
 async def test_numbers_of_every_kind_are_taken_as_numbers(url: str) -> None:
     async with town(url, a=Courier(Decimal(1))) as (buyer, _):
         deal = await buyer.negotiate(Delivery(), Receipt, value=Decimal("12.50"), award=second_price())
@@ -362,6 +371,7 @@ async def test_a_winner_that_fails_or_sleeps_is_replaced(url: str) -> None:
         await until(lambda: "cut off" in notes)
 
 
+@pytest.mark.slow
 async def test_when_all_fail_each_ones_reason_is_told(url: str) -> None:
     async with town(url, one=Breaks(1.0), two=Breaks(2.0)) as (buyer, _there):
         with pytest.raises(AllFailed, match="flat tyre") as failure:
@@ -405,6 +415,7 @@ async def test_a_full_mailbox_is_a_failure_like_others() -> None:
         await asyncio.gather(*held)
 
 
+@pytest.mark.slow
 async def test_a_buyer_that_is_cancelled_stops_the_work_and_releases_the_rest(url: str) -> None:
     notes: dict[str, Any] = {}
     async with town(url, sleeps=Sleeps(1.0, notes), far=Courier(5.0)) as (buyer, there):

@@ -45,6 +45,7 @@ class Unspeakable:
         raise ValueError("no")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fact", "told"),
     [

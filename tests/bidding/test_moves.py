@@ -177,6 +177,7 @@ async def test_jobs_of_a_stopping_worker_wait_for_its_busy_successor(farm, strea
     assert farm.shares() == {"old": 1, "new": 7}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [10, *range(10), *range(11, 40)])
 def test_each_job_runs_once_while_workers_come_and_go_on_uneven_lines(seed):
     async def scenario(sim):

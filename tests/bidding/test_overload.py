@@ -88,6 +88,7 @@ def test_overloaded_workers_deliver_near_their_capacity(as_requests):
     assert job_sharing.goodput(2.0, seed=1, as_requests=as_requests) > 0.95
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_window")
 @on_a_farm
 async def test_overload_beyond_the_window_still_delivers(farm):
@@ -112,6 +113,7 @@ async def test_idle_worker_tries_work_that_looks_too_long(farm):
     assert [type(reply) for reply in replies] == [Chore, DeadlineExceeded, Chore]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("cost", "concurrency"), [(0, 1), (1, 1), (1, 2)])
 @on_a_farm
 async def test_job_that_looks_too_long_is_tried_if_the_others_have_time(farm, cost, concurrency):
@@ -149,6 +151,7 @@ async def test_whole_batch_fails_ten_seconds_after_its_only_worker_has_left(farm
     assert 11 <= farm.sim.now() < 12
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("costs", "size"), [((1,), 0.02), ((1, 1), 0.3), ((1, 50), 0.3)])
 @on_a_farm
 async def test_batch_waits_for_room_in_small_mailboxes(farm, costs, size):

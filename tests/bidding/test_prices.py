@@ -150,6 +150,7 @@ def test_prices_neither_diverge_nor_collapse(rule, spread, weights, jobs):
         assert 1.02 < fmean(ratios[start : start + 300]) < (BOUND if rule == "incumbent" else 1.5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("weight", "size"), [(1, 16), (1, 64), (0.5, 100)])
 def test_waves_of_instant_jobs_do_not_alternate_between_the_agents(weight, size):
     async def scenario(sim):

@@ -30,6 +30,7 @@ async def burst(buyers, count=30, takes_s=1.0, **options):
     return await asyncio.gather(*jobs)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("weights", [(1, 1, 1), (0.5, 0.5, 0.5), (1, 0.5, 0)])
 @pytest.mark.parametrize("buyers", [1, 5])
@@ -73,6 +74,7 @@ def test_burst_of_streaming_jobs_is_shared(weight):
     Simulation(1).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("takes_s", [0, 0.001])
 def test_instant_jobs_stay_with_the_cheapest_agent_and_later_long_jobs_are_shared(takes_s):
     async def scenario(sim):

@@ -284,6 +284,7 @@ def with_field(annotation: Any, default: Any = None, name: str = "x") -> type[Me
     return type(Message)("Wrong", (Message,), body, package="wrong")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("annotation", "told"),
     [

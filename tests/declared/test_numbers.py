@@ -23,6 +23,7 @@ def test_numbers_are_those_of_the_stored_format():
     }
 
 
+@pytest.mark.slow
 def test_numbers_take_three_bytes_and_none_is_protobufs_own():
     chance = random.Random(1)
     names = {"".join(chance.choices(string.ascii_lowercase + "_", k=6)) for _ in range(50_000)}

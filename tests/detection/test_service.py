@@ -64,6 +64,7 @@ def test_three_liars_who_vote_for_one_another_convict_nobody_honest_and_are_conv
     Simulation(seed, limit_s=100).run(scenario)
 
 
+@pytest.mark.slow
 def test_who_always_accuses_is_convicted_by_those_who_denied_it() -> None:
     async def scenario(sim: Simulation) -> None:
         fleet = Fleet(sim)
@@ -110,6 +111,7 @@ def test_one_voice_and_f_voices_decide_nothing() -> None:
     Simulation(4, limit_s=100).run(scenario)
 
 
+@pytest.mark.slow
 def test_a_stranger_is_not_heard_nor_who_speaks_for_another() -> None:
     async def scenario(sim: Simulation) -> None:
         fleet = Fleet(sim)

@@ -113,6 +113,7 @@ def simulation(request):
     return Simulation(seed=1, signed=request.param == "signed")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("via", "kind"),
     [("event", "entity"), ("request", "entity"), ("reminder", "entity"), ("event", "singleton"), ("event", "agent")],

@@ -62,6 +62,7 @@ async def overfill(node):
     return stored, waiting
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["none", "restart", "crash"])
 @simulated
 async def test_deletions_make_room_for_the_waiting_events(sim, change):
@@ -100,6 +101,7 @@ async def block_first_key(sim, sizes):
     return node
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("remove", [False, True])
 @simulated
 async def test_a_request_sees_the_waiting_events_of_its_key(sim, remove):
@@ -108,6 +110,7 @@ async def test_a_request_sees_the_waiting_events_of_its_key(sim, remove):
     assert await look(node, "k0") == (0 if remove else 8700)
 
 
+@pytest.mark.slow
 @simulated
 async def test_an_operator_deletes_a_key_whose_waiting_event_exceeds_the_reserve(sim):
     node = await block_first_key(sim, [40_000, 100])

@@ -2,6 +2,7 @@
 
 from math import inf
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -66,6 +67,7 @@ def test_an_idle_partition_is_released_at_once(phase, copy):
     assert settle(phase, [], copy).state is RELEASING
 
 
+@pytest.mark.slow
 @seeded
 @given(phases(DRAINING), handlers, copies)
 def test_a_draining_partition_is_released_exactly_when_each_handler_has_had_its_time(phase, running, copy):
@@ -80,12 +82,14 @@ def test_a_draining_partition_is_released_exactly_when_each_handler_has_had_its_
     assert released == all(protected_until_s(*each) <= 0 for each in running)
 
 
+@pytest.mark.slow
 @seeded
 @given(phases(ACTIVE, SURPLUS), handlers, st.sampled_from(["request", "last attempt"]))
 def test_a_long_handler_that_cannot_be_repeated_does_not_block_the_other_keys(phase, running, kind):
     assert settle(phase, [*running, (kind, -POSTPONE_S)], HEALTHY) == Phase(SURPLUS, 0)
 
 
+@pytest.mark.slow
 @seeded
 @given(st.lists(st.sampled_from(["event", "request", "last attempt"]), min_size=15, max_size=15))
 def test_a_stream_of_short_handlers_postpones_a_handover_only_for_a_limited_time(kinds):

@@ -37,6 +37,7 @@ async def count(sim, seconds, kind, **selection):
     return len(sim.log.find(kind, **selection)) - before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("signed", [False, True])
 def test_idle_classes_store_nothing_and_share_one_heartbeat(signed):
     async def scenario(sim):
@@ -47,6 +48,7 @@ def test_idle_classes_store_nothing_and_share_one_heartbeat(signed):
     Simulation(signed=signed).run(scenario)
 
 
+@pytest.mark.slow
 @simulated
 async def test_node_heartbeat_reaches_peers_that_host_different_classes(sim):
     for node, names in (("a", NAMES), ("b", NAMES[:1]), ("c", NAMES[1:])):
@@ -81,6 +83,7 @@ async def test_shared_poll_gives_each_reader_its_events_and_survives_a_cancelled
     assert [[each.sequence for each in (await read).messages] for read in others] == [[2, 1], [2]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fault", "within_s"), [("crash", 2), ("freeze", 5)])
 @simulated
 async def test_idle_copies_take_over_from_a_failed_node(sim, fault, within_s):
@@ -119,6 +122,7 @@ def break_bucket(patch, node, *, hangs):
         partition.mark_dirty()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hangs", [False, True])
 @simulated
 async def test_class_that_cannot_commit_loses_only_its_own_partitions(sim, monkeypatch, hangs):
@@ -128,6 +132,7 @@ async def test_class_that_cannot_commit_loses_only_its_own_partitions(sim, monke
     assert held(a, "diary") == 8
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hangs", [False, True])
 @simulated
 async def test_outage_of_one_bucket_moves_no_partition(sim, monkeypatch, hangs):
@@ -141,6 +146,7 @@ async def test_outage_of_one_bucket_moves_no_partition(sim, monkeypatch, hangs):
     assert [dict(service_of(node, name).held) for node in nodes for name in NAMES] == before
 
 
+@pytest.mark.slow
 @simulated
 async def test_lost_node_heartbeats_move_no_partition(sim):
     a, _ = await idle_nodes(sim)
@@ -150,6 +156,7 @@ async def test_lost_node_heartbeats_move_no_partition(sim):
     assert service_of(a).held == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("carrier", NAMES)
 def test_node_heartbeat_of_another_member_keeps_no_copy_alive(carrier, monkeypatch):
     async def scenario(sim):

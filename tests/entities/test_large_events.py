@@ -19,6 +19,7 @@ class Counting(Journal):
         ctx.state.lines.append(text[:4])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lag", ["none", "one key", "all keys"])
 @simulated
 async def test_polls_of_a_growing_log_rarely_download_an_event(sim, lag, monkeypatch):

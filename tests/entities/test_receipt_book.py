@@ -11,6 +11,7 @@ from agentbus.entities._model import ABSENT, RECEIPT_WRITES, Receipt
 from agentbus.entities._receipt_book import PageLimits, ReceiptBook, directory_key
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_book_finds_each_receipt_for_its_retention_and_reads_nothing_otherwise(seed):
     rng = Random(seed)

@@ -100,6 +100,7 @@ async def test_read_only_request_keeps_its_reply_only_for_an_explicit_id(sim):
         assert (await with_request_id(web, "b").request(Note(key="k"), Lines)).lines == [current]
 
 
+@pytest.mark.slow
 @simulated
 async def test_id_belongs_to_one_key_one_client_and_one_content(sim):
     web = await start(sim, Counter())
@@ -147,6 +148,7 @@ async def test_idempotency_key_follows_the_id_across_nodes_and_subjects(sim):
     assert keys[0] == keys[1] != keys[2]
 
 
+@pytest.mark.slow
 @simulated
 async def test_large_reply_is_stored_or_fails_only_the_repetition_of_an_explicit_id(sim):
     class Roomy(Counter):

@@ -36,6 +36,7 @@ async def test_methods_for_one_event_have_their_own_keys_if_strict(sim, strict, 
     assert len(set(keys)) == distinct
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("send", "signed"), [(lines, False), (note, False), (note, True)])
 def test_repetitions_renew_a_receipt_during_an_outage(send, signed):
     async def work(ctx, _):
@@ -54,6 +55,7 @@ def test_repetitions_renew_a_receipt_during_an_outage(send, signed):
     assert run(scenario, work, signed, strict=True, attempts=9) == ["refund"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("signed", [False, True])
 @pytest.mark.parametrize("kind", ["agent", "singleton", "entity", "reminder"])
 def test_simultaneous_retries_deliver_a_letter_once(kind, signed):

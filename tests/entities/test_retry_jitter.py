@@ -7,6 +7,7 @@ from agentbus.errors import Busy, DeadlineExceeded
 from tests.entities.journal import Journal, Note, note, simulated
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("error", "max_deliver", "spread"),
     [

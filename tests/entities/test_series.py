@@ -42,6 +42,7 @@ class Broken(Billing):
             raise ValueError
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("takes_s", [0.1, 1.3])
 @simulated
 async def test_series_neither_drifts_nor_starves_its_key(sim, takes_s):

@@ -130,6 +130,7 @@ async def test_a_copy_verifies_the_events_that_it_has_passed_over_when_it_takes_
     assert len(await node.dead_letters.ls()) == 1
 
 
+@pytest.mark.slow
 @simulated
 async def test_many_changed_pages_are_committed_although_no_handler_ends(sim, monkeypatch):
     for module in (_intake, _replays):

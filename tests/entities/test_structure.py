@@ -6,6 +6,8 @@ from functools import cache
 from graphlib import TopologicalSorter
 from pathlib import Path
 
+import pytest
+
 from agentbus import entities
 
 MUTATORS = {"add", "append", "clear", "discard", "extend", "insert", "pop", "popleft", "remove", "update"}
@@ -41,6 +43,7 @@ def test_imports_have_no_cycle_even_for_type_checkers():
     assert order.index("_machine") < order.index("_service")
 
 
+@pytest.mark.slow
 def test_mutable_state_is_changed_only_by_its_owner():
     assert modules_that_change(r"\b(lane|partition)\.\w+$") == {"_machine"}
     assert modules_that_change(r"\.history\.\w+$") == set()

@@ -59,6 +59,7 @@ async def assert_handled_once(web, kind, key="k"):
     assert await web.dead_letters.ls() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ENDINGS)
 @pytest.mark.parametrize("kind", KINDS)
 @simulated
@@ -74,6 +75,7 @@ async def test_a_stop_rolls_back_a_handler_that_catches_its_cancellation(sim, ki
     await assert_handled_once(web, kind)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ENDINGS)
 @pytest.mark.parametrize("kind", ["event", "reminder"])
 @simulated
@@ -92,6 +94,7 @@ async def test_a_move_rolls_back_a_handler_that_catches_its_cancellation(sim, ki
         await assert_handled_once(web, kind, key)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ENDINGS)
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("cause", ["supervision", "healing"])
@@ -122,6 +125,7 @@ async def test_a_restart_rolls_back_a_handler_that_catches_its_cancellation(sim,
     await assert_handled_once(web, kind)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ENDINGS)
 @pytest.mark.parametrize("kind", ["event", "request"])
 @simulated

@@ -30,6 +30,7 @@ from tests.entities.journal import (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", ["k", "a.b *>\n", "ü" * 128])
 @simulated
 async def test_events_requests_and_reminders_share_one_order(sim, key):
@@ -103,6 +104,7 @@ async def test_more_reminders_than_fit_into_memory_all_run_on_time(sim, monkeypa
         node = await sim.restart("a")
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_stuck_key_leaves_its_events_in_the_log(sim, monkeypatch):
     monkeypatch.setattr(_machine, "READ_AHEAD_BYTES", 20_000)
@@ -177,6 +179,7 @@ async def test_a_handler_above_a_limit_commits_nothing(sim, state, events, size,
     assert (await lines(node, "k"), await published(node)) == ([], {})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "size"), [(256, 1), (1, 500_000)])
 @simulated
 async def test_handlers_at_the_limits_are_divided_among_commits(sim, count, size):
@@ -235,6 +238,7 @@ async def test_remind_refuses_invalid_arguments(sim, name, message, after_s):
         await lines(await sim.node("a", agents=acting(remind)), "k", "go")
 
 
+@pytest.mark.slow
 @simulated
 async def test_each_event_without_a_usable_key_is_one_dead_letter(sim):
     node, *_ = [await sim.node(name, agents=[Journal()]) for name in "abc"]
@@ -353,6 +357,7 @@ async def test_an_outdated_entry_of_the_reminder_index_is_removed(sim):
     assert (await bucket.keys("due.>"), await lines(client, "k"), await lines(client, "l")) == ((), ["x"], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("after_s", "takes_s", "runs"), [(0, 0.5, None), (1, 2, None), (1, 1, None), (10, 0.1, 30)])
 @simulated
 async def test_a_repeating_reminder_does_not_starve_its_key(sim, after_s, takes_s, runs):
@@ -417,6 +422,7 @@ def test_a_reminder_outlives_the_log():
     Simulation(limit_s=1e8).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("takes_s", "links", "keys"), [(7, 2, 1), (3, 12, 1), (1, 12, 8)])
 @simulated
 async def test_a_slow_chain_of_reminders_keeps_its_place_after_an_outage(sim, takes_s, links, keys):
@@ -438,6 +444,7 @@ async def test_a_slow_chain_of_reminders_keeps_its_place_after_an_outage(sim, ta
     assert await lines(client, "0") == ["x", *["ring"] * links, "cancel"]
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_blocked_key_is_named_in_the_log_and_to_its_callers(sim):
     node = await sim.node("a", agents=[Journal({"bad": OSError})])

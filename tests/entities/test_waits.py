@@ -62,6 +62,7 @@ class Narrow(Following):
         await self.write(note.text, ctx)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("copies", ["a", "abc"])
 @pytest.mark.parametrize("paths", [["p"] * 12, ["qp"] * 12, list("ABCDEFGHIJKL")], ids=["one", "indirect", "many"])
 @simulated

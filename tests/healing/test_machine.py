@@ -171,6 +171,7 @@ def test_rate_limits_hold_for_any_sequence(asked: list[tuple[str, str, float]]) 
             assert all(counts.count(key) <= limit for key in set(counts))
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.sampled_from(KINDS), st.sampled_from(NODES), st.floats(0.0, 3.0)), max_size=40))
 @settings(max_examples=60, deadline=None)
 def test_a_dry_run_changes_nothing(asked: list[tuple[str, str, float]]) -> None:
@@ -373,6 +374,7 @@ def test_rendezvous_keeps_the_order_of_those_who_stay(nodes: set[str], key: str,
     assert rendezvous(key, nodes - {gone}) == [node for node in order if node != gone]
 
 
+@pytest.mark.slow
 def test_the_least_loaded_come_first_and_the_unknown_last() -> None:
     load = {"a": 3.0, "b": 1.0, "c": None}
     assert least_loaded("k", ["a", "b", "c"], load.get) == ["b", "a", "c"]

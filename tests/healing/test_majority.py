@@ -192,6 +192,7 @@ def test_only_one_side_of_a_partition_moves_work(names: str, cut: str) -> None:
     Simulation(1).run(scenario)
 
 
+@pytest.mark.slow
 def test_nodes_that_have_left_gracefully_do_not_hold_back_healing() -> None:
     async def scenario(sim: Simulation) -> None:
         moved: list[tuple[str, str]] = []
@@ -205,6 +206,7 @@ def test_nodes_that_have_left_gracefully_do_not_hold_back_healing() -> None:
     Simulation(1).run(scenario)
 
 
+@pytest.mark.slow
 def test_a_single_healer_moves_the_work_of_nodes_without_healers() -> None:
     async def scenario(sim: Simulation) -> None:
         moved: list[tuple[str, str]] = []

@@ -126,6 +126,7 @@ def test_a_failed_node_is_hosted_elsewhere_once_and_is_on_probation_when_it_is_b
     Simulation(5).run(scenario)
 
 
+@pytest.mark.slow
 def test_a_fault_of_unknown_epoch_is_about_the_present_life() -> None:
     async def scenario(sim: Simulation) -> None:
         fleet = Fleet(sim)

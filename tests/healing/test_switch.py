@@ -172,6 +172,7 @@ def test_quarantined_singleton_releases_its_lease_and_does_not_stand_for_it_agai
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 def test_accused_liar_is_restarted_under_its_name_and_nothing_is_rehosted():
     async def scenario(sim):
         nodes = await fleet(sim, lambda _: [Worker()], reproducers={"lying": Confirms()})

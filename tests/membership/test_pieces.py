@@ -27,6 +27,7 @@ def word(node: str = "a", state: State = State.ALIVE, *, incarnation: int = 0, b
 # -- the ring ------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**32), st.lists(st.tuples(st.sampled_from("+-t"), st.integers(0, 9)), max_size=60))
 def test_a_ring_gives_nobody_a_second_turn_before_all_have_had_one(seed: int, steps: list[tuple[str, int]]) -> None:
     ring = ProbeOrder(Random(seed))

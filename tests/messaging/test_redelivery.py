@@ -71,6 +71,7 @@ both_forms = pytest.mark.parametrize("ask", [request, stream])
 both_receivers = pytest.mark.parametrize("till", [entity, turn])
 
 
+@pytest.mark.slow
 @with_command
 @pytest.mark.parametrize("to", ["till", None])
 @pytest.mark.parametrize("crashes", [False, True])
@@ -184,6 +185,7 @@ def test_reply_that_is_lost_after_heartbeats_is_fetched_again(ask, till):
     assert len(keys) == 1
 
 
+@pytest.mark.slow
 @both_receivers
 @pytest.mark.parametrize("fault", ["stop", "crash", "lost request", "lost reply"])
 def test_stream_without_a_deadline_outlasts_a_short_outage(till, fault):

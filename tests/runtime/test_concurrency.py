@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
 from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Agent, Context, Node, on
@@ -92,6 +93,7 @@ async def test_drop_oldest_keeps_the_newest(url: str) -> None:
         assert begun == ["begin 0", "begin 9", "begin 10", "begin 11"]
 
 
+@pytest.mark.slow
 async def test_a_handler_that_never_waits_leaves_the_loop_to_others(url: str) -> None:
     class Grinder(Agent):
         def __init__(self) -> None:

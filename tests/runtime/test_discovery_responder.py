@@ -71,6 +71,7 @@ async def test_questions_take_turns_and_too_many_are_left() -> None:
     assert answered.count(-1) == AT_ONCE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("max_payload", "replies"), [(1 << 20, [3]), (12_000, range(5, 10))])
 async def test_grouped_replies_describe_the_same_services_as_single_replies(max_payload, replies):
     count = 2 * GROUP + 1

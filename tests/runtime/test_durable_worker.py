@@ -319,6 +319,7 @@ async def test_a_mailbox_bounds_what_is_in_flight(url: str) -> None:
         assert running == [str(number) for number in range(40)]
 
 
+@pytest.mark.slow
 async def test_what_can_never_be_read_goes_to_the_dead_at_once(url: str) -> None:
     log: list[tuple[float, str, Delivery | None]] = []
     async with Node(url, agents={"b": Billing(log)}) as node, wire(url) as bare:

@@ -45,6 +45,7 @@ class Slow(Agent):
         return await ctx.request(count, Count, to="till")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_singleton", [True, False])
 @pytest.mark.parametrize("takes_s", [0, 8])
 def test_agent_ends_when_it_is_idle_and_has_a_successor(is_singleton, takes_s):

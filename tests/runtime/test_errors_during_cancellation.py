@@ -86,6 +86,7 @@ def test_plain_request_gets_a_retryable_error():
     assert raised.value.retryable
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["agent", "singleton", "entity"])
 def test_durable_event_is_treated_as_after_a_plain_cancellation(kind):
     def outcome(fails):

@@ -92,6 +92,7 @@ def test_exit_ends_a_node_that_was_started_after_an_earlier_exit():
     assert run_until_exit(run_after_exit, directly)
 
 
+@pytest.mark.slow
 @pytest.mark.sampled
 @pytest.mark.parametrize("run_loop", [asyncio.run, on_best_loop])
 @pytest.mark.parametrize("leave", [in_thread, in_thread_of_child, *IN_CHILD_TASKS])

@@ -28,6 +28,7 @@ class Failing(Agent):
         raise KeyError("referrer")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("size", "room"), [(20_000, 30_000), ((1 << 20) - 400, 2_800_000)])
 @simulated
 async def test_a_full_dead_letter_queue_keeps_its_letters_and_the_new_reason(sim, size, room):

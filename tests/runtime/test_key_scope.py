@@ -95,6 +95,7 @@ def test_deposits_on_two_nodes_add_up_and_leave_nothing_in_the_bucket(seed):
     Simulation(seed=seed).run(scenario)
 
 
+@pytest.mark.slow
 def test_a_request_that_waits_for_another_node_takes_no_concurrency_and_no_handler_time():
     async def scenario(sim):
         first, _, user, held = await holder_and_waiter(sim, sleep, "ann 40", concurrency=1)
@@ -108,6 +109,7 @@ def test_a_request_that_waits_for_another_node_takes_no_concurrency_and_no_handl
     Simulation(seed=1).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("later_s", [0.0, 10.0])
 def test_the_next_request_runs_within_15_s_of_the_death_of_the_holder(later_s):
     async def scenario(sim):
@@ -145,6 +147,7 @@ def test_a_holder_that_is_cut_off_cancels_its_handler_before_another_node_starts
     Simulation(seed=1).run(scenario)
 
 
+@pytest.mark.slow
 def test_a_busy_node_lets_another_node_have_the_key():
     async def scenario(sim):
         await sim.node("a", agents=[bank(sleep)])
@@ -235,6 +238,7 @@ def test_a_request_that_expires_while_it_waits_does_not_block_its_key():
     Simulation(seed=1).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key_scope", ["node", "realm"])
 @pytest.mark.parametrize("how", ["deadline", "own timeout", "shield"])
 def test_a_thread_that_outlives_its_handler_keeps_the_key(key_scope, how):
@@ -318,6 +322,7 @@ async def test_a_server_without_jetstream_fails_the_start(tmp_path):
         server.stop()
 
 
+@pytest.mark.slow
 async def test_enrolled_nodes_share_locks_and_get_the_warning(tmp_path):
     world, balance = World(tmp_path), [0]
     world.start()

@@ -168,6 +168,7 @@ def test_a_start_that_takes_too_long_names_the_method() -> None:
     simulated(scenario)
 
 
+@pytest.mark.slow
 def test_a_start_that_is_cancelled_closes_what_was_open() -> None:
     said: list[str] = []
 

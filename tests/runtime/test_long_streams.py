@@ -114,6 +114,7 @@ def test_a_generator_handles_its_own_timeout_while_its_reader_is_slow():
     Simulation(seed=1).run(scenario)
 
 
+@pytest.mark.slow
 async def test_a_large_chunk_is_not_lost_to_a_timeout_of_its_generator(tmp_path):
     class Writer(Agent):
         @rpc(StringValue, BytesValue)
@@ -177,6 +178,7 @@ def test_a_stop_ends_an_open_stream_with_a_retryable_error(swallows):
     Simulation(seed=1).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("options", "limit_s"), [({}, 600.0), ({"unread_s": 45.0}, 45.0)])
 def test_an_unread_stream_is_reported_and_then_ended(options, limit_s):
     async def scenario(sim):
@@ -209,6 +211,7 @@ def test_a_slow_reader_is_not_taken_for_one_that_reads_nothing():
     Simulation(seed=1).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("options", "warnings"), [({"unread_s": None}, 1), ({"durable": True}, 0)])
 def test_a_reader_may_pause_for_any_time_without_the_limit(options, warnings):
     async def generate():
@@ -231,6 +234,7 @@ def test_unread_s_is_checked(options):
         writer(endless, **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", [None, lambda ask: ask.value])
 @pytest.mark.parametrize("apart_s", [0.0, 0.5])
 def test_exhausted_concurrency_is_reported_once_a_minute(key, apart_s):

@@ -13,6 +13,7 @@ class Paid(Message, package="quiet"):
     key: str
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("signed", [False, True])
 @pytest.mark.parametrize("kind", EVENTS, ids=lambda kind: kind.name)
 def test_stop_with_waiting_durable_events_logs_no_warning(kind, signed):

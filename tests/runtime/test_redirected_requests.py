@@ -49,6 +49,7 @@ both_forms = pytest.mark.parametrize("ask", [request, stream])
 both_routes = pytest.mark.parametrize("to", ["shop", None])
 
 
+@pytest.mark.slow
 @both_forms
 @both_routes
 @pytest.mark.parametrize(
@@ -210,6 +211,7 @@ def test_request_that_crosses_the_stop_does_not_start_there(ask):
     assert runs == [("old", 0), ("new", 1)]
 
 
+@pytest.mark.slow
 async def test_large_request_that_is_still_being_fetched_is_redirected(url):
     runs = []
     async with Node(url) as web, Node(url, name="old", agents=[shop(runs)]) as old:

@@ -38,6 +38,7 @@ def reports(node: Node) -> list[RunningHandler]:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "earlier", "limit_s"),
     [

@@ -142,6 +142,7 @@ def test_light_traffic_is_split() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("work_s", "shared_bursts"), [(0.1, 1), (0.002, 1), (0.0003, 2)])
 def test_handlers_that_turn_slow_get_split_batches(work_s: float, shared_bursts: int) -> None:
     async def scenario(shop: Shop) -> None:
@@ -169,6 +170,7 @@ def test_sharing_settles_on_splitting_if_the_hosts_are_the_bottleneck() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 def test_slow_method_is_split_while_a_quick_method_shares_frames() -> None:
     async def scenario(shop: Shop) -> None:
         await shop.warm_up()
@@ -183,6 +185,7 @@ def test_slow_method_is_split_while_a_quick_method_shares_frames() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 def test_silent_host_ends_sharing_and_the_other_host_takes_over() -> None:
     async def scenario(shop: Shop) -> None:
         await shop.warm_up()
@@ -200,6 +203,7 @@ def test_silent_host_ends_sharing_and_the_other_host_takes_over() -> None:
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("timeout_s", [None, 1.0])
 @pytest.mark.usefixtures("small_mailboxes_share")
 def test_shared_frame_that_overflows_a_mailbox_fails_no_request(timeout_s: float | None) -> None:
@@ -350,6 +354,7 @@ def test_lone_host_handles_a_slow_burst_in_order_before_it_is_probed() -> None:
     run(scenario, "a")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "work_s"),
     [

@@ -130,6 +130,7 @@ def test_each_part_of_a_joined_answer_starts_the_five_seconds_again() -> None:
 # -- deaths ------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("members", [False, True])
 @pytest.mark.parametrize("calls", ["request", "stream", "gather"])
 def test_a_killed_agent_is_reported(calls: str, members: bool) -> None:

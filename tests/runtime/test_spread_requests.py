@@ -88,6 +88,7 @@ def test_every_burst_is_divided_in_order(how: str, size: int) -> None:
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("idle", [False, True])
 @pytest.mark.parametrize("how", ["request", "send"])
 def test_one_host_gets_batches_and_a_new_copy_its_share_within_two_seconds(how: str, idle: bool) -> None:
@@ -121,6 +122,7 @@ def test_split_keeps_each_cause_and_trace() -> None:
     assert [list(frame.traces) for frame in frames] == [[], ["first"], ["first"], ["second"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("idle", [False, True])
 @pytest.mark.parametrize("name", ["printer", "other"])
 def test_requests_to_any_agent_are_batched_until_a_second_agent_answers(name: str, idle: bool) -> None:

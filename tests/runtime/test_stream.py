@@ -86,6 +86,7 @@ class Writer(Agent):
         return ask
 
 
+@pytest.mark.slow
 async def test_parts_come_in_order_and_all(url: str) -> None:
     async with Node(url, agents=[Writer()]), Node(url) as reader:
         async with reader.stream(Writer.write, Int64Value(value=3000), to="writer", idle_s=60) as answer:
@@ -102,6 +103,7 @@ async def test_a_whole_answer_is_one_part(url: str) -> None:
         assert await read(node, StringValue(value="x")) == ["x"]
 
 
+@pytest.mark.slow
 async def test_two_copies_of_a_writer_do_not_mix_their_answers(url: str) -> None:
     async with Node(url, agents=[Writer("a")]), Node(url, agents=[Writer("b")]), Node(url) as reader:
         for words in await asyncio.gather(*(read(reader, Int64Value(value=300)) for _ in range(8))):
@@ -248,6 +250,7 @@ class Faulty(Agent):
             yield StringValue(value="x" * (65 << 20))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("how", "kind", "text"),
     [

@@ -113,6 +113,7 @@ async def overwrite(bucket, key, times):
         await bucket.put(key, bytes(20_000))
 
 
+@pytest.mark.slow
 @simulated
 async def test_concurrent_writes_rarely_wait_for_the_size(sim):
     bucket = await Bucket.open(await sim.node("a"), "things")
@@ -124,6 +125,7 @@ async def test_concurrent_writes_rarely_wait_for_the_size(sim):
     assert sim.now() - began_s < 17 * round_trip_s
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("still_writing", [False, True])
 @simulated
 async def test_the_credit_of_a_burst_ends_before_others_have_filled_the_bucket(sim, still_writing):

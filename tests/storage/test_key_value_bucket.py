@@ -108,6 +108,7 @@ def test_commits_that_race_are_never_mixed(play: Play) -> None:
     play(scenario)
 
 
+@pytest.mark.slow
 def test_no_increment_is_lost(play: Play) -> None:
     async def scenario(world: World) -> None:
         buckets = [await opened(world) for _ in range(4)]
@@ -276,6 +277,7 @@ def test_a_watch_that_nobody_reads_holds_no_more_than_its_limit_and_loses_nothin
     play(scenario)
 
 
+@pytest.mark.slow
 def test_a_value_lives_as_long_as_it_is_told_to(play: Play) -> None:
     async def scenario(world: World) -> None:
         bucket = await opened(world)

@@ -70,6 +70,7 @@ def restores_in(logs):
     return [line for line in logs if line["log_level"] == "error" and "restored from a backup" in line["event"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("overtaken", [0, 1, 5])
 async def test_a_watch_delivers_the_current_values_again(broker, overtaken):
     with capture_logs() as logs:
@@ -93,6 +94,7 @@ async def test_a_watch_delivers_the_current_values_again(broker, overtaken):
     assert len(restores_in(logs)) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("watcher", ["same connection", "new connection", "reopened watch"])
 async def test_a_watch_that_resumes_after_a_lost_revision_delivers_the_current_values(broker, watcher):
     bucket = await broker.bucket()
@@ -128,6 +130,7 @@ async def test_a_follower_of_a_log_receives_what_is_stored_after_the_restore(bro
     assert received == [b"kept", b"lost", b"new", b"newer"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("write", [Bucket.create, Bucket.put])
 async def test_an_update_does_not_match_another_write_with_the_same_revision(broker, write):
     bucket = await broker.bucket()
@@ -142,6 +145,7 @@ async def test_an_update_does_not_match_another_write_with_the_same_revision(bro
     await bucket.update("a", b"Alan", entry.revision)
 
 
+@pytest.mark.slow
 async def test_modify_is_not_applied_twice_if_a_restart_forgets_its_id(broker):
     link, other = await broker.link(), await broker.bucket()
     bucket = await Bucket.open(link, "seats")
@@ -175,6 +179,7 @@ async def test_a_permission_probe_is_a_certain_conflict_across_a_reconnect(broke
         await probe
 
 
+@pytest.mark.slow
 async def test_a_lease_ends(broker):
     lost, bucket = [], await broker.bucket()
     config = LeaseConfig(renew_s=0.05, retry_s=0.05)
@@ -220,6 +225,7 @@ async def test_a_replaced_writer_that_saves_first_after_the_restore_does_not_fen
     assert (await current.load("till")).state == b"201"
 
 
+@pytest.mark.slow
 async def test_a_writer_that_claims_after_the_restore_fences_the_earlier_writer(broker):
     first, running = Checkpoints(await broker.bucket()), Checkpoints(await broker.bucket())
     await first.save("till", b"1")
@@ -243,6 +249,7 @@ class Counter(CheckpointedAgent):
         self.count = Int64Value.FromString(state).value
 
 
+@pytest.mark.slow
 async def test_an_idle_agent_saves_its_state_again(broker):
     async with Node(broker.server.url, agents=[first := Counter()]):
         first.count = 1

@@ -26,6 +26,7 @@ class LaterDiary(Diary):
     checkpoint_version = 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("converted", "text"), [(b"rain", b"rain"), (None, b"")])
 async def test_a_rollback_names_the_method_that_converts_or_drops_the_state(url, converted, text):
     class RolledBack(Diary):

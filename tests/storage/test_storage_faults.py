@@ -32,6 +32,7 @@ async def until_stored(call):
             continue
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_checkpoints_lose_no_acknowledged_save_and_fence_only_a_replaced_writer(seed):
     async def scenario(sim):
@@ -63,6 +64,7 @@ def test_checkpoints_lose_no_acknowledged_save_and_fence_only_a_replaced_writer(
     Simulation(seed, limit_s=100_000).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_leases_never_have_two_sure_holders(seed):
     async def scenario(sim):
@@ -110,6 +112,7 @@ class Bank(Agent):
         return request
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_realm_wide_key_never_has_two_handlers(seed):
     async def scenario(sim):

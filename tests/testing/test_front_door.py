@@ -10,6 +10,7 @@ import pytest
 import agentbus.testing
 
 
+@pytest.mark.slow
 def test_every_name_is_there() -> None:
     for name in agentbus.testing.__all__:
         assert getattr(agentbus.testing, name)

@@ -149,6 +149,7 @@ def test_supervise_restarts_a_node_that_is_being_stopped_during_its_start() -> N
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 def test_stop_ends_a_supervised_start_in_any_loop_iteration() -> None:
     async def scenario(sim: Simulation) -> None:
         await sim.node("a", agents=[Recorder([])])
@@ -346,6 +347,7 @@ def test_overlapping_faults_end_and_replay(seed: int) -> None:
     assert bytes(first.log) == bytes(second.log)
 
 
+@pytest.mark.slow
 def test_finished_simulation_is_freed_by_a_later_run(monkeypatch: pytest.MonkeyPatch) -> None:
     sim = Simulation()
     sim.run(overlapping_faults)

@@ -55,6 +55,7 @@ def test_one_seed_gives_one_log() -> None:
     assert logged(3) == logged(3)
 
 
+@pytest.mark.slow
 def test_other_seeds_give_other_logs() -> None:
     assert len({logged(seed) for seed in range(10)}) == 10
 

@@ -117,6 +117,7 @@ def warnings(sim):
     return [entry for entry in sim.logs if entry["level"] in ("warning", "error")]
 
 
+@pytest.mark.slow
 @kinds
 @pytest.mark.parametrize("signed", [False, pytest.param(True, marks=SLOW)])
 def test_reminders_and_their_events_run_in_order_at_their_due_times(kind, signed):
@@ -198,6 +199,7 @@ def test_retries_keep_their_schedule(kind):
     Simulation(limit_s=600).run(scenario)
 
 
+@pytest.mark.slow
 @kinds
 def test_waits_of_a_handler_end_on_time_and_its_event_is_not_redelivered(kind):
     async def scenario(sim):
@@ -260,6 +262,7 @@ def test_gossip_does_not_take_a_jump_for_silence():
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 def test_slow_timers_tick_on_time_and_fast_timers_tick_after_each_jump():
     async def scenario(sim):
         daily, often, looped, polled = (Journal(sim) for _ in range(4))
@@ -304,6 +307,7 @@ def test_slow_timers_tick_on_time_and_fast_timers_tick_after_each_jump():
     Simulation(limit_s=2000).run(scenario)
 
 
+@pytest.mark.slow
 def test_jump_neither_interrupts_a_background_batch_nor_times_out_a_poll():
     async def scenario(sim):
         batches = Journal(sim)
@@ -349,6 +353,7 @@ def test_long_ticks_do_not_drift():
     Simulation(limit_s=400).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["task", "callback", "relay"])
 def test_work_that_a_handler_leaves_behind_runs_on_time(how):
     async def scenario(sim):

@@ -200,6 +200,7 @@ def test_waiting_is_not_real() -> None:
     assert time.perf_counter() - began < 60.0
 
 
+@pytest.mark.slow
 def test_garbage_is_collected_at_the_same_points(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("agentbus.testing._virtual_time.COLLECT_EVERY", 500)
     closed: list[float] = []

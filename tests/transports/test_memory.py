@@ -175,6 +175,7 @@ async def test_failing_receivers_are_counted_and_logged_once_a_second() -> None:
     assert [(line["event"], line["connection"], line["subject"]) for line in logs] == [("a receiver raised", "a", "a")]
 
 
+@pytest.mark.slow
 async def test_the_route_cache_is_bounded_and_follows_changes() -> None:
     broker = MemoryBroker()
     transport, inbox = await connected(broker), MessageCollector(5.0)

@@ -23,6 +23,7 @@ async def consume(transport, name, received):
     await transport.consume(ConsumerSpec(stream=LOG.name, name=name, filters=LOG.subjects), receive)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("read", [follow, consume])
 @pytest.mark.parametrize(
     "sizes",

@@ -114,6 +114,7 @@ async def test_a_stream_of_an_earlier_release_is_allowed_bursts(nats_server: Nat
     assert (await kept(old, 4 * LANES + 1))[b"before"] == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kill", [True, False])
 async def test_a_broker_that_restarts_in_between_has_each_message_once(
     nats_server: NatsServer, connect: Connect, kill: bool

@@ -25,6 +25,7 @@ def references(link):
     return [weakref.ref(link), weakref.ref(link._wire.get_extra_info("ssl_object"))]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("without_collector")
 @pytest.mark.parametrize("loop", LOOP_FACTORIES)
 def test_connection_is_freed_after_a_renewal_a_loss_and_a_close(nats_servers, authority, loop):

@@ -58,6 +58,7 @@ async def test_row_failing_requests_leave_nothing(nats_server: NatsServer, conne
     assert inbox.waiting == 0
 
 
+@pytest.mark.slow
 async def test_row_slow_handler(nats_server: NatsServer, connect: Connect) -> None:
     """nats-py: 524,288 messages pending by default, then silent drops and one error_cb a message."""
     transport, sender = await connect(nats_server.url), await connect(nats_server.url)

@@ -181,6 +181,7 @@ async def test_after_close_nothing_is_left(nats_server: NatsServer, connect: Con
         await transport.connect()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["its time", "the next renewal", "close"])
 async def test_answers_arrive_in_order_when_the_old_link_ends(
     nats_server: NatsServer, connect: Connect, monkeypatch: pytest.MonkeyPatch, end: str

@@ -231,6 +231,7 @@ async def test_row_missed_heartbeats_are_noticed(
     assert transport.statistics().errors.keys() == {"heartbeats_missed"}
 
 
+@pytest.mark.slow
 async def test_what_was_asked_for_expires_and_is_asked_for_anew(
     nats_server: NatsServer, connect: Connect, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -260,6 +261,7 @@ async def test_a_consumer_that_may_hold_no_job_gets_them_one_by_one(nats_server:
     await until(lambda: jobs.bodies == [b"0", b"1", b"2"], "all jobs")
 
 
+@pytest.mark.slow
 async def test_a_deleted_consumer_is_made_again(nats_server: NatsServer, connect: Connect) -> None:
     transport, jobs = await connect(nats_server.url), Jobs()
     await transport.ensure_stream(STREAM)
@@ -334,6 +336,7 @@ async def test_what_arrives_after_stop_goes_to_another_at_once(nats_server: Nats
     assert len(first.jobs) == 5
 
 
+@pytest.mark.slow
 async def test_an_unsettled_job_does_not_block_for_ever(nats_server: NatsServer, connect: Connect) -> None:
     """A job that the application lost is the server's again after ack_wait_s, and no longer counts as in flight."""
     transport, jobs = await connect(nats_server.url), Jobs(ack=False)
@@ -344,6 +347,7 @@ async def test_an_unsettled_job_does_not_block_for_ever(nats_server: NatsServer,
     assert jobs.jobs[1].attempt >= 2
 
 
+@pytest.mark.slow
 async def test_at_rate_each_job_comes_once(nats_server: NatsServer, connect: Connect) -> None:
     transport, jobs = await connect(nats_server.url), Jobs()
     await transport.ensure_stream(STREAM)
@@ -430,6 +434,7 @@ async def test_a_stream_that_was_deleted_is_made_again_once_for_all_who_store(
     assert transport.statistics().errors["stream"] == 1
 
 
+@pytest.mark.slow
 async def test_a_stream_that_was_deleted_is_made_again(nats_server: NatsServer, connect: Connect) -> None:
     transport, jobs = await connect(nats_server.url), Jobs()
     await transport.ensure_stream(STREAM)

@@ -163,6 +163,7 @@ async def test_row_nothing_is_buffered(nats_server: NatsServer, connect: Connect
     assert heard.bodies == [b"fresh"]
 
 
+@pytest.mark.slow
 async def test_subscriptions_are_many_and_small_and_come_back(nats_server: NatsServer, connect: Connect) -> None:
     transport = await connect(nats_server.url)
     heard = Heard()

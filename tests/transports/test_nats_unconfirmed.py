@@ -7,6 +7,8 @@ import asyncio
 import signal
 from collections.abc import Callable
 
+import pytest
+
 from agentbus import Agent, Context, Node, on
 from agentbus.transports.nats._transport import NatsTransport
 from bench._harness.nats_server import NatsServer
@@ -22,6 +24,7 @@ def die_at_once(server: NatsServer) -> None:
     server.kill()
 
 
+@pytest.mark.slow
 async def test_counts_what_a_killed_broker_has_not_read(nats_server: NatsServer, connect: Connect) -> None:
     heard, watched = Heard(), Watched()
     listener = await connect(nats_server.url)

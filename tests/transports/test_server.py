@@ -189,6 +189,7 @@ async def test_data_persists_between_sessions_of_one_name_and_not_between_names(
             await client.close()
 
 
+@pytest.mark.slow
 async def test_a_server_that_nobody_uses_is_stopped(home: Path) -> None:
     server = await acquire(home=home)
     server.release()
@@ -221,6 +222,7 @@ async def test_secrets_are_in_private_files_only(home: Path, monkeypatch: pytest
             assert b"do-not-pass-on" not in seen
 
 
+@pytest.mark.slow
 async def test_the_users_lock_is_inherited_by_nobody(home: Path) -> None:
     async with await acquire(home=home) as server:
         address = server.address
@@ -301,6 +303,7 @@ async def test_a_server_that_outlived_its_guardian_is_replaced(home: Path, monke
         await until(lambda: len(processes_in(home)) == 3, "guardian, wrapper and one server")
 
 
+@pytest.mark.slow
 async def test_many_shares_in_one_process(home: Path) -> None:
     first, second = await acquire(home=home), await acquire(home=home)
     assert first.address == second.address
@@ -338,6 +341,7 @@ async def test_options_of_a_running_server_are_kept_and_contradiction_is_told(ho
         assert await first.ensure() == address
 
 
+@pytest.mark.slow
 async def test_a_hung_server_is_told_of_in_time(home: Path) -> None:
     async with await acquire(home=home) as server:
         os.kill(server.address.server_pid, signal.SIGSTOP)
@@ -348,6 +352,7 @@ async def test_a_hung_server_is_told_of_in_time(home: Path) -> None:
         assert await works(await server.ensure())
 
 
+@pytest.mark.slow
 async def test_another_machines_server_is_told_of(home: Path) -> None:
     async with await acquire(home=home) as server:
         path = server.folder / "address.json"

@@ -92,6 +92,7 @@ async def test_whoever_else_waits_for_a_failing_server_is_told_too(
     assert all(isinstance(end, ServerFailed) and "ended instead of listening" in str(end) for end in ends), ends
 
 
+@pytest.mark.slow
 async def test_a_server_that_never_listens_is_told_of_in_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     said = f"{SAYS_VERSION}\necho 'thinking about it'; exec sleep 30"
     monkeypatch.setenv("AGENTBUS_NATS_SERVER", str(script(tmp_path / "nats-server", said)))

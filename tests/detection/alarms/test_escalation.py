@@ -120,11 +120,13 @@ def test_the_profile_expects_the_quiet_days_of_the_last_week():
     assert expected[7:] == week
 
 
+@pytest.mark.slow
 def test_quiet_weekends_are_learned():
     week = [1] * 480 + ramp(1, 0.25, 30)[:30] + [0.25] * 132 + ramp(0.25, 1, 30)[:30]
     assert max(events(daily(week * 2, 0.75, day=96), interval_s=900, noise=3)) < 800
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("level", "length"), [(90, 1), (5, 1), (150, 30)])
 def test_the_incident_of_a_chosen_detector_lasts_as_long_as_the_outage(level, length):
     outage = (ramp(30, level, length) + [level] * 300)[:300]
@@ -168,6 +170,7 @@ def test_an_escalation_restarts_the_time_until_a_level_is_normal(step, length, l
     assert max(found) > 400 + length + 120
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_the_value_of_an_incident_is_outside_its_usual_range(seed):
     rng = Random(seed)
@@ -178,6 +181,7 @@ def test_the_value_of_an_incident_is_outside_its_usual_range(seed):
         assert not first.usual_low <= first.value <= first.usual_high
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("recovery", [1, 30, 120])
 def test_a_gradual_outage_does_not_hide_the_next_one(recovery):
     means, rng = [100] * 400 + (ramp(100, 20, 120) + ramp(20, 100, recovery) + [100] * 100) * 3, Random(recovery)
@@ -208,6 +212,7 @@ def test_a_holiday_without_a_morning_is_no_outage():
     assert events([office(min(minute, 1440)) for minute in range(2100)], interval_s=60, noise=0.5) == {}
 
 
+@pytest.mark.slow
 def test_wandering_rates_rarely_have_an_outage():
     found = []
     for seed in range(3):
@@ -218,6 +223,7 @@ def test_wandering_rates_rarely_have_an_outage():
     assert found.count("started") <= 1  # One stream sinks to a sixth of its expected level.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("start", [300, 350, 400])
 def test_a_repair_ends_the_incident_and_the_outage_is_not_expected_next_week(start):
     outage = ramp(1, 0.2, 30)

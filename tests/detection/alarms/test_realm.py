@@ -178,6 +178,7 @@ async def test_a_dead_node_causes_one_post(tmp_path):
     assert [post["key"] for post in posts if post["kind"] in ("vanished", "incident")] == ["vanished/b", KEY]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first", "second", "is_posted"),
     [

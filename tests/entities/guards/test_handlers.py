@@ -68,6 +68,7 @@ async def test_a_loop_of_events_ends_at_the_hop_limit(sim):
     assert "HopLimitExceeded" in reason
 
 
+@pytest.mark.slow
 @simulated
 async def test_the_context_of_a_failed_handler_refuses_changes(sim):
     class Leaking(Once):

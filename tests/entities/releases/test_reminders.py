@@ -52,6 +52,7 @@ async def test_a_changed_field_is_refused_only_while_a_reminder_is_pending(sim, 
     assert received == [[5]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("change", "values"), [({"amount": 1}, [5]), ({"cents": 1, "fee": 2}, [5]), ({}, [])])
 @simulated
 async def test_a_pending_reminder_survives_a_harmless_change(sim, change, values):

@@ -27,6 +27,7 @@ CHANGES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("running", [True, False])
 @pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
 @simulated
@@ -56,6 +57,7 @@ async def test_a_start_hook_can_call_a_new_release(sim, running):
     assert sim.now() - began_s < 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new", "path", "build"),
     [
@@ -184,6 +186,7 @@ def strict(self, state, version):
     return resetting(self, state, version)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("state", "upgrade", "expected"),
     [(ANN, resetting, Owned()), (ANN, strict, Owned()), (Owned(owner="Ann"), from_mills, Owned(owner="Ann"))],
@@ -217,6 +220,7 @@ async def test_a_conversion_may_return_to_fields_that_the_last_version_had(sim):
     assert Name.FromString(await stored(web, "k")) == Name(name="ANN")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("states", [(Owned, Owned), (OwnedMills, message(owner=str))], ids=["same", "new"])
 @simulated
 async def test_a_conversion_that_is_no_rollback_may_empty_the_keys_of_all_versions(sim, states):
@@ -226,6 +230,7 @@ async def test_a_conversion_that_is_no_rollback_may_empty_the_keys_of_all_versio
     assert await stored(old, "k") == b""
 
 
+@pytest.mark.slow
 @simulated
 async def test_the_events_of_a_key_that_cannot_be_converted_wait_for_a_fix(sim, monkeypatch):
     monkeypatch.setattr(_conversion, "SAMPLE_KEYS", 0)
@@ -244,6 +249,7 @@ async def test_the_events_of_a_key_that_cannot_be_converted_wait_for_a_fix(sim, 
     assert await handled(old, "buy") == [0, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("narrow", "wide", "value"), [(str, list[str], ["a", "b"]), (bool, int, 7)])
 @simulated
 async def test_no_older_copy_truncates_a_widened_field(sim, narrow, wide, value):
@@ -268,6 +274,7 @@ async def test_a_rollback_from_float_to_int_reads_whole_numbers(sim):
     assert Cents.FromString(await stored(await sim.restart("old"), "k")).cents == 5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", CHANGES)
 @simulated
 async def test_only_a_reversible_release_serves_other_nodes_at_once(sim, change):

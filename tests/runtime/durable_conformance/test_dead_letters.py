@@ -9,6 +9,7 @@ from agentbus.transports.memory import MemoryTransport
 from .shop import Shop, raising
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failure", [StorageFailed, NotConnected])
 @pytest.mark.parametrize("attempts", [[1], [1, 2, 3]])
 def test_dead_letter_is_stored_with_its_reason_soon_after_a_failed_write(kind, attempts, failure, monkeypatch):

@@ -80,6 +80,7 @@ async def test_outage_delays_no_order_by_more_than_its_own_length(sim, kind, ord
     assert not await client.dead_letters.ls()
 
 
+@pytest.mark.slow
 @simulated
 async def test_jitter_spreads_a_burst_that_overloads_a_service(sim, kind):
     calls = Counter()

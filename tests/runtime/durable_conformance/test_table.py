@@ -24,6 +24,7 @@ def cases():
             yield pytest.param(cell, mode == "signed", id=f"{cell.name}-{mode}", marks=marks)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("cell", "signed"), list(cases()))
 def test_cell(cell, signed):
     cell.check(signed)

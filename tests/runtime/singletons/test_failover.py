@@ -37,6 +37,7 @@ async def test_singleton_answers_as_soon_as_its_only_node_has_started(url):
         assert (await booked(node)).token > 0
 
 
+@pytest.mark.slow
 def test_holder_keeps_the_lease_after_each_candidate_was_disconnected_once():
     async def scenario(sim):
         await start(sim)
@@ -90,6 +91,7 @@ def test_standby_that_cannot_read_the_checkpoint_logs_an_error():
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 def test_state_that_is_too_large_to_save_is_logged_as_an_error():
     class Growing(Till):
         def snapshot(self):
@@ -117,6 +119,7 @@ def test_wait_for_the_lease_does_not_count_as_a_blocking_tick():
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 def test_singleton_runs_on_one_node_while_the_others_stand_by():
     async def scenario(sim):
         nodes = await start(sim, "abc")

@@ -74,6 +74,7 @@ async def test_large_events_do_not_wait_for_the_periodic_save(server, kind, size
         assert till.numbers == list(range(90))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("later", [2, 30])
 async def test_events_of_a_recreated_stream_are_not_taken_for_old_ones(server, later):
     async with Node(server.url, agents=[first := Till()]) as node:

@@ -29,6 +29,7 @@ async def test_backlog_keeps_its_order_beyond_the_read_ahead_and_around_a_large_
         assert (await booked(node)).numbers == list(range(120))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("signed", [False, pytest.param(True, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("seed", range(4))
 def test_order_survives_crashes_stops_and_broker_outages(seed, signed, little_room):
@@ -85,6 +86,7 @@ def test_small_mailbox_does_not_reorder_events():
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 def test_retries_do_not_overflow_a_small_mailbox():
     class Narrow(Journal):
         @on(Fare, durable="till", mailbox_bytes=1 << 20)
@@ -165,6 +167,7 @@ def test_added_type_starts_at_the_oldest_event_and_the_other_type_repeats_nothin
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fares", [1, 100])
 def test_handler_that_waits_for_a_later_event_is_bypassed_after_30_s(fares, little_room):
     async def wait_for_the_tip(till, *_):

@@ -21,6 +21,7 @@ def test_events_since_the_last_save_are_delivered_again_after_a_crash():
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mailbox", [1, 2, 10, 256])
 def test_held_acknowledgements_do_not_stop_deliveries(mailbox):
     class Narrow(PlainTill):

@@ -25,6 +25,7 @@ async def candidates(sim, load, names="abc"):
     return nodes[1:]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("disconnected", [False, True])
 @simulated
 async def test_start_that_renews_nothing_for_30_s_keeps_the_lease(sim, disconnected):
@@ -46,6 +47,7 @@ async def test_start_that_renews_nothing_for_30_s_keeps_the_lease(sim, disconnec
     await sim.until(lambda: len(starts) == 2, timeout_s=14)  # The lease has its usual length again.
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fault", "within_s"), [("crash", 4), ("freeze", 75)])
 @simulated
 async def test_holder_that_is_lost_during_its_start_is_replaced(sim, fault, within_s):

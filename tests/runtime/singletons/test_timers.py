@@ -40,6 +40,7 @@ class Stateless(Agent):
 both_kinds = pytest.mark.parametrize("kind", [Watching, Stateless])
 
 
+@pytest.mark.slow
 @both_kinds
 async def test_first_tick_follows_the_backlog(url, kind):
     seen = []
@@ -68,6 +69,7 @@ async def stall_the_link(sim, web):
     asyncio.get_running_loop().call_later(4, sim.thaw, "a")
 
 
+@pytest.mark.slow
 @both_kinds
 @pytest.mark.parametrize("outage", [reconnect, block_the_loop, stall_the_link])
 def test_timers_wait_again_after_an_outage(kind, outage):
@@ -227,6 +229,7 @@ def test_events_that_are_stored_during_a_long_catch_up_are_included(kind):
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 @both_kinds
 def test_permanent_overload_does_not_stop_the_timers(kind):
     async def scenario(sim):

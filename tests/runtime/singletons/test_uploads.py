@@ -24,6 +24,7 @@ async def start_twice(sim, end="stop"):
     return node
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["stop", "crash"])
 @simulated
 async def test_term_uploads_an_unchanged_state_once(sim, end):
@@ -33,6 +34,7 @@ async def test_term_uploads_an_unchanged_state_once(sim, end):
     assert (await booked(await sim.restart("a"))).numbers == [1]
 
 
+@pytest.mark.slow
 @simulated
 async def test_changed_state_with_as_many_chunks_is_uploaded(sim):
     node = await start_twice(sim)
@@ -42,6 +44,7 @@ async def test_changed_state_with_as_many_chunks_is_uploaded(sim):
     assert (await booked(await sim.restart("a"))).numbers == [1, 2, 3]
 
 
+@pytest.mark.slow
 @simulated
 async def test_chunks_that_a_restarted_server_has_lost_are_uploaded(sim, monkeypatch):
     bucket = await Bucket.open(await start_twice(sim), "checkpoints")

@@ -101,6 +101,7 @@ async def test_a_restore_keeps_settings_revisions_and_the_positions_of_consumers
         assert await transport.consumer_position(log, "work") == (3, 1)
 
 
+@pytest.mark.slow
 async def test_keys_that_are_overwritten_during_the_snapshot_are_restored_as_of_one_moment(old, new, realm, file):
     async with connected(old.url) as transport:
         bucket = await Bucket.open(transport, "accounts", realm=realm)
@@ -147,6 +148,7 @@ async def test_changes_during_the_snapshot_keep_their_revisions_and_expiry_times
     assert 500 < int(re.search(rb"Nats-TTL: (\d+)s", b64decode(stored["message"]["hdrs"]))[1]) <= 600
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("log_first")
 @pytest.mark.parametrize("clock_is_behind", [False, True])
 async def test_a_singleton_ahead_of_the_restored_log_skips_no_new_event(
@@ -222,6 +224,7 @@ async def test_a_restore_refuses_servers_with_a_stream_of_the_realm_and_changes_
     assert [*await streams_of(new.url, realm)] == [f"KV_{realm}_other"]
 
 
+@pytest.mark.slow
 async def test_an_interrupted_restore_can_be_run_again_but_a_complete_one_cannot(old, new, realm, file):
     await buckets(old.url, realm, "a", "b")
     await back_up(old.url, realm, file)
@@ -243,6 +246,7 @@ async def test_an_interrupted_restore_can_be_run_again_but_a_complete_one_cannot
         await restore(new.url, file)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stream", ["_seen", "_log", "_a"])
 async def test_nodes_refuse_to_start_until_an_interrupted_upload_is_repeated(
     old, new, realm, file, stream, monkeypatch
@@ -347,6 +351,7 @@ def test_backup_removes_the_file_of_a_killed_backup_but_not_of_a_running_one(tmp
     assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == {"b[1]": b"first"}
 
 
+@pytest.mark.slow
 async def test_event_that_reuses_a_sequence_number_after_a_restore_causes_a_new_id(old, new, realm, file):
     async def sell(url):
         async with Node(url, realm=realm, agents=[Shop(), books := Books()]) as node:

@@ -108,6 +108,7 @@ def test_error_that_nobody_receives_is_listed_without_an_effect():
     run(scenario)
 
 
+@pytest.mark.slow
 def test_error_that_another_host_has_delivered_is_not_listed():
     async def scenario(office):
         await office.sim.node("second", agents=[Teller()])

@@ -57,6 +57,7 @@ async def keys_after(sim, bucket, minutes):
     return await bucket.keys("press.turns.>")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("signed", [False, True])
 def test_journal_of_a_crashed_process_is_removed_an_hour_after_its_end(signed):
     async def scenario(sim):
@@ -72,6 +73,7 @@ def test_journal_of_a_crashed_process_is_removed_an_hour_after_its_end(signed):
     Simulation(signed=signed).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("last", "hours"), [(TurnEnded(), 1), (TurnEnded(HandlerFailed("no")), 24), (TurnClaimed("event", "a"), None)]
 )
@@ -83,6 +85,7 @@ async def test_journal_of_an_earlier_release_is_removed_only_if_it_has_ended(sim
     assert bool(await keys_after(sim, bucket, 4)) == (hours is None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_listed", [True, False])
 @simulated
 async def test_turn_with_an_id_is_kept_for_a_day_even_if_its_process_could_not_list_it(sim, is_listed):

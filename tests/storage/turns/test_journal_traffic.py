@@ -95,6 +95,7 @@ async def test_chunks_do_not_wait_at_a_step_or_at_the_end(sim):
     assert await timed(sim, await start(sim, script)) == [("a", 0.01), ("b", 0.02), ("c", 0.08), ("d", 0.09)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("signed", "durable"), [(False, True), (True, True), (False, lambda ask: ask.text)])
 def test_turns_need_no_consumer_and_reach_at_most_one_other_host(signed, durable, watches, monkeypatch):
     nodes, deliver = {}, JournalFeeds._deliver
@@ -113,6 +114,7 @@ def test_turns_need_no_consumer_and_reach_at_most_one_other_host(signed, durable
     assert max(map(len, nodes.values())) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("signed", [False, True])
 def test_caller_of_a_parked_turn_needs_no_consumer(signed, watches):
     runs = []
@@ -156,6 +158,7 @@ async def test_lost_update_is_read_from_the_journal(sim, lost, times, monkeypatc
     assert await timed(sim, await start(sim, three_steps)) == list(zip("abc", times, strict=True))
 
 
+@pytest.mark.slow
 @simulated
 async def test_large_chunks_and_a_full_buffer_lose_nothing(sim, monkeypatch):
     monkeypatch.setattr(_journal_feed, "BUFFERED_UPDATES", 1)

@@ -119,6 +119,7 @@ async def test_members_of_a_realm_share_turns(tmp_path: Path) -> None:
         world.stop()
 
 
+@pytest.mark.slow
 async def test_a_realm_without_room_for_turns_says_how_to_make_it(tmp_path: Path) -> None:
     world = World(tmp_path, buckets={"checkpoints": ("others.>",)})
     world.start()

@@ -71,6 +71,7 @@ def call_office(ctx):
     return ctx.request(Payout(), Payout, to="office")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "work", "office_cents", "runs"),
     [

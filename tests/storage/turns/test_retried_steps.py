@@ -101,6 +101,7 @@ async def credit_and_pay(ctx, pay):
     await ctx.step("pay", pay, ctx, "bob")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("strict", "crash_at_call", "cents"), [(True, 0, "10"), (True, 4, "10"), (None, 5, "20")])
 def test_retry_repeats_the_keys_of_its_inner_steps_and_if_strict_its_ids(strict, crash_at_call, cents):
     async def work(ctx, pay):
@@ -112,6 +113,7 @@ def test_retry_repeats_the_keys_of_its_inner_steps_and_if_strict_its_ids(strict,
     assert bank.paid == ["ann", "bob"]
 
 
+@pytest.mark.slow
 def test_strict_retry_keeps_the_results_of_its_inner_steps():
     async def order(ctx, pay):
         await ctx.step("charge", pay, ctx, "ann")

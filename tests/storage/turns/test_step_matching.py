@@ -54,6 +54,7 @@ async def fan_out(ctx, pay, step=with_arguments, slots=6, replayed=PAYEES):
     return all(await asyncio.gather(*map(branch, PAYEES if ctx.node == "old" else replayed)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("step", "slots", "replayed", "crash_at_call"),
     [
@@ -71,6 +72,7 @@ def test_fan_out_pays_each_payee_once_in_another_order(step, slots, replayed, cr
     assert bank.paid == PAYEES
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", [with_time, with_object])
 def test_sequential_calls_that_are_not_equal_are_matched_by_position(step):
     bank = Bank()
@@ -118,6 +120,7 @@ async def count_call(ctx, _):
     return await ctx.step("credit", credit, ctx, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("recorded", "replayed", "strict", "pauses", "results"),
     [
@@ -133,6 +136,7 @@ def test_loop_gets_its_own_results_if_a_call_equals_a_later_call(recorded, repla
     assert loop(recorded, replayed, strict=strict, pauses=pauses) == (results, [])
 
 
+@pytest.mark.slow
 def test_loop_that_has_skipped_calls_fails_a_strict_turn_or_causes_a_warning():
     error, _ = loop("abc", "cd", strict=True, pauses=True)
     assert "in another order" in str(error)
@@ -156,6 +160,7 @@ def with_edited_lambda(ctx, pay, payee):
     return ctx.step("pay", (lambda: pay(ctx, payee)) if ctx.node == "old" else (lambda: pay(ctx, payee, "EUR")))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", [with_renamed_function, with_edited_lambda])
 def test_strict_fan_out_continues_with_a_changed_function(step):
     bank = Bank()

@@ -94,6 +94,7 @@ async def transfer(node):
         return [part.cents async for part in answer]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "pay", [outside_a_step, in_a_step, in_concurrent_steps, with_a_fallback, as_a_result, wrapped_in_a_task_group]
 )

@@ -36,6 +36,7 @@ def value_of(text: str) -> bytes:
     return HEAD + encode(PartEntry(Part(text=text).SerializeToString()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_turn_completes_once_or_never_runs(seed: int) -> None:
     books, answers = Books(), dict[str, list[str]]()
@@ -84,6 +85,7 @@ def test_a_turn_completes_once_or_never_runs(seed: int) -> None:
         assert got == (whole("buyer", what) if ran else []), what
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("delay_s", [40.0, 200.0])
 def test_a_step_is_not_repeated_if_the_write_of_its_result_is_never_decided(delay_s: float) -> None:
     books = Books()
@@ -130,6 +132,7 @@ def test_a_stale_read_does_not_hide_a_turn() -> None:
     Simulation(1).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("killed", [False, True])
 @pytest.mark.parametrize("fault", ["undecided", "late_write"])
 def test_a_turn_whose_event_is_not_acknowledged_is_withdrawn(fault: str, killed: bool) -> None:

@@ -38,6 +38,7 @@ class Editor(Agent):
                         raise ValueError("enough")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("what", "most"), [("cancel", 4), ("fail", 4), ("kill and cancel", 15), ("stop", WORDS), ("kill", WORDS)]
 )

@@ -162,6 +162,7 @@ def test_a_handler_can_not_ignore_the_end_of_its_turn() -> None:
     Simulation(1).run(scenario)
 
 
+@pytest.mark.slow
 def test_a_process_that_stood_still_is_fenced() -> None:
     books = Books()
 
@@ -200,6 +201,7 @@ def test_a_node_that_stops_hands_its_turns_over_at_once() -> None:
     Simulation(1).run(scenario)
 
 
+@pytest.mark.slow
 def test_a_turn_that_kills_its_processes_ends() -> None:
     async def scenario(sim: Simulation) -> None:
         client = await sim.node("client")
@@ -217,6 +219,7 @@ def test_a_turn_that_kills_its_processes_ends() -> None:
     Simulation(1).run(scenario)
 
 
+@pytest.mark.slow
 def test_journals_are_removed_after_an_hour() -> None:
     async def scenario(sim: Simulation) -> None:
         node = await sim.node("one", agents=[Worker([])])

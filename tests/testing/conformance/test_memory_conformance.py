@@ -43,11 +43,13 @@ def test_memory_keeps_its_promises(check: Check) -> None:
     run_virtually(check.run(connections_to(MemoryBroker(rng=Random(1)))))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", CHECKS, ids=str)
 def test_memory_keeps_its_promises_under_observation(check: Check) -> None:
     run_virtually(check.run(connections_to(MemoryBroker(rng=Random(2), on_event=ignore))))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", CHECKS, ids=str)
 def test_memory_keeps_its_promises_on_a_slow_network(check: Check) -> None:
     broker = MemoryBroker(rng=Random(3))
@@ -61,6 +63,7 @@ def test_memory_keeps_its_promises_across_an_outage(check: Check) -> None:
     run_virtually(check.run(connections_to(broker), broker=Switch(broker)))
 
 
+@pytest.mark.slow
 def test_check_transport_runs_all_checks() -> None:
     broker = MemoryBroker(rng=Random(5))
     run_virtually(check_transport(connections_to(broker), broker=Switch(broker)))

@@ -176,6 +176,7 @@ async def test_callers_that_choose_one_id_at_once_get_their_own_turns(sim):
     assert await slower == "id ann"
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_caller_never_gets_the_turn_of_another_caller(sim):
     node, bucket, _ = await journal_with(sim)
