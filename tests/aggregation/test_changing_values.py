@@ -81,6 +81,7 @@ def test_a_node_that_is_cut_off_keeps_the_last_estimate(fault):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("delay_s", [0.05, 0.3])
 def test_an_epoch_settles_although_replies_take_longer_than_a_round(delay_s):
     async def scenario(sim):

@@ -62,7 +62,7 @@ def test_simulated_shop_is_exact(seed):
     assert [str(figure) for figure in Simulation(seed).run(scenario) if not figure.met] == []
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_simulated_schedules_match_the_calculation():
     figures = Simulation().run(lambda sim: schedules.scenario(sim, days=35))
     assert [str(figure) for figure in figures if not figure.met] == []

@@ -87,6 +87,7 @@ def test_a_failed_restart_does_not_hand_an_id_over_again() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("signed", [False, True])
 @pytest.mark.parametrize("seed", range(6))
 def test_counts_are_exact_after_stops_and_crashes_on_a_faulty_network(seed: int, signed: bool) -> None:

@@ -219,6 +219,7 @@ async def test_a_part_is_printed_when_it_comes_and_ctrl_c_ends_the_work(server: 
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("whom", [("patient", "TargetRequest"), ("--any", "TargetRequest")], ids=["one", "any"])
 @pytest.mark.parametrize("interrupted", [True, False], ids=["ctrl-c", "timeout"])
 async def test_the_agent_stops_its_work_when_the_command_ends(

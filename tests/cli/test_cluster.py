@@ -111,7 +111,7 @@ async def test_cluster_raises_replicas_under_traffic_and_the_stream_then_survive
         assert column(after, "offline")[log] == [lost]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_cluster_works_with_a_folder_and_with_an_operator_but_not_with_an_agent(tmp_path):
     now_s, dead = int(time.time()), "agentbus_plant_dead"
     realm = create(tmp_path / "realm", Layout(realm="plant"), now_s=now_s, ports=free_ports(6), servers=3)

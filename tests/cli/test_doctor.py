@@ -86,6 +86,7 @@ async def test_doctor_names_outdated_streams_and_a_new_node_updates_them(server)
     assert await doctor("--url", server.url) == []
 
 
+@pytest.mark.extended
 async def test_a_running_node_removes_the_age_limit_of_an_older_node_and_keeps_any_other(server, monkeypatch):
     monkeypatch.setattr(stream_watch, "LOOK_S", 0.01)
     with capture_logs() as logs:

@@ -199,6 +199,7 @@ LINES = '{"room": "a"}\n{"room": "é"}\n'
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize(
     "content",
     [
@@ -408,6 +409,7 @@ async def test_events_for_an_agent_that_dies_are_errors(server: NatsServer, real
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("kind", [Echo, Ear])
 async def test_a_search_ends_when_its_agents_are_gone(server: NatsServer, realm: str, kind: type[Echo | Ear]) -> None:
     words = ("--url", server.url, "--realm", realm, "--rate", "200", "--duration", "1", "--timeout", "1")

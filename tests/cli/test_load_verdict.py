@@ -64,6 +64,7 @@ async def test_a_handler_that_falls_behind_fails(broker: NatsServer, options: di
     assert "a growing queue or varying latencies" in ended.out
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("kind", ["requests", "events"])
 async def test_a_constant_latency_does_not_lower_the_rate(broker: NatsServer, kind: str) -> None:
     agent = Responder() if kind == "requests" else subscriber(3.0, concurrency=100)

@@ -151,7 +151,7 @@ async def test_unsupported_input_is_a_refusal_also_with_status_500():
             await chat.ask("one")
 
 
-@pytest.mark.parametrize("piece", [b"x", b"x" * 1000 + b"\ndata: "], ids=["line", "event"])
+@pytest.mark.parametrize("piece", [b"x", b"x" * 30_000 + b"\ndata: "], ids=["line", "event"])
 async def test_endless_chunk_is_cut_off(piece):
     closed = asyncio.Event()
 

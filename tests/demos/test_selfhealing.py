@@ -45,7 +45,7 @@ def test_an_agent_is_killed_and_the_answer_is_that_of_a_plain_loop(tmp_path: Pat
     nothing_is_left(tmp_path)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_with_identities_it_heals_as_well(tmp_path: Path) -> None:
     done = run(DEMO, "--secure", "--fault", "kill", *SMALL, "--json", home=tmp_path)
     verdict = json.loads(done.out)

@@ -90,6 +90,7 @@ def test_the_cafe_keeps_its_count_through_a_crash_and_restarts_a_jammed_barista(
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("count", "expected"),
     [(STORED_COUNT, ["1 passed"]), (LOCAL_COUNT, ["== 20", "fails after", "To replay it:", "1 failed"])],

@@ -36,6 +36,7 @@ class Slow(Journal):
         await asyncio.sleep(0.2)
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("frozen_s", [3, 6, 40])
 @pytest.mark.parametrize(
     ("required", "to", "after_s"), [(True, "journal", 0.1), (True, None, 0), (False, "journal", 0)]

@@ -21,7 +21,7 @@ def test_payments_come_from_their_seed() -> None:
     assert 0.015 < tests.y.mean() < 0.025
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_banks_names_the_poisoner(tmp_path: Path, broker: NatsServer, capsys: pytest.CaptureFixture[str]) -> None:
     plot = tmp_path / "plot.html"
     assert main(["--url", broker.url, "--plot", str(plot)]) == 0

@@ -145,7 +145,7 @@ def names(size: int) -> list[str]:
     return [f"n-{number}" for number in range(size)]
 
 
-@pytest.mark.sampled(4)
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(("work", "size"), [*((work, 3) for work in SENDS), ("requests", 4)])
 def test_a_failing_copy_is_on_probation_within_4_s_and_restarted_within_45_s(work: str, size: int) -> None:
     async def scenario(sim: Simulation) -> None:

@@ -172,6 +172,7 @@ def expected(subject: str, body: bytes) -> tuple[int, int]:
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 async def test_bad_payloads_kill_nobody_and_each_is_counted(url: str) -> None:
     loop = asyncio.get_running_loop()
     problems: list[dict[str, object]] = []

@@ -297,6 +297,7 @@ def test_waiting_request_ends_with_its_node(ask):
 @pytest.mark.slow
 @both_forms
 @both_receivers
+@pytest.mark.sampled(2)
 def test_requests_take_effect_once_under_random_faults(ask, till):
     async def scenario(sim):
         keys = []

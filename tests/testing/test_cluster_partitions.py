@@ -96,6 +96,7 @@ async def test_partition_holds_exactly_the_named_directions_until_heal() -> None
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("secure", [False, True])
 async def test_partition_deposes_the_leader_also_after_a_restart(secure: bool, tmp_path: Path) -> None:
     if secure:

@@ -38,7 +38,7 @@ def story_of(scenario, error=AssertionError, **options):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("scenario", mistakes.MISTAKES)
 def test_mistake_is_found_shrunk_and_replayed(scenario):
     story = story_of(scenario)
@@ -48,7 +48,7 @@ def test_mistake_is_found_shrunk_and_replayed(scenario):
 
 
 @pytest.mark.slow
-@pytest.mark.sampled(3)
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("runs", [3, pytest.param(200, marks=[pytest.mark.extended, pytest.mark.timeout(900)])])
 @pytest.mark.parametrize("scenario", mistakes.MISTAKES)
 def test_corrected_program_passes(scenario, runs):
@@ -71,7 +71,7 @@ def test_failure_replays_in_a_process_with_another_hash_seed():
     assert "\n".join(story[1:]) in done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_shrinking_keeps_exactly_the_faults_that_matter():
     async def scenario(sim):
         await idle(sim, max_faults=12)

@@ -92,6 +92,7 @@ async def numbering(sim, kinds):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("kind", "sentence"),
     [

@@ -128,6 +128,7 @@ def test_wrong_use_is_refused(call, message):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("scenario", service_mistakes.MISTAKES)
 def test_mistake_is_found_shrunk_and_replayed(scenario):
     story = story_of(scenario)
@@ -138,6 +139,7 @@ def test_mistake_is_found_shrunk_and_replayed(scenario):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("runs", [5, pytest.param(200, marks=[pytest.mark.extended, pytest.mark.timeout(900)])])
 @pytest.mark.parametrize("scenario", service_mistakes.MISTAKES)
 def test_corrected_program_passes(scenario, runs):

@@ -119,6 +119,7 @@ def warnings(sim):
 
 @pytest.mark.slow
 @kinds
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("signed", [False, pytest.param(True, marks=SLOW)])
 def test_reminders_and_their_events_run_in_order_at_their_due_times(kind, signed):
     async def scenario(sim):
@@ -413,6 +414,7 @@ def test_stored_data_expires():
 
 
 @SLOW
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("signed", [False, True])
 def test_no_node_is_considered_dead(signed):
     async def scenario(sim):

@@ -151,6 +151,7 @@ async def test_a_durable_event_whose_publisher_dies_was_not_published(tmp_path: 
         assert they.agent.heard == [LARGE[1:]]
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("what", ["publish", "request", "durable"])
 async def test_a_message_arrives_once_the_broker_is_back(what: str, tmp_path: Path) -> None:
     async with hall(tmp_path, what, BROKER) as they:

@@ -22,11 +22,13 @@ async def join(fleet, name):
     return alarms
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("names", NAMES)
 def test_a_deployment_does_not_delay_a_report(names):
     assert 0 < Simulation(seed=1).run(partial(delay_s, NAMES[names], True)) < 7.5
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("joining", "leaving"), [("210", ""), ("", "ab"), ("xy", "bc")])
 def test_a_deployment_does_not_reopen_an_incident(joining, leaving):
     async def run(sim):

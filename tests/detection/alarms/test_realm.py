@@ -133,7 +133,7 @@ async def test_alarms_work_without_jetstream_and_warn_once(tmp_path):
     assert len(warnings()) == 1
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_a_worse_deviation_is_posted_with_its_value(tmp_path):
     def posted():
         return [post["error"] for post in posts if post["key"] == KEY]

@@ -82,6 +82,7 @@ def test_a_nightly_job_is_learned_in_three_nights():
     assert Process().run(lambda day, hour: backup(day, hour - 18), 7 * 24) == [(0, 21), (1, 21), (2, 21)]
 
 
+@pytest.mark.sampled(3)
 @pytest.mark.parametrize("mean", [backup, weekly, shift, machine, growing])
 @pytest.mark.parametrize("hour", [0, 11])
 def test_replacements_with_other_levels_have_no_alarm(mean, hour):
@@ -132,6 +133,7 @@ def test_a_new_level_is_normal_after_a_restart():
     assert process.run(backup, 5 * 24, 0.2) == []
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     "changed", [lambda day, hour: shift(day, hour - 1), lambda day, hour: 20, backup], ids=["later", "idle", "other"]
 )

@@ -65,7 +65,7 @@ async def test_new_singleton_continues_from_the_consumer_of_the_plain_agent(serv
 @pytest.mark.parametrize("size", [900_000, 1_500_000])
 @pytest.mark.parametrize("kind", [PlainTill, Till])
 @pytest.mark.slow
-@pytest.mark.sampled
+@pytest.mark.sampled(1)
 async def test_large_events_do_not_wait_for_the_periodic_save(server, kind, size):
     till = type("Rare", (kind,), {"checkpoint_every_s": 3600.0})()
     async with Node(server.url, agents={"till": till}) as node:

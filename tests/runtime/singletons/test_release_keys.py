@@ -131,6 +131,7 @@ def run(scenario, trouble="outage"):
     Simulation().run(with_shop)
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("trouble", "crash"), [("outage", False), ("hang", False), ("hang", True)])
 @pytest.mark.parametrize(
     ("old", "new", "durable"),
@@ -157,6 +158,7 @@ def test_unfinished_event_keeps_its_ids(old, new, durable, trouble, crash):
 
 
 @both_kinds
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("names", [("b", "c", "d"), ("b", "a", "b")], ids=["renames", "rollbacks"])
 def test_events_of_several_releases_keep_their_ids(kind, names):
     async def scenario(shop):
@@ -184,6 +186,7 @@ def test_ids_survive_a_crash_of_the_new_release(kind):
 
 
 @both_kinds
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("splits", [False, True])
 def test_split_and_merged_handlers_keep_the_ids_of_each_topic(kind, splits):
     async def scenario(shop):
@@ -263,6 +266,7 @@ async def test_ids_survive_releases_on_a_server_with_identities(tmp_path):
 
 
 @both_kinds
+@pytest.mark.sampled(1)
 def test_new_handler_with_a_former_name_has_its_own_ids(kind):
     async def scenario(shop):
         await shop.start(kind, bill="billing")
@@ -338,6 +342,7 @@ async def test_singleton_beside_a_busy_agent_has_its_own_ids_on_nats():
 # -- entities ----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize(("trouble", "crash"), [("outage", False), ("hang", False), ("hang", True)])
 @pytest.mark.parametrize("kind", ["agent", "checkpointed", "singleton"])
 def test_entity_is_refused_until_the_agent_has_finished_its_events(kind, trouble, crash):
@@ -358,6 +363,7 @@ def test_entity_is_refused_until_the_agent_has_finished_its_events(kind, trouble
     run(scenario, trouble)
 
 
+@pytest.mark.sampled(1)
 @pytest.mark.parametrize("kind", ["agent", "checkpointed", "singleton"])
 def test_entity_replaces_an_agent_that_has_stopped_during_traffic(kind):
     async def scenario(shop):

@@ -235,7 +235,7 @@ def records(block):
         block = block[length:]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_no_server_is_added_while_a_replica_is_damaged(tmp_path):
     def blocks():
         return [*fleet.data(3).glob("**/streams/agentbus_plant_log/msgs/*.blk")]

@@ -51,6 +51,7 @@ class Author(Agent):
 
 
 @pytest.mark.slow
+@pytest.mark.sampled
 @pytest.mark.parametrize("point", range(POINTS))
 def test_an_answer_is_paid_for_once(point: int) -> None:
     paid, got = list[str](), list[str]()
