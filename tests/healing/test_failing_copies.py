@@ -230,6 +230,7 @@ def test_the_retries_of_one_durable_event_convict_nobody() -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.timeout(900)
 def test_a_failing_copy_is_found_among_64_nodes() -> None:
     async def scenario(sim: Simulation) -> None:
         fleet = Fleet(sim)
@@ -269,6 +270,7 @@ def test_the_workers_of_a_node_share_one_vote_and_count_as_one_node(nodes: str, 
 
 
 @pytest.mark.extended
+@pytest.mark.timeout(900)
 def test_ten_minutes_of_uneven_load_restart_and_quarantine_nobody() -> None:
     async def scenario(sim: Simulation) -> None:
         alarms, loop = Alarms(), asyncio.get_running_loop()

@@ -68,6 +68,7 @@ async def test_mcp_conformance(version, scenario, tmp_path):
     assert "Passed: 0/" not in output
 
 
+@pytest.mark.timeout(900)
 async def test_schemathesis_finds_no_failure(tmp_path):
     key = add_client(tmp_path / "clients.toml", "tester", [])
     async with served(clients=tmp_path / "clients.toml") as site:

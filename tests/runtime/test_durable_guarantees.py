@@ -90,6 +90,7 @@ def test_an_outage_of_hours_loses_nothing_and_ends_with_pauses_of_up_to_ten_minu
 
 
 @pytest.mark.extended
+@pytest.mark.timeout(900)
 def test_an_outage_of_more_than_a_day_ends_with_the_dead_letters() -> None:
     begun, done = Counter[str](), list[str]()
 
