@@ -12,6 +12,7 @@ IMPORT_OF_TESTS = re.compile(
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("folder", ["agentbus", "bench", "docs", "examples"])
 def test_imports_of_tests_occur_only_in_tests(folder):
     files = [path for path in (ROOT / folder).rglob("*.py") if ".venv" not in path.relative_to(ROOT).parts]

@@ -225,6 +225,7 @@ class Worker(Agent):
         return 1.0
 
 
+@pytest.mark.slow
 async def test_a_call_counts_once_and_its_award_not_at_all(url: str) -> None:
     watch = Watch()
     async with (

@@ -111,6 +111,7 @@ def is_number(value: object) -> bool:
     return isinstance(value, int | float) and not isinstance(value, bool)
 
 
+@pytest.mark.slow
 def test_settings_classes_include_every_config() -> None:
     configs = defined_classes(r"\w+Config")
     assert BlackboardConfig in configs

@@ -390,6 +390,7 @@ def test_when_the_winner_sleeps_and_nobody_else_is_there_the_deadline_ends_it() 
     Simulation(seed=1).run(scenario)
 
 
+@pytest.mark.slow
 async def test_a_full_mailbox_is_a_failure_like_others() -> None:
     free = asyncio.Event()
 
@@ -565,6 +566,7 @@ async def test_what_is_no_job_is_not_understood() -> None:
         assert foreign.headers["Agentbus-Error"] == "SchemaMismatch"
 
 
+@pytest.mark.slow
 async def test_a_bid_that_is_none_is_told_and_does_not_count() -> None:
     async with town("memory://hall", near=Courier(2.0)) as (buyer, _there), wire("memory://hall") as liar:
 
@@ -594,6 +596,7 @@ async def test_a_bid_that_is_none_is_told_and_does_not_count() -> None:
 # -- decisions are told ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_each_decision_is_logged_and_kept() -> None:
     with capture_logs() as logs:
         async with town("memory://hall", near=Courier(2.0), none=Courier(None)) as (buyer, there):
@@ -616,6 +619,7 @@ async def test_each_decision_is_logged_and_kept() -> None:
     assert (done["winner"], done["price"], done["job"]) == ("near", 2.0, deal.job)
 
 
+@pytest.mark.slow
 async def test_a_result_that_nobody_returns_is_told_before_anybody_works() -> None:
     notes: dict[str, Any] = {}
     async with town("memory://hall", near=Courier(2.0, notes), far=Courier(3.0, notes)) as (buyer, _there):
@@ -626,6 +630,7 @@ async def test_a_result_that_nobody_returns_is_told_before_anybody_works() -> No
     assert "done" not in notes
 
 
+@pytest.mark.slow
 async def test_what_fails_says_how_to_ask_why() -> None:
     async with town("memory://hall", none=Courier(None)) as (buyer, _there):
         with pytest.raises(NoBids) as failure:

@@ -198,6 +198,7 @@ def test_endless_patience_does_not_count_the_time_in_which_the_buyer_is_disconne
     Simulation(1).run(scenario)
 
 
+@pytest.mark.slow
 async def test_a_bid_without_a_node_is_awarded_by_name_and_an_invalid_node_fails(tmp_path: Path) -> None:
     server = NatsServer(tmp_path, jetstream=False).start()
     try:

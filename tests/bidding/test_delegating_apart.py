@@ -212,6 +212,7 @@ def test_a_winner_that_membership_declares_dead_is_replaced_before_its_time() ->
     assert took < 10.0, "by time alone it would be five minutes"
 
 
+@pytest.mark.slow
 def test_a_winner_that_is_wrongly_believed_dead_may_still_answer() -> None:
     async def scenario(sim: Simulation) -> Any:
         buyer = await sim.node("buyer", agents=[Membership(local())])

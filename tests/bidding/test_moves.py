@@ -42,6 +42,7 @@ async def test_competitive_newcomer_matches_the_price_that_the_others_have_learn
     assert farm.shares()["b"] == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cost", [8, 10, 12])
 def test_truthful_bid_earns_the_most_in_a_second_price_batch(cost):
     def profit(factor):
@@ -104,6 +105,7 @@ async def test_job_moves_to_a_newcomer_with_a_better_score(farm):
     assert farm.shares() == {"a": 1, "b": 3}
 
 
+@pytest.mark.slow
 @on_a_farm
 async def test_expensive_worker_gets_no_job_that_the_cheap_workers_will_share(farm):
     for name, cost in zip("eabcd", (5, 1, 1, 1, 1), strict=True):

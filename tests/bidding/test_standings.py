@@ -82,6 +82,7 @@ def test_a_bidder_that_knows_of_its_quarantine_refuses_a_buyer_without_a_healer(
     Simulation(1).run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("takes_s", [0.3, 20.0])
 def test_a_winner_that_is_quarantined_at_work_is_replaced(takes_s: float) -> None:
     async def scenario(sim: Simulation) -> None:

@@ -197,6 +197,7 @@ asyncio.run(main())
     assert (done.returncode, done.stdout) == (130, b"stop\nstop\n")
 
 
+@pytest.mark.slow
 def test_positioned_and_synced_writes_of_unix_stay_in_the_modules_that_may_use_them() -> None:
     package = Path(_parent_death.__file__).parents[1]
     calls = re.compile(rb"\bos\.(pread|pwrite|fsync|fdatasync|fchmod|statvfs|killpg|getuid)\(")

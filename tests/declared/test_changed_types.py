@@ -98,6 +98,7 @@ def test_the_error_can_be_pickled():
     assert str(pickle.loads(pickle.dumps(raised.value))) == str(raised.value)
 
 
+@pytest.mark.slow
 def test_the_pure_python_protobuf_converts_too():
     code = f"from {__name__} import *\n"
     code += "print(declare(price=float).FromString(stored(int, 1)).price)\n"

@@ -232,6 +232,7 @@ def test_messages_work_on_the_protobuf_that_is_written_in_python():
     assert subprocess.run(run, capture_output=True, text=True, check=True, env=environment).stdout == "x\n"
 
 
+@pytest.mark.slow
 def test_in_a_notebook_a_cell_runs_again_and_a_changed_one_is_told():
     program = """
         import sys

@@ -25,6 +25,7 @@ def broker(tmp_path: Path) -> Iterator[NatsServer]:
     server.stop(kill=True)
 
 
+@pytest.mark.slow
 async def test_a_liar_and_a_false_accuser_are_convicted_by_every_node(broker: NatsServer) -> None:
     heard: list[tuple[str, Fault, float]] = []
     async with AsyncExitStack() as stack:

@@ -505,4 +505,4 @@ class Liars(RuleBasedStateMachine):
 
 
 Liars.TestCase.settings = settings(max_examples=12, stateful_step_count=20, deadline=None)
-TestLiars = Liars.TestCase
+TestLiars = pytest.mark.slow(Liars.TestCase)

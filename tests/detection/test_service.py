@@ -250,6 +250,7 @@ def test_a_reproduction_that_hangs_or_raises_finds_out_nothing_and_keeps_nobody(
     Simulation(10, limit_s=100).run(scenario)
 
 
+@pytest.mark.slow
 def test_many_accusations_at_once_are_looked_at_a_few_at_a_time_and_in_turns() -> None:
     async def scenario(sim: Simulation) -> None:
         fleet = Fleet(sim)

@@ -37,6 +37,7 @@ def delay_commits(monkeypatch, delay_s):
     monkeypatch.setattr(EntityStore, "write", delayed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("signed", [False, True])
 @simulated
 async def test_changes_for_which_nothing_waits_share_few_commits(sim, monkeypatch, signed):

@@ -53,6 +53,7 @@ def settle(phase, running, copy, now=0, *, assigned=False):
     raise AssertionError("the decisions do not settle")
 
 
+@pytest.mark.slow
 @seeded
 @given(phases(*PartitionState), handlers, copies, st.booleans())
 def test_a_partition_is_active_only_if_it_is_assigned_and_has_not_begun_to_drain(phase, running, copy, assigned):

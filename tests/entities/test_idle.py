@@ -92,6 +92,7 @@ async def test_idle_copies_take_over_from_a_failed_node(sim, fault, within_s):
     await sim.until(lambda: [held(a, name) for name in NAMES] == [16, 16], timeout_s=within_s)
 
 
+@pytest.mark.slow
 @simulated
 async def test_short_pause_of_a_node_causes_no_stored_heartbeats(sim):
     await idle_nodes(sim)
@@ -196,6 +197,7 @@ async def test_heartbeats_are_stored_while_a_copy_of_an_earlier_version_runs(sim
     assert await count(sim, 5, "store", subject="copy.") == 0
 
 
+@pytest.mark.slow
 @simulated
 async def test_entity_of_an_earlier_version_keeps_its_heartbeats_fresh_for_that_versions_tools(sim):
     bucket = await Bucket.open(await sim.node("first", agents=[Journal()]), "entity-journal")

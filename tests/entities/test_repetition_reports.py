@@ -43,6 +43,7 @@ async def test_receiver_warns_once_of_an_id_that_is_reused_after_the_window(sim)
     assert (warning["type"], warning["key"], skipped(node)) == ("journal.Note", "k", 3)
 
 
+@pytest.mark.slow
 @simulated
 async def test_publishing_entity_warns_only_after_the_window(sim):
     class Naming(Journal):
@@ -127,6 +128,7 @@ def test_known_id_with_another_sender_or_content_is_reported(signed, sender, tex
     assert all(each["type"] == "journal.Note" and "request(id=" in each["remedy"] for each in found)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after", ["a takeover", "a burst"])
 @simulated
 async def test_entity_still_knows_an_id(sim, after):

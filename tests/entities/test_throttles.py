@@ -10,6 +10,7 @@ from tests.entities.journal import Journal, lines, note, published, simulated
 KEYS = [str(number) for number in range(100)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("work", ["event", "reminder", "request"])
 @simulated
 async def test_many_computing_handlers_do_not_block_the_loop(sim, work):

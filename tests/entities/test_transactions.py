@@ -271,6 +271,7 @@ async def test_an_event_with_two_keys_is_retried_only_for_the_failed_key(sim):
     assert (await lines(node, "k"), await lines(node, "l")) == (["l", "k", "from k"], ["from k"])
 
 
+@pytest.mark.slow
 @simulated
 async def test_an_operator_deletes_a_key_with_its_reminders(sim):
     node = await sim.node("a", agents=[Journal()])

@@ -146,7 +146,7 @@ class AnyFleet(RuleBasedStateMachine):
         assert len(taken) <= self.config.per_fleet * (1 + self.config.attempts)
 
 
-TestAnyFleet = AnyFleet.TestCase
+TestAnyFleet = pytest.mark.slow(AnyFleet.TestCase)
 TestAnyFleet.settings = settings(max_examples=60, stateful_step_count=40, deadline=None)
 
 

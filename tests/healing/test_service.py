@@ -87,6 +87,7 @@ def test_a_latecomer_learns_of_a_quarantine_from_enough_others() -> None:
     Simulation(3).run(scenario)
 
 
+@pytest.mark.slow
 def test_one_lying_voice_quarantines_nobody() -> None:
     async def scenario(sim: Simulation) -> None:
         fleet = Fleet(sim, HealingConfig(faulty=2))

@@ -142,6 +142,7 @@ def test_only_copy_keeps_its_work_during_probation():
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 def test_quarantined_agent_gets_no_shared_work_even_as_the_only_copy():
     counts = Counter()
 
@@ -188,6 +189,7 @@ def test_accused_liar_is_restarted_under_its_name_and_nothing_is_rehosted():
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 def test_node_restarts_with_growing_pauses_for_an_agent_that_is_given_up():
     async def scenario(sim):
         caller = await sim.node("caller")

@@ -66,6 +66,7 @@ async def test_each_event_has_its_place_while_other_nodes_publish(broker: NatsSe
         assert places[0] | places[1] == await kept(one, 20 * LANES)
 
 
+@pytest.mark.slow
 async def test_a_broker_that_is_killed_loses_and_doubles_nothing(broker: NatsServer) -> None:
     async with Node(broker.url) as node:
         first = await publish(node, 2)

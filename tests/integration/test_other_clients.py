@@ -302,6 +302,7 @@ def test_the_time_limit_of_another_client_is_for_all_parts() -> None:
     run_virtually(scenario())
 
 
+@pytest.mark.slow
 def test_another_client_gets_a_thousand_parts_a_second_after_the_first_64() -> None:
     came_s: list[float] = []
 

@@ -56,6 +56,7 @@ def test_a_packet_arrives_as_it_was_sent(packet: Packet) -> None:
     assert decode(Gossip.FromString(encode(packet).SerializeToString())) == packet
 
 
+@pytest.mark.slow
 @settings(max_examples=40)
 @given(words, st.booleans())
 def test_a_join_arrives_as_it_was_sent(word: Word, untold: bool) -> None:

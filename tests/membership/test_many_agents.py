@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from agentbus import Agent
 from agentbus.aggregation import Aggregator
 from agentbus.blackboard import Blackboard
@@ -25,6 +27,7 @@ def test_healing_services_of_a_crowded_node_stay_visible():
     assert {"membership", "detection", "healer"} <= Simulation().run(scenario)
 
 
+@pytest.mark.slow
 def test_gossip_agents_of_crowded_nodes_find_each_other():
     async def scenario(sim):
         boards = {"one": Blackboard(), "two": Blackboard()}

@@ -136,6 +136,7 @@ def test_a_broker_that_is_gone_for_ten_seconds_costs_nobody_its_life() -> None:
     Simulation(4).run(scenario)
 
 
+@pytest.mark.slow
 def test_a_node_whose_link_hangs_accuses_nobody_and_is_back_when_it_moves() -> None:
     async def scenario(sim: Simulation) -> None:
         nodes = await start(sim, 5)

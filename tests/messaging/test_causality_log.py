@@ -299,6 +299,7 @@ def test_an_id_without_a_sender_finds_what_the_message_has_caused() -> None:
     assert about(causes, ":1:1") == [f"desk:{EPOCH}:{number}" for number in (1, 2)]
 
 
+@pytest.mark.slow
 def test_what_is_kept_is_bounded_and_a_search_takes_breaks() -> None:
     causes = CauseHistory()
     led = Cause("a:1:1", "a:1:1")

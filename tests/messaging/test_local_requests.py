@@ -114,6 +114,7 @@ async def test_several_requests_of_one_turn_are_all_answered() -> None:
         assert [reply.value for reply in await asyncio.gather(*asked)] == [b"%d" % n * 2 for n in range(200)]
 
 
+@pytest.mark.slow
 async def test_messages_that_the_broker_does_not_take_whole_arrive_within_a_process_too() -> None:
     transport = MemoryTransport(MemoryBroker(max_payload=1000))
     async with Node(transport=transport, agents={"clerk": Clerk()}) as node:

@@ -74,6 +74,7 @@ class Learner(Agent):
         self.got.append(len(part.value))
 
 
+@pytest.mark.slow
 def test_who_sends_much_keeps_pace_with_a_slow_line() -> None:
     got: list[int] = []
 

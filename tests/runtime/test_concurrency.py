@@ -119,6 +119,7 @@ async def test_a_handler_that_never_waits_leaves_the_loop_to_others(url: str) ->
         assert node.agent_statistics("grinder").behaviors["grind"].busy_s > 0.3
 
 
+@pytest.mark.slow
 async def test_idle_agents_cost_no_task(url: str) -> None:
     before = len(asyncio.all_tasks())
     async with Node(url, agents={f"t{n}": Thermostat(n) for n in range(300)}) as node:

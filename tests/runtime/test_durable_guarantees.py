@@ -302,6 +302,7 @@ def test_a_full_log_is_told_before_it_drops_and_after() -> None:
     Simulation(seed=3, limit_s=1e6).run(scenario)
 
 
+@pytest.mark.slow
 def test_a_log_that_is_full_of_handled_events_causes_no_warning() -> None:
     done: list[str] = []
     logged: list[dict[str, Any]] = []

@@ -341,6 +341,7 @@ async def test_enrolled_nodes_share_locks_and_get_the_warning(tmp_path):
         world.stop()
 
 
+@pytest.mark.slow
 async def test_a_missing_permission_fails_the_start(tmp_path):
     world = World(tmp_path, buckets={"checkpoints": ("others.>",)})
     world.start()

@@ -95,6 +95,7 @@ def test_batched_requests_keep_their_own_reply_types():
     Simulation(seed=1).run(scenario)
 
 
+@pytest.mark.slow
 async def test_large_request_keeps_its_reply_type():
     async with Node("memory://large-reply-type", agents=[eraser(erased := [])]) as node:
         with pytest.raises(SchemaMismatch, match=REFUSAL):

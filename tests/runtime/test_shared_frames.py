@@ -113,6 +113,7 @@ def small_mailboxes_share(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_sharing_advice, "MIN_MAILBOX", 0)
 
 
+@pytest.mark.slow
 def test_sustained_quick_requests_share_frames_and_reach_both_hosts() -> None:
     async def scenario(shop: Shop) -> None:
         await shop.warm_up()
@@ -326,6 +327,7 @@ def test_host_returns_only_the_requests_of_shared_frames(limits: Limits | None) 
     run(scenario, limits=limits)
 
 
+@pytest.mark.slow
 def test_slow_requests_that_start_at_once_suspend_sharing() -> None:
     async def scenario(shop: Shop) -> None:
         for poster_s, bursts, last_frames in [(0.0, WARM_UP, 1), (1.0, 1, 1), (0.0, 3 * WARM_UP, WIDTH)]:
@@ -380,6 +382,7 @@ def test_sharing_is_not_tried_if_a_whole_frame_could_be_too_much_for_a_host(opti
     run(scenario, hosts="")
 
 
+@pytest.mark.slow
 def test_approved_request_is_not_returned_for_a_second_approval() -> None:
     questions: list[Question] = []
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from google.protobuf.wrappers_pb2 import Int64Value
 from structlog.testing import capture_logs
 
@@ -91,6 +92,7 @@ async def test_two_groups_and_a_loner_hear_independently(url: str) -> None:
         assert heard == [list(range(10))] * 3
 
 
+@pytest.mark.slow
 async def test_a_thousand_agents_on_one_subject_share_one_subscription() -> None:
     broker = MemoryBroker()
 

@@ -101,6 +101,7 @@ def test_a_timeout_of_the_callers_own_counts_the_queue() -> None:
     simulated(scenario)
 
 
+@pytest.mark.slow
 def test_a_queue_is_left_after_five_minutes() -> None:
     async def scenario(sim: Simulation) -> None:
         await sim.node("host", agents=[Worker()])
@@ -166,6 +167,7 @@ async def read(node: Node, seconds: str, **options: Any) -> list[str]:
         return [part.value async for part in answer]
 
 
+@pytest.mark.slow
 def test_a_node_that_is_only_busy_still_answers() -> None:
     async def scenario(sim: Simulation) -> None:
         user = await sim.node("user", agents={"m1": Membership(local())})

@@ -157,6 +157,7 @@ class Jammed(Agent):
         raise Refused("out of paper")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("second", [Printer, lambda: Jammed(0), lambda: Jammed(60)], ids=["sound", "failing", "hung"])
 def test_a_second_agent_on_the_same_node_prevents_batches(second) -> None:
     async def scenario(sim: Simulation) -> None:

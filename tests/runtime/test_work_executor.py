@@ -96,6 +96,7 @@ async def test_what_cannot_run_is_told_at_once(
         assert await worker.ctx.work(functions.square, 2.0) == 4.0
 
 
+@pytest.mark.slow
 async def test_a_killed_process_is_told_and_replaced(url: str) -> None:
     worker = Worker()
     async with Node(url, agents=[worker]):

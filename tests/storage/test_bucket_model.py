@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -167,5 +168,5 @@ class BucketMachine(RuleBasedStateMachine):
         assert self.run(self.bucket.keys()) == live
 
 
-TestBucket = BucketMachine.TestCase
+TestBucket = pytest.mark.slow(BucketMachine.TestCase)
 TestBucket.settings = settings(max_examples=40, stateful_step_count=15, deadline=None)

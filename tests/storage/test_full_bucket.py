@@ -180,6 +180,7 @@ async def test_a_full_bucket_accepts_what_adds_no_data(sim):
     await bucket.put(keys[0], bytes(2000))
 
 
+@pytest.mark.slow
 @simulated
 async def test_upgrades_keep_only_the_newest_checkpoints(sim):
     for version in range(1, 14):

@@ -80,6 +80,7 @@ def test_a_commit_is_whole_or_not_at_all(play: Play) -> None:
     play(scenario)
 
 
+@pytest.mark.slow
 def test_commits_that_race_are_never_mixed(play: Play) -> None:
     async def scenario(world: World) -> None:
         buckets = [await opened(world) for _ in range(3)]
@@ -128,6 +129,7 @@ def test_no_increment_is_lost(play: Play) -> None:
     play(scenario)
 
 
+@pytest.mark.slow
 def test_no_increment_is_lost_when_the_broker_is(play: Play) -> None:
     async def scenario(world: World) -> None:
         buckets = [await opened(world) for _ in range(2)]

@@ -115,6 +115,7 @@ async def test_a_watch_that_resumes_after_a_lost_revision_delivers_the_current_v
     assert len(restores_in(logs)) == 1
 
 
+@pytest.mark.slow
 async def test_a_follower_of_a_log_receives_what_is_stored_after_the_restore(broker):
     link, received = await broker.link(), []
     await link.ensure_stream(StreamSpec(name="log", subjects=("log",)))
@@ -195,6 +196,7 @@ async def test_a_lease_ends(broker):
         assert lost == ["the store was restored to an earlier state"]
 
 
+@pytest.mark.slow
 async def test_the_only_writer_of_a_checkpoint_goes_on_and_a_fenced_writer_stays_fenced(broker):
     fenced, current = Checkpoints(await broker.bucket()), Checkpoints(await broker.bucket())
     await fenced.save("till", b"1")
@@ -211,6 +213,7 @@ async def test_the_only_writer_of_a_checkpoint_goes_on_and_a_fenced_writer_stays
         assert (await Checkpoints(await broker.bucket()).load("till")).state == state
 
 
+@pytest.mark.slow
 async def test_a_replaced_writer_that_saves_first_after_the_restore_does_not_fence_its_successor(broker):
     replaced, current = Checkpoints(await broker.bucket()), Checkpoints(await broker.bucket())
     await replaced.save("till", b"1")

@@ -21,6 +21,7 @@ from .nats_world import Heard, until
 Servers = Callable[..., NatsServer]
 
 
+@pytest.mark.slow
 async def test_what_is_heard_meanwhile(nats_server: NatsServer, connect: Connect) -> None:
     listener, sender = await connect(nats_server.url), await connect(nats_server.url)
     plain, grouped = Heard(), Heard()

@@ -89,6 +89,7 @@ async def test_store_goes_on_across_a_reconnect(nats_server: NatsServer, connect
     assert (await api(transport, "STREAM.INFO.log"))["state"]["messages"] == 800
 
 
+@pytest.mark.slow
 async def test_store_without_a_link_or_after_close(nats_server: NatsServer, connect: Connect) -> None:
     transport = await connect(nats_server.url)
     nats_server.kill()

@@ -40,6 +40,7 @@ async def test_lost_majority_is_info_at_first_and_then_a_warning(logs, connect):
     assert levels(logs, "cannot_store")[0] == levels(logs, "consumer", "heartbeats_missed")[0] == "info"
 
 
+@pytest.mark.slow
 async def test_lost_server_is_info_at_first_and_then_a_warning(logs, nats_server, connect):
     await connect(nats_server.url)
     nats_server.kill()

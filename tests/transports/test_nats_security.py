@@ -50,6 +50,7 @@ async def check_works(transport: NatsTransport) -> None:
     assert heard.bodies == [large, b"x"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("more", ["", ", handshake_first: true"], ids=["info-then-upgrade", "handshake-first"])
 @pytest.mark.parametrize("loop", LOOP_FACTORIES)
 def test_tls(nats_servers: Servers, authority: Path, more: str, loop: Callable[[], asyncio.AbstractEventLoop]) -> None:
@@ -212,6 +213,7 @@ async def test_a_subscription_too_many_is_told(nats_servers: Servers, connect: C
         await transport.flush()
 
 
+@pytest.mark.slow
 async def test_a_server_that_closes_after_its_info_is_not_blamed_on_the_credentials(authority: Path) -> None:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(authority / "cert.pem", authority / "key.pem")

@@ -257,6 +257,7 @@ async def test_a_forked_child_has_no_share(home: Path) -> None:
             kill(child)
 
 
+@pytest.mark.slow
 async def test_a_removed_folder_is_made_again(home: Path) -> None:
     async with await acquire(home=home) as server:
         before = server.address

@@ -109,6 +109,7 @@ async def test_migration_reports_a_server_that_never_listens(realm, stuck_server
         await LAUNCHERS["migration"](realm)
 
 
+@pytest.mark.slow
 async def test_second_server_of_a_realm_is_refused_while_the_first_runs(realm):
     for _ in range(2):
         async with serve_realm(realm, now_s=int(time.time()), timeout_s=60):

@@ -93,6 +93,7 @@ async def test_accepted_loss_is_recorded_again_only_for_new_damage(tmp_path, cha
     assert len(contents(tmp_path / "damaged-blocks")) == 1 + is_new
 
 
+@pytest.mark.slow
 async def test_single_server_restarts_only_when_its_full_disk_has_space_again(tmp_path, monkeypatch):
     free, started_with = 1 << 30, []
 

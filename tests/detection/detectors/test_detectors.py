@@ -88,6 +88,7 @@ def test_relative_entropy_sees_a_distribution_it_has_not_seen() -> None:
     assert not any(score > 0.99 for score in [detector.score(0.0, 4.0) for _ in range(200)])  # known now
 
 
+@pytest.mark.slow
 def test_relative_entropy_keeps_few_hypotheses() -> None:
     rng = random.Random(3)
     detector = RelativeEntropy()
@@ -118,6 +119,7 @@ def test_together_takes_its_parts_for_independent_witnesses() -> None:
         assert both.score(0.0, x) == pytest.approx(expected)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["default", "best", "novelty"])
 def test_scores_are_the_same_on_any_scale(name: str) -> None:
     rng = random.Random(6)

@@ -26,6 +26,7 @@ def has_events(events, markers):
     return bool(events)
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_copy_that_found_no_marker_cannot_publish_once_the_marker_is_gone_again(sim):
     _, service = await start(sim)
@@ -79,6 +80,7 @@ async def test_a_partition_cannot_be_taken_with_an_outdated_record(sim):
         await service._committer.take([Partition(NUMBER)])
 
 
+@pytest.mark.slow
 @simulated
 async def test_inherited_outboxes_that_exceed_one_batch_are_all_published(sim):
     node, service = await start(sim)

@@ -164,6 +164,7 @@ async def test_the_event_of_a_plain_client_keeps_its_message_id(sim):
     assert "order-7" in message_id
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ahead_s", [0, 20])
 @simulated
 async def test_a_signed_event_runs_once_for_each_of_two_keys_in_one_partition(sim, ahead_s):

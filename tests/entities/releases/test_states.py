@@ -40,6 +40,7 @@ async def test_a_release_whose_node_fails_to_start_leaves_no_trace(sim, change, 
     assert Cents.FromString(await stored(await sim.node("again", agents=release()), "k")).cents == 5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("running", [True, False])
 @simulated
 async def test_a_start_hook_can_call_a_new_release(sim, running):
@@ -80,6 +81,7 @@ async def test_a_removed_field_must_be_retired_and_is_then_deleted(sim, old, new
     assert await stored(await sim.restart("old"), "k") == expected
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_rollback_keeps_a_field_that_later_releases_must_account_for(sim):
     for name, state in ("first", Name), ("second", Card):
@@ -103,6 +105,7 @@ async def test_a_superseded_copy_names_the_newer_release_as_the_remedy(sim):
     assert warning["remedy"].endswith("Replace this copy with the newer release.")
 
 
+@pytest.mark.slow
 @simulated
 async def test_each_key_is_converted_once_from_its_own_version(sim):
     old = await sim.node("old", agents=release())
@@ -160,6 +163,7 @@ def from_mills(self, state, version):
     return Owned(owner=old.owner, cents=old.mills // 10)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("state", "last_version"), [(Owned(cents=5), 2), (ANN, 2), (ANN, 3)])
 @simulated
 async def test_a_rollback_that_misreads_unconverted_keys_is_refused(sim, state, last_version):
@@ -198,6 +202,7 @@ async def test_a_rollback_may_distinguish_the_versions_or_leave_a_key_unchanged(
     assert Owned.FromString(await stored(web, "unused")) == expected
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_rollback_may_discard_the_fields_that_it_has_dropped(sim):
     def without_card(self, state, version):

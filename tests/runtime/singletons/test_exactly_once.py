@@ -131,6 +131,7 @@ def test_save_in_a_durable_handler_commits_its_event(then):
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 def test_concurrent_handlers_can_all_save():
     class Parallel(Till):
         @on(Fare, durable="till", concurrency=8)
@@ -225,6 +226,7 @@ def test_next_holder_does_not_handle_a_dead_letter():
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 def test_dead_letter_that_is_sent_back_counts_once():
     broken = [True]
 

@@ -132,6 +132,7 @@ def test_singleton_runs_on_one_node_while_the_others_stand_by():
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fault", "limit_s"), [("stop", 0.5), ("crash", 3.0), ("freeze", 14.0)])
 def test_standby_takes_over_with_the_state_and_a_higher_token(fault, limit_s):
     async def scenario(sim):

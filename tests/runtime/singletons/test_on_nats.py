@@ -47,6 +47,7 @@ async def test_discovery_shows_the_holder_and_the_standby(server):
         assert states == {"a": "running", "b": "standby"}
 
 
+@pytest.mark.slow
 async def test_new_singleton_continues_from_the_consumer_of_the_plain_agent(server):
     async def hang_at_five(till, fare, ctx):
         if fare.number == 5:

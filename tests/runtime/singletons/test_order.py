@@ -69,6 +69,7 @@ def test_failed_claim_does_not_let_later_events_overtake():
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 def test_small_mailbox_does_not_reorder_events():
     class Narrow(Journal):
         @on(Fare, durable="till", mailbox_bytes=1 << 20)

@@ -86,6 +86,7 @@ class Supervised(PlainTill):
         raise RuntimeError("broken")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("healing", [False, True])
 def test_superseded_copy_returns_its_events_and_stays_idle(healing):
     async def scenario(sim):

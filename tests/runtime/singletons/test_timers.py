@@ -288,6 +288,7 @@ def test_request_that_waits_for_the_backlog_does_not_delay_a_stop():
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 def test_periodic_save_does_not_wait_for_the_backlog():
     async def scenario(sim):
         web = await start(sim, "web")

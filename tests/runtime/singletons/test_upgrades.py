@@ -145,6 +145,7 @@ def test_each_version_is_kept_also_if_it_is_dropped_or_returns(base):
     Simulation().run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("copies", "is_kept"), [(3.2, False), (4.2, True)])
 async def test_large_state_is_kept_only_if_saves_still_have_room(url, copies, is_kept):
     state = bytes(range(256)) * 5000

@@ -59,6 +59,7 @@ def interrupt_at(bucket):
     return progress
 
 
+@pytest.mark.slow
 async def test_a_backup_takes_causes_before_effects_and_leaves_out_a_realm_with_a_longer_name(old, realm, file):
     for name in (realm, f"{realm}_eu"):
         async with Node(old.url, realm=name) as node:

@@ -74,6 +74,7 @@ def test_late_reply_to_a_check_does_not_prove_ownership() -> None:
     assert Simulation().run(scenario) == ["second"]
 
 
+@pytest.mark.slow
 def test_stale_read_does_not_prove_ownership() -> None:
     async def scenario(sim: Simulation) -> list[str]:
         charges, _ = await start_turn(sim, think_s=1.0)

@@ -38,6 +38,7 @@ def ignore(kind: str, source: str, target: str, subject: str, body: bytes, reaso
     """An observer that makes every message take the slow path."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", CHECKS, ids=str)
 def test_memory_keeps_its_promises(check: Check) -> None:
     run_virtually(check.run(connections_to(MemoryBroker(rng=Random(1)))))
