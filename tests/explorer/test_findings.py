@@ -1,11 +1,12 @@
 """Races that generated plans have found. Each is an ordinary test, because any change of timing invalidates a seed."""
 
 import asyncio
+import math
 from contextlib import suppress
 
 import pytest
 
-from agentbus import Agent, AgentBusError, on, rpc
+from agentbus import Agent, AgentBusError, cooperative, on, rpc
 from agentbus.entities import Entity
 from agentbus.errors import Busy, Closed, NoResponders
 from agentbus.testing import Simulation
@@ -102,5 +103,41 @@ def test_entity_requests_are_not_lost_in_overlapping_stops(gap_s):
                 await sim.sleep(0.5)
 
         await asyncio.gather(*(deploy(name, gap_s * n) for n, name in enumerate("abc")), *map(write, range(20)))
+
+    Simulation().run(scenario)
+
+
+@pytest.mark.parametrize("cause", ["lost lease", "removal", "removal after the result"])
+def test_job_is_offered_again_if_its_winner_has_stopped_during_a_partition(cause):
+    started = []
+
+    class Worker(Agent):
+        singleton = cause == "lost lease"
+
+        @cooperative(Ask, Ask)
+        async def perform(self, job, ctx):
+            started.append(ctx.node)
+            await asyncio.sleep(60 if cause == "removal" and len(started) == 1 else 2)
+            return job
+
+        @perform.cost
+        def cost(self, job):
+            return 1.0
+
+    async def scenario(sim):
+        former = await sim.node("a", agents=[Worker()], drain_s=1)
+        web = await sim.node("web")
+        job = asyncio.create_task(web.delegate(Ask(id=1), Ask, deadline_s=300, patience_s=math.inf))
+        await sim.until(lambda: started)
+        await sim.node("b", agents=[Worker()])
+        await sim.sleep(1)
+        sim.partition(["a"], ["web", "b", "broker"])
+        await sim.sleep(3)
+        if not Worker.singleton:
+            await former.remove("worker")
+        await sim.sleep(12)
+        sim.heal()
+        assert (await asyncio.wait_for(job, 30)).id == 1
+        assert started == ["a", "b"]
 
     Simulation().run(scenario)

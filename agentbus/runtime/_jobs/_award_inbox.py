@@ -81,6 +81,9 @@ class AwardInbox:
                     continue  # Refusing a repeated award would make the buyer start the running job elsewhere.
                 elif inbound.reply and self._port is not None:
                     error = NoResponders(f"agent {name!r} has stopped since it made its bid")
-                    self._port.named(name).reply_error(inbound.inbox, frame.sequence + index, error, frame.hops + 1)
+                    # The buyer waits only for the reply to the first copy of an award.
+                    first_copy = order.repeats if isinstance(order, Award) else 0
+                    number = first_copy or frame.sequence + index
+                    self._port.named(name).reply_error(inbound.inbox, number, error, frame.hops + 1)
             except (DecodeError, UnicodeDecodeError, SubjectError) as error:
                 raise SchemaMismatch(f"not a {frame.type}: {error}") from None
