@@ -16,6 +16,7 @@ from google.protobuf.wrappers_pb2 import StringValue
 from agentbus import Agent, Context, Node, Supervision, every, on, rpc
 from agentbus.errors import HandlerFailed, NoResponders, SchemaMismatch, SubjectError
 from agentbus.messaging._encoding._serialization import PLAIN, Frame, decode_frame, encode_frame, full_name
+from agentbus.messaging._pipeline import _causality_log
 from agentbus.transports._interface import Headers
 from agentbus.wire.v1.frame_pb2 import Frame as WireFrame
 from bench._harness.waiting import turns, until
@@ -254,6 +255,9 @@ def live_objects() -> Counter[str]:
 async def test_thousands_of_failing_requests_leave_nothing_behind(url: str, fault: str, monkeypatch) -> None:
     # pytest keeps every log record, and a slower machine logs more of them.
     monkeypatch.setattr(logging.getLogger("agentbus"), "filters", [lambda record: False])
+    # The full history for `agentbus why` would hold the whole volley, in a size that depends on the timing.
+    monkeypatch.setattr(_causality_log, "KEPT", 256)
+    monkeypatch.setattr(_causality_log, "MOST", 512)
 
     class Failing(Agent):
         supervision = Supervision(on_failure="resume")
@@ -298,11 +302,11 @@ async def test_thousands_of_failing_requests_leave_nothing_behind(url: str, faul
         await volley(500)
         grown = await growth_of_a_volley()
         sent = 500 + REQUESTS
-        if grown >= 600 * REQUESTS:
+        if grown >= 300 * REQUESTS:
             # If a table of the whole process is resized, its full size counts as new. Only a leak happens again.
             grown = await growth_of_a_volley()
             sent += REQUESTS
-        assert grown < 600 * REQUESTS, "only the causes of the latest messages are kept"
+        assert grown < 300 * REQUESTS, "only the causes of the latest messages are kept"
         assert node.statistics().open_calls == 0
         assert deadlines_left(node.bus) == []
         if fault == "handler":
