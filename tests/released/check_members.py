@@ -92,7 +92,8 @@ async def test_realm_and_token_of_the_release_through_an_upgrade(tmp_path, monke
         (revoked,) = await current(fleet, f"realm join-token realm --revoke {token.id} --with-nodes")
         assert revoked["nodes"] == ["web"]
         assert (await listed(fleet))["office"] == (["buyer"], "unknown")
-        assert "office" in (await released(tmp_path, "realm show realm"))["enrolled"]
+        # The release lists only the nodes in its folder if it cannot connect within a second.
+        await eventually(lambda: released(tmp_path, "realm show realm"), lambda shown: "office" in shown["enrolled"])
         async with older_enroller(fleet):
             problems = [each.description async for each in member_findings(RealmFolder(tmp_path / "realm"), now())]
         assert "accepts revoked join tokens" in problems[-1]
