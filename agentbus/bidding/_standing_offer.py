@@ -157,6 +157,9 @@ class StandingOffer(WeightedNegotiation):
                 return self._call_again(now)
         return self._all_failed() if self.failures else super()._too_few(count, now)
 
+    def _bidding_time_s(self, now: float) -> float:
+        return self.window_s + (0.0 if self._silent_since_s is None else now - self._silent_since_s)
+
     def _nobody(self, hint: str) -> list[Effect]:
         if not (self.failures or self.former_holders):
             return super()._nobody(hint)
