@@ -18,7 +18,7 @@ from typing import Any, TypeAlias
 from ..._concurrency._retry import retry
 from ...errors import NotConnected, StorageFailed, Unauthorized
 from .._interface import NO_RESPONDERS, Denial, Headers
-from ._jetstream import ApiError
+from ._jetstream import ApiError, retry_store_creation
 from ._transport import NatsTransport
 
 CHUNK = 128 * 1024
@@ -103,7 +103,7 @@ async def request(
 async def call(transport: NatsTransport, name: str, body: Mapping[str, Any] | None = None) -> Json:
     """Make a JetStream call that can be repeated, and wait for up to `READY_S` while the servers elect leaders."""
     return await retry(
-        lambda: request(transport, f"$JS.API.{name}", body or {}, timeout_s=TRY_S),
+        lambda: retry_store_creation(lambda: request(transport, f"$JS.API.{name}", body or {}, timeout_s=TRY_S)),
         (StorageFailed, NotConnected),
         delay_s=0.2,
         timeout_s=READY_S,
