@@ -16,15 +16,15 @@ import secrets
 import shutil
 import socket
 import tempfile
-from collections.abc import Collection, Mapping
-from itertools import product
+from collections.abc import AsyncGenerator, Collection, Mapping
+from itertools import combinations, product
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
 
 from .._concurrency._process import ChildProcess
 from .._support._file_operations import replace_file
-from ..errors import ConfigurationError, ServerFailed
+from ..errors import AgentBusError, ConfigurationError, ServerFailed
 from ..transports.embedded._guardian_launcher import find_server
 from ..transports.embedded._server_guardian import file_tail
 from ..transports.embedded._server_launcher import launch_server, until_listening
@@ -34,6 +34,8 @@ POLL_S = 0.02
 """Seconds between two checks of whether a server responds."""
 ASK_S = 1.0
 """The timeout of one JetStream request, in seconds."""
+ROUTES_S = 10.0
+"""The longest wait for the routes, in seconds. A partition or a frozen server can prevent a route."""
 _HOST = "127.0.0.1"
 _IN_USE = 10058
 """JetStream's error code for a stream name that is already used with other settings."""
@@ -104,6 +106,8 @@ class Cluster:
     async def start(self, *, timeout_s: float = 20.0) -> None:
         """Start all stopped servers, and wait until a stream with a replica on each server can be created.
 
+        The call then waits for up to ten more seconds until messages pass between all servers.
+
         Raises:
             ServerFailed: The cluster was not ready in time. The message contains the end of a server's log.
         """
@@ -120,6 +124,7 @@ class Cluster:
                 await self._agree()
         except TimeoutError:
             raise ServerFailed(f"the cluster was not ready within {timeout_s:g} s; {self._log_tail(0)}") from None
+        await self._wait_for_routes()
 
     def kill(self, index: int) -> None:
         """Kill one server with SIGKILL, and keep its store. This does nothing if the server is not running."""
@@ -292,6 +297,40 @@ class Cluster:
             await asyncio.sleep(5 * POLL_S)
         await self._asked(0, f"STREAM.DELETE.{name}", {})
 
+    async def _wait_for_routes(self) -> None:
+        """Wait until clients of any two servers reach each other. A new cluster can have a quorum seconds earlier."""
+
+        async def wait_for_route(source: int, target: int) -> None:
+            while not await self._has_route(source, target):  # noqa: ASYNC110 - a server does not announce its routes
+                await asyncio.sleep(POLL_S)
+
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(ROUTES_S):
+                await asyncio.gather(*(wait_for_route(*pair) for pair in combinations(range(len(self)), 2)))
+
+    async def _has_route(self, source: int, target: int) -> bool:
+        try:
+            async with asyncio.timeout(ASK_S):
+                await self._send_across(source, target)
+        except (OSError, EOFError, TimeoutError, AgentBusError):
+            return False
+        return True
+
+    async def _send_across(self, source: int, target: int) -> None:
+        """Publish a message on one server repeatedly, until a client of the other server receives it."""
+        subject = b"_INBOX.cluster-probe.%d.%d" % (source, target)
+        async with (
+            _connect(self._ports[source], self._password) as (_, publisher),
+            _connect(self._ports[target], self._password) as (received, subscriber),
+        ):
+            subscriber.write(b"SUB %b 1\r\n" % subject)
+            while True:
+                publisher.write(b"PUB %b 0\r\n\r\n" % subject)
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(POLL_S):
+                        await received.readuntil(b"MSG ")
+                        return
+
     async def _asked(self, index: int, call: str, request: Mapping[str, Any]) -> dict[str, Any]:
         """Call the JetStream API through one server. If there is no reply, the result has an ``error``."""
         try:
@@ -306,13 +345,23 @@ class Cluster:
         return f"the log of server {index} ends:\n{text}"
 
 
-async def _ask(port: int, password: str, subject: str, body: bytes) -> dict[str, Any]:
-    """Send one request on a new connection, so that it goes through this particular server."""
+@contextlib.asynccontextmanager
+async def _connect(port: int, password: str) -> AsyncGenerator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
+    """Open a client connection to one particular server."""
     reader, writer = await asyncio.open_connection(_HOST, port)
     try:
         await reader.readline()
         login = {"user": "agentbus", "pass": password, "verbose": False, "headers": True, "no_responders": True}
-        writer.write(b"CONNECT %b\r\nSUB answer 1\r\n" % json.dumps(login).encode())
+        writer.write(b"CONNECT %b\r\n" % json.dumps(login).encode())
+        yield reader, writer
+    finally:
+        writer.transport.abort()
+
+
+async def _ask(port: int, password: str, subject: str, body: bytes) -> dict[str, Any]:
+    """Send one request on a new connection, so that it goes through this particular server."""
+    async with _connect(port, password) as (reader, writer):
+        writer.write(b"SUB answer 1\r\n")
         writer.write(b"PUB %b answer %d\r\n%b\r\n" % (subject.encode(), len(body), body))
         while line := await reader.readline():
             if line.startswith(b"MSG "):
@@ -321,8 +370,6 @@ async def _ask(port: int, password: str, subject: str, body: bytes) -> dict[str,
             if line.startswith(b"HMSG "):
                 break
         return {"error": {"description": "JetStream is not up yet"}}
-    finally:
-        writer.transport.abort()
 
 
 def free_ports(number: int) -> list[int]:

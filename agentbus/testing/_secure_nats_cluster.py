@@ -21,7 +21,7 @@ from ..security._node_credential_rotation import Identity
 from ..security.realm._identity_issuer import Wanted
 from ..security.realm._operator_folder import RealmFolder
 from ..transports._interface import Headers
-from ._nats_cluster import ASK_S, Cluster
+from ._nats_cluster import ASK_S, POLL_S, Cluster
 
 ASKS_AS = "cluster-probe"
 """The node name under which the cluster sends its own requests."""
@@ -92,6 +92,26 @@ class RealmCluster(Cluster):
             if line.startswith(_CLUSTER):
                 return "\n".join(lines[:number] + lines[number + 1 :]), json.loads(line.removeprefix(_CLUSTER))
         raise ConfigurationError(f"{path} has no cluster setting. Use the unmodified file from `agentbus realm init`.")
+
+    async def _send_across(self, source: int, target: int) -> None:
+        publisher = Identity(self._operator).connection(self.url_of(source))
+        subscriber = Identity(self._operator).connection(self.url_of(target))
+        received = asyncio.Event()
+
+        def receive(subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
+            received.set()
+
+        try:
+            await publisher.connect(timeout_s=ASK_S)
+            await subscriber.connect(timeout_s=ASK_S)
+            subject = f"{self._realm.public.realm}.in.{ASKS_AS}.route-{source}-{target}"
+            subscriber.subscribe(subject, receive)
+            while not received.is_set():
+                publisher.send(subject, b"")
+                await asyncio.sleep(POLL_S)
+        finally:
+            await publisher.close()
+            await subscriber.close()
 
     async def _asked(self, index: int, call: str, request: Mapping[str, Any]) -> dict[str, Any]:
         transport = Identity(self._operator).connection(self.url_of(index))

@@ -132,6 +132,32 @@ async def test_elect_makes_each_server_the_leader() -> None:
             assert await leader_seen_by(cluster, index, "things") == f"server-{index}"
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", [Cluster, RealmCluster])
+async def test_start_waits_for_a_route_that_is_ready_after_the_quorum(kind, tmp_path):
+    probes = []
+
+    class LateRoute(kind):
+        async def _agree(self):
+            await super()._agree()
+            self.partition([0], [1])
+
+        async def _has_route(self, source, target):
+            found = await super()._has_route(source, target)
+            if (source, target) == (0, 1):
+                probes.append(found)
+                self.heal()
+            return found
+
+    servers = 3
+    if kind is RealmCluster:
+        layout = Layout(realm="plant")
+        servers = create(tmp_path / "realm", layout, now_s=int(time.time()), servers=3, ports=free_ports(6))
+    async with LateRoute(servers, partitions=True):
+        assert probes[:1] == [False]
+        assert probes[-1]
+
+
 async def test_elect_is_refused_with_identities(tmp_path: Path) -> None:
     realm = create(tmp_path / "realm", Layout(realm="plant"), now_s=int(time.time()))
     with pytest.raises(ConfigurationError, match=r"Call leader\(\)"):
