@@ -141,3 +141,26 @@ def test_job_is_offered_again_if_its_winner_has_stopped_during_a_partition(cause
         assert started == ["a", "b"]
 
     Simulation().run(scenario)
+
+
+@pytest.mark.parametrize(("first_fault", "outages"), [("outage", 1), ("outage", 3), ("reset", 1)])
+def test_node_that_is_paused_without_a_link_reconnects_after_further_outages(first_fault, outages):
+    async def scenario(sim):
+        node = await sim.node("a")
+        if first_fault == "outage":
+            sim.broker.stop_broker()
+        else:
+            sim.disconnect("a")
+        sim.pause("a")
+        sim.broker.start_broker()
+        sim.reconnect("a")
+        for _ in range(outages):
+            await sim.sleep(5)
+            sim.broker.stop_broker()
+            sim.broker.start_broker()
+        await sim.sleep(5)
+        sim.resume("a")
+        await sim.sleep(30)
+        assert not node.not_ready
+
+    Simulation(seed=1).run(scenario)

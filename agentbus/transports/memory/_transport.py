@@ -275,6 +275,8 @@ class MemoryTransport:
     # The broker calls these methods. See `BrokerClient`.
 
     def link_lost(self, reason: str) -> None:
+        if self._link.up:  # A process that was paused has reconnected before it receives this notification.
+            return
         self._fail_waiting(NotConnected(f"{self.url}: {reason}"))
         if self._state is not LinkState.CLOSED:
             self._state = LinkState.RECONNECTING
