@@ -428,6 +428,8 @@ class AgentRunner(AgentHost):
     async def _end_instance(self) -> None:
         # `@on_stop` is the last call on an instance, so its cancelled handlers must end first.
         await settle([*self.tasks(), *self._others()], HOOK_S)
+        for worker in self.workers.values():
+            worker.excuse_unsaved()
         await self._run_stop_hooks()
 
     def _others(self) -> list[asyncio.Task[None]]:
