@@ -28,10 +28,21 @@ from ._types import RecordedTypes
 
 
 class CopyHeartbeats:
-    """Keeps `view` and `types` current, and calls `changed` after each update."""
+    """Keeps `view` and `types` current.
+
+    Args:
+        received: Called after each message, because the next heartbeat can withdraw a claim to a partition.
+        changed: Called after each batch of messages.
+    """
 
     def __init__(
-        self, host: AgentView, store: EntityStore, view: CopyView, types: RecordedTypes, changed: Callable[[], None]
+        self,
+        host: AgentView,
+        store: EntityStore,
+        view: CopyView,
+        types: RecordedTypes,
+        received: Callable[[], None],
+        changed: Callable[[], None],
     ) -> None:
         bus = host.port.bus
         self._host = host
@@ -39,6 +50,7 @@ class CopyHeartbeats:
         self._store = store
         self._view = view
         self._types = types
+        self._received = received
         self._changed = changed
         filters = [store.bucket.pattern("copy.*"), store.bucket.subject(TYPES_KEY)]
         self._reader = PacedFollower(store.transport, store.bucket.name, filters)
@@ -131,6 +143,7 @@ class CopyHeartbeats:
                     self._after = message.sequence
                     with suppress(DecodeError):
                         self._receive(message.subject, message.body, message.sequence)
+                    self._received()
                 self._changed()
 
     def _receive(self, subject: str, body: bytes, revision: int) -> None:

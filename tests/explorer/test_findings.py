@@ -6,9 +6,12 @@ from contextlib import suppress
 
 import pytest
 
-from agentbus import Agent, AgentBusError, cooperative, on, rpc
+from agentbus import Agent, AgentBusError, Supervision, cooperative, on, rpc
 from agentbus.entities import Entity
+from agentbus.entities._service import EntityService
+from agentbus.entities._store import PartitionLost
 from agentbus.errors import Busy, Closed, NoResponders
+from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Simulation
 
 from .application import Ask, Lines, Post
@@ -162,5 +165,112 @@ def test_node_that_is_paused_without_a_link_reconnects_after_further_outages(fir
         sim.resume("a")
         await sim.sleep(30)
         assert not node.not_ready
+
+    Simulation(seed=1).run(scenario)
+
+
+@pytest.fixture
+def services(monkeypatch):
+    """The services of all entity copies, in the order of their starts."""
+    services = []
+    start = EntityService.start
+
+    async def record_and_start(service, *arguments):
+        services.append(service)
+        await start(service, *arguments)
+
+    monkeypatch.setattr(EntityService, "start", record_and_start)
+    return services
+
+
+@pytest.mark.parametrize("count", [3, 5, 8])
+def test_idle_copy_notices_that_another_copy_has_briefly_taken_its_partitions(count, services):
+    async def scenario(sim):
+        for name in "ab":
+            await sim.node(name, agents=[Diary()])
+        web = await sim.node("web")
+        sim.link(delay_s=(0.01, 0.02))
+        await sim.sleep(5)
+        holder, rival = services
+        sim.freeze("a")  # The holder will receive the rival's claim together with its withdrawal.
+        assert await rival._take(sorted(holder.held)[:count])
+        await sim.sleep(0.5)
+        sim.thaw("a")
+        await sim.sleep(3)
+        for key in map(str, range(100)):
+            assert (await web.request(Ask(id=1, key=key), Lines, to="diary")).lines == ["1"]
+
+    Simulation(seed=1).run(scenario)
+
+
+@pytest.mark.parametrize(("fault", "recovery"), [("freeze", "thaw"), ("pause", "resume")])
+def test_takeover_that_outlasts_a_stall_fails(fault, recovery, services, monkeypatch):
+    async def scenario(sim):
+        for name in "ab":
+            await sim.node(name, agents=[Diary()])
+        await sim.sleep(5)
+        holder, rival = services
+        has_recovered = asyncio.Event()
+        take = rival._committer.take
+
+        async def take_late(partitions):
+            await has_recovered.wait()
+            await take(partitions)
+
+        monkeypatch.setattr(rival._committer, "take", take_late)
+        getattr(sim, fault)("a")
+        takeover = asyncio.create_task(rival._take(sorted(holder.held)))
+        await sim.sleep(3)
+        getattr(sim, recovery)("a")
+        await sim.sleep(1.5)
+        has_recovered.set()
+        with pytest.raises(PartitionLost):
+            await takeover
+
+    Simulation(seed=1).run(scenario)
+
+
+@pytest.mark.parametrize(("hosts", "healthy_events"), [("a", 1), ("ab", 1), ("abc", 2)])
+def test_restarts_of_a_singleton_spend_no_attempts_of_its_handled_events(hosts, healthy_events):
+    attempts = []
+
+    class Till(CheckpointedAgent):
+        singleton = True
+        supervision = Supervision(max_restarts=999)
+        checkpoint_every_s = 60.0
+
+        def snapshot(self):
+            return Lines()
+
+        def restore(self, state):
+            pass
+
+        @on(Post, durable="till", concurrency=4)
+        async def post(self, event, ctx):
+            if event.key == "healthy":
+                attempts.append(ctx.node)
+            elif event.key == "slow":
+                await asyncio.sleep(5)  # Each restart cancels this handler, so the state cannot be saved.
+
+        @on(Ask)
+        async def fail(self, message, ctx):
+            raise RuntimeError("a bug")
+
+    async def scenario(sim):
+        for name in hosts:
+            await sim.node(name, agents=[Till()])
+        web = await sim.node("web")
+        for number, key in enumerate(["slow", *["healthy"] * healthy_events]):
+            await web.publish(Post(id=number, key=key), topic=str(number), durable=True)
+        for term in range(1, 12):
+            await sim.until(lambda term=term: len(attempts) >= term * healthy_events)
+            await sim.sleep(0.1)
+            await web.send(Ask(), to="till")
+        await sim.until(lambda: len(attempts) >= 12 * healthy_events)
+        sim.crash(attempts[-1])  # A single crash is harmless, unless it interrupts the last attempt.
+        await sim.restart(attempts[-1])
+        await sim.sleep(120)
+        assert await web.dead_letters.ls() == []
+        assert len(attempts) == 13 * healthy_events
 
     Simulation(seed=1).run(scenario)
