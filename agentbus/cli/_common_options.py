@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import os
 import re
@@ -12,6 +11,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from math import inf
 from typing import Any, NamedTuple, cast
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus._text._terminal_escaping import WINDOWS_JSON_HINT, listed_name, shell_command
 
 from ._error_output import UsageError
@@ -226,7 +226,7 @@ def blocking(run: Callable[[Namespace], Coroutine[Any, Any, None]]) -> Callable[
     """Turn a coroutine function into the `execute` function of a subcommand."""
 
     def execute(arguments: Namespace) -> int:
-        asyncio.run(run(arguments))
+        run_async(run(arguments))
         return 0
 
     return execute

@@ -7,13 +7,13 @@ therefore enrolls the node, and passes the token to its child processes, which a
 
 from __future__ import annotations
 
-import asyncio
 import os
 from argparse import Namespace
 from collections.abc import Generator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus._support._subjects import check_name
 from agentbus.errors import Closed
 from agentbus.observability._loggers import get_logger
@@ -73,7 +73,7 @@ def enroll(arguments: Namespace, agents: Mapping[str, object] | None = None) -> 
     names = sorted({*wanted, *(SERVICE_NAMES if arguments.heal else ())} - {"(monitor)"})
     if not (arguments.parent and held and covers(held, names) and len(names) == len(held.enrolled.names)):
         work = enroll_by_token(arguments.join_token, path, names, arguments.url)
-        if asyncio.run(until_stopped(work, "joining")):
+        if run_async(until_stopped(work, "joining")):
             raise Closed("the command was stopped before the node had joined the realm")
     identity = arguments.identity = Identity.load(path)
     arguments.realm = identity.realm

@@ -16,6 +16,7 @@ from contextlib import suppress
 from types import FrameType
 from typing import Any
 
+from .._concurrency._interrupts import DeferredInterrupt
 from .._concurrency._platform import STOP_SIGNALS, accept_stop_requests
 
 SIGNALS = STOP_SIGNALS
@@ -79,9 +80,10 @@ def _on_signal(number: int, frame: FrameType | None) -> None:
 
 
 def _raises(handler: Any) -> bool:
-    """Whether this is the default Ctrl-C handler of Python or asyncio, which would end the program."""
-    own = getattr(getattr(handler, "func", handler), "__self__", None)
-    return handler is signal.default_int_handler or isinstance(own, asyncio.Runner)
+    """Whether this is the default Ctrl-C handler of Python, asyncio or a command, which would end the program."""
+    if handler is signal.default_int_handler or isinstance(handler, DeferredInterrupt):
+        return True
+    return isinstance(getattr(getattr(handler, "func", handler), "__self__", None), asyncio.Runner)
 
 
 def _restore() -> None:

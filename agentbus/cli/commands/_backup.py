@@ -32,6 +32,7 @@ from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus._concurrency._tasks import spawn
 from agentbus.errors import ConfigurationError
 from agentbus.observability._log_setup import configure as configure_logs
@@ -71,7 +72,7 @@ def run_until_terminated(work: Coroutine[Any, Any, None]) -> int:
 
     configure_logs("error")
     try:
-        asyncio.run(run())
+        run_async(run())
     except asyncio.CancelledError:
         return 128 + signal.SIGTERM
     return 0

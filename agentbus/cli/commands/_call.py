@@ -25,6 +25,7 @@ from collections.abc import AsyncGenerator, AsyncIterable
 from contextlib import aclosing
 from functools import partial
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus._inspection._discovery import ServiceEndpoint
 from agentbus._inspection._queries import CommandConnection
 from agentbus._text._terminal_escaping import WINDOWS_JSON_HINT, json_text
@@ -94,7 +95,7 @@ def execute(arguments: Namespace) -> int:
         raise UsageError("--id cannot be combined with --pay, because each call is paid. Leave out --id")
     if arguments.buyer and arguments.identity is not None:
         raise UsageError("with an identity, the buyer is the identity's node. Leave out --buyer")
-    asyncio.run(ask(arguments, agent, kind, read_json_input() if text == "-" else text))
+    run_async(ask(arguments, agent, kind, read_json_input() if text == "-" else text))
     return 0
 
 

@@ -19,11 +19,11 @@ No broker is needed.
 
 from __future__ import annotations
 
-import asyncio
 from argparse import ArgumentParser, Namespace
 from dataclasses import asdict
 from datetime import UTC, datetime
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus.chain import Chain, reclaim
 from agentbus.chain._open_tabs import SellerTabs
 
@@ -67,8 +67,8 @@ def execute(arguments: Namespace) -> int:
         raise UsageError(f"{arguments.what} does not use a folder. Omit --folder")
     chain = Chain(arguments.rpc, key=arguments.key, chain_id=arguments.chain_id, timeout_s=arguments.timeout)
     if for_seller:
-        return asyncio.run((_tabs if arguments.what == "tabs" else _collect)(chain, arguments))
-    asyncio.run((_deploy if arguments.what == "deploy" else _reclaim)(chain, arguments))
+        return run_async((_tabs if arguments.what == "tabs" else _collect)(chain, arguments))
+    run_async((_deploy if arguments.what == "deploy" else _reclaim)(chain, arguments))
     return 0
 
 

@@ -32,7 +32,6 @@ contains it. Entities have entity_unheld_partitions and entity_waiting_events (a
 
 from __future__ import annotations
 
-import asyncio
 import os
 import sys
 from argparse import ArgumentParser, Namespace
@@ -40,6 +39,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus.errors import ConfigurationError
 
 from .. import _output as output
@@ -90,7 +90,7 @@ def execute(arguments: Namespace) -> int:
     arguments.notify = _webhook_url(arguments)
     if arguments.notify_resolved and not arguments.notify:
         raise UsageError("--notify-resolved needs a webhook. Add --notify URL or --notify-file FILE")
-    asyncio.run(serve(arguments))
+    run_async(serve(arguments))
     return 0
 
 

@@ -23,7 +23,6 @@ if neither a running agent nor --import supplies the type.
 
 from __future__ import annotations
 
-import asyncio
 from argparse import ArgumentParser, Namespace
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -33,6 +32,7 @@ from typing import Any
 from google.protobuf.descriptor_pb2 import FileDescriptorSet
 from google.protobuf.unknown_fields import UnknownFieldSet
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus._inspection._dead_letters import all_letters, durable_of
 from agentbus.declared._type_description_replies import DescribeTypes, TypeDescriptions
 from agentbus.errors import AgentBusError, Refused
@@ -101,7 +101,7 @@ def execute(arguments: Namespace) -> int:
         raise UsageError("--accept goes with retry: agentbus dead retry N --accept")
     if arguments.force and what != "retry":
         raise UsageError("--force applies only to retry. Run `agentbus dead retry N --force`.")
-    asyncio.run({"ls": ls, "show": show, "retry": retry, "drop": drop}[what](arguments))
+    run_async({"ls": ls, "show": show, "retry": retry, "drop": drop}[what](arguments))
     return 0
 
 

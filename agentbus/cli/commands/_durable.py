@@ -14,12 +14,12 @@ With identities, you need the operator role.
 
 from __future__ import annotations
 
-import asyncio
 import sys
 from argparse import ArgumentParser, Namespace
 from dataclasses import replace
 from time import time
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus._inspection._broker_observer import TIMEOUT_S, BrokerObserver
 from agentbus._inspection._broker_problems import subscribers
 from agentbus._inspection._discovery import Census, read_services
@@ -49,13 +49,13 @@ def execute(arguments: Namespace) -> int:
     if arguments.what == "ls":
         if arguments.name or arguments.yes:
             raise UsageError("ls takes no name and no --yes")
-        asyncio.run(_list(arguments))
+        run_async(_list(arguments))
         return 0
     if not arguments.name:
         raise UsageError("rm needs a name. agentbus durable ls lists the names")
-    if not arguments.yes and not _confirmed(asyncio.run(_remove(arguments, dry_run=True))):
+    if not arguments.yes and not _confirmed(run_async(_remove(arguments, dry_run=True))):
         raise Refused(f"{arguments.name} was not deleted. Answer y, or add --yes")
-    removed = asyncio.run(_remove(arguments, dry_run=False))
+    removed = run_async(_remove(arguments, dry_run=False))
     if arguments.json:
         record({"name": removed.name, "waiting": removed.waiting, "outcome": "deleted"})
     else:

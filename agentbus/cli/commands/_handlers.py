@@ -8,12 +8,12 @@ A node whose event loop is blocked cannot answer. Its log has the stack of the b
 
 from __future__ import annotations
 
-import asyncio
 import time
 from argparse import ArgumentParser, Namespace
 from dataclasses import asdict
 from textwrap import indent
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus._inspection._discovery import HandlerListing, read_handlers
 from agentbus._inspection._reported_problems import own_frame
 from agentbus._support._subjects import check_name
@@ -42,7 +42,7 @@ def configure(parser: ArgumentParser) -> None:
 
 
 def execute(arguments: Namespace) -> int:
-    copies = asyncio.run(_ask(arguments))
+    copies = run_async(_ask(arguments))
     if not copies:
         raise NoResponders(
             f"no agent {arguments.agent!r} answered in realm {arguments.realm!r} within {arguments.timeout:g} s. "

@@ -18,6 +18,7 @@ from typing import Any, NoReturn
 from google.protobuf.message import DecodeError
 
 from agentbus import faults
+from agentbus._concurrency._interrupts import run_async
 from agentbus._concurrency._retry import retry
 from agentbus._inspection._healing_log import log_place, read_events
 from agentbus._inspection._queries import CommandConnection
@@ -85,12 +86,12 @@ def execute(arguments: Namespace) -> int:
     if arguments.what == "log":
         if arguments.fault or arguments.agent or arguments.node:
             raise UsageError("--fault, --agent and --node go with dry-run: agentbus heal dry-run --fault lying")
-        return asyncio.run(show_log(arguments))
+        return run_async(show_log(arguments))
     if arguments.follow:
         raise UsageError("--follow goes with log: agentbus heal log --follow")
     if not (arguments.agent or arguments.node):
         raise UsageError("dry-run needs the faulty agent or node. Give --agent NAME, --node NAME, or both")
-    asyncio.run(dry_run(arguments))
+    run_async(dry_run(arguments))
     return 0
 
 

@@ -9,7 +9,6 @@ requires --join-key, --voucher or --token. A proof of work is computed automatic
 
 from __future__ import annotations
 
-import asyncio
 from argparse import ArgumentParser, Namespace
 from collections.abc import Callable
 from contextlib import suppress
@@ -18,6 +17,7 @@ from pathlib import Path
 from time import time
 from typing import TYPE_CHECKING, Any
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus.errors import ConfigurationError, DeadlineExceeded, Unauthorized
 from agentbus.observability._log_setup import configure as configure_logs
 
@@ -427,7 +427,7 @@ def _joined(arguments: Namespace, pair: KeyPair, wanted: Wanted, keep: Callable[
                 site=arguments.site,
             )
 
-    return asyncio.run(ask())
+    return run_async(ask())
 
 
 def _rotate_words(parser: ArgumentParser) -> None:
@@ -452,7 +452,7 @@ def _rotate(arguments: Namespace) -> int:
                     return await renewed(node, held, time(), fresh=fresh)
             return await renewed(node, held, time(), fresh=fresh)
 
-    made = asyncio.run(ask())
+    made = run_async(ask())
     made.save(arguments.file)
     tell(arguments, {**described(made), "former_key": held.pair.public})
     return 0

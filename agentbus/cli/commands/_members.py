@@ -10,6 +10,7 @@ from argparse import ArgumentParser, Namespace
 from datetime import UTC, datetime
 from typing import Any
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus._inspection._queries import CommandConnection
 from agentbus._support._subjects import Subjects
 from agentbus.errors import DeadlineExceeded, NoResponders
@@ -43,7 +44,7 @@ def configure(parser: ArgumentParser) -> None:
 
 def execute(arguments: Namespace) -> int:
 
-    asyncio.run(show(arguments))
+    run_async(show(arguments))
     return 0
 
 

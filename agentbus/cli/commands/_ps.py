@@ -25,6 +25,7 @@ from textwrap import wrap
 from time import time
 from typing import Any
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus._inspection._broker_observer import BrokerObserver
 from agentbus._inspection._broker_problems import broker_problems
 from agentbus._inspection._discovery import Census, Service, gaps, read_problems, read_services
@@ -75,7 +76,7 @@ def configure(parser: ArgumentParser) -> None:
 
 def execute(arguments: Namespace) -> int:
 
-    asyncio.run(show(arguments))
+    run_async(show(arguments))
     return 0
 
 

@@ -42,7 +42,6 @@ If --reload misses changes on a network drive or in a container, set WATCHFILES_
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 import os
 from argparse import SUPPRESS, ArgumentParser, ArgumentTypeError, Namespace
@@ -52,6 +51,7 @@ from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus._concurrency._platform import require_unix
 from agentbus._support._subjects import check_name
 from agentbus._support._validation import signature_of
@@ -179,12 +179,12 @@ def _run(arguments: Namespace) -> int:
     if arguments.reload:
         from .._supervisor._reloader import reload_until_stopped
 
-        asyncio.run(reload_until_stopped(arguments))
+        run_async(reload_until_stopped(arguments))
         return 0
     if arguments.workers or arguments.heal:
         from .._supervisor._worker_pool import WorkerPool
 
-        return asyncio.run(WorkerPool(arguments).run())
+        return run_async(WorkerPool(arguments).run())
     on_best_loop(_host(arguments, _agents_of(arguments)))
     return 0
 

@@ -40,7 +40,6 @@ with a file picker, but should not save it. To add a WebSocket to your own nats-
 
 from __future__ import annotations
 
-import asyncio
 from argparse import ArgumentParser, ArgumentTypeError, Namespace
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import asynccontextmanager
@@ -51,6 +50,7 @@ from time import time
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus._concurrency._platform import require_unix
 from agentbus._concurrency._tasks import background, race
 from agentbus._text._terminal_escaping import shell_word
@@ -187,7 +187,7 @@ def execute(arguments: Namespace) -> int:
             output.line(config.rstrip())
         return 0
 
-    return asyncio.run(_serve(arguments, folder, options))
+    return run_async(_serve(arguments, folder, options))
 
 
 def _serve_machine(arguments: Namespace) -> int:
@@ -222,7 +222,7 @@ def _serve_machine(arguments: Namespace) -> int:
         server = {"server": f"{realm.realm}-{number}", "url": realm.urls[number - 1], "pid": pid}
         tell(arguments, {"realm": realm.realm, **server, "data": str(machine.data)})
 
-    asyncio.run(until_stopped(machine.run(started), "machine", hurry=machine.hurry))
+    run_async(until_stopped(machine.run(started), "machine", hurry=machine.hurry))
     return 0
 
 
@@ -315,7 +315,7 @@ def serve_secure(arguments: Namespace) -> int:
         )
 
     folder = arguments.data or server_folder("secure")
-    asyncio.run(_serve_realm(arguments, _realm(arguments, folder)))
+    run_async(_serve_realm(arguments, _realm(arguments, folder)))
     return 0
 
 

@@ -23,6 +23,7 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus._support._subjects import check_name, check_subject
 from agentbus._text._strings import plural
 from agentbus.errors import DeadlineExceeded
@@ -64,7 +65,7 @@ def configure(parser: ArgumentParser) -> None:
 
 def execute(arguments: Namespace) -> int:
 
-    asyncio.run(tap(arguments))
+    run_async(tap(arguments))
     return 0
 
 

@@ -14,8 +14,9 @@ The signing key comes from --key or AGENTBUS_SEED, or else from --identity. With
 
 from __future__ import annotations
 
-import asyncio
 from argparse import ArgumentParser, Namespace
+
+from agentbus._concurrency._interrupts import run_async
 
 from ..._common_options import add_link, add_types, seconds
 from ..._error_output import UsageError
@@ -56,5 +57,5 @@ def execute(arguments: Namespace) -> int:
         raise UsageError(f"{arguments.what} needs the ID of a call. agentbus approve ls shows the IDs")
     from ._list_and_answer import answer, show
 
-    asyncio.run(show(arguments) if arguments.what == "ls" else answer(arguments))
+    run_async(show(arguments) if arguments.what == "ls" else answer(arguments))
     return 0

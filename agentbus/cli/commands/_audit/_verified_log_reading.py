@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import time
 from argparse import Namespace
@@ -12,6 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus._text._strings import plural
 from agentbus._text._terminal_escaping import shell_word
 from agentbus.errors import ConfigurationError, LedgerInvalid
@@ -78,7 +78,7 @@ def _read_anchor(arguments: Namespace) -> AnchoredRoot:
     from agentbus.chain._client import Chain, DeployedContract
 
     chain = Chain(arguments.rpc, chain_id=arguments.chain_id)
-    return asyncio.run(AnchoredRoot.read(DeployedContract(chain, "anchor", arguments.anchor)))
+    return run_async(AnchoredRoot.read(DeployedContract(chain, "anchor", arguments.anchor)))
 
 
 def prove(arguments: Namespace) -> int:

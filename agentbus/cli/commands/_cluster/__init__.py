@@ -18,13 +18,13 @@ If the realms prod and prod_eu share an account, a bucket of prod whose name sta
 
 from __future__ import annotations
 
-import asyncio
 from argparse import ArgumentParser, ArgumentTypeError, Namespace
 from collections.abc import Iterator
 from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus._inspection._broker_observer import BrokerObserver
 from agentbus._inspection._cluster_state import ClusterState, StreamStatus, incomplete_streams, read_cluster
 from agentbus._inspection._problem_collector import current_problems, read_once
@@ -100,7 +100,7 @@ def _stream_size(text: str) -> tuple[str, int]:
 
 def execute(arguments: Namespace) -> int:
     try:
-        realm, broker, found = asyncio.run(_change_and_read(arguments))
+        realm, broker, found = run_async(_change_and_read(arguments))
     except Unauthorized as error:
         if arguments.folder is None and arguments.identity is None:
             raise

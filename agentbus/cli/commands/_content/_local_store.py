@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import threading
 from argparse import Namespace
 from collections.abc import Callable, Coroutine, Generator, Mapping
@@ -11,6 +10,7 @@ from itertools import chain, islice
 from pathlib import Path
 from typing import Any, TypeVar
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus._support._state_folders import content_folder
 from agentbus._text._terminal_escaping import shell_word
 from agentbus.agents._agent import Agent
@@ -182,4 +182,4 @@ def with_node(
                 ) from None
 
     configure_logs("error")
-    return asyncio.run(run())
+    return run_async(run())

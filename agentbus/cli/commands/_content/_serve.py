@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 from argparse import Namespace
 from contextlib import AsyncExitStack
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus.content.gateway import serve
 from agentbus.content.store import BlockStore
 from agentbus.observability._log_setup import configure as configure_logs
@@ -21,7 +21,7 @@ def run(arguments: Namespace) -> int:
     """Serve until SIGTERM or Ctrl-C."""
     configure_logs("warning")
     with opened() as store:
-        asyncio.run(_run(arguments, store))
+        run_async(_run(arguments, store))
     return 0
 
 

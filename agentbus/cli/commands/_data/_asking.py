@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import sys
 from argparse import ArgumentParser, Namespace
@@ -11,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus.data import Count, Histogram, Mean, Statistic, Sum, ask, overlap
 from agentbus.data._ask import dry_run
 from agentbus.data._codec import DataOffer, DescribeData, RunAtData, read_columns
@@ -166,9 +166,9 @@ async def _dry_run(arguments: Namespace) -> None:
 def _execute_ask(arguments: Namespace) -> int:
     """Print the statistic. The exit status is 1 if an owner is missing from it."""
     if arguments.dry_run:
-        asyncio.run(_dry_run(arguments))
+        run_async(_dry_run(arguments))
         return 0
-    result = asyncio.run(_ask(arguments))
+    result = run_async(_ask(arguments))
     read_at = {owner: time.isoformat() for owner, time in result.read_at.items()}
     failures = {owner: f"{type(error).__name__}: {error}" for owner, error in result.failures.items()}
     if arguments.json:

@@ -20,7 +20,6 @@ checked. Without the folder, stream settings other than rollups are checked only
 
 from __future__ import annotations
 
-import asyncio
 import json
 import re
 from argparse import ArgumentParser, Namespace
@@ -31,6 +30,7 @@ from time import time
 from typing import TYPE_CHECKING, Any
 
 from agentbus import __version__
+from agentbus._concurrency._interrupts import run_async
 from agentbus._concurrency._tasks import OwnedTasks
 from agentbus._inspection._broker_observer import PARTS, BrokerObserver
 from agentbus._inspection._broker_problems import MAJORITY
@@ -105,7 +105,7 @@ def configure(parser: ArgumentParser) -> None:
 
 
 def execute(arguments: Namespace) -> int:
-    return asyncio.run(diagnose(arguments))
+    return run_async(diagnose(arguments))
 
 
 async def diagnose(arguments: Namespace) -> int:

@@ -12,10 +12,10 @@ The command looks for protoc next to the Python interpreter, on the PATH, and in
 
 from __future__ import annotations
 
-import asyncio
 from argparse import ArgumentParser, Namespace
 from pathlib import Path
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus._text._terminal_escaping import listed_name
 
 from ..._common_options import add_link
@@ -63,5 +63,5 @@ def _written(arguments: Namespace) -> list[Path]:
         files, comments = exported(arguments.export)
         return write_protos(files, arguments.out, comments)
 
-    files = asyncio.run(files_of_agent(arguments.url, arguments.realm, arguments.identity, arguments.agent))
+    files = run_async(files_of_agent(arguments.url, arguments.realm, arguments.identity, arguments.agent))
     return write_protos(files, arguments.out)

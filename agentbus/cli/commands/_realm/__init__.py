@@ -6,11 +6,11 @@ the next steps.
 
 from __future__ import annotations
 
-import asyncio
 from argparse import ArgumentParser, Namespace
 from pathlib import Path
 from time import time
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus.errors import AgentBusError, ConfigurationError
 from agentbus.observability._log_setup import configure as configure_logs
 
@@ -248,19 +248,19 @@ def _push(arguments: Namespace) -> int:
     converts = arguments.machines and not realm.state.machines
     if arguments.register and not converts:
         raise UsageError("--register is only for the conversion of a realm with --machines")
-    if converts and asyncio.run(any_enroller_runs(realm)):
+    if converts and run_async(any_enroller_runs(realm)):
         raise ConfigurationError(
             "the realm's enroller is still running, and would keep its own register. Stop the enroller, but not "
             "the servers. If it runs on another machine, pass a copy of its register.json with --register."
         )
-    if converts and not asyncio.run(convert(realm, now_s, other=arguments.register)):
+    if converts and not run_async(convert(realm, now_s, other=arguments.register)):
         note(
             "warning: register.json was older than the realm's voter set. The missing members were taken from the "
             "voter set, and all one-time tokens were dropped, because they may have been used."
         )
     updated = pushed(realm, realm.sign_anew(now_s), now_s, there=there, saved=False, share=not converts)
     try:
-        asyncio.run(add_history(realm, now_s))
+        run_async(add_history(realm, now_s))
     except AgentBusError as error:  # the permissions are pushed, and agents work without a history
         note(f"the history stream was not added: {error}")
     machines = {"machines": files_of(realm)["machines"]} if arguments.machines else {}
@@ -316,7 +316,7 @@ def _renew(arguments: Namespace) -> int:
         note(f"Copy the new {files} from each folder in {realm.folder / 'sites'} to its site, and restart its server.")
     if expired:  # No client can connect, so the servers cannot be asked to reload.
         note("The old certificate has expired. Restart the servers, or send SIGHUP to them.")
-    updated = [] if arguments.no_push or expired else asyncio.run(reload(before, now_s))
+    updated = [] if arguments.no_push or expired else run_async(reload(before, now_s))
     if updated:
         shared(realm, "The enrollers have not received the change")
     if arguments.host:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 from argparse import ArgumentParser, BooleanOptionalAction, Namespace
 from pathlib import Path
 from time import time
 from typing import TYPE_CHECKING, Any
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus.observability._log_setup import configure as configure_logs
 
 from ..._common_options import add_address, count, tell
@@ -172,14 +172,14 @@ def _change(arguments: Namespace, realm: RealmFolder) -> None:
     gone = sorted({*before.streams} - {*left.streams})
     check_keeps_checkpoints(before, layout)
     if layout != left:
-        existing = asyncio.run(existing_streams(realm, now_s)) if reachable else {}
+        existing = run_async(existing_streams(realm, now_s)) if reachable else {}
         deleted = gone if arguments.delete_data else ()
         check_room(realm.state, layout, {name: each for name, each in existing.items() if name not in deleted})
     # Delete first, while the permission exists. After a failure, the command can be repeated.
     if arguments.delete_data:
         if remote := before.entity_sites.keys() & arguments.remove_entity:
             raise UsageError(f"the hub cannot delete the data of {min(remote)} at its site. Leave out --delete-data.")
-        asyncio.run(delete_data(realm, gone, now_s, timeout_s=5.0 if reachable else 1.0))
+        run_async(delete_data(realm, gone, now_s, timeout_s=5.0 if reachable else 1.0))
     jwt = realm.change(layout, now_s, batch_signatures=arguments.batch_signatures)
     fields: dict[str, Any] = {
         "buckets": [f"{name}={','.join(keys)}" for name, keys in layout.buckets.items()],
@@ -208,7 +208,7 @@ def _grow(arguments: Namespace, realm: RealmFolder) -> None:
 
     configure_logs("error")
     old_urls = realm.public.urls
-    streams = asyncio.run(grow(realm, arguments.cluster, arguments.host, int(time()), listen=arguments.listen))
+    streams = run_async(grow(realm, arguments.cluster, arguments.host, int(time()), listen=arguments.listen))
     servers = [str(realm.server(number + 1)) for number in range(realm.state.servers)]
     tell(arguments, {"servers": servers, "urls": list(realm.public.urls), "streams": streams})
     addresses_changed(realm, old_urls)

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import suppress
 from time import time
 from typing import TYPE_CHECKING
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus._inspection._queries import CommandConnection
 from agentbus._text._strings import abbreviated_list
 from agentbus.errors import ConnectionFailed, Unauthorized
@@ -58,7 +58,7 @@ def _names(members: list[Member]) -> str:
 def warn_of_running_nodes(realm: RealmFolder, role: str, *, cut: bool) -> None:
     """Name the running nodes that cannot receive the new key, or cannot store their renewed identity."""
     with suppress(ConnectionFailed, Unauthorized):  # A failed survey must not prevent the rotation.
-        asyncio.run(_survey_and_warn(realm, role, cut=cut))
+        run_async(_survey_and_warn(realm, role, cut=cut))
 
 
 async def _survey_and_warn(realm: RealmFolder, role: str, *, cut: bool) -> None:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from time import time
 from typing import TYPE_CHECKING, Any
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus._concurrency._tasks import OwnedTasks
 from agentbus.errors import ConnectionFailed, Unauthorized
 from agentbus.observability._log_setup import configure as configure_logs
@@ -79,7 +79,7 @@ async def known_members(realm: RealmFolder, *, connect: bool = True) -> KnownMem
 def members_of(realm: RealmFolder, *, connect: bool = True) -> KnownMembers:
     """Return the realm's members, and warn if some may be missing."""
     configure_logs("error")
-    known = asyncio.run(known_members(realm, connect=connect))
+    known = run_async(known_members(realm, connect=connect))
     if known.gap:
         note(f"warning: {known.gap}")
     return known
@@ -90,7 +90,7 @@ def check_names_by_hand(realm: RealmFolder, wanted: Wanted) -> None:
     from agentbus.security.realm._name_conflicts import check_names, names_of
 
     configure_logs("error")
-    holders = asyncio.run(known_members(realm, connect=bool(realm.state.machines))).admitted
+    holders = run_async(known_members(realm, connect=bool(realm.state.machines))).admitted
     check_names(wanted, holders, names_of(next((each for each in holders if each.node == wanted.node), None)))
 
 

@@ -6,9 +6,9 @@ enrolment request, which ordinary members cannot receive. An older enroller reje
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus.errors import AgentBusError, NoResponders, NotConnected, Refused
 from agentbus.observability._log_setup import configure as configure_logs
 
@@ -57,7 +57,7 @@ def require_current_enrollers(realm: RealmFolder, option: str) -> bool:
     """Raise `Refused` if an older enroller answers. Return whether a server was reachable."""
     configure_logs("error")
     try:
-        if asyncio.run(older_enroller_answers(realm)):
+        if run_async(older_enroller_answers(realm)):
             raise Refused(
                 f"an older enroller answers, which does not support {option}, so nothing was changed. Upgrade all "
                 "enrollers first. To invalidate all tokens now, use --replace alone."

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 from argparse import ArgumentParser, Namespace
 from contextlib import suppress
 from time import time
 from typing import TYPE_CHECKING
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus.errors import NotConnected
 
 from ..._common_options import seconds, tell
@@ -62,14 +62,14 @@ def resize(arguments: Namespace, realm: RealmFolder) -> None:
         resizer = ClusterResizer(realm, note, arguments.wait)
         take_over(realm, int(time()))
         if arguments.add_server:
-            number = asyncio.run(resizer.add(arguments.add_server[0], arguments.listen))
+            number = run_async(resizer.add(arguments.add_server[0], arguments.listen))
         else:
-            number = asyncio.run(resizer.remove(arguments.remove_server[0], arguments.replicas))
+            number = run_async(resizer.remove(arguments.remove_server[0], arguments.replicas))
         name, now_s = realm.state.server_name(number), int(time())
         rewrite_site_configs(realm, now_s)
         jwt = realm.sign_anew(now_s)
         with suppress(NotConnected):  # `pushed` reports the cause and the remedy.
-            asyncio.run(_push_storage_limit(realm, jwt, now_s))
+            run_async(_push_storage_limit(realm, jwt, now_s))
         updated = pushed(realm, jwt, now_s, optional=name)
     change = "added" if arguments.add_server else "removed"
     tell(arguments, {change: name, "urls": [*realm.state.server_urls.values()], "told": updated})

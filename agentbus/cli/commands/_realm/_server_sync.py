@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Collection
 from time import time
 from typing import TYPE_CHECKING
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus.errors import ConnectionFailed, NotConnected
 from agentbus.observability._log_setup import configure as configure_logs
 
@@ -27,7 +27,7 @@ def take_over(realm: RealmFolder, now_s: int) -> bool:
 
     configure_logs("error")
     try:
-        asyncio.run(pushing.take_over(realm, now_s))
+        run_async(pushing.take_over(realm, now_s))
     except NotConnected:
         if realm.url:  # The operator expects a server there, and a broken tunnel must not look like a success.
             raise
@@ -62,7 +62,7 @@ def pushed(
     configure_logs("error")
     command = folder_command(realm, "realm", "push")
     try:
-        updated_servers = asyncio.run(
+        updated_servers = run_async(
             push(realm, jwt, now_s, timeout_s=5.0 if there else 1.0, streams=streams or not saved)
         )
     except NotConnected as error:
@@ -94,7 +94,7 @@ def shared(realm: RealmFolder, consequence: str, *, timeout_s: float = CONNECT_S
 
     configure_logs("error")
     try:
-        if not asyncio.run(share(realm, int(time()), timeout_s=timeout_s)):
+        if not run_async(share(realm, int(time()), timeout_s=timeout_s)):
             note(
                 f"warning: the join key was replaced in another copy of {realm.folder}, so this copy's join tokens do "
                 "not work. Use that copy, or run agentbus realm join-token with --replace."
@@ -135,7 +135,7 @@ def sites_waiting(realm: RealmFolder, revoked: list[str], now_s: int, *, pushed:
 
     from agentbus.security.realm._site_push import sites_without
 
-    sites = asyncio.run(sites_without(realm, revoked, now_s)) if pushed else sorted(realm.state.sites)
+    sites = run_async(sites_without(realm, revoked, now_s)) if pushed else sorted(realm.state.sites)
     if sites:
         note(
             f"These sites have not received the revocation yet: {', '.join(sites)}. The node keeps working at such a "

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from argparse import Namespace
 from contextlib import aclosing, suppress
@@ -12,6 +11,7 @@ from typing import Any
 
 from google.protobuf.message import DecodeError
 
+from agentbus._concurrency._interrupts import run_async
 from agentbus.errors import ConfigurationError, SchemaMismatch, Unauthorized
 from agentbus.ledger._log_directory import content_of
 from agentbus.security import KeyPair
@@ -41,7 +41,7 @@ def run(arguments: Namespace) -> None:
     if arguments.act == "verify":
         _verify(arguments, charter, known)
     else:
-        asyncio.run((_list if arguments.act == "ls" else _vote)(arguments, charter, known))
+        run_async((_list if arguments.act == "ls" else _vote)(arguments, charter, known))
 
 
 async def _in_force(clerk: ClerkClient, charter: Charter) -> Charter:

@@ -24,8 +24,9 @@ for 0.3 s.
 
 from __future__ import annotations
 
-import asyncio
 from argparse import ArgumentParser, Namespace
+
+from agentbus._concurrency._interrupts import run_async
 
 from ..._common_options import add_link, count, seconds
 from ._id_lookup import explain
@@ -60,7 +61,7 @@ def configure(parser: ArgumentParser) -> None:
 def execute(arguments: Namespace) -> int:
 
     if arguments.id:
-        asyncio.run(explain(arguments))
+        run_async(explain(arguments))
     else:
-        asyncio.run(show_newest(arguments))
+        run_async(show_newest(arguments))
     return 0
