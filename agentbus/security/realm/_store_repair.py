@@ -102,9 +102,11 @@ class StoreRepair:
         elif suspicion and self._replicated_streams() and not self._allow_damaged:
             # A power failure can tear a block on every server, so they must not wait for one another.
             self._log.warning("the store may be damaged", finding=suspicion)
-            with suppress(AgentBusError, OSError):
+            try:
                 await self._repair_if_possible()
                 blocks = []
+            except (AgentBusError, OSError) as error:
+                self._log.warning("the store cannot be repaired now, so the server starts with it", why=str(error))
         preserve_blocks(self._data, blocks)
         self._tolerated, self._unconfirmed = blocks, self._replicated_streams()
 

@@ -77,6 +77,20 @@ async def cluster(tmp_path):
         yield fleet
 
 
+async def stop_with_snapshots(fleet, *numbers):
+    """Stop servers until they have compacted their Raft logs. Otherwise, a replay would restore a lost file."""
+    await fleet.stop(*numbers)
+    while any(raft_log_has_messages(fleet.data(number)) for number in numbers):
+        await fleet.start(*numbers, enroller=False)
+        async with operator_connection(fleet.realm) as transport:
+            await until_complete(transport, LOG)
+        await fleet.stop(*numbers)
+
+
+def raft_log_has_messages(data):
+    return any(b"x" * 2000 in block.read_bytes() for block in data.glob("jetstream/jetstream/*/_js_/S-*/msgs/*.blk"))
+
+
 async def until_repaired(fleet, number, times):
     await until(lambda: len(set_aside(fleet, number)) == times, within_s=120)
     async with operator_connection(fleet.realm, fleet.realm.public.urls[0]) as transport:
@@ -87,7 +101,7 @@ async def until_repaired(fleet, number, times):
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 async def test_machine_repairs_a_lost_file_and_a_bit_that_flips_while_it_runs(cluster, monkeypatch):
-    await cluster.stop(3)
+    await stop_with_snapshots(cluster, 3)
     lost_file(blocks_of(cluster.data(3), LOG)[1:])
     monkeypatch.setattr(_store_repair, "SCRUB_S", 1.0)
     await cluster.start(3, enroller=False)
@@ -122,7 +136,7 @@ async def until_refused(cluster, number, streams, why):
 @pytest.mark.timeout(300)
 async def test_two_damaged_servers_keep_their_stores_even_if_one_is_allowed_to_run(cluster, monkeypatch):
     monkeypatch.setattr(_store_repair, "REPORT_S", 0.0)
-    await cluster.stop(2, 3)
+    await stop_with_snapshots(cluster, 2, 3)
     lost_file(blocks_of(cluster.data(2), LOG)[1:])
     for number in (2, 3):
         zeroed_block(blocks_of(cluster.data(number), LOG))
@@ -146,7 +160,7 @@ async def test_two_damaged_servers_keep_their_stores_even_if_one_is_allowed_to_r
 async def test_server_with_a_torn_block_and_the_last_copy_of_events_stays_stopped(cluster, monkeypatch):
     monkeypatch.setattr(_store_repair, "REPORT_S", 0.0)
     monkeypatch.setattr(_store_repair, "SUSPICION_S", 120.0)
-    await cluster.stop(1, 2, 3)
+    await stop_with_snapshots(cluster, 1, 2, 3)
     for number in (1, 2):
         lost_file(blocks_of(cluster.data(number), LOG))
     lost_tail(blocks_of(cluster.data(3), LOG))
@@ -155,7 +169,7 @@ async def test_server_with_a_torn_block_and_the_last_copy_of_events_stays_stoppe
     with capture_logs() as logs:
         async with machine(cluster, 3) as started:
             await until(lambda: started or "lack the messages 1 to" in str(refusals(logs)), within_s=180)
-    assert started == set_aside(cluster, 3) == []
+    assert started == set_aside(cluster, 3) == [], [entry["why"] for entry in logs if "why" in entry]
     assert contents(cluster.data(3) / "jetstream/jetstream") == before
 
 
@@ -191,7 +205,10 @@ async def test_server_starts_without_peers_if_a_block_is_torn_or_has_no_other_re
     fleet, repair = lonely
     fault(blocks := blocks_of(fleet.data(), "orders"))
     (blocks[0].parents[1] / "meta.inf").write_text(f'{{"num_replicas": {replicas}}}')
-    await repair.before_start(disk_was_full=False)
+    with capture_logs() as logs:
+        await repair.before_start(disk_was_full=False)
+    reasons = [entry["why"] for entry in logs if "cannot be repaired" in entry["event"]]
+    assert [fleet.realm.public.urls[1].removeprefix("tls://") in why for why in reasons] == [True] * (replicas > 1)
     assert list(contents(fleet.data() / "damaged-blocks").values()) == [blocks[0].read_bytes()]
 
 
