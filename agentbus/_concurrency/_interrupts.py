@@ -1,4 +1,4 @@
-"""Run a command's coroutine so that Ctrl-C cannot interrupt a callback of the event loop.
+"""Run a command's coroutine so that Ctrl-C cannot interrupt an event loop callback.
 
 `asyncio.run` cancels its task inside the signal handler, which Python can call between any two instructions. If that
 happens just after a callback has checked a future, the callback sets the result of a cancelled future, and asyncio logs
@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 
 def run_async(work: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine like `asyncio.run`, but let Ctrl-C cancel it only between two callbacks."""
+    """Run a coroutine like `asyncio.run`, but let Ctrl-C cancel it only between callbacks."""
     is_main_thread = threading.current_thread() is threading.main_thread()
     if not is_main_thread or signal.getsignal(signal.SIGINT) is not signal.default_int_handler:
         return asyncio.run(work)  # asyncio installs no signal handler in these cases.
@@ -37,7 +37,10 @@ def _defer_interrupts() -> None:
 
 
 class DeferredInterrupt:
-    """A signal handler that calls another handler from the event loop. A second Ctrl-C also ends a blocked loop."""
+    """A signal handler that defers another handler to the event loop.
+
+    A second Ctrl-C raises `KeyboardInterrupt` immediately, so it works even if the loop is blocked.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, handler: Callable[[int, FrameType | None], object]) -> None:
         self._loop, self._handler = loop, handler

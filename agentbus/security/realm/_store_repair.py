@@ -106,7 +106,7 @@ class StoreRepair:
                 await self._repair_if_possible()
                 blocks = []
             except (AgentBusError, OSError) as error:
-                self._log.warning("the store cannot be repaired now, so the server starts with it", why=str(error))
+                self._log.warning("the store cannot be repaired now, so the server starts anyway", why=str(error))
         preserve_blocks(self._data, blocks)
         self._tolerated, self._unconfirmed = blocks, self._replicated_streams()
 

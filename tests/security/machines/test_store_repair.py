@@ -78,7 +78,10 @@ async def cluster(tmp_path):
 
 
 async def stop_with_snapshots(fleet, *numbers):
-    """Stop servers until they have compacted their Raft logs. Otherwise, a replay would restore a lost file."""
+    """Stop the servers, restarting and stopping them again until they have compacted their Raft logs.
+
+    Otherwise, replaying a Raft log would restore a lost file.
+    """
     await fleet.stop(*numbers)
     while any(raft_log_has_messages(fleet.data(number)) for number in numbers):
         await fleet.start(*numbers, enroller=False)
