@@ -43,7 +43,8 @@ class DeferredInterrupt:
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, handler: Callable[[int, FrameType | None], object]) -> None:
-        self._loop, self._handler = loop, handler
+        self._loop = loop
+        self._handler = handler
         self._call: asyncio.Handle | None = None
 
     def __call__(self, number: int, _frame: FrameType | None) -> None:

@@ -9,6 +9,7 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, Generator
 from contextlib import aclosing, contextmanager
+from math import inf
 
 from .._concurrency._tasks import wait_for_event
 from .._support._subjects import Subjects
@@ -65,6 +66,7 @@ class CommandConnection:
 
     def __init__(self, transport: Transport, name: str, realm: str) -> None:
         self.transport = transport
+        self.election_deadline = -inf
         self._inbox = f"{Subjects(realm).realm}.in.{name}"
         self._requests = 0
 

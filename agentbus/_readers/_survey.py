@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from contextlib import suppress
+from math import inf
 from typing import Any, cast
 
 from .._support._storage_defaults import IMPOSSIBLE_SEQUENCE
@@ -26,6 +27,7 @@ class _NodeConnection:
 
     def __init__(self, transport: Transport) -> None:
         self.transport = transport
+        self.election_deadline = -inf
 
     async def ask(
         self, subject: str, body: bytes, headers: Headers | None, *, timeout_s: float

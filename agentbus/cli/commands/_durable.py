@@ -26,7 +26,7 @@ from agentbus._inspection._discovery import Census, read_services
 from agentbus._inspection._durable_names import DurableStatus
 from agentbus._inspection._queries import CommandConnection
 from agentbus.errors import Refused, StorageFailed, Unauthorized, meant
-from agentbus.transports.nats._api_calls import call_jetstream
+from agentbus.transports.nats._api_calls import allow_for_election, call_jetstream
 
 from .._broker_connection import linked
 from .._common_options import add_link, again
@@ -76,6 +76,7 @@ async def _read(
     link: CommandConnection, realm: str, *, needs_subscribers: bool = True
 ) -> list[tuple[DurableStatus, list[str]]]:
     """Return each durable name, and its subscribers as ``AGENT@NODE``."""
+    allow_for_election(link)
     broker = BrokerObserver(link, realm, None)
     await broker.read(("Servers", "Durable names"))
     if error := broker.unreadable.get("Durable names"):

@@ -63,6 +63,7 @@ from agentbus.storage import Bucket
 from agentbus.storage._declarations import decode_history
 from agentbus.transports._current_reads import read_current
 from agentbus.transports._domains import DomainTransport
+from agentbus.transports.nats._api_calls import allow_for_election
 
 from .._broker_connection import a_node, linked
 from .._common_options import Subcommand, add_link, add_subcommands, blocking, seconds
@@ -160,6 +161,7 @@ def _no_such_key(arguments: Namespace) -> Refused:
 
 async def _list(arguments: Namespace) -> None:
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:
+        allow_for_election(link)
         try:
             streams = [each["config"]["name"] for each in await list_streams(link, arguments.realm, TIMEOUT_S)]
         except Unauthorized:

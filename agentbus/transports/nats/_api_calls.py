@@ -1,24 +1,38 @@
-"""Call the JetStream API without retries, through the connection of a command or of a node."""
+"""Call the JetStream API through the connection of a command or of a node.
+
+A cluster without a leader drops or refuses a call. A command repeats its first reads, because an operator often starts
+it just after a server has failed. The dashboard and the nodes repeat no call, because they read again soon anyway.
+"""
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Mapping
 from typing import Any, Protocol
 
 from ...errors import DeadlineExceeded, NoResponders, StorageFailed
 from .._interface import Headers, Transport
-from ._jetstream import ApiError
+from ._jetstream import NO_LEADER, ApiError
 from ._transport import NatsTransport
 
 LIST_S = 7.0
 """The shortest timeout for a cluster's list. The cluster waits for 4 s if an entry is on a server that is down."""
+ELECTION_S = 10.0
+"""Seconds within which the servers replace a leader that has failed."""
+RETRY_DELAY_S = 0.25
+_READS = ("STREAM.LIST", "STREAM.INFO.", "CONSUMER.LIST.")
 
 
 class ApiConnection(Protocol):
-    """A transport, and a way to receive the reply to a request."""
+    """A transport, and a way to receive the reply to a request.
+
+    Attributes:
+        election_deadline: A read that starts before this loop time is repeated if no leader answers it.
+    """
 
     transport: Transport
+    election_deadline: float
 
     async def ask(
         self, subject: str, body: bytes, headers: Headers | None, *, timeout_s: float
@@ -27,17 +41,34 @@ class ApiConnection(Protocol):
         ...
 
 
+def allow_for_election(link: ApiConnection) -> None:
+    """Let the connection's next reads wait for an election that may be in progress."""
+    if _is_clustered(link):
+        link.election_deadline = asyncio.get_running_loop().time() + ELECTION_S
+
+
 async def call_jetstream(
     link: ApiConnection, call: str, request: Mapping[str, Any], timeout_s: float
 ) -> dict[str, Any]:
-    """Call ``$JS.API.{call}`` once. Raises `StorageFailed` (`ApiError` for an error reply) or `Unauthorized`."""
+    """Call ``$JS.API.{call}``. Raises `StorageFailed` (`ApiError` for an error reply) or `Unauthorized`."""
     try:
-        body, _ = await link.ask(f"$JS.API.{call}", json.dumps(request).encode(), None, timeout_s=timeout_s)
+        while call.startswith(_READS) and asyncio.get_running_loop().time() < link.election_deadline:
+            try:
+                return await _call_once(link, call, request, timeout_s)
+            except (DeadlineExceeded, ApiError) as error:
+                if isinstance(error, ApiError) and error.number != NO_LEADER:
+                    raise
+            await asyncio.sleep(RETRY_DELAY_S)
+        return await _call_once(link, call, request, timeout_s)
     except (NoResponders, DeadlineExceeded):
         raise StorageFailed(
             f"JetStream did not answer {call}. Check that JetStream is enabled, that most servers are running and have "
             "free disk space, and that this user may make the call."
         ) from None
+
+
+async def _call_once(link: ApiConnection, call: str, request: Mapping[str, Any], timeout_s: float) -> dict[str, Any]:
+    body, _ = await link.ask(f"$JS.API.{call}", json.dumps(request).encode(), None, timeout_s=timeout_s)
     reply: dict[str, Any] = json.loads(body)
     if error := reply.get("error"):
         reason = error.get("description", "no reason given")
@@ -49,7 +80,7 @@ async def list_all(
     link: ApiConnection, call: str, key: str, timeout_s: float
 ) -> tuple[list[dict[str, Any]], list[str]]:
     """Return the entries of all pages of a list, and the names of those whose servers did not answer."""
-    if isinstance(link.transport, NatsTransport) and link.transport.clustered:
+    if _is_clustered(link):
         timeout_s = max(timeout_s, LIST_S)
     entries: list[dict[str, Any]] = []
     missing: list[str] = []
@@ -61,3 +92,7 @@ async def list_all(
         offset += page["limit"]
         if offset >= page["total"]:
             return entries, missing
+
+
+def _is_clustered(link: ApiConnection) -> bool:
+    return isinstance(link.transport, NatsTransport) and link.transport.clustered

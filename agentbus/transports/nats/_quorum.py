@@ -25,7 +25,7 @@ from string import ascii_lowercase, ascii_uppercase, digits
 from typing import Any, TypeVar
 
 from ...errors import StorageFailed, Unauthorized
-from ._jetstream import ApiError, JetStream
+from ._jetstream import NO_LEADER, ApiError, JetStream
 
 T = TypeVar("T")
 POLL_S = 0.05
@@ -35,8 +35,6 @@ LEASE_S = 2.0
 _PURGE_NOTHING = {"filter": "agentbus.matches-nothing", "seq": 1}
 """No stream has this subject, and no message has a sequence number below 1."""
 _PURGE_DENIED = 10110
-_NO_LEADER = 10008
-"""A replica that has stopped sends this error before the leader can commit anything."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,11 +154,12 @@ async def _commit_nothing(jetstream: JetStream, stream: str, what: str, deadline
     if jetstream.restricted:
         return False
     try:
-        await jetstream.api_if_permitted(f"STREAM.PURGE.{stream}", _PURGE_NOTHING, what, deadline, (_NO_LEADER,))
+        # A replica that has stopped answers with NO_LEADER before the leader can commit anything.
+        await jetstream.api_if_permitted(f"STREAM.PURGE.{stream}", _PURGE_NOTHING, what, deadline, (NO_LEADER,))
     except Unauthorized:
         return False
     except ApiError as error:
-        if error.number not in (_PURGE_DENIED, _NO_LEADER):
+        if error.number not in (_PURGE_DENIED, NO_LEADER):
             raise
         return False
     return True

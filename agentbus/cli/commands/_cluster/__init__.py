@@ -31,6 +31,7 @@ from agentbus._inspection._problem_collector import current_problems, read_once
 from agentbus._inspection._problem_tracking import Problem
 from agentbus.errors import StorageFailed, Unauthorized
 from agentbus.transports._restore_check import refuse_partial_restore
+from agentbus.transports.nats._api_calls import allow_for_election
 
 from ..._common_options import add_link, seconds
 from ..._operator_connection import cluster_command, operator_link
@@ -134,6 +135,7 @@ async def _change_and_read(arguments: Namespace) -> tuple[str, BrokerObserver, l
     """Return the realm's name, the state of its broker, and its problems."""
     timeout_s = arguments.timeout
     async with operator_link(arguments, arguments.wait if arguments.replicas else 0.0) as (link, realm, urls):
+        allow_for_election(link)
         await refuse_partial_restore(link.transport, realm)
         read_state = partial(read_cluster, link, realm, timeout_s, urls)
         state = await read_state()
