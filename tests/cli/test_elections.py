@@ -5,12 +5,13 @@ import json
 
 import pytest
 
-from agentbus import Node
+from agentbus import Node, StreamLimits
 from agentbus._inspection._queries import CommandConnection
 from agentbus.errors import StorageFailed
 from agentbus.testing import Cluster
+from agentbus.transports._stream_specs import StreamSpec
 from agentbus.transports.nats import _api_calls
-from agentbus.transports.nats._api_calls import allow_for_election, call_jetstream
+from agentbus.transports.nats._api_calls import allow_for_election, call_jetstream, list_all
 from agentbus.transports.nats._jetstream import NO_LEADER, ApiError
 from bench._harness.realm_servers import Worker
 from bench._harness.waiting import poll_until
@@ -33,14 +34,13 @@ async def test_commands_read_the_streams_after_the_loss_of_the_clusters_leader()
             pass
         lost = cluster_leader(cluster)
         cluster.kill(lost)
-        report, doctor, durables, entities = await asyncio.gather(
+        report, durables, entities = await asyncio.gather(
             *(
                 agentbus(*command.split(), "--url", cluster.url, "--json")
-                for command in ("cluster", "doctor", "durable ls", "entity ls")
+                for command in ("cluster", "durable ls", "entity ls")
             )
         )
     assert f"Server server-{lost} is offline. Start it." in json.loads(report.out)["problems"]
-    assert f"Server server-{lost} is offline." in [finding["problem"] for finding in doctor.objects]
     assert [durable["name"] for durable in durables.objects] == ["workers"], durables.err
     assert entities.status == 0, entities.err
 
@@ -67,3 +67,21 @@ async def test_read_fails_without_a_majority_and_succeeds_if_a_leader_is_elected
             await poll_until(is_refused)  # A server drops the calls until it notices that it has no leader.
             listed, _ = await asyncio.gather(read(DEADLINE_S), cluster.restart(follower))
     assert listed["type"] == "io.nats.jetstream.api.v1.stream_list_response"
+
+
+@pytest.mark.slow
+async def test_list_waits_for_an_entry_that_has_lost_its_leader(monkeypatch):
+    monkeypatch.setattr(_api_calls, "ELECTION_S", DEADLINE_S)
+    spec = StreamSpec(name="orders", subjects=("orders",), limits=StreamLimits(replicas=3))
+    async with Cluster() as cluster:
+        leader = cluster_leader(cluster)
+        async with Node(cluster.url_of(leader)) as node:
+            await node.transport.ensure_stream(spec, timeout_s=DEADLINE_S)
+            lost = (leader + 1) % len(cluster)
+            await cluster.elect("orders", lost, timeout_s=DEADLINE_S)
+            cluster.kill(lost)
+            link = CommandConnection(node.transport, "test", "default")
+            allow_for_election(link)
+            streams, missing = await list_all(link, "STREAM.LIST", "streams", 1.0)
+    assert missing == []
+    assert "orders" in [stream["config"]["name"] for stream in streams]

@@ -1,7 +1,7 @@
 """Call the JetStream API through the connection of a command or of a node.
 
-A cluster without a leader drops or refuses a call. A command repeats its first reads, because an operator often starts
-it just after a server has failed. The dashboard and the nodes repeat no call, because they read again soon anyway.
+A cluster without a leader drops or refuses a call. An operator often starts a command just after a server has failed,
+so a command that reads only once uses `allow_for_election`. The dashboard and the nodes soon read again anyway.
 """
 
 from __future__ import annotations
@@ -53,11 +53,8 @@ async def call_jetstream(
     """Call ``$JS.API.{call}``. Raises `StorageFailed` (`ApiError` for an error reply) or `Unauthorized`."""
     try:
         while call.startswith(_READS) and asyncio.get_running_loop().time() < link.election_deadline:
-            try:
-                return await _call_once(link, call, request, timeout_s)
-            except (DeadlineExceeded, ApiError) as error:
-                if isinstance(error, ApiError) and error.number != NO_LEADER:
-                    raise
+            if (reply := await _complete_reply(link, call, request, timeout_s)) is not None:
+                return reply
             await asyncio.sleep(RETRY_DELAY_S)
         return await _call_once(link, call, request, timeout_s)
     except (NoResponders, DeadlineExceeded):
@@ -65,6 +62,21 @@ async def call_jetstream(
             f"JetStream did not answer {call}. Check that JetStream is enabled, that most servers are running and have "
             "free disk space, and that this user may make the call."
         ) from None
+
+
+async def _complete_reply(
+    link: ApiConnection, call: str, request: Mapping[str, Any], timeout_s: float
+) -> dict[str, Any] | None:
+    """Return the reply, or None if the cluster or an entry of the requested list seems to have no leader."""
+    try:
+        reply = await _call_once(link, call, request, timeout_s)
+    except DeadlineExceeded:
+        return None
+    except ApiError as error:
+        if error.number != NO_LEADER:
+            raise
+        return None
+    return None if reply.get("missing") else reply
 
 
 async def _call_once(link: ApiConnection, call: str, request: Mapping[str, Any], timeout_s: float) -> dict[str, Any]:

@@ -47,7 +47,6 @@ from agentbus.messaging._durable._realm_event_history import history_spec
 from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.transports._restore_check import RESTORING, refuse_partial_restore
 from agentbus.transports._stream_specs import StreamLimits, StreamSpec
-from agentbus.transports.nats._api_calls import allow_for_election
 from agentbus.transports.nats._jetstream import STREAM_MISSING
 from agentbus.transports.nats._stream_configuration import needed_changes
 from agentbus.transports.nats._transport import NatsTransport
@@ -150,7 +149,6 @@ async def _check_link(arguments: Namespace) -> AsyncIterator[Problem]:
         for finding in identity_findings(identity.credentials):
             yield finding
     async with operator_link(arguments) as (link, _, _):
-        allow_for_election(link)
         if await _is_being_restored(link, realm, arguments.timeout):
             yield _INCOMPLETE_RESTORE
             return
