@@ -11,7 +11,7 @@ from agentbus.entities import Entity
 from agentbus.entities._service import EntityService
 from agentbus.entities._store import PartitionLost
 from agentbus.errors import Busy, Closed, NoResponders
-from agentbus.storage import CheckpointedAgent
+from agentbus.storage import Bucket, CheckpointedAgent, Checkpoints
 from agentbus.testing import Simulation
 
 from .application import Ask, Lines, Post
@@ -272,5 +272,69 @@ def test_restarts_of_a_singleton_spend_no_attempts_of_its_handled_events(hosts, 
         await sim.sleep(120)
         assert await web.dead_letters.ls() == []
         assert len(attempts) == 13 * healthy_events
+
+    Simulation(seed=1).run(scenario)
+
+
+@pytest.mark.parametrize("kind", ["request", "stream", "job"])
+@pytest.mark.parametrize("is_singleton", [False, True])
+@pytest.mark.parametrize("stops", [False, True])
+def test_call_is_retryable_if_its_save_finds_a_newer_copy(kind, is_singleton, stops):
+    started = []
+
+    class Till(CheckpointedAgent):
+        singleton = is_singleton
+        checkpoint_every_s = 60.0
+
+        def snapshot(self):
+            return Lines(lines=started)
+
+        def restore(self, state):
+            pass
+
+        async def book(self, ctx):
+            started.append(ctx.node)
+            await asyncio.sleep(1)
+            await self.save_checkpoint(ctx)
+
+        @rpc(Ask, Ask)
+        async def ask(self, request, ctx):
+            await self.book(ctx)
+            return request
+
+        @rpc(Lines, Lines)
+        async def recite(self, request, ctx):
+            await self.book(ctx)
+            yield request
+
+        @cooperative(Post, Post)
+        async def perform(self, job, ctx):
+            await self.book(ctx)
+            return job
+
+        @perform.cost
+        def cost(self, job):
+            return 1.0
+
+    async def call(web):
+        if kind == "request":
+            return await web.request(Ask(), Ask, to="till")
+        if kind == "stream":
+            async with web.stream(Lines(), Lines, to="till") as answer:
+                return [chunk async for chunk in answer]
+        return await web.delegate(Post(), Post)
+
+    async def scenario(sim):
+        host, web = await sim.node("a", agents=[Till()]), await sim.node("web")
+        checkpoints = Checkpoints(await Bucket.open(web.transport, "checkpoints", realm="default"))
+        calling = asyncio.create_task(call(web))
+        await sim.until(lambda: started)
+        await checkpoints.load("till")
+        await checkpoints.save("till", Lines(lines=["newer"]).SerializeToString())
+        if stops:
+            await host.stop()
+        with pytest.raises(AgentBusError, match="saved by another process") as failure:
+            await calling
+        assert failure.value.retryable
 
     Simulation(seed=1).run(scenario)

@@ -273,7 +273,7 @@ class CheckpointedAgent(Agent):
         and in the requests that a start hook sends. After a failed start, this method does nothing.
 
         Raises:
-            Conflict: A later copy has saved, so this agent stops working.
+            Conflict: A later copy has saved, so this agent stops working. The error is retryable for a caller.
             StorageFailed: The write was not acknowledged in time, or a singleton has waited 30 s for its handlers.
         """
         checkpoints, unsaved = self.__checkpoints, self.__unsaved
@@ -295,8 +295,9 @@ class CheckpointedAgent(Agent):
                     await bus_of(ctx).track_write(checkpoints.save(ctx.me, state))
                     self.__saved, self.__reconnects = state, reconnects
                 self.__requests.saved = requests
-        except Conflict:
+        except Conflict as conflict:
             self.__give_way(ctx)
+            conflict.retryable = True  # The handler's change was not saved, and the later copy can repeat the call.
             raise
         self.__saved_at = ctx.now()
         unsaved.next_save_s = bus_of(ctx).loop.time() + self.checkpoint_every_s
