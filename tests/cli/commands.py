@@ -171,3 +171,13 @@ async def end(process: asyncio.subprocess.Process | Forked, number: int) -> Ende
     """Sends it a signal and waits until it has ended."""
     process.send_signal(number)
     return await finish(process)
+
+
+async def remove_durable_name(name: str, *link: str) -> Ended:
+    """Run ``durable rm`` for a subscriber that has just stopped, and repeat the command while it advises that."""
+    async with asyncio.timeout(DEADLINE_S):
+        while True:
+            ended = await agentbus("durable", "rm", name, "--yes", "--json", *link)
+            if "If they have just stopped" not in ended.err:
+                assert ended.status == 0, ended.err
+                return ended

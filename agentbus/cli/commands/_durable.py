@@ -27,6 +27,7 @@ from agentbus._inspection._durable_names import DurableStatus
 from agentbus._inspection._queries import CommandConnection
 from agentbus.errors import Refused, StorageFailed, Unauthorized, meant
 from agentbus.transports.nats._api_calls import allow_for_election, call_jetstream
+from agentbus.transports.nats._pull_consumer import EXPIRES_S
 
 from .._broker_connection import linked
 from .._common_options import add_link, again
@@ -129,9 +130,10 @@ async def _remove(arguments: Namespace, *, dry_run: bool) -> DurableStatus:
             kind, part = min(abandoned.items())
             durable = replace(part, name=f"{name} for {kind}")
         elif agents or durable.pulling:
+            # With identities, a server can keep the last pull request of a stopped subscriber until it expires.
             raise Refused(
                 f"{agents[0] if agents else 'a program'} still subscribes to {name}, and would receive all stored "
-                "events again. Stop the subscribers first"
+                f"events again. Stop the subscribers first. If they have just stopped, try again in {EXPIRES_S:g} s"
             )
         for consumer in () if dry_run else durable.consumers:
             await call_jetstream(link, f"CONSUMER.DELETE.agentbus_{arguments.realm}_log.{consumer}", {}, TIMEOUT_S)

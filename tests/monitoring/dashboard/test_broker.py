@@ -32,7 +32,7 @@ from agentbus.testing._nats_cluster import free_ports
 from agentbus.transports.nats import _statistics
 from bench._harness.nats_server import NatsServer
 from bench._harness.waiting import until
-from tests.cli.commands import agentbus
+from tests.cli.commands import agentbus, remove_durable_name
 from tests.runtime.test_supervised_outages import Database, Order, writer
 
 from .test_dashboard import act, opened, problems, view
@@ -304,7 +304,7 @@ async def test_the_observer_says_what_a_role_cannot_see(tmp_path):
             await back.remove("books")
             await sell(back, 2)
         link = "--identity", str(realm.identity("ops", [], role="operator"))
-        assert (await agentbus("durable", "rm", "books", "--yes", "--json", *link)).objects[0]["waiting"] == 2
+        assert (await remove_durable_name("books", *link)).objects[0]["waiting"] == 2
 
 
 @pytest.mark.slow
@@ -313,6 +313,7 @@ async def test_durable_lists_names_and_deletes_one_after_asking(server):
     async with Node(server.url, realm="shop", name="office", agents=[books, Totals()]) as node:
         refused = await agentbus("durable", "rm", "books", "--yes", *link)
         assert (refused.status, "books@office still subscribes" in refused.err) == (1, True)
+        assert "If they have just stopped, try again in 20 s" in refused.err
         await node.remove("books")
         await sell(node, 4)
         listed = (await agentbus("durable", "ls", "--json", *link)).objects

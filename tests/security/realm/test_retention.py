@@ -11,7 +11,7 @@ from agentbus.messaging._ports import _growth_gate
 from agentbus.storage import Bucket, Checkpoints
 from bench._harness.site_network import SiteNetwork
 from bench._harness.waiting import until
-from tests.cli.commands import agentbus
+from tests.cli.commands import agentbus, remove_durable_name
 from tests.runtime.test_retention import fill_behind_stopped_readers, publish, warnings
 
 pytestmark = pytest.mark.slow
@@ -51,7 +51,7 @@ async def test_doctor_reports_stopped_readers_after_the_loss_until_they_are_remo
         await publish(shop, clicks=6, size=100_000)
         assert await reported() == set(names)
         world.credentials("admin", "operator").save(admin := world.realm.folder / "admin.id")
-        await agentbus("durable", "rm", "billing", "--yes", "--identity", str(admin))
+        await remove_durable_name("billing", "--identity", str(admin))
         await agentbus("realm", "change", folder, "--remove-entity", "customers")
         async with world.node("office", names=names) as office:
             await Checkpoints(await Bucket.open(office, "checkpoints")).forget("totals")
