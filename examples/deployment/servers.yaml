@@ -72,7 +72,7 @@ spec:
             initialDelaySeconds: 60
             periodSeconds: 10
           resources:
-            requests: {cpu: 500m, memory: 1Gi}
+            requests: {cpu: 500m, memory: 2Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
