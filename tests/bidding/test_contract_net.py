@@ -252,6 +252,32 @@ def test_when_all_have_failed_each_ones_reason_is_told() -> None:
     assert "a: Busy: full" in str(error)
 
 
+@pytest.mark.parametrize("busy", "abcde")
+def test_a_retryable_error_names_the_outage_among_many_refusals(busy) -> None:
+    job = negotiation(*"abcde")
+    offer(job, a=1.0, b=2.0, c=3.0, d=4.0, e=5.0)
+    for winner in "abcde":
+        effects = job.handle(WinnerFailed(winner, Busy("full") if winner == busy else Refused("no stock")), 101.0)
+    assert ended(effects).retryable
+    assert f"{busy}: Busy: full" in str(ended(effects))
+
+
+def test_a_retryable_error_names_the_outage_if_another_copy_of_the_agent_has_refused() -> None:
+    class BetweenCopies(Negotiation):
+        def _name(self, bidder):
+            return "shop"
+
+    job = BetweenCopies(
+        lowest_bid(), value=None, expected="abc", now=100.0, window_s=1.0, deadline_s=10.0, patience_s=None
+    )
+    offer(job, a=1.0, b=2.0, c=3.0)
+    job.handle(WinnerFailed("a", Busy("full")), 101.0)
+    job.handle(WinnerFailed("b", Refused("no stock")), 101.0)
+    error = ended(job.handle(WinnerFailed("c", Refused("no stock")), 101.0))
+    assert error.retryable
+    assert str(error) == "each of 3 winners failed: shop: Busy: full; shop: Refused: no stock"
+
+
 def test_a_buyer_that_withdraws_cancels_the_winner_and_releases_the_rest() -> None:
     job = negotiation("a", "b")
     offer(job, a=1.0, b=2.0)
