@@ -69,7 +69,9 @@ class Problem:
     @property
     def amount(self) -> str:
         unit = self.definition.unit
-        return f"{'at least ' * (self.kind == 'lost')}{self.count:,} {unit}{'s' * (self.count != 1)}" if unit else ""
+        if not unit or not self.count:
+            return ""
+        return f"{'at least ' * (self.kind == 'lost')}{self.count:,} {unit}{'s' * (self.count != 1)}"
 
     @property
     def summary(self) -> str:

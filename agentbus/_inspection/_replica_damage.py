@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import cast
 
 from ..errors import AgentBusError, Unauthorized
+from ..transports.nats._jetstream import ApiError
 from ..transports.nats._replica_comparison import UNDECLARED_REMEDY, compare_replicas
 from ..transports.nats._transport import NatsTransport
 from ._cluster_state import ClusterState, StreamStatus
@@ -33,7 +34,7 @@ class ReplicaDamage:
         self.denied: set[str] = set()
 
     async def compare(self, cluster: ClusterState, timeout_s: float = COMPARE_S) -> None:
-        """Compare each replicated stream that has a leader, for at most `timeout_s` each."""
+        """Compare each replicated stream that has a leader and a majority, for at most `timeout_s` each."""
         slots = asyncio.Semaphore(STREAMS_AT_ONCE)
         failed: list[str] = []
 
@@ -49,6 +50,8 @@ class ReplicaDamage:
                 self.denied.add(stream.name)
                 return ""
             except AgentBusError as error:
+                if not isinstance(error, ApiError):  # A refusal, as for a deleted stream, arrives quickly.
+                    failed.append(stream.name)
                 return str(error)
             if not found.complete:
                 failed.append(stream.name)
@@ -60,7 +63,9 @@ class ReplicaDamage:
             silent = found.unknown - cluster.offline
             return f"no result for {', '.join(sorted(silent))}" if silent else ""
 
-        streams = [stream for stream in cluster.streams if stream.replicas > 1 and stream.leader]
+        # A leader that has lost its majority is still listed for several seconds, and then stops answering.
+        led = [stream for stream in cluster.streams if stream.replicas > 1 and stream.leader]
+        streams = [stream for stream in led if 2 * len(stream.offline) < stream.replicas]
         reasons = await asyncio.gather(*map(attempt, streams))
         self.uncompared = {stream.name: reason for stream, reason in zip(streams, reasons, strict=True) if reason}
         replicated = {stream.name for stream in cluster.streams if stream.replicas != 1}

@@ -13,7 +13,7 @@ from typing import Any, Protocol
 
 from ...errors import DeadlineExceeded, NoResponders, StorageFailed
 from .._interface import Headers, Transport
-from ._jetstream import NO_LEADER, ApiError
+from ._jetstream import NO_LEADER, NO_LEADER_REMEDY, ApiError
 from ._transport import NatsTransport
 
 LIST_S = 7.0
@@ -83,8 +83,9 @@ async def _call_once(link: ApiConnection, call: str, request: Mapping[str, Any],
     body, _ = await link.ask(f"$JS.API.{call}", json.dumps(request).encode(), None, timeout_s=timeout_s)
     reply: dict[str, Any] = json.loads(body)
     if error := reply.get("error"):
-        reason = error.get("description", "no reason given")
-        raise ApiError(f"JetStream refused {call}: {reason}.", error.get("err_code", 0), reason)
+        reason, number = error.get("description", "no reason given"), error.get("err_code", 0)
+        remedy = f" {NO_LEADER_REMEDY}" if number == NO_LEADER else ""
+        raise ApiError(f"JetStream refused {call}: {reason}.{remedy}", number, reason)
     return reply
 
 
