@@ -6,11 +6,13 @@ from itertools import count
 
 import pytest
 
-from agentbus import Agent, Message, Node, rpc
+from agentbus import Agent, Message, Node, on_start, rpc
 from agentbus.entities import Entity
-from agentbus.errors import NoResponders
+from agentbus.errors import AgentStopped, NoResponders
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Cluster
+from agentbus.transports.nats import NatsTransport
+from agentbus.transports.nats._subscriptions import NatsSubscription
 from bench._harness.waiting import until
 from bench.delay import DelayingRelays
 
@@ -99,3 +101,52 @@ async def test_deployment_loses_no_request_without_an_id(kind, by_name):
         finally:
             timer.cancel()
     assert [reply for reply in replies if not isinstance(reply, Lookup)] == []
+
+
+class Broken(Saved):
+    @on_start
+    async def fail(self, ctx):
+        raise RuntimeError("a bad release")
+
+
+async def stop(node, cluster):
+    await node.stop()
+
+
+async def remove(node, cluster):
+    await node.remove("shop")
+
+
+async def fail_to_replace(node, cluster):
+    with pytest.raises(AgentStopped):
+        await Node(cluster.url_of(1), agents={"shop": Broken()}).start()
+    await node.request(Lookup(), Lookup, to="shop", timeout_s=30)
+
+
+@pytest.mark.parametrize(("kind", "change"), [(Single, stop), (Single, remove), (Saved, fail_to_replace)])
+async def test_server_knows_the_new_member_of_a_group_before_the_old_member_leaves(kind, change, monkeypatch):
+    """The request is lost only within a few microseconds, so this test checks the order of the steps instead."""
+    confirmed = set()
+    unconfirmed_replacements = []
+    flush, drain = NatsTransport.flush, NatsSubscription.drain
+
+    async def flush_and_confirm(transport, **options):
+        sent = set(transport._interests.table.values())
+        await flush(transport, **options)
+        confirmed.update(sent)
+
+    def check_and_drain(subscription):
+        if subscription.queue in ("shop", "any"):
+            group = [
+                each for each in subscription._table.table.values() if getattr(each, "queue", "") == subscription.queue
+            ]
+            others = [each for each in group if each is not subscription]
+            unconfirmed_replacements.append([each.subject for each in others if each not in confirmed])
+        drain(subscription)
+
+    monkeypatch.setattr(NatsTransport, "flush", flush_and_confirm)
+    monkeypatch.setattr(NatsSubscription, "drain", check_and_drain)
+    async with Cluster() as cluster, Node(cluster.url_of(0), agents={"shop": kind()}) as node:
+        await change(node, cluster)
+    assert unconfirmed_replacements
+    assert not any(unconfirmed_replacements)

@@ -30,7 +30,7 @@ from ...peers import PeerProvider
 from .._node_state import nodes
 from ._agent_runner import AgentRunner
 from ._agent_statistics import StatisticsSources
-from ._draining import EVENTS_S, StopListeners, finish_handlers, report_unfinished, wait_for_successors
+from ._draining import EVENTS_S, StopListeners, begin_stops, finish_handlers, report_unfinished, wait_for_successors
 from ._duplicate_agent_detection import left_behind
 from ._exclusive_runner import ExclusiveRunner
 from ._handover_runner import HandoverRunner
@@ -291,9 +291,11 @@ class AgentRegistry:
 
     async def remove(self, cell: AgentRunner) -> None:
         """Stops an agent: see `Node.remove`."""
-        cell.begin_stop()
-        cell.refuse_waiting()
-        removal = self._ends.spawn(self._remove(cell), f"{cell.name}: remove")
+        try:
+            await begin_stops(self._node.bus, [cell])
+        finally:  # A removal continues if its caller is cancelled.
+            cell.refuse_waiting()
+            removal = self._ends.spawn(self._remove(cell), f"{cell.name}: remove")
         if not cell.runs(asyncio.current_task()):
             await asyncio.shield(removal)
 
@@ -339,8 +341,7 @@ class AgentRegistry:
         deadline = loop.time() + drain_s
         # Step 1: end the subscriptions of the agents at once. The broker may already have assigned requests to this
         # node. They have all arrived when `flush` returns.
-        for cell in cells:
-            cell.begin_stop()
+        await begin_stops(bus, cells)
         with suppress(NotConnected, Unauthorized):
             await bus.transport.flush(timeout_s=min(1.0, drain_s))
 

@@ -11,10 +11,12 @@ import asyncio
 from collections.abc import Callable, Sequence
 
 from ..._concurrency._tasks import cancel_and_wait, spawn
+from ...messaging._bus import Bus
 from ...messaging._requests._redelivery import STANDBY_S
 from ._agent_runner import AgentRunner
 from ._exclusive_runner import ExclusiveRunner
 from ._nested_calls import serving_nested_calls
+from ._request_redirector import open_ahead
 
 EVENTS_S = 0.5
 """Seconds after the start of a stop during which waiting live events are still handled."""
@@ -47,6 +49,16 @@ async def finish_handlers(cells: Sequence[AgentRunner], deadline: float, end: Ca
         await cancel_and_wait(*handovers)
     for cell in cells:
         report_unfinished(cell)
+
+
+async def begin_stops(bus: Bus, cells: Sequence[AgentRunner]) -> None:
+    """End the subscriptions of these agents at the same moment."""
+    leaving = [cell for cell in cells if isinstance(cell, ExclusiveRunner) and cell.redirects_when_stopped]
+    try:
+        await open_ahead(bus, [cell.redirector for cell in leaving])
+    finally:
+        for cell in cells:
+            cell.begin_stop()
 
 
 async def wait_for_successors(cells: Sequence[AgentRunner], deadline: float) -> None:

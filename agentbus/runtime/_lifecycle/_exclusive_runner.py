@@ -110,9 +110,14 @@ class ExclusiveRunner(AgentRunner):
         self._end_handover()
         super()._give_up(error, escalate=escalate, tell=tell)
 
+    @property
+    def redirects_when_stopped(self) -> bool:
+        """Whether a stop that begins now opens the redirector."""
+        return self.state in ("starting", "running")
+
     def begin_stop(self) -> None:
         self._offer_to_stand_by(False)
-        if self.state in ("starting", "running"):
+        if self.redirects_when_stopped:
             self.redirector.open()
         super().begin_stop()
 

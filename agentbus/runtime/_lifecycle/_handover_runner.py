@@ -20,6 +20,7 @@ from ._agent_runner import HOOK_S
 from ._exclusive_runner import ExclusiveRunner
 from ._handover import QUERY_S, CheckpointHandover
 from ._nested_calls import finish_with_nested_calls
+from ._request_redirector import open_ahead, overlap_subscriptions
 
 IDLE_S = 60.0
 """A copy that has handed over logs an error unless its deployment stops it within this many seconds."""
@@ -91,6 +92,7 @@ class HandoverRunner(ExclusiveRunner):
         """Takes the steps of a graceful stop."""
         for ticker in self._tickers:
             ticker.end()
+        await open_ahead(self.port.bus, [self.redirector])
         self.redirector.open()
         self._intake.end()
         await self._flush()  # The broker may already have assigned messages to this copy.
@@ -120,6 +122,8 @@ class HandoverRunner(ExclusiveRunner):
         try:
             await self._bring_up(rebuild=True)
             await self._subscribe()
+            await overlap_subscriptions(self.port.bus)  # `_run` closes the redirector.
+            self._still_starting()
         except AgentStopped:
             self._offer_to_stand_by(False)
         except AgentBusError as error:
