@@ -71,11 +71,11 @@ async def test_burst_is_done_once_and_is_shared_if_buyer_and_winner_can_refer_jo
 @pytest.mark.parametrize("released", ["cheap", "dear"], ids=["upgrade", "rollback"])
 async def test_replacing_the_only_worker_by_another_version_fails_no_job(tmp_path, released):
     server = NatsServer(tmp_path).start()
-    # The first worker holds the whole burst until it is stopped.
+    # The first worker ends no job before the second worker has one. Otherwise it could do the whole burst as it drains.
     program = PROGRAM.replace(
         "await asyncio.sleep(0.3)",
         """print("delivering", file=sys.stderr, flush=True)
-        while sys.argv[2] == "cheap" and not os.path.exists("stopping"):
+        while sys.argv[2] == "cheap" and not os.path.exists("replaced"):
             await asyncio.sleep(0.3)
         await asyncio.sleep(0.1)""",
     ).replace("math, sys", "math, os, sys")
@@ -92,13 +92,15 @@ async def test_replacing_the_only_worker_by_another_version_fails_no_job(tmp_pat
                 async with party("dear") as second:
                     await line_with(second.stderr, "node started")
                     first.terminate()
-                    (tmp_path / "stopping").touch()
+                    await line_with(second.stderr, "delivering")
+                    (tmp_path / "replaced").touch()
                     output, errors = await buyer.communicate()
     finally:
         server.stop(kill=True)
     assert buyer.returncode == 0, errors
     starts = {courier: started for courier, started, _, _ in sorted(json.loads(output.splitlines()[-1]))}
-    assert (len(starts), sum(starts.values())) == (2, 10)
+    # The shares of the workers depend on timing, because a worker of the last release works on its queue as it drains.
+    assert sum(starts.values()) == 10
 
 
 async def test_buyer_asks_no_sample_while_a_bidder_of_the_last_release_runs(tmp_path):
