@@ -14,6 +14,7 @@ from ..storage._store_access import (
     pending_write,
     read_confirmed,
 )
+from ..storage.leases._codec import decode as decode_lease
 from ..storage.leases._holder_liveness import HolderLiveness
 from ..storage.leases._leader_election import LeaderElection, is_renewed, open_election_bucket
 from ..storage.leases._name_lease import NameLease
@@ -51,6 +52,7 @@ __all__ = [
     "blob_writes",
     "call_digest",
     "check_writable",
+    "decode_lease",
     "entries_confirmed",
     "get_confirmed",
     "is_renewed",

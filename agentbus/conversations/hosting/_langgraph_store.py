@@ -21,7 +21,7 @@ from langgraph.store.memory import InMemoryStore
 from ..._lowlevel.storage import entries_confirmed, read_confirmed
 from ...errors import ConfigurationError, Conflict, StorageFull
 from ...storage import Bucket, Delete, Put
-from ..sessions._history_store import FORGOTTEN_S
+from ..sessions._model import FORGOTTEN_S
 from ..sessions._open_and_list import _opened
 from ..tools._result_formatting import whole_text_of
 from ._turn import HostedTurn

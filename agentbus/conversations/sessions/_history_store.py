@@ -22,7 +22,8 @@ from ...storage import Delete, Put
 from ...storage._store_interface import Store
 from ._codec import ChatTurn, decode_head, encode_head
 from ._files import SessionFiles, deletions
-from ._model import Head, SessionLost
+from ._model import FORGOTTEN_S, Head, SessionLost
+from ._turn_lease import TurnLease
 
 TAIL_BYTES = 4 << 10
 """Maximum bytes of history in the head."""
@@ -30,8 +31,6 @@ VALUE_BYTES = 32 << 10
 """The last segment is extended up to this many bytes, so that there are few segments to read."""
 MOST_VALUES = 500
 """Number of segments above which the history is compacted."""
-FORGOTTEN_S = 60.0
-"""TTL of the marker of a deleted value."""
 AT_ONCE = 64
 """Number of segments that are read concurrently."""
 
@@ -43,7 +42,7 @@ class HistoryStore:
         store: The key-value store.
         key: The key of the head.
         name: The name of the session.
-        turn: The unique id of this turn.
+        lease: This turn's lease of the session.
         keep_s: Seconds after which an unused session expires.
         clock: Returns the Unix time.
 
@@ -53,7 +52,7 @@ class HistoryStore:
     """
 
     def __init__(
-        self, store: Store, key: str, name: str, turn: str, *, keep_s: float, clock: Callable[[], float]
+        self, store: Store, key: str, name: str, lease: TurnLease, *, keep_s: float, clock: Callable[[], float]
     ) -> None:
         self.request = ""
         self.writer: ChatTurn | None = None
@@ -62,7 +61,7 @@ class HistoryStore:
         self._key = key
         self._what = f"session {name!r}"
         self._name = name
-        self._turn = turn
+        self._lease = lease
         self._keep_s = Lifetime(ceil(keep_s))
         self._clock = clock
         self._head = Head()
@@ -95,11 +94,16 @@ class HistoryStore:
         return head.end - head.first > MOST_VALUES or (head.kept > 0 and head.expires_s < needed_s)
 
     async def begin(self) -> bytes:
-        """Fence off the writes of earlier turns, and return the history. Raises `CheckpointInvalid`."""
+        """Fence off the writes of earlier turns, and return the history.
+
+        Raises `CheckpointInvalid`, or `SessionLost` if this turn has stalled, and would now fence off its successor.
+        """
         while True:
             entry = await self._store.get(self._key)  # the write below fails if this is stale
+            if entry is not None and await self._lease.is_superseded(entry.revision):
+                raise self._lost()
             head = Head(name=self._name) if entry is None else decode_head(entry.value, self._what)
-            mine = replace(head, turn=self._turn, changed_s=self._clock())
+            mine = replace(head, turn=str(self._lease.holder), changed_s=self._clock())
             value = encode_head(mine)
             try:
                 with _advice_when_full():

@@ -9,6 +9,8 @@ from ...errors import AgentBusError, Conflict
 
 Overflow: TypeAlias = Literal["summarize", "drop_oldest", "refuse"]
 """What happens when a session reaches its size limit: ``"summarize"``, ``"drop_oldest"`` or ``"refuse"``."""
+FORGOTTEN_S = 60.0
+"""TTL of the marker of a deleted value."""
 
 
 class SessionFull(AgentBusError):

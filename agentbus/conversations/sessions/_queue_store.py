@@ -14,7 +14,7 @@ from ...agents._handler_context import Context
 from ...errors import AgentBusError, Busy, Conflict
 from ...storage import Bucket
 from ._codec import decode_queue, encode_queue
-from ._history_store import FORGOTTEN_S
+from ._model import FORGOTTEN_S
 from ._queue_machine import QueuedTurn, TurnQueue, first_durable, with_turn
 
 MAX_TURNS = 256

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
+from dataclasses import dataclass
 
 from ..._lowlevel import port_of
-from ..._lowlevel.storage import HolderLiveness, get_confirmed
+from ..._lowlevel.storage import HolderLiveness, decode_lease, get_confirmed
 from ...agents._handler_context import Context
 from ...errors import DeadlineExceeded, StorageFailed, StorageFull
 from ...storage import Bucket, Entry
 from ...storage.leases import Holder, LeaseConfig, Leases
-from ._history_store import FORGOTTEN_S
+from ._model import FORGOTTEN_S
 
 CONFIG = LeaseConfig(renew_s=1.0, poll_s=0.25, stale_s=12.0, ttl_s=60.0)
 WAIT_S = 300.0
@@ -20,9 +21,26 @@ ANSWER_S = 0.2
 """Waiting ends this many seconds before the deadline, so that the error still reaches the requester."""
 
 
+@dataclass(frozen=True, slots=True)
+class TurnLease:
+    """The lease that a turn has acquired. `token` is the revision of the acquiring write."""
+
+    bucket: Bucket
+    key: str
+    holder: Holder
+    token: int
+
+    async def is_superseded(self, history_revision: int) -> bool:
+        """Return whether another turn holds the lease, and may have written the history at this revision."""
+        if history_revision < self.token:  # A later holder writes after this turn's acquisition.
+            return False
+        entry = await _Store(self.bucket).get_confirmed(self.key)
+        return entry is not None and decode_lease(entry.value).holder != self.holder
+
+
 @asynccontextmanager
-async def turn(ctx: Context, bucket: Bucket, key: str, name: str) -> AsyncGenerator[str, None]:
-    """Hold the session's lease for the duration of the block, and yield a unique id for this turn.
+async def turn(ctx: Context, bucket: Bucket, key: str, name: str) -> AsyncGenerator[TurnLease, None]:
+    """Hold the session's lease for the duration of the block.
 
     Raises:
         DeadlineExceeded: Another turn still held the lease at the deadline of the request.
@@ -32,7 +50,7 @@ async def turn(ctx: Context, bucket: Bucket, key: str, name: str) -> AsyncGenera
     limit_s = patience_s(ctx)
     async with Leases(_Store(bucket), me, config=CONFIG, judge=holder_liveness(ctx)) as leases:
         try:
-            await leases.acquire(key, timeout_s=limit_s)
+            lease = await leases.acquire(key, timeout_s=limit_s)
         except DeadlineExceeded:
             holder = leases.lease(key).holder
             if leases.full:
@@ -45,7 +63,7 @@ async def turn(ctx: Context, bucket: Bucket, key: str, name: str) -> AsyncGenera
                 f"{f', on node {holder.node!r}' if holder else ''}. Ask again later, or with a greater timeout_s"
                 f"{f'. The blocking turn is {blocking}' if blocking else ''}"
             ) from None
-        yield str(me)
+        yield TurnLease(bucket, key, me, lease.token or 0)
 
 
 def patience_s(ctx: Context) -> float:

@@ -29,7 +29,7 @@ from ...storage.leases import Holder
 from .._wire_messages import Part
 from ._queue_machine import QueuedTurn, TurnQueue, first_durable
 from ._queue_store import QueueStore
-from ._turn_lease import CONFIG, bucket_full, holder_liveness, patience_s, storage_silent, turn
+from ._turn_lease import CONFIG, TurnLease, bucket_full, holder_liveness, patience_s, storage_silent, turn
 
 LINGER_S = 2.0
 """Seconds for which a durable turn that is still running keeps a session that it has closed."""
@@ -41,7 +41,7 @@ MAX_CHECK_S = 3600.0
 
 
 @asynccontextmanager
-async def queued_turn(ctx: Context, bucket: Bucket, key: str, name: str) -> AsyncGenerator[str, None]:
+async def queued_turn(ctx: Context, bucket: Bucket, key: str, name: str) -> AsyncGenerator[TurnLease, None]:
     """Wait for the earlier turns of the session with this key, and then continue as `turn`.
 
     Raises:
@@ -53,12 +53,12 @@ async def queued_turn(ctx: Context, bucket: Bucket, key: str, name: str) -> Asyn
     has_failed = True
     try:
         await place.wait()
-        async with turn(ctx, bucket, f"{key}.turn", name) as me:
+        async with turn(ctx, bucket, f"{key}.turn", name) as lease:
             if not place.me.durable:
                 with suppress(StorageFailed, NotConnected):
                     await place.queue.remove(place.me.is_same)
                     must_leave = False
-            yield me
+            yield lease
         has_failed = False
     except (asyncio.CancelledError, GeneratorExit):
         if place.me.durable:  # The turn is parked or handed over. Otherwise its end releases the session.

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 import pytest
 from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
-from agentbus import Agent, Context, Node, on_start, rpc
+from agentbus import Agent, AgentBusError, Context, Node, on, on_start, rpc
 from agentbus.conversations._chat_types import Call, Said
 from agentbus.conversations.sessions import (
     SessionFull,
@@ -164,6 +164,47 @@ def test_a_turn_that_was_only_paused_can_not_write_any_more() -> None:
                         await conversation.add(user("late"))
                 await other.add(user("two"))
         assert await history(one) == [user("one"), user("two")]
+
+    Simulation().run(scenario)
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+@pytest.mark.parametrize(("fault", "repair"), [("disconnect", "reconnect"), ("freeze", "thaw"), ("pause", "resume")])
+def test_turn_that_stalls_as_it_opens_a_session_does_not_fence_off_its_successor(fault, repair, is_new):
+    class Stalling(Clerk):
+        outcome = None
+
+        @on(StringValue)
+        async def read(self, event, ctx):
+            try:
+                self.outcome = await history(ctx)
+            except AgentBusError as error:
+                self.outcome = error
+
+    async def scenario(sim):
+        stalling = Stalling()
+        await sim.node("a", agents={"clerk": stalling})
+        successor = await clerk(sim, "b")
+        if not is_new:
+            await history(successor)
+        stalled = asyncio.Event()
+
+        def stall():
+            getattr(sim, fault)("a")
+            stalled.set()
+
+        def stall_after_leaving_the_queue():
+            sim.at_event("store", stall, source="a", subject=".queue")
+
+        sim.at_event("store", stall_after_leaving_the_queue, source="a", subject=".turn")
+        await successor.publish(StringValue())
+        await stalled.wait()
+        async with session(successor, "anna") as conversation:
+            getattr(sim, repair)("a")
+            await sim.until(lambda: stalling.outcome is not None)
+            await conversation.add(user("one"))
+        assert isinstance(stalling.outcome, SessionLost)
+        assert await history(successor) == [user("one")]
 
     Simulation().run(scenario)
 
