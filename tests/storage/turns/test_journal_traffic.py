@@ -180,7 +180,7 @@ async def test_reader_watches_the_journal_of_a_host_that_sends_no_updates(sim, w
     take = TurnJournal.take
     monkeypatch.setattr(JournalFeeds, "send", lambda *_: None)
     monkeypatch.setattr(
-        TurnJournal, "take", lambda self, claim, first: take(self, replace(claim, reader_inbox=""), first=first)
+        TurnJournal, "take", lambda self, claim, **options: take(self, replace(claim, reader_inbox=""), **options)
     )
     assert await timed(sim, web) == [("a", 1.0), *ON_TIME[1:]]
     assert await timed(sim, web) == ON_TIME

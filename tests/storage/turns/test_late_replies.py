@@ -1,11 +1,14 @@
 """A process that has lost its turn starts no further step, however late or stale the broker's replies are."""
 
 import asyncio
+from collections import defaultdict
 from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
 
 import pytest
 
 from agentbus import Agent, Context, Node, rpc
+from agentbus.errors import DeadlineExceeded
 from agentbus.storage import Bucket
 from agentbus.storage.turns import _journal_sweeper
 from agentbus.testing import Simulation
@@ -60,6 +63,38 @@ def test_late_acknowledgement_does_not_prove_ownership(fault: Callable[[Simulati
         return await recover(sim, charges)
 
     assert Simulation().run(scenario) == ["second"]
+
+
+@pytest.mark.parametrize("fault", [Simulation.freeze, Simulation.pause])
+def test_late_first_delivery_does_not_take_the_turn_from_its_owner(fault):
+    runs = defaultdict(list)
+
+    class SlowShop(Agent):
+        @rpc(Reading, Reading, durable=True, concurrency=16)
+        async def sell(self, order, ctx):
+            runs[ctx.message_id].append(ctx.node)
+            yield order
+            await ctx.step("reserve", asyncio.sleep, 20.0)
+
+    async def buy(client):
+        with suppress(DeadlineExceeded):  # Some requests go to the stalled process.
+            async with client.stream(Reading(), Reading, to="shop") as reply:
+                await anext(reply)
+
+    async def scenario(sim):
+        _, second = [await sim.node(name, agents={"shop": SlowShop()}) for name in ("first", "second")]
+        await sim.sleep(1)
+        fault(sim, "first")
+        await asyncio.gather(*(buy(second) for _ in range(12)))
+        await sim.sleep(3)
+        started = list(runs)
+        sim.thaw("first")
+        sim.resume("first")
+        await sim.sleep(40)
+        assert sim.log.find("job", target="first", subject="TurnAsked")
+        assert {tuple(runs[turn]) for turn in started} == {("second",)}
+
+    Simulation().run(scenario)
 
 
 def test_late_reply_to_a_check_does_not_prove_ownership() -> None:
