@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import Any, Protocol
 
 from ..errors import AgentBusError, Busy, NoResponders
@@ -21,6 +22,8 @@ class Buyer(Protocol):
     def performed(self, bidder: str, kind: str, payload: bytes) -> None: ...
 
     def job_started(self, holder: str) -> None: ...
+
+    def winner_is_alive(self, winner: str) -> None: ...
 
     def failed(self, bidder: str, error: AgentBusError) -> None: ...
 
@@ -44,6 +47,7 @@ class AwardCall(RequestCall):
         self.has_reply = True
         if kind == FAILURE_TYPE:
             self.not_started = isinstance(as_error(payload), Busy) and is_rejected(payload)
+        self._buyer.winner_is_alive(self._bidder)
         self._buyer.replied(self._bidder, arriving=self.arriving)
         self._buyer.performed(self._bidder, kind, payload)
 
@@ -51,10 +55,17 @@ class AwardCall(RequestCall):
         if begun and responder.begun_s is None:
             self._buyer.job_started(self._bidder)
         super().signed(responder, parts, begun=begun)
+        self._buyer.winner_is_alive(self._bidder)
 
     def lost(self, responder: Responder, why: str) -> None:
         self.is_lost = True
         super().lost(responder, why)
+
+    def reopen(self) -> None:
+        """Monitor the winner again, after it has come back from a lost connection."""
+        self.over = self.is_lost = False
+        for responder in (self.responders or {}).values():
+            responder.over = False
 
     def nobody(self, note: str = "") -> None:
         self.not_started = True
@@ -81,10 +92,17 @@ class StreamingAwardCall(StreamingCall):
     """The pending request that carries the award of a streaming job."""
 
     has_reply = is_lost = False
+    on_heartbeat: Callable[[], None] | None = None
+    """Called for each heartbeat of the winner, even after the stream has failed."""
 
     def lost(self, responder: Responder, why: str) -> None:
         self.is_lost = True
         super().lost(responder, why)
+
+    def signed(self, responder: Responder, parts: int, *, begun: bool) -> None:
+        if self.on_heartbeat is not None:
+            self.on_heartbeat()
+        super().signed(responder, parts, begun=begun)
 
     def answer(self, kind: str, source: str, payload: bytes) -> None:
         self.has_reply = True

@@ -13,6 +13,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING
 
@@ -134,7 +135,7 @@ class AwardSender(RequestCall, ABC):
     # Bidders of earlier releases take a later call for another job. The key is a bidder, and whether it made a quote.
     _call_numbers: dict[tuple[str, bool], int]
     _awards: dict[str, SentAward]
-    _streams: dict[str, StreamingCall]
+    _streams: dict[str, StreamingAwardCall]
     _last_message_s: dict[str, float]  # the last message of each winner since the last wake-up
 
     @abstractmethod
@@ -154,6 +155,9 @@ class AwardSender(RequestCall, ABC):
 
     @abstractmethod
     def job_started(self, holder: str) -> None: ...
+
+    @abstractmethod
+    def winner_is_alive(self, winner: str) -> None: ...
 
     @property
     def buyer(self) -> str:
@@ -195,6 +199,7 @@ class AwardSender(RequestCall, ABC):
             idle_s, timeout_s = self._stream_timeouts
             reading = ResultStream(self, port.bus.loop, bidder)
             award_call = StreamingAwardCall(port, reading, what, of=name, idle_s=idle_s, timeout_s=timeout_s)
+            award_call.on_heartbeat = partial(self.winner_is_alive, bidder)
             self._streams[bidder] = award_call
         award_call.port = port
         self._started_s = self._time()
@@ -316,7 +321,10 @@ class AwardSender(RequestCall, ABC):
             if isinstance(award_call, StreamingCall):
                 award_call.end()
             bus.calls.remove(award_call)
-        self._awards.clear()  # breaks the reference cycles to self, so no garbage collection is needed
+        # Break the reference cycles to self, so that no garbage collection is needed.
+        self._awards.clear()
+        for stream in self._streams.values():
+            stream.on_heartbeat = None
 
     # -- monitoring --------------------------------------------------------------------------------------------------
 

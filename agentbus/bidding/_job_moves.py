@@ -19,7 +19,7 @@ from ..errors import (
     SchemaMismatch,
 )
 from ..messaging._requests._pending_calls import RequestCall
-from ._award_replies import AwardCall
+from ._award_replies import AwardCall, StreamingAwardCall
 from ._awarding import RESEND_S, AwardSender
 from ._bid_probe import BidProbe
 from ._codec import (
@@ -265,8 +265,24 @@ class JobMover(AwardSender):
         sent.counts_as_death = sent.may_have_crashed_it and not has_stopped
         self._machine.left(died_running=sent.counts_as_death)
 
+    def winner_is_alive(self, winner: str) -> None:
+        """Handle a heartbeat or a reply. If the winner seemed to be gone, it was only disconnected."""
+        sent = self._awards.get(winner)
+        if sent is None or not sent.is_gone:
+            return
+        sent.is_gone = False
+        if isinstance(sent.call, StreamingAwardCall) and sent.call.over:  # A failed stream cannot be read again.
+            self._machine.deaths -= sent.counts_as_death
+            self._cancel(winner)
+            return
+        self._machine.reinstate(winner, self._time(), counted_as_death=sent.counts_as_death)
+        if isinstance(sent.call, AwardCall) and not sent.call.has_reply:
+            sent.call.reopen()
+
     def _resume_award(self, winner: str) -> None:
-        """Wait again for a winner that was only disconnected. It may still have the job, or its result."""
+        """Wait again for a former winner that has answered a call. It may still have the job, or its result."""
+        if self._machine.phase != "bidding":
+            return
         sent = self._awards.get(winner)
         if sent is None or not (sent.is_gone and sent.message.movable and isinstance(sent.call, AwardCall)):
             return

@@ -185,13 +185,19 @@ class StandingOffer(WeightedNegotiation):
         self.deaths += died_running
 
     def reinstate(self, winner: str, now: float, *, counted_as_death: bool) -> bool:
-        """Undo the failure of a winner that has come back, if the job still needs one. Return whether it does."""
-        if self.phase != "bidding" or winner not in self.failures:
+        """Undo the failure of a winner that has come back. Return False if the job has ended.
+
+        If another bidder has the job by now, both continue, as they do after a winner was only slow.
+        """
+        if self.phase == "ended" or winner not in self.failures:
             return False
-        del self.failures[winner]
         self._dead.pop(winner, None)
-        self._until[winner] = self._patient_until(now)
         self.deaths -= counted_as_death
+        if self.phase == "doing":
+            self._until[winner] = self._ends_s
+            return True
+        del self.failures[winner]
+        self._until[winner] = self._patient_until(now)
         self.answered.add(winner)
         self._awaited.discard(winner)
         if self._vacancies() <= 0:
@@ -211,7 +217,7 @@ class StandingOffer(WeightedNegotiation):
         self.failures[bidder] = why
         error = AllFailed(
             f"{MAX_DEATHS} workers have died while running this job or a part of it, so it is not offered again. "
-            "Check their logs for a crash or a lack of memory.",
+            "Check their logs for a crash, a lack of memory or a lost connection.",
             failures=self._by_name(self.failures),
         )
         error.retryable = False

@@ -25,8 +25,8 @@ class Farm:
         self.work = None
         self.buyer = None
 
-    async def add(self, name, cost=1.0, *, takes_s=1.0, weight=0.0, streams=False, **options):
-        """Start a worker. `cost` is a number, or a function of the job."""
+    async def add(self, name, cost=1.0, *, takes_s=1.0, weight=0.0, streams=False, others=None, **options):
+        """Start a worker. `cost` is a number, or a function of the job. `others` are further agents of its node."""
         farm = self
 
         async def do(self, job, ctx):
@@ -49,7 +49,7 @@ class Farm:
                 return cost(job) if callable(cost) else cost
 
         self.buyer = self.buyer or await self.sim.node("buyer")
-        return await self.sim.node(name, agents={name: Hand()})
+        return await self.sim.node(name, agents={name: Hand(), **(others or {})})
 
     def offer(self, number=0, size=1.0, photo=b"", **options):
         options = {"deadline_s": 600, "patience_s": inf, **options}

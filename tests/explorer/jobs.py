@@ -3,9 +3,10 @@
 import math
 from functools import partial
 
-from agentbus import competitive, cooperative, hybrid
+from agentbus import AllFailed, competitive, cooperative, hybrid
 
 from .application import Application, Ask, Call, Hooked
+from .exemptions import THREE_DEATHS
 from .promises import Promise
 
 RESULT = Promise("jobs.md", "The first result is used")
@@ -19,6 +20,11 @@ class Jobs(Application):
     def __init__(self, sim, kinds):
         super().__init__(sim, kinds)
         self.done = set()
+        self.lost_workers = 0
+        sim.log.listeners.append(self._count_lost_workers)
+
+    def _count_lost_workers(self, event):
+        self.lost_workers += event.kind in ("crash", "disconnect") and event.source in self.hosts
 
     def agent_class(self):
         policy = self.sim.rng.choice((cooperative, competitive, partial(hybrid, weight=0.5)))
@@ -43,6 +49,10 @@ class Jobs(Application):
         began_s = self.sim.now()
         try:
             result = await self.web.delegate(Ask(id=call.id), Ask, deadline_s=deadline_s, patience_s=patience_s)
+        except AllFailed as error:
+            if THREE_DEATHS.applies(self.lost_workers >= 3 and "workers have died" in str(error)) and call.id:
+                return
+            raise
         finally:
             took_s = self.sim.now() - began_s
             self.expect(DEADLINE, took_s < deadline_s + 1, call, took_s)
