@@ -316,7 +316,7 @@ class AwardSender(RequestCall, ABC):
             self._uncount(bidder, sent)
             if isinstance(award_call, StreamingCall) and award_call in streaming_calls:
                 continue
-            if not award_call.over:
+            if not award_call.over or sent.is_gone:  # A winner that reconnects is cancelled at its next heartbeat.
                 bus.heartbeats.leave(award_call)
             if isinstance(award_call, StreamingCall):
                 award_call.end()

@@ -81,6 +81,33 @@ async def test_returning_winner_is_cancelled_if_its_replacement_is_faster(farm):
     assert finished == ["b"]
 
 
+@pytest.mark.parametrize("end", ["result", "cancellation", "three deaths"])
+@on_a_farm
+async def test_winner_that_returns_after_the_end_of_its_job_is_cancelled(farm, end):
+    finished = []
+
+    async def work(job, node):
+        await asyncio.sleep(60 if node == "a" else 5)
+        finished.append(node)
+
+    farm.work = work
+    for cost, name in enumerate("abc", 1):
+        await farm.add(name, cost)
+    job = farm.offer()
+    farm.sim.disconnect(await wait_for_start(farm, 1))
+    replacement = await wait_for_start(farm, 2)
+    if end == "cancellation":
+        job.cancel()
+    elif end == "three deaths":
+        farm.sim.crash(replacement)
+        farm.sim.crash(await wait_for_start(farm, 3))
+    await asyncio.gather(job, return_exceptions=True)
+    await asyncio.sleep(2)
+    farm.sim.reconnect("a")
+    await asyncio.sleep(70)
+    assert finished == (["b"] if end == "result" else [])
+
+
 @on_a_farm
 async def test_winner_that_returns_and_then_crashes_counts_as_dead(farm):
     for name in "abcde":
