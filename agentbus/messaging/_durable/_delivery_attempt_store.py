@@ -59,6 +59,13 @@ class AttemptStore:
         """Store the attempts so far. Raises `StorageFailed`, `NotConnected`."""
         await self._pages.update(event_of(job), lambda _: attempts)
 
+    async def correct(self, job: Job, attempt: int, attempts: Attempts) -> None:
+        """Replace the entry of the attempt with this number, unless a later attempt is stored. Raises as `save` does.
+
+        Each write is a compare-and-set, so no earlier write that has timed out can take effect after this one.
+        """
+        await self._pages.update(event_of(job), lambda stored: None if stored and stored.begun > attempt else attempts)
+
     async def note_cancelled(self, job: Job) -> None:
         """Store that healing cancels a handler of the event. Raises as `save` does."""
         await self._pages.update(event_of(job, _CANCELLED), lambda _: Attempts())

@@ -1,0 +1,124 @@
+"""An event loses no attempt if the broker is slow to store the record of its attempts."""
+
+import asyncio
+
+import pytest
+
+from agentbus import Agent, Message, Supervision, on
+from agentbus.testing import Simulation
+
+LONGER_THAN_THE_TIMEOUT_S = (6.0, 6.0)
+
+
+class Order(Message, package="slow_storage"):
+    number: int
+
+
+async def start(sim, name, work, *, is_singleton=False, **options):
+    class Clerk(Agent):
+        singleton = is_singleton
+        supervision = Supervision(on_failure="resume")
+
+        @on(Order, durable="orders", **options)
+        async def take(self, order, ctx):
+            work(order, ctx.delivery.attempt)
+
+    return await sim.node(name, agents=[Clerk()])
+
+
+@pytest.mark.parametrize("options", [{}, {"max_deliver": 3}, {"is_singleton": True}], ids=str)
+def test_late_record_of_an_attempt_that_never_ran_does_not_count(options):
+    attempts = []
+
+    async def scenario(sim):
+        def work(order, attempt):
+            attempts.append(attempt)
+            if len(attempts) == 1:
+                asyncio.get_running_loop().call_later(0.05, slow_down)
+                raise ConnectionError("the database is down")
+
+        def slow_down():
+            sim.storage_faults(late_write=1, delay_s=LONGER_THAN_THE_TIMEOUT_S)
+
+        node = await start(sim, "a", work, **options)
+        await node.publish(Order(), durable=True)
+        await sim.sleep(55)
+        sim.storage_faults()
+        await sim.sleep(300)
+        # A singleton loses its lease, which interrupts the correction.
+        assert attempts == ([1, 3] if "is_singleton" in options else [1, 2])
+        assert await node.dead_letters.ls() == []
+
+    Simulation(1).run(scenario)
+
+
+def test_outage_is_not_charged_if_its_record_fails_at_first():
+    attempts = []
+
+    async def scenario(sim):
+        def work(order, attempt):
+            attempts.append(attempt)
+            if len(attempts) < 9:
+                sim.storage_faults(undecided=1, delay_s=LONGER_THAN_THE_TIMEOUT_S)
+                asyncio.get_running_loop().call_later(0.05, sim.storage_faults)
+                raise ConnectionError("the database is down")
+
+        node = await start(sim, "a", work)
+        await node.publish(Order(), durable=True)
+        await sim.sleep(600)
+        assert (len(attempts), await node.dead_letters.ls()) == (9, [])
+
+    Simulation(1).run(scenario)
+
+
+@pytest.mark.parametrize("event", ["stop", "disconnect"])
+def test_event_whose_record_is_being_corrected_moves_to_another_worker(event):
+    attempts = []
+
+    async def scenario(sim):
+        def work(order, attempt):
+            attempts.append(attempt)
+            if len(attempts) == 2:
+                sim.storage_faults(undecided=1, delay_s=LONGER_THAN_THE_TIMEOUT_S)
+            raise ConnectionError("the database is down")
+
+        first = await start(sim, "a", work)
+        await first.publish(Order(), durable=True)
+        await sim.sleep(7)
+        if event == "stop":
+            await sim.stop("a")
+        else:
+            sim.disconnect("a")
+        sim.storage_faults()
+        await start(sim, "b", work)
+        await sim.sleep(45)
+        if event == "disconnect":
+            sim.reconnect("a")
+        await sim.sleep(200)
+
+    Simulation(1).run(scenario)
+    assert len(attempts) > 5
+    assert attempts == list(range(1, len(attempts) + 1))
+
+
+def test_other_events_are_handled_if_a_record_cannot_be_corrected():
+    handled = []
+
+    async def scenario(sim):
+        def work(order, attempt):
+            handled.append(order.number)
+            if len(handled) == 1:
+                raise ConnectionError("the database is down")
+            if len(handled) == 2:
+                sim.storage_faults(undecided=1, delay_s=(600, 600))
+                asyncio.get_running_loop().call_later(0.05, sim.storage_faults)
+                raise ConnectionError("the database is down")
+
+        node = await start(sim, "a", work, concurrency=1)
+        await node.publish(Order(number=1), durable=True)
+        await sim.sleep(2)
+        await node.publish(Order(number=2), durable=True)
+        await sim.sleep(80)
+
+    Simulation(1).run(scenario)
+    assert handled == [1, 1, 2]
