@@ -19,6 +19,8 @@ from tests.cli.commands import ROOT, finish, start
 from .compile import CONTRACTS
 
 SEND = "eth_sendRawTransaction"
+AT_ONCE_S = 1e-300
+"""A timeout that has passed after the first try, even if the clock has not advanced."""
 
 
 @pytest.mark.slow
@@ -48,7 +50,7 @@ async def test_a_lost_transaction_is_sent_again_unchanged(evm, tmp_path, monkeyp
 @pytest.mark.parametrize(("then", "transactions"), [("anchor", 1), ("tabs", 2)])
 async def test_a_transaction_that_timed_out_is_finished_before_the_next(evm, tmp_path, monkeypatch, then, transactions):
     monkeypatch.setattr(_client, "RESEND_S", 0.0)
-    chain = evm.client(tmp_path / "key", timeout_s=0.001)
+    chain = evm.client(tmp_path / "key", timeout_s=AT_ONCE_S)
     evm.faults[SEND] = ["request lost"]
     with pytest.raises(ChainUnavailable, match="may still run"):
         await chain.deploy("anchor")
@@ -76,7 +78,7 @@ async def test_a_transaction_that_the_chain_drops_is_unknown_and_frees_its_nonce
     evm, tmp_path, monkeypatch, then, faults
 ):
     monkeypatch.setattr(_client, "RESEND_S", 0.0)
-    chain = evm.client(tmp_path / "key", timeout_s=0.001)
+    chain = evm.client(tmp_path / "key", timeout_s=AT_ONCE_S)
     evm.faults[SEND] = ["refused", "forgotten", "refused", *faults]
     with pytest.raises(ChainFailed, match="base fee") as refused:
         await chain.deploy("anchor")
