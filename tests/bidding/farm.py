@@ -21,6 +21,7 @@ class Farm:
     def __init__(self, sim):
         self.sim = sim
         self.runs = []
+        self.hands = {}
         self.quotes = 0
         self.work = None
         self.buyer = None
@@ -48,6 +49,7 @@ class Farm:
                 farm.quotes += 1
                 return cost(job) if callable(cost) else cost
 
+        self.hands[name] = Hand
         self.buyer = self.buyer or await self.sim.node("buyer")
         return await self.sim.node(name, agents={name: Hand(), **(others or {})})
 

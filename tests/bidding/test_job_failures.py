@@ -2,6 +2,7 @@
 
 import asyncio
 from contextvars import copy_context
+from functools import partial
 from math import inf
 
 import pytest
@@ -24,6 +25,49 @@ async def test_lost_message_is_sent_again_and_the_handler_runs_once(farm, lost, 
     await asyncio.sleep(0.2)
     farm.sim.link(loss=0)
     assert (await asyncio.wait_for(job, 4)).result.number == 7
+    assert farm.runs == [("a", 7)]
+
+
+@pytest.mark.parametrize("stop_s", [1.0, 1.7], ids=["stop before the result", "stop after the result"])
+@pytest.mark.parametrize("fails", [False, True])
+@on_a_farm
+async def test_draining_worker_sends_a_lost_reply_again(farm, stop_s, fails):
+    async def work(job, name):
+        await asyncio.sleep(job.size)
+        if fails and job.number == 7:
+            raise Refused("the job is invalid")
+
+    farm.work = work
+    await farm.add("a", concurrency=2)
+    long_job = farm.offer(0, size=4)
+    job = farm.offer(7)
+    asyncio.get_running_loop().call_later(1.4, partial(farm.sim.link, loss=1))
+    asyncio.get_running_loop().call_later(1.6, partial(farm.sim.link, loss=0))
+    await asyncio.sleep(stop_s)
+    await asyncio.gather(farm.sim.stop("a"), farm.add("b"), long_job)
+    if fails:
+        with pytest.raises(AllFailed, match="the job is invalid") as failure:
+            await job
+        assert "has stopped" not in str(failure.value)
+    else:
+        assert (await job).result.number == 7
+        assert farm.shares() == {"a": 2}
+
+
+@pytest.mark.parametrize("returns", [False, True])
+@on_a_farm
+async def test_node_sends_the_lost_result_of_an_agent_that_has_ended(farm, returns):
+    worker = await farm.add("a")
+    await farm.add("b", 2)
+    job = farm.offer(7)
+    await asyncio.sleep(1.4)
+    farm.sim.link(loss=1)
+    await asyncio.sleep(0.2)
+    farm.sim.link(loss=0)
+    await worker.remove("a")
+    if returns:
+        await worker.add(farm.hands["a"](), name="a")
+    assert (await job).result.number == 7
     assert farm.runs == [("a", 7)]
 
 

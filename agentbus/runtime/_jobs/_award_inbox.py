@@ -30,6 +30,7 @@ from ...errors import NoResponders, SchemaMismatch, SubjectError
 from ...messaging._bus import Bus
 from ...messaging._encoding._inbound_message import Inbound
 from ...messaging._ports._sending_port import Port
+from ._stopped_bidders import StoppedBidders
 
 ORDERS: dict[str, type[Award | Cancellation | JobInquiry | JobRecall | CallForProposals | Rejection]] = {
     AWARD: Award,
@@ -50,11 +51,13 @@ class AwardInbox:
 
     Attributes:
         draining: the jobs that stopping agents are still finishing, each with its agent's name.
+        stopped: the replies of the agents that have begun to stop.
     """
 
     def __init__(self, bus: Bus) -> None:
         self._agents: dict[str, Decided] = {}
         self.draining: set[tuple[str, JobKey]] = set()
+        self.stopped = StoppedBidders()
         self._port: Port | None = None
         for type_name in ORDERS:
             bus.hear(type_name, self._receive)
@@ -75,6 +78,8 @@ class AwardInbox:
             try:
                 order = kind.FromString(payload)
                 name = order.agent
+                if isinstance(order, Award) and order.repeats and self._repeat_reply(inbound, order):
+                    continue
                 if (decided := self._agents.get(name)) is not None:
                     decided(inbound, index)
                 elif isinstance(order, Award) and (name, (frame.source, frame.epoch, order.call)) in self.draining:
@@ -87,3 +92,15 @@ class AwardInbox:
                     self._port.named(name).reply_error(inbound.inbox, number, error, frame.hops + 1)
             except (DecodeError, UnicodeDecodeError, SubjectError) as error:
                 raise SchemaMismatch(f"not a {frame.type}: {error}") from None
+
+    def _repeat_reply(self, inbound: Inbound, award: Award) -> bool:
+        """Send the reply of a stopped agent again, and return whether there was such a reply.
+
+        A running agent first reports that the job has ended. This node may exit before the buyer answers a report.
+        """
+        frame = inbound.frame
+        reply = self.stopped.reply_to(award.agent, (frame.source, frame.epoch, award.call), award.repeats)
+        if reply is None or not inbound.reply or self._port is None:
+            return False
+        self._port.named(award.agent).reply(inbound.inbox, award.repeats, reply, frame.hops + 1)
+        return True
