@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from agentbus import Agent, Message, Supervision, on
+from agentbus import Agent, Backoff, Message, Supervision, on
 from agentbus.testing import Simulation
 
 LONGER_THAN_THE_TIMEOUT_S = (6.0, 6.0)
@@ -45,11 +45,59 @@ def test_late_record_of_an_attempt_that_never_ran_does_not_count(options):
         await sim.sleep(55)
         sim.storage_faults()
         await sim.sleep(300)
-        # A singleton loses its lease, which interrupts the correction.
-        assert attempts == ([1, 3] if "is_singleton" in options else [1, 2])
+        assert attempts == [1, 2]
         assert await node.dead_letters.ls() == []
 
     Simulation(1).run(scenario)
+
+
+@pytest.mark.parametrize("options", [{}, {"max_deliver": 2}], ids=str)
+@pytest.mark.parametrize(("is_singleton", "stall_s"), [(True, 14), (True, 100), (False, 100)])
+def test_stalls_that_outlast_the_correction_do_not_use_up_the_attempts(is_singleton, stall_s, options):
+    attempts = []
+
+    async def scenario(sim):
+        def work(order, attempt):
+            attempts.append(attempt)
+            if len(attempts) == 1:
+                asyncio.get_running_loop().call_later(0.05, slow_down)
+                raise ValueError("a bug")
+
+        def slow_down():
+            sim.storage_faults(late_write=1, delay_s=(stall_s, stall_s))
+            asyncio.get_running_loop().call_later(stall_s, sim.storage_faults)
+
+        node = await start(sim, "a", work, is_singleton=is_singleton, **options)
+        await node.publish(Order(), durable=True)
+        await sim.sleep(600)
+        assert (attempts, await node.dead_letters.ls()) == ([1, 2], [])
+
+    Simulation(1).run(scenario)
+
+
+def test_unstored_record_does_not_hide_the_attempts_of_another_worker():
+    attempts = []
+
+    async def scenario(sim):
+        def work(order, attempt):
+            attempts.append(attempt)
+            if len(attempts) == 2:
+                sim.disconnect("a")
+            raise ConnectionError("the database is down")
+
+        first = await start(sim, "a", work, backoff=Backoff(first_s=10, factor=1))
+        await first.publish(Order(), durable=True)
+        await sim.until(lambda: len(attempts) == 2)
+        await sim.sleep(70)
+        await start(sim, "b", work, backoff=Backoff(first_s=10, factor=1))
+        await sim.until(lambda: len(attempts) == 4, timeout_s=120)
+        await sim.sleep(1)
+        await sim.stop("b")
+        sim.reconnect("a")
+        await sim.until(lambda: len(attempts) == 6, timeout_s=120)
+
+    Simulation(1).run(scenario)
+    assert attempts == [1, 2, 3, 4, 5, 6]
 
 
 def test_outage_is_not_charged_if_its_record_fails_at_first():
