@@ -1,10 +1,15 @@
 """An event loses no attempt if the broker is slow to store the record of its attempts."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
 from agentbus import Agent, Backoff, Message, Supervision, on
+from agentbus.messaging._durable._delivery_attempt_store import AttemptStore
+from agentbus.messaging._durable._retry_policy import Attempts
+from agentbus.runtime._durable._unconfirmed_records import UnconfirmedRecords
+from agentbus.storage.checkpoints import CheckpointedAgent
 from agentbus.testing import Simulation
 
 LONGER_THAN_THE_TIMEOUT_S = (6.0, 6.0)
@@ -14,10 +19,16 @@ class Order(Message, package="slow_storage"):
     number: int
 
 
-async def start(sim, name, work, *, is_singleton=False, **options):
-    class Clerk(Agent):
+async def start(sim, name, work, *, is_singleton=False, base=Agent, **options):
+    class Clerk(base):
         singleton = is_singleton
         supervision = Supervision(on_failure="resume")
+
+        def snapshot(self):
+            return Order()
+
+        def restore(self, snapshot):
+            pass
 
         @on(Order, durable="orders", **options)
         async def take(self, order, ctx):
@@ -73,6 +84,46 @@ def test_stalls_that_outlast_the_correction_do_not_use_up_the_attempts(is_single
         assert (attempts, await node.dead_letters.ls()) == ([1, 2], [])
 
     Simulation(1).run(scenario)
+
+
+@pytest.mark.parametrize("error", [ValueError, ConnectionError])
+@pytest.mark.parametrize(("options", "stalls"), [({"max_deliver": 2}, 1), ({}, 5)], ids=str)
+def test_singleton_with_checkpoints_loses_no_attempt_with_its_lease(monkeypatch, options, stalls, error):
+    """Each stall begins with the write of the second attempt, and outlasts the lease."""
+    attempts, stalled = [], []
+    save = AttemptStore.save
+
+    async def scenario(sim):
+        def work(order, attempt):
+            attempts.append(attempt)
+            if len(attempts) == 1:
+                raise error("the first attempt fails")
+
+        async def stall_and_save(store, job, record):
+            if record.begun > 1 and len(stalled) < stalls and sim.now() > max(stalled, default=-20) + 14:
+                stalled.append(sim.now())
+                sim.storage_faults(late_write=1, delay_s=(14, 14))
+                asyncio.get_running_loop().call_later(13, sim.storage_faults)
+            await save(store, job, record)
+
+        monkeypatch.setattr(AttemptStore, "save", stall_and_save)
+        node = await start(sim, "a", work, is_singleton=True, base=CheckpointedAgent, **options)
+        await node.publish(Order(), durable=True)
+        await sim.sleep(600)
+        assert (attempts[1:], len(stalled), await node.dead_letters.ls()) == ([2], stalls, [])
+
+    Simulation(1).run(scenario)
+
+
+@pytest.mark.parametrize(("delivery", "begun", "applies"), [(2, 3, True), (4, 3, True), (5, 3, False), (3, 4, False)])
+def test_unconfirmed_record_applies_once_unless_another_worker_had_the_event(delivery, begun, applies):
+    def job(attempt):
+        return SimpleNamespace(attempt=attempt, sequence=1, body=b"order")
+
+    records, remembered, stored = UnconfirmedRecords(), Attempts(2, 1), Attempts(begun, begun)
+    records.add(job(3), remembered, 3)
+    assert records.resolve(job(delivery), stored) == (remembered if applies else stored)
+    assert records.resolve(job(delivery), stored) == stored
 
 
 def test_unstored_record_does_not_hide_the_attempts_of_another_worker():
