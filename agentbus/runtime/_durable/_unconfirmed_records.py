@@ -12,7 +12,7 @@ MAX_RECORDS = 1024
 """The number of events that are remembered while the broker confirms no writes."""
 
 
-class _Record(NamedTuple):
+class _UnconfirmedRecord(NamedTuple):
     delivery: int
     last_attempt: int
     attempts: Attempts
@@ -22,13 +22,13 @@ class UnconfirmedRecords:
     """The records of one worker whose writes are in progress or have failed."""
 
     def __init__(self) -> None:
-        self._records: dict[Hashable, _Record] = {}
+        self._records: dict[Hashable, _UnconfirmedRecord] = {}
 
     def add(self, job: Job, attempts: Attempts, last_attempt: int) -> None:
         """Remembers a record. `last_attempt` is the highest attempt number that this worker may have stored."""
         if len(self._records) >= MAX_RECORDS:
             del self._records[next(iter(self._records))]
-        self._records[identity_of(job)] = _Record(job.attempt, last_attempt, attempts)
+        self._records[identity_of(job)] = _UnconfirmedRecord(job.attempt, last_attempt, attempts)
 
     def confirm(self, job: Job) -> None:
         self._records.pop(identity_of(job), None)
