@@ -110,8 +110,9 @@ def test_entity_requests_are_not_lost_in_overlapping_stops(gap_s):
     Simulation().run(scenario)
 
 
-@pytest.mark.parametrize("cause", ["lost lease", "removal", "removal after the result"])
-def test_job_is_offered_again_if_its_winner_has_stopped_during_a_partition(cause):
+@pytest.mark.parametrize("has_finished", [False, True])
+@pytest.mark.parametrize("cause", ["lost lease", "removal"])
+def test_job_ends_if_its_winner_has_stopped_during_a_partition(cause, has_finished):
     started = []
 
     class Worker(Agent):
@@ -120,7 +121,7 @@ def test_job_is_offered_again_if_its_winner_has_stopped_during_a_partition(cause
         @cooperative(Ask, Ask)
         async def perform(self, job, ctx):
             started.append(ctx.node)
-            await asyncio.sleep(60 if cause == "removal" and len(started) == 1 else 2)
+            await asyncio.sleep(2 if has_finished or len(started) > 1 else 60)
             return job
 
         @perform.cost
@@ -141,7 +142,7 @@ def test_job_is_offered_again_if_its_winner_has_stopped_during_a_partition(cause
         await sim.sleep(12)
         sim.heal()
         assert (await asyncio.wait_for(job, 30)).id == 1
-        assert started == ["a", "b"]
+        assert started == (["a"] if has_finished else ["a", "b"])
 
     Simulation().run(scenario)
 

@@ -29,6 +29,7 @@ from ...bidding._decision_history import JobKey
 from ...errors import NoResponders, SchemaMismatch, SubjectError
 from ...messaging._bus import Bus
 from ...messaging._encoding._inbound_message import Inbound
+from ...messaging._encoding._serialization import Failure, as_error
 from ...messaging._ports._sending_port import Port
 from ._stopped_bidders import StoppedBidders
 
@@ -102,5 +103,7 @@ class AwardInbox:
         reply = self.stopped.reply_to(award.agent, (frame.source, frame.epoch, award.call), award.repeats)
         if reply is None or not inbound.reply or self._port is None:
             return False
+        if isinstance(reply, Failure) and as_error(reply.SerializeToString()).retryable:
+            return False  # The stop may have caused the error. A refusal lets the buyer call for the agent's successor.
         self._port.named(award.agent).reply(inbound.inbox, award.repeats, reply, frame.hops + 1)
         return True
