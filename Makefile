@@ -1,7 +1,7 @@
 # `make help` lists the targets. Each target installs what it needs when it first runs.
 PYTHON ?= python3
-LAST_RELEASE := 9c994d1a
-RELEASES := 423dd8fd ea65d06c abe12dce f4ffef15 $(LAST_RELEASE)
+LAST_RELEASE := e9b7e353
+RELEASES := 423dd8fd ea65d06c abe12dce f4ffef15 9c994d1a $(LAST_RELEASE)
 
 .DEFAULT_GOAL := demo
 include tests/environments.mk

@@ -1,3 +1,3 @@
 """The version of agentbus, in a module that imports nothing."""
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"

@@ -14,6 +14,7 @@ RELEASES = {
     "0.2.0": "abe12dce",
     "0.3.0": "f4ffef15",
     "0.4.0": "9c994d1a",
+    "0.5.0": "e9b7e353",
 }
 """The commit of each release. If a version was released twice, its plain number means the second release."""
 
