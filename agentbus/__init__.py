@@ -115,10 +115,7 @@ if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept ever
             "with a newer version, for example with `python3.13 -m venv .venv`."
         )
 
-    from agentbus._moved import install
     from agentbus._support._lazy import lazy_exports
-
-    install()
 
     __getattr__ = lazy_exports(
         __name__,

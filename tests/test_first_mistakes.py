@@ -53,7 +53,7 @@ STRING = "google.protobuf.wrappers_pb2.StringValue"
 def test_who_only_looks_whether_something_is_there_learns_that_it_is_not() -> None:
     assert find_spec("agentbus.agnt") is None
     assert not hasattr(sys.modules["agentbus"], "rcp")
-    assert not hasattr(__import__("agentbus.agent", fromlist=["Agents"]), "Agents")
+    assert not hasattr(__import__("agentbus.errors", fromlist=["Agents"]), "Agents")
     assert __import__("agentbus.membership", fromlist=["membership"]).__name__ == "agentbus.membership"
 
 

@@ -25,7 +25,7 @@ def lazy_exports(package: str, modules: Mapping[str, tuple[str, ...]]) -> Callab
 
     def get(name: str) -> object:
         if name not in homes:
-            if name.isidentifier() and not name.startswith("_"):  # It may be a submodule, or the released path of one.
+            if name.isidentifier() and not name.startswith("_"):  # It may be a submodule.
                 try:
                     return import_lazily(f"{package}.{name}")
                 except ModuleNotFoundError as error:

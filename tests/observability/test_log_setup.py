@@ -192,7 +192,7 @@ def test_a_log_that_nobody_reads_harms_nothing(monkeypatch: pytest.MonkeyPatch) 
 
 
 SAY = """
-from agentbus.observability import logs
+from agentbus.observability import _log_setup as logs
 from agentbus.observability._loggers import traced
 import structlog
 logs.configure()

@@ -14,9 +14,13 @@ import numpy as np
 import agentbus
 from agentbus import Agent, Context, Message, Node, cooperative, on, rpc
 from agentbus.conversations import Ask, Budget, Model, Part
-from agentbus.conversations.models.scripted_server import ScriptedServer
 from agentbus.errors import BudgetExceeded
 from agentbus.learning import Federation, Learner, Update
+
+try:
+    from agentbus.conversations import ScriptedServer
+except ImportError:  # 0.1.0
+    from agentbus.conversations.models.scripted_server import ScriptedServer
 
 
 class Order(Message, package="shop"):

@@ -123,7 +123,7 @@ async def test_waiting_can_be_cancelled(folder: Path) -> None:
 PROGRAM = """
 import asyncio, signal, sys
 from pathlib import Path
-from agentbus.transports.server_foreground import serve
+from agentbus.transports.embedded._foreground_server import serve
 
 async def main():
     async with serve(Path(sys.argv[1]), port=0) as server:

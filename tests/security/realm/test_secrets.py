@@ -162,8 +162,8 @@ async def test_a_damaged_file_is_refused_and_not_quoted(world: World, tmp_path: 
 def test_importing_agentbus_needs_no_security_extra() -> None:
     code = (
         "import sys; sys.modules['cryptography'] = sys.modules['nacl'] = sys.modules['nkeys'] = None\n"
-        "import agentbus, agentbus.node, agentbus.cli._main, agentbus.cli.run\n"
-        "import agentbus.cli.realm, agentbus.cli.identity"
+        "import agentbus, agentbus.runtime._node, agentbus.cli._main, agentbus.cli.commands._run\n"
+        "import agentbus.cli.commands._realm, agentbus.cli.commands._identity"
     )
     subprocess.run([sys.executable, "-c", code], check=True, timeout=120)
 

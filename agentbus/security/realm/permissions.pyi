@@ -1,2 +1,0 @@
-# A released path, for type checkers. At run time, agentbus._moved serves it.
-from ._permissions import *  # noqa: F403
