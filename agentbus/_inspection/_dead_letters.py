@@ -56,11 +56,6 @@ async def dead_letter_state(node: Node) -> StreamState | None:
         return None
 
 
-def durable_of(letter: DeadLetter) -> str:
-    """Return the durable name that gave up on the event."""
-    return letter.consumer.partition("--")[0]
-
-
 def error_type_of(letter: DeadLetter) -> str:
     """Return the name of the exception's class."""
     return letter.reason.partition(":")[0]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ..bidding._decision_history import JOB_OVERVIEW, RECENT_JOBS
-from ..messaging._durable._dead_letters import DeadLetter
+from ..messaging._durable._dead_letters import DeadLetter, durable_of
 from ..messaging._durable._realm_event_history import (
     HistoryEntry,
     HistoryWriter,
@@ -25,6 +25,7 @@ __all__ = [
     "AgentStatistics",
     "Backlog",
     "DeadLetter",
+    "durable_of",
     "HistoryEntry",
     "HistoryWriter",
     "NodeProblem",

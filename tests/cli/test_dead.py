@@ -10,6 +10,8 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, Message, Node, on
 from agentbus.declared._class_parser import number_of
+from agentbus.errors import ConfigurationError
+from agentbus.transport import StreamLimits
 from bench._harness.nats_server import NatsServer
 from bench._harness.realm_servers import World
 from bench._harness.waiting import until
@@ -60,6 +62,97 @@ async def test_letters_are_shown_given_back_and_dropped(server: NatsServer, real
         assert f"there is no dead letter {numbers[0]}" in gone.err
 
 
+class Office(Agent):
+    """Two handlers read the same type, so that a letter that is sent to the wrong one would be handled there."""
+
+    def __init__(self) -> None:
+        self.is_broken = True
+        self.done: list[str] = []
+
+    @on(StringValue, topic="north", durable="mails", max_deliver=1)
+    async def mail(self, event: StringValue, ctx: Context) -> None:
+        self.do(f"mail {event.value}")
+
+    @on(StringValue, topic="south", durable="payouts", max_deliver=1)
+    async def pay(self, event: StringValue, ctx: Context) -> None:
+        self.do(f"pay {event.value}")
+
+    def do(self, work: str) -> None:
+        if self.is_broken:
+            raise KeyError("a setting is missing")
+        self.done.append(work)
+
+
+@pytest.fixture
+async def office(server: NatsServer, realm: str):
+    """Letter 1 belongs to `mails`, letter 2 belongs to `payouts`, and letter 3 records no durable name."""
+    agent = Office()
+    async with Node(server.url, realm=realm, agents=[agent], durable=StreamLimits(max_bytes=1 << 20)) as node:
+        for topic, behavior in (("north", "mail"), ("south", "pay")):
+            await node.publish(StringValue(value=topic), topic=topic, durable=True)
+            await until(lambda name=behavior: node.agent_statistics("office").behaviors[name].dead_lettered == 1)
+        body = StringValue(value="old").SerializeToString()
+        await node.transport.store(f"{realm}.dead.google-protobuf-StringValue.south", body, message_id="old")
+        agent.is_broken = False
+
+        async def dead(*words: str):
+            ended = await agentbus("dead", *words, "--url", server.url, "--realm", realm)
+            return ended, [letter.number for letter in await node.dead_letters.ls()]
+
+        yield agent, node, dead
+
+
+async def test_durable_name_selects_the_letters_to_retry(office) -> None:
+    agent, _, dead = office
+    ended, left = await dead("retry", "--all", "--durable", "mails")
+    assert (ended.status, ended.out, left) == (0, "1 given back\n", [2, 3])
+    await until(lambda: agent.done == ["mail north"])
+
+
+async def test_durable_name_selects_the_letters_to_list_and_drop(office) -> None:
+    _, _, dead = office
+    listed, _ = await dead("ls", "--json", "--durable", "payouts")
+    assert [letter["number"] for letter in listed.objects] == [2]
+    assert (await dead("drop", "--all", "--durable", "payouts"))[1] == [1, 3]
+    assert (await dead("drop", "--all"))[1] == []
+
+
+async def test_retry_of_all_letters_skips_a_letter_without_a_name(office) -> None:
+    agent, _, dead = office
+    ended, left = await dead("retry", "--all")
+    assert (ended.status, left) == (0, [3])
+    assert "Dead letter 3 was skipped" in ended.err
+    ended, left = await dead("retry", "3", "--durable", "payouts")
+    assert (ended.status, left) == (0, [])
+    await until(lambda: sorted(agent.done) == ["mail north", "pay old", "pay south"])
+
+
+@pytest.mark.parametrize(
+    ("words", "cause"),
+    [
+        ("retry --all --durable mail", "Choose one of these names: mails, payouts."),
+        ("drop --all --durable mail", "no dead letter belongs to the durable name 'mail'"),
+        ("retry 1 2 --durable mails", "dead letter 2 belongs to the durable name 'payouts'"),
+        ("drop 1 2 --durable mails", "dead letter 2 belongs to the durable name 'payouts'"),
+        ("retry 3", "dead retry 3 --durable NAME"),
+        ("retry 3 --durable nobody", "no handler with the durable name 'nobody' reads"),
+        ("retry 3 --durable mails", "no handler with the durable name 'mails' reads"),
+    ],
+)
+async def test_wrong_durable_name_changes_no_letter(office, words: str, cause: str) -> None:
+    _, _, dead = office
+    ended, left = await dead(*words.split())
+    assert (ended.status, left) == (1, [1, 2, 3])
+    assert cause in ended.err
+
+
+async def test_letter_is_not_sent_to_another_handler_from_python(office) -> None:
+    _, node, _ = office
+    with pytest.raises(ConfigurationError, match="belongs to the durable name 'payouts'"):
+        await node.dead_letters.retry(2, durable="mails")
+    assert len(await node.dead_letters.ls()) == 3
+
+
 @pytest.mark.slow
 async def test_letter_with_an_expired_receipt_is_retried_only_by_force(server: NatsServer, realm: str) -> None:
     where = ("--url", server.url, "--realm", realm)
@@ -81,7 +174,6 @@ async def test_letter_with_an_expired_receipt_is_retried_only_by_force(server: N
         (("retry",), "agentbus dead retry --all"),
         (("drop", "1", "--all"), "agentbus dead drop --all"),
         (("ls", "--all"), "--all goes with retry and drop"),
-        (("ls", "--durable", "x"), "--durable goes with retry"),
     ],
 )
 async def test_wrong_words_are_told_with_the_right_ones(words: tuple[str, ...], told: str) -> None:

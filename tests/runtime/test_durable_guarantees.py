@@ -233,7 +233,7 @@ async def test_an_event_that_fills_a_message_is_whole_among_the_dead_and_when_it
         assert await node.dead_letters.ls() == []
 
 
-async def test_a_letter_of_the_first_release_is_given_back_to_the_name_that_is_said(url: str) -> None:
+async def test_letter_without_a_durable_name_is_retried_at_the_given_name(url: str) -> None:
     begun, done = Counter[str](), list[str]()
     async with Node(url, agents={"j": Jobs(begun, done)}) as node:
         await node.streams.ensure()

@@ -15,6 +15,10 @@ a failed request to an entity, or a possible crash during the first attempt.
 
 'drop' deletes dead letters permanently.
 
+--durable NAME selects the letters of one durable name, and a name without letters is an error. A letter whose column
+DURABLE is empty does not record where it failed, so 'retry --all' skips it. Retry such a letter by its number, and pass
+--durable with the name of a handler that subscribes to its event.
+
 With identities, you need the operator role.
 
 'show' prints a dead letter's traceback and message. It shows fields by number if they do not fit the current type, or
@@ -24,6 +28,7 @@ if neither a running agent nor --import supplies the type.
 from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
+from collections.abc import AsyncIterator
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
@@ -33,10 +38,10 @@ from google.protobuf.descriptor_pb2 import FileDescriptorSet
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from agentbus._concurrency._interrupts import run_async
-from agentbus._inspection._dead_letters import all_letters, durable_of
+from agentbus._inspection._dead_letters import all_letters
 from agentbus.declared._type_description_replies import DescribeTypes, TypeDescriptions
-from agentbus.errors import AgentBusError, Refused
-from agentbus.messaging._durable._dead_letters import DeadLetter
+from agentbus.errors import AgentBusError, ConfigurationError, Refused
+from agentbus.messaging._durable._dead_letters import DeadLetter, check_durable_name, durable_of
 from agentbus.messaging._encoding._inbound_message import is_json
 from agentbus.runtime._node import Node
 
@@ -62,7 +67,7 @@ def configure(parser: ArgumentParser) -> None:
         "--durable",
         default="",
         metavar="NAME",
-        help="with retry: the durable subscription, for letters that do not record it",
+        help="select only the letters of this durable name",
     )
     parser.add_argument(
         "--accept",
@@ -95,8 +100,6 @@ def execute(arguments: Namespace) -> int:
         )
     if arguments.all and what not in ("retry", "drop"):
         raise UsageError("--all goes with retry and drop")
-    if arguments.durable and what != "retry":
-        raise UsageError("--durable goes with retry: agentbus dead retry N --durable NAME")
     if arguments.accept and what != "retry":
         raise UsageError("--accept goes with retry: agentbus dead retry N --accept")
     if arguments.force and what != "retry":
@@ -109,7 +112,7 @@ async def ls(arguments: Namespace) -> None:
     """Print one line for each dead letter."""
     async with a_node(arguments) as node:
         rows: list[list[str]] = []
-        async for letter in all_letters(node):
+        async for letter in _letters_of(node, arguments.durable):
             if arguments.json:
                 output.record(_as_json(letter))
                 continue
@@ -129,6 +132,7 @@ async def show(arguments: Namespace) -> None:
     known.add_well_known()
     async with a_node(arguments) as node:
         letter = await node.dead_letters.show(arguments.numbers[0])
+        check_durable_name(letter, arguments.durable)
         kind = type_in(letter.subject)
         if kind and known.get(kind) is None:
             await _learn_type(node, arguments, kind, known)
@@ -211,7 +215,38 @@ async def drop(arguments: Namespace) -> None:
 
 
 async def _numbers(node: Node, arguments: Namespace) -> list[int]:
-    return [letter.number async for letter in all_letters(node)] if arguments.all else arguments.numbers
+    """Return the letters to retry or drop. A wrong durable name is reported before any letter is changed."""
+    if arguments.all:
+        letters = _letters_of(node, arguments.durable, needs_name=arguments.what == "retry")
+        return [letter.number async for letter in letters]
+    if arguments.durable:
+        for number in arguments.numbers:
+            check_durable_name(await node.dead_letters.show(number), arguments.durable)
+    return arguments.numbers
+
+
+async def _letters_of(node: Node, durable: str, *, needs_name: bool = False) -> AsyncIterator[DeadLetter]:
+    """Yield the letters of one durable name, or of all names if `durable` is empty.
+
+    Letters without a name are skipped with a note if `durable` or `needs_name` is set.
+    """
+    names: set[str] = set()
+    async for letter in all_letters(node):
+        if letter.consumer:
+            names.add(durable_of(letter))
+            if durable in ("", durable_of(letter)):
+                yield letter
+        elif durable or needs_name:
+            command = node.subjects.command(f"dead retry {letter.number} --durable NAME")
+            output.note(
+                f"Dead letter {letter.number} was skipped, because it does not record its durable name. "
+                f"To retry it, run `{command}`."
+            )
+        else:
+            yield letter
+    if durable and durable not in names:
+        known = f"Choose one of these names: {', '.join(sorted(names))}." if names else "No letter has a durable name."
+        raise ConfigurationError(f"no dead letter belongs to the durable name {durable!r}. {known}")
 
 
 def _done(arguments: Namespace, number: int, outcome: str) -> None:

@@ -11,9 +11,9 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
-from ..._inspection._dead_letters import all_letters, dead_letter_state, durable_of, error_type_of
+from ..._inspection._dead_letters import all_letters, dead_letter_state, error_type_of
 from ..._inspection._queries import CommandConnection
-from ..._lowlevel.telemetry import DeadLetter
+from ..._lowlevel.telemetry import DeadLetter, durable_of
 from ...runtime._node import Node
 
 if TYPE_CHECKING:
