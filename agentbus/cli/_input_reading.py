@@ -7,10 +7,7 @@ import json
 import sys
 from collections.abc import Iterator
 from contextlib import nullcontext
-from itertools import chain
 from typing import BinaryIO
-
-from agentbus.tables._binary_file_detection import binary_format
 
 from ._error_output import UsageError
 
@@ -24,7 +21,7 @@ def input_name(file: str) -> str:
 
 
 def read_chunks(file: str) -> Iterator[str]:
-    """Yield the text of a file, or of standard input for ``-``, in any Unicode encoding.
+    """Yield the text of a file, or of standard input for ``-``, which must be in UTF-8.
 
     Raises:
         UsageError: the input cannot be read, is too large, or is not text.
@@ -49,18 +46,14 @@ def read_json_input() -> str:
 
 
 def _decoded(chunks: Iterator[bytes], name: str) -> Iterator[str]:
-    first = next(chunks, b"")
-    encoding = json.detect_encoding(first)
     line = 1
     try:
-        for text in codecs.iterdecode(chain([first], chunks), encoding):
+        for text in codecs.iterdecode(chunks, "utf-8-sig"):
             line += text.count("\n")
             yield text
     except UnicodeDecodeError as error:
-        if found := binary_format(first[: 1 << 16]):
-            raise UsageError(f"{name} is {found[0]}. Give a text file with JSON.") from None
         line += error.object.count(b"\n", 0, error.start)
-        raise UsageError(f"{name}, line {line}: not {encoding.upper()}: save the file as UTF-8") from None
+        raise UsageError(f"{name}, line {line}: not UTF-8. Give JSON in a text file that is saved as UTF-8.") from None
 
 
 def _limited(source: BinaryIO, name: str) -> Iterator[bytes]:

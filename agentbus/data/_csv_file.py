@@ -10,28 +10,23 @@ from __future__ import annotations
 
 import codecs
 import csv
-import io
 import os
 from collections.abc import Generator, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import cached_property, partial
-from itertools import chain, islice
-from typing import Any, BinaryIO, TextIO
+from itertools import islice
+from typing import Any, TextIO
 
 from .._support._validation import listed, shown, whole
 from ..errors import ConfigurationError
-from ..tables import NOTHING, BadInput, Row, Table, cleaned, encoding_of
-from ..tables._table_reader import LOOKED_AT, MAX_LINE
+from ..tables._number_cells import NOTHING, BadInput, cleaned
+from ..tables._table_reader import LOOKED_AT, MAX_LINE, Row, Table, as_text
 
 FORMAT_SETTINGS = ("encoding", "header", "missing", "one_row_per_line")
 EXAMPLES = 3
 MARKERS = NOTHING | {"\\n", "<na>", "(null)", "[null]", "<null>"}
 """The folded cells that are missing by default. Databases export ``\\N``, and pandas prints ``<NA>``."""
-_GUESS = "cp1252"
-_WINDOWS = {byte: bytes([byte]).decode(_GUESS, "ignore") or chr(byte) for byte in range(0x80, 0xA0)}
-"""Turns Latin-1 into Windows-1252. The five bytes that Windows-1252 lacks stay, so that a guess never fails."""
-_SET_ENCODING = 'Set `encoding`, such as "cp1250", "cp1251" or "cp932", or save the file as UTF-8'
 _SET_HEADER = "Set `header` to the number of the header's line"
 
 
@@ -130,33 +125,19 @@ class Summary:
 class CsvFile:
     """An open file. Get it from `opened`. The `summary` is complete when `rows` has been read to its end."""
 
-    def __init__(self, file: BinaryIO, name: str, wanted: Sequence[str] | None, settings: CsvFormat) -> None:
+    def __init__(self, text: TextIO, name: str, wanted: Sequence[str] | None, settings: CsvFormat) -> None:
         self.name = name
         self._settings = settings
         self._wanted = wanted
-        detected = _detected_encoding(file, name, settings.encoding)
-        self._encoding = settings.encoding or detected
-        self._guessed = self._encoding == _GUESS and settings.encoding is None
-        self._first: list[str] = []
-        self._is_utf_8 = detected == "utf-8"
-        self._is_ascii = True
-        self._file = file
-        self.summary = Summary("utf-8 and cp1252 (guessed)" if self._guessed else self._encoding)
+        self._text = text
+        self.summary = Summary(settings.encoding or "utf-8")
 
     @cached_property
     def table(self) -> Table:
         """The table below the header. Raises `BadInput`."""
-        lines, settings = self._lines(), self._settings
-        for line in islice(lines, LOOKED_AT):
-            self._first.append(line)
-            if sum(map(len, self._first)) > MAX_LINE:  # `Table` refuses such a start
-                break
+        settings = self._settings
         return Table(
-            chain(self._first, lines),
-            self.name,
-            self._wanted,
-            header=settings.header,
-            one_row_per_line=settings.one_row_per_line,
+            self._text, self.name, self._wanted, header=settings.header, one_row_per_line=settings.one_row_per_line
         )
 
     def rows(self) -> Iterator[Row]:
@@ -180,12 +161,6 @@ class CsvFile:
     def doubts(self) -> list[str]:
         """Describe each guess, which may also be the cause of an error."""
         found: list[str] = []
-        if self._guessed:
-            found.append(f"the file is not in UTF-8, and the encoding Windows-1252 is a guess. {_SET_ENCODING}")
-        if self._is_utf_8 and not self._is_ascii and not self._encoding.startswith("utf"):
-            found.append(
-                f"the file is valid UTF-8, but `encoding` is {self._encoding}. Check this setting, or remove it"
-            )
         if "table" not in vars(self):
             if "missing" in (self._wanted or ())[1:]:
                 found.append(
@@ -215,44 +190,14 @@ class CsvFile:
         if not wanted or all(map(str.isdecimal, wanted)):
             return None
         header = [folded(cell) for cell in table.header if cell]
-        for number, line in enumerate(self._first[table.header_end :], table.header_end + 1):
-            found = table.header_in([line], wanted)
-            if found is not None and [folded(cell) for cell in found[1] if cell] != header:
-                return number
+        self._text.seek(0)
+        lines = enumerate(iter(partial(self._text.readline, MAX_LINE), ""), 1)
+        with suppress(UnicodeError):  # `Table` reports it.
+            for number, line in islice(lines, table.header_end, LOOKED_AT):
+                found = table.header_in([line], wanted)
+                if found is not None and [folded(cell) for cell in found[1] if cell] != header:
+                    return number
         return None
-
-    def _lines(self) -> Iterator[str]:
-        wide = self._encoding.startswith(("utf-16", "utf-32"))
-        with io.TextIOWrapper(self._file, self._encoding if wide else "latin-1", newline="") as text:
-            try:
-                yield from self._decoded(text, wide)
-            except UnicodeError:
-                raise BadInput(f"{self.name} is not valid text in {self._encoding}. {_SET_ENCODING}") from None
-
-    def _decoded(self, text: TextIO, wide: bool) -> Iterator[str]:
-        """Decode each line on its own, so that the bytes of one row do not change how other rows are read."""
-        for number, line in enumerate(iter(partial(text.readline, MAX_LINE + 1), ""), 1):
-            decoded = line if wide else self._decode(line, number)
-            yield decoded.removeprefix("\ufeff") if number == 1 else decoded
-
-    def _decode(self, latin: str, number: int) -> str:
-        self._is_ascii &= latin.isascii()
-        try:
-            return latin.encode("latin-1").decode("utf-8" if self._guessed else self._encoding.removesuffix("-sig"))
-        except UnicodeError:
-            if self._guessed:
-                return latin.translate(_WINDOWS)
-            raise BadInput(
-                f"{self.name}, line {number} is not valid text in {self._encoding}. {_SET_ENCODING}"
-            ) from None
-
-
-def _detected_encoding(file: BinaryIO, name: str, given: str | None) -> str:
-    found = encoding_of(file)
-    file.seek(0)
-    if given and found in ("utf-8-sig", "utf-16") and not given.startswith("utf"):
-        raise BadInput(f"{name} starts with the byte order mark of {found}, but `encoding` is {given}. Leave it out")
-    return found
 
 
 @contextmanager
@@ -263,8 +208,12 @@ def opened(path: str | os.PathLike[str], wanted: Sequence[str] | None, settings:
     try:
         if settings.one_row_per_line:
             csv.field_size_limit(max(limit, MAX_LINE))
-        with open(path, "rb") as file:
-            source = CsvFile(file, os.fspath(path), wanted, settings)
+        with open(path, "rb") as file, as_text(file, settings.encoding) as text:
+            if file.peek().startswith(codecs.BOM_UTF8) and not text.encoding.startswith("utf-8"):
+                raise BadInput(
+                    f"{path} starts with the byte order mark of UTF-8, but `encoding` is {text.encoding}. Leave it out"
+                )
+            source = CsvFile(text, os.fspath(path), wanted, settings)
             try:
                 yield source
             except BadInput as error:

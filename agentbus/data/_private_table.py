@@ -18,27 +18,21 @@ from functools import lru_cache, partial
 from math import floor
 from typing import NamedTuple
 
-from ..tables import SHOWN, BadInput, Row, Table, cleaned
-from ..tables._table_reader import MissingColumn
+from ..tables._number_cells import SHOWN, TYPOGRAPHIC, BadInput, cleaned, readings
+from ..tables._table_reader import MissingColumn, Row, Table
 from ._csv_file import EXAMPLES, MARKERS, CellCounts, CsvFile, CsvFormat, Summary, folded, opened
 from ._questions import NUMBER, Cells
 from ._terms import CategoryColumn, Column, NumericColumn, Terms
 
-_GROUPED = {
-    mark: re.compile(rf"[+-]?[1-9]\d{{0,2}}(?P<group>[{other}' ])(?:\d{{2,3}}(?P=group))*\d{{3}}(?:[{mark}]\d*)?")
-    for mark, other in (".,", ",.")
-}
-"""Matches a number with thousands separators, by its decimal mark."""
 _ROUNDED = re.compile(r"\d(?:[.,]\d+)?[eE]\+\d\d")
 _WITH_ZERO = re.compile(r"(-?\d+)[.,]0+")
 """Matches a whole number that a program has saved with decimals."""
 _INVISIBLE = re.compile(r"[\s\u00ad\u200b-\u200f\u202a-\u202e\u2060\ufeff]+")
-_SUMMARIES = frozenset(("total", "totals", "subtotal", "grandtotal", "sum", "summe", "average"))
-_FOOTER = re.compile(r"(?:(?:grand|sub)?totals?|sum|summe|gesamt(?:summe)?|average|mean|exported|source)(?![a-z])")
+_SUMMARY = re.compile(r"(?:(?:grand|sub)?totals?|sum|summe|gesamt(?:summe)?|average)(?:\(.*\))?:*")
+"""Matches the label of a row that summarizes other rows, such as ``Total (n=3)``, in its comparable form."""
 _DECORATED = re.compile(r"""(?:'|=")?(?:0(?=\d))*+(\d[\d.,']*)"?""")
 """Matches a number with leading zeros, thousands separators or a spreadsheet's marks for text."""
 _THOUSANDS = re.compile(r"[.,'](?=\d{3}(?!\d))")
-_TYPOGRAPHIC = str.maketrans("\u2212\u2019", "-'")
 _SUSPICIOUS = {
     "are whole numbers with decimals, such as 1.0": _WITH_ZERO,
     "look like numbers with thousands separators": re.compile(r"[1-9]\d{0,2}([.,'])\d{3}(?:\1\d{3})*"),
@@ -114,6 +108,8 @@ def read_table(path: str | os.PathLike[str], terms: Terms) -> PrivateTable:
             keys[EXAMPLES - 1 :] = [(summary.rows - 1, key)]
             if terms.approvers:
                 writer.writerow([texts[place].strip() for place in header])
+    if isinstance(people, _RowsAsPeople):
+        people.check_last_row(table.name)
     for index, key in keys:
         values = (f"{each.name}={_shown(each, cells[name][index])}" for name, each in columns.items())
         summary.examples.append(", ".join([f"{terms.person or 'line'}={key}", *values]))
@@ -203,7 +199,7 @@ def _check_entries(entries: list[str], where: str, column: str) -> None:
     if entries and all(map(_WITH_ZERO.fullmatch, entries)):
         raise BadInput(f"{where}{column} has whole numbers with decimals, such as {entries[0]!r}. Export it as text")
     *others, last = entries or [""]
-    if comparable(last).rstrip(":") in _SUMMARIES and others and not any(map(str.isalpha, others)):
+    if _SUMMARY.fullmatch(comparable(last)) and others and not any(map(str.isalpha, others)):
         raise BadInput(f"{where}the last {column} is {last!r}, which looks like a summary of other rows. Delete it")
 
 
@@ -213,7 +209,7 @@ class _RowsAsPeople:
     def __init__(self, table: Table) -> None:
         self._header = [folded(cell) for cell in table.header]
         self._count = 0
-        self._last = Row(0, [])
+        self._summaries: list[int] = []  # the indexes of the rows that start with a word such as Total
         self._without_values: list[int] = []
 
     def __len__(self) -> int:
@@ -226,14 +222,22 @@ class _RowsAsPeople:
             raise ValueError("the header is repeated. Delete this row")
         if all(_is_missing(cell, MARKERS) for cell in row.cells):
             self._without_values.append(row.line)
-        self._count, self._last = self._count + 1, row
+        if _SUMMARY.fullmatch(comparable(next(filter(None, row.cells), ""))):
+            self._summaries.append(self._count)
+        self._count += 1
         return str(row.line)
+
+    def check_last_row(self, name: str) -> None:
+        """Raise `BadInput` if only the last row starts with a word such as Total. In other rows, it is a value."""
+        if self._summaries == [self._count - 1]:
+            raise BadInput(
+                f"{name}: the last row looks like a summary of other rows. Delete it, or move it up if it is a person"
+            )
 
     def doubts(self) -> Iterator[str]:
         """Warn of rows that may not be people."""
         if lines := self._without_values:
             yield f"{len(lines):,} of the rows have only missing values, but count as people. Check line {lines[0]}"
-        yield from _footer_warning(folded(" ".join(self._last.cells)), self._last.line)
 
 
 class _People:
@@ -270,7 +274,7 @@ class _People:
             self._warnings.append(f"the person in line {line} is a word that stands for a missing value. {remedy}")
         if person == self._heading:
             raise ValueError("the header is repeated. Delete this row")
-        if person.rstrip(":") in _SUMMARIES:
+        if _SUMMARY.fullmatch(person):
             raise ValueError(f"{found}, which looks like a summary of other rows. Delete this row")
         lines = self._lines.setdefault(person, [])
         if lines and _ROUNDED.fullmatch(person):
@@ -309,13 +313,6 @@ class _People:
                     f"people, but are equal if the three zeros are decimals. {_SET_DECIMAL}"
                 )
                 break
-        if last := next(reversed(self._lines), ""):
-            yield from _footer_warning(last, self._lines[last][0])
-
-
-def _footer_warning(cell: str, line: int) -> Iterator[str]:
-    if _FOOTER.match(cell):
-        yield f"line {line} counts as a person, but looks like a total or a note. Check this line"
 
 
 def _read_cell(read: Callable[[str], Cell], row: Row, place: int, column: Column, counts: CellCounts) -> Cell:
@@ -353,8 +350,8 @@ def _reader(column: Column, terms: Terms) -> Callable[[str], Cell]:
     given = frozenset(terms.csv_format.missing or ())
     if isinstance(column, NumericColumn):
         # -99 is also -99.0. A TOML number has a decimal point, whatever the table has.
-        readings = (_readings(each, terms.decimal or ".") or _readings(each, "") for each in given)
-        numbers = frozenset(number for each in readings for number in each)
+        meanings = (_readings(each, terms.decimal or ".") or _readings(each, "") for each in given)
+        numbers = frozenset(number for each in meanings for number in each)
         return lru_cache(1 << 14)(partial(_numeric_cell, column, terms.decimal, MARKERS | given, numbers))
     return lru_cache(1 << 14)(partial(_category_cell, _categories(column), terms.decimal, MARKERS | given))
 
@@ -367,13 +364,13 @@ def _category_cell(known: dict[str, Cell], mark: str, markers: Collection[str], 
     key = folded(text)
     if key not in known and key not in markers and not key.isdecimal():
         # A numbered category may be saved with decimals or with thousands separators.
-        readings = _readings(key, mark)
-        found = sorted(known.keys() & {str(int(number)) for number in readings if number == int(number)})
+        meanings = _readings(key, mark)
+        found = sorted(known.keys() & {str(int(number)) for number in meanings if number == int(number)})
         if len(found) > 1:
             raise ValueError(f"which may be {found[0]} or {found[1]}. {_SET_DECIMAL}")
         if found:
             key = found[0]
-        elif (whole := _WITH_ZERO.fullmatch(key)) and (not readings or Decimal(whole[1]) in readings):
+        elif (whole := _WITH_ZERO.fullmatch(key)) and (not meanings or Decimal(whole[1]) in meanings):
             key = whole[1]
     return known.get(key) or (_MISSING if key in markers else Cell(None, text))
 
@@ -381,15 +378,15 @@ def _category_cell(known: dict[str, Cell], mark: str, markers: Collection[str], 
 def _numeric_cell(
     column: NumericColumn, mark: str, markers: Collection[str], numbers: Collection[Decimal], text: str
 ) -> Cell:
-    if folded(text.translate(_TYPOGRAPHIC)) in markers:
+    if folded(text.translate(TYPOGRAPHIC)) in markers:
         return _MISSING
-    readings = _readings(cleaned(text), mark)
-    if not readings:
+    meanings = _readings(cleaned(text), mark)
+    if not meanings:
         kind = f"a number with the decimal mark {mark!r}" if mark else "a number"
         raise ValueError(f"which is not {kind}. Correct the cell, leave it empty, or list it in `missing`")
-    if len(readings) > 1:
-        raise ValueError(f"which may be {min(readings)} or {max(readings)}. {_SET_DECIMAL}")
-    (number,) = readings
+    if len(meanings) > 1:
+        raise ValueError(f"which may be {min(meanings)} or {max(meanings)}. {_SET_DECIMAL}")
+    (number,) = meanings
     if number in numbers:
         return _MISSING
     steps = column.steps(number)
@@ -402,16 +399,5 @@ def _numeric_cell(
 
 
 def _readings(cell: str, mark: str) -> set[Decimal]:
-    """Return the numbers that a cell can mean. Without a decimal mark, there may be two."""
-    cell = cell.translate(_TYPOGRAPHIC)
-    return {number for each in mark or ".," if (number := _number(cell, each)) is not None}
-
-
-def _number(cell: str, mark: str) -> Decimal | None:
-    """Read a cell with the given decimal mark, or return None if the cell cannot be read in that way."""
-    if grouped := _GROUPED[mark].fullmatch(cell):
-        cell = cell.replace(grouped["group"], "")
-    if mark == "," and "." in cell:
-        return None
-    cell = cell.replace(mark, ".")
-    return Decimal(cell) if NUMBER.fullmatch(cell) else None
+    """Return the numbers that a cell can mean. Without a decimal mark, there may be two. `NUMBER` limits their size."""
+    return {Decimal(number) for number in readings(cell, mark).values() if NUMBER.fullmatch(number)}

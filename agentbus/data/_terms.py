@@ -19,7 +19,7 @@ from typing import Any, Self, cast
 from .._support._subjects import check_name
 from .._support._validation import listed, real, shown, whole
 from ..errors import ConfigurationError, Refused, meant
-from ..tables import cleaned, marked_encoding
+from ..tables import cleaned
 from ._csv_file import FORMAT_SETTINGS, CsvFormat, folded
 
 MILLION = 10**6
@@ -159,9 +159,8 @@ class Terms:
         rows_per_person: The most rows that one person may have, or else the table is refused. It multiplies the noise,
             so that epsilon protects the whole person. Questions are still about rows. The number is public, so do not
             take it from your rows. Owners that are asked together must agree on it.
-        encoding: The file's encoding, such as ``"cp1250"``. By default, UTF-8 and UTF-16 are detected. Any other file
-            is read as Windows-1252, with a warning. Each line is decoded on its own, so that one row cannot affect
-            another.
+        encoding: The file's encoding, such as ``"cp1250"`` or ``"utf-16"``. The default is UTF-8. A file that is
+            not valid in its encoding is refused.
         header: The header's first line, counted from 1. The default is the first of the first 50 lines that names all
             required columns. A second such line causes a warning.
         missing: The cells that stand for a missing value, such as ``["-99", "unknown"]``. Unless they are categories,
@@ -228,14 +227,13 @@ class Terms:
     def load(cls, path: str | os.PathLike[str]) -> Self:
         """Read the terms from a TOML file. Raises `ConfigurationError`."""
         try:
-            content = Path(path).read_bytes()
-            settings = tomllib.loads(content.decode(marked_encoding(content)))
+            settings = tomllib.loads(Path(path).read_text("utf-8-sig"))
             _check_keys(settings, _SETTINGS, ("epsilon", "columns"), "the terms")
             return cls(**settings)
         except OSError as error:
             raise ConfigurationError(f"cannot read the terms in {path}: {error.strerror}") from None
         except UnicodeDecodeError:
-            raise ConfigurationError(f"{path} has an unknown encoding. Save it as UTF-8") from None
+            raise ConfigurationError(f"{path} is not valid text in UTF-8. Save it as UTF-8") from None
         except tomllib.TOMLDecodeError as error:
             raise ConfigurationError(f"{path} is not valid TOML: {error}") from None
         except ConfigurationError as error:

@@ -179,7 +179,13 @@ def _carriers(
     """Yield the alleles with their carriers, and add the names of samples and chromosomes to `content`."""
     width, line, doubts = 0, b"", Counter[str]()
     for number, line in enumerate(lines, 1):
-        text = line.decode(errors="replace").removeprefix("\ufeff").rstrip()
+        try:
+            text = line.decode().removeprefix("\ufeff").rstrip()
+        except UnicodeDecodeError:
+            raise BadInput(
+                f"{path}, line {number} is not valid text in UTF-8. Save the file as UTF-8, or convert a BCF file with "
+                "`bcftools view`"
+            ) from None
         cells = text.split("\t")
         if text and not width and not text.startswith("##"):
             width, content.samples = _header_width(cells, path), cells[FIXED_COLUMNS:]

@@ -6,6 +6,26 @@ from argparse import ArgumentParser, Namespace
 from collections.abc import Callable, Sequence
 
 
+def add_table_options(parser: ArgumentParser) -> None:
+    """Add the options for reading the file of ``--data``."""
+    parser.add_argument(
+        "--encoding", metavar="NAME", help="with --data: the file's encoding, such as cp1252 (default: UTF-8)"
+    )
+    parser.add_argument(
+        "--decimal",
+        default="",
+        choices=[".", ","],
+        metavar="MARK",
+        help="with --data: the decimal mark, . or , (default: the mark of the first unambiguous number)",
+    )
+
+
+def check_table_options(options: Namespace) -> None:
+    """Raise `ValueError` if an option of `add_table_options` is given without a file."""
+    if (options.encoding or options.decimal) and options.data is None:
+        raise ValueError("--encoding and --decimal go with --data")
+
+
 def parsed(
     module: str,
     description: str,

@@ -1,16 +1,15 @@
-"""Find the table in a file: its encoding, its separator, and its header below any titles and notes."""
+"""Find the table in a file: its separator, and its header below any titles and notes."""
 
 from __future__ import annotations
 
-import codecs
 import csv
+import io
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from functools import partial
 from gzip import GzipFile
 from itertools import chain, islice
-from typing import BinaryIO, NamedTuple
+from typing import BinaryIO, NamedTuple, TextIO
 
-from ._binary_file_detection import check_is_text
 from ._number_cells import BadInput, cleaned
 
 SEPARATORS = {",": "commas", ";": "semicolons", "\t": "tabs", "|": "bars"}
@@ -18,18 +17,16 @@ LOOKED_AT = 50
 """The number of lines that are searched for the header."""
 MAX_LINE = 16 << 20
 """The maximum number of characters in one row, and in all lines up to the header."""
-_MARKS = {
-    codecs.BOM_UTF8: "utf-8-sig",
-    codecs.BOM_UTF16_LE: "utf-16",
-    codecs.BOM_UTF16_BE: "utf-16",
-}
-_PART = 1 << 20
 _FENCE = "```"
 _PADDING = "\0\x1a"
-"""Old programs fill the end of a file with NUL or Ctrl-Z."""
+"""Some programs fill the end of a file with NUL or Ctrl-Z."""
 _HEADER_LINES = 20
 """The most lines of a header whose cells have line breaks."""
 _WRAPPED_NAMED = 10
+_NAME_ENCODING = (
+    "Name the file's encoding, such as cp1252, cp1250 or utf-16, with the option `encoding` (--encoding). If the file "
+    "is a workbook, save it as CSV, and if it is an archive, unpack it"
+)
 
 
 class MissingColumn(LookupError):
@@ -55,7 +52,7 @@ class Table:
     """A table that is read once from start to end.
 
     Args:
-        text: all lines of the file, with their line endings.
+        text: all lines of the file, with their line endings, such as the result of `as_text`.
         name: the file's name, for error messages.
         wanted: the required columns, by name or by position counted from 1. With None, the header is the first row that
             has several cells, or else the first row.
@@ -72,7 +69,7 @@ class Table:
         wrapped_count: the number of rows with several lines that `rows` has read.
 
     Raises:
-        BadInput: no line contains the required columns.
+        BadInput: the file cannot be decoded, or no line contains the required columns.
     """
 
     def __init__(
@@ -103,10 +100,12 @@ class Table:
         else:
             if header and not first:
                 raise BadInput(f"{name} has no line {header}. Correct `header`")
+            self._check_is_text(first[:1])
             if wanted is not None:
                 missing = self._missing(first, wanted, above + 1)
                 raise BadInput(str(missing)) from missing
             self.header = _cells(first[:1], self.separator)
+        self._check_is_text(self.header)
         self.skipped, self.header_end = above + start, above + start + count
         self._rest = chain(first[start + count :], lines)
 
@@ -134,6 +133,11 @@ class Table:
                 cells.extend([""] * (width - len(cells)))  # The header may end with separators.
                 del cells[width:]
             yield Row(line, cells)
+
+    def _check_is_text(self, header: Sequence[str]) -> None:
+        """Refuse UTF-16 without a byte order mark and the like, which a decoder for UTF-8 may accept."""
+        if any("\0" in cell for cell in header):
+            raise BadInput(f"{self.name} has NUL characters in its header. {_NAME_ENCODING}")
 
     def _records(self) -> Iterator[tuple[int, list[str]]]:
         reader = csv.reader(self._rest, delimiter=self.separator, strict=True, skipinitialspace=True)
@@ -166,6 +170,7 @@ class Table:
         # Iterating over a file would read a line of any length into memory.
         readline = getattr(text, "readline", None)
         lines = text if readline is None else iter(partial(readline, MAX_LINE + 1), "")
+        number = 0
         try:
             for number, line in enumerate(lines, 1):
                 self._row_length += len(line)  # a quoted cell can continue a row on the next line
@@ -174,9 +179,13 @@ class Table:
                         f"{self.name}, line {number}: the line is longer than the limit of {MAX_LINE:,} characters. "
                         "Give a CSV file with one record on each line."
                     )
-                yield line
-        except UnicodeDecodeError as error:
-            raise BadInput(f"{self.name}: not valid text in {error.encoding.upper()}: save it as UTF-8") from None
+                yield line.removeprefix("\ufeff") if number == 1 else line  # Most codecs keep a byte order mark.
+        except UnicodeError as error:
+            # The decoder reads ahead of the lines that it has returned.
+            ahead = error.object[: error.start] if isinstance(error, UnicodeDecodeError) else b""
+            number += 1 + (ahead.count(b"\n") or ahead.count(b"\r"))
+            encoding = getattr(text, "encoding", "its encoding").removesuffix("-sig")
+            raise BadInput(f"{self.name}, line {number} is not valid text in {encoding}. {_NAME_ENCODING}") from None
         except OSError as error:
             raise BadInput(f"{self.name}: {error.strerror}") from None
 
@@ -222,31 +231,20 @@ class Table:
         return error
 
 
-def marked_encoding(start: bytes) -> str:
-    """Return the encoding that a byte order mark indicates, or UTF-8."""
-    return next((encoding for mark, encoding in _MARKS.items() if start.startswith(mark)), "utf-8")
+def as_text(source: BinaryIO | GzipFile, encoding: str | None = None) -> TextIO:
+    """Decode a binary file for `Table`. Closing the result closes the file.
 
-
-def encoding_of(source: BinaryIO | GzipFile) -> str:
-    """Detect the encoding from the whole file. It is UTF-16 or UTF-8, and otherwise Windows-1252.
+    Args:
+        encoding: the file's encoding. The default is UTF-8, with or without a byte order mark. The encoding is never
+            guessed, because a wrong guess would change names without an error.
 
     Raises:
-        BadInput: the file is a workbook, an archive or another binary format.
+        BadInput: the encoding is unknown.
     """
-    start = source.read(_PART)
-    check_is_text(start, str(getattr(source, "name", "the input")))
-    if (marked := marked_encoding(start)) != "utf-8":
-        return marked
-    if b"\0" in start[:2]:
-        return "utf-16-le" if start[1:2] == b"\0" else "utf-16-be"
-    decoder = codecs.getincrementaldecoder("utf-8")()
     try:
-        for part in chain((start,), iter(lambda: source.read(_PART), b"")):
-            decoder.decode(part)
-        decoder.decode(b"", final=True)
-    except UnicodeDecodeError:
-        return "cp1252"
-    return "utf-8"
+        return io.TextIOWrapper(source, encoding or "utf-8-sig", newline="")
+    except LookupError:
+        raise BadInput(f"the encoding {encoding!r} is unknown. Use a name such as utf-8, cp1250 or shift_jis") from None
 
 
 def _cells(lines: Sequence[str], separator: str) -> list[str]:

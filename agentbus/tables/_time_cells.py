@@ -18,6 +18,8 @@ _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct",
 
 _CLOCK = r"(?:[T, ]+(\d{1,2}):(\d{2})(?::(\d{2})(?:[.,](\d{1,9}))?)?(?:\s*([AaPp])\.?[Mm]\.?)?)?"
 _NUMBERS = re.compile(rf"(\d{{1,4}})([./-])(\d{{1,2}})\2(\d{{1,4}}){_CLOCK}")
+_MONTH = re.compile(r"(\d{4})[/-](\d{2})")
+"""Matches a month such as 1749-01, which stands for its first day."""
 _NAMED = re.compile(rf"(?:(\d{{1,2}})[. -]+)?([A-Za-z]{{3,9}})\.?[ -]+(?:(\d{{1,2}}),?[ -]+)?(\d{{2,4}}){_CLOCK}")
 
 
@@ -79,6 +81,9 @@ class Times:
         if found := _NUMBERS.fullmatch(cell):
             year, month, day = self._ordered(cell, found[1], found[2], found[3], found[4])
             clock = found.groups()[4:]
+        elif found := _MONTH.fullmatch(cell):
+            year, month, day = found[1], found[2], "1"
+            clock = ("",) * 5
         elif (found := _NAMED.fullmatch(cell)) and found[2][:3].lower() in _MONTHS and bool(found[1]) != bool(found[3]):
             year, month, day = found[4], str(_MONTHS.index(found[2][:3].lower()) + 1), found[1] or found[3]
             clock = found.groups()[4:]

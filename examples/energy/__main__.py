@@ -49,6 +49,10 @@ def parse(words: Sequence[str] | None = None) -> argparse.Namespace:
         "--households", type=Path, metavar="FILE", help="CSV: household,time,used_kwh,solar_kwh,battery_kwh"
     )
     parser.add_argument("--prices", type=Path, metavar="FILE", help="CSV: time,retail_cents,feed_in_cents")
+    parser.add_argument("--encoding", metavar="NAME", help="encoding of the CSV files (default: UTF-8)")
+    parser.add_argument(
+        "--decimal", default="", choices=[".", ","], metavar="MARK", help="decimal mark of the CSV files, . or ,"
+    )
     parser.add_argument("--fail", metavar="HOUSE", help="house that fails at noon, or none (default: top producer)")
     parser.add_argument(
         "--patience", type=float, default=PATIENCE_S, metavar="S", help="seconds to wait for a reply (default 1)"
@@ -57,9 +61,10 @@ def parse(words: Sequence[str] | None = None) -> argparse.Namespace:
     parser.add_argument("--svg", type=Path, metavar="FILE", help="write the plot as SVG")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write the results as JSON")
     options = parser.parse_args(words)
+    form = options.encoding, options.decimal
     try:
-        options.houses = read_households(options.households) if options.households else street(options.seed)
-        options.tariff = read_prices(options.prices) if options.prices else FLAT
+        options.houses = read_households(options.households, *form) if options.households else street(options.seed)
+        options.tariff = read_prices(options.prices, *form) if options.prices else FLAT
     except (BadInput, OSError) as error:
         parser.error(str(error))
     makes = {house.name: sum(house.made) for house in options.houses}

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
 
-from agentbus.tables import BadInput, Numbers, Table, cleaned, encoding_of
+from agentbus.tables import BadInput, Numbers, Table, as_text, cleaned
 
 from .auctioneer import MAX_PRICE, MOST
 from .books import GridPrices, Tariff
@@ -29,10 +29,10 @@ class _Row:
     def number(self, column: str, low: float, high: float) -> float:
         try:
             value, _ = self.numbers.read(self.cells[column])
-        except ValueError:
-            value = None
-        if value is None or not low <= value <= high:
-            remedy = f"Write a number from {low:g} to {high:g}, with a decimal point and without a unit."
+        except ValueError as error:
+            raise BadInput(f"{self.where}: {column} {error}") from None
+        if not low <= value <= high:
+            remedy = f"Write a number from {low:g} to {high:g}."
             raise BadInput(f"{self.where}: {column} is {self.cells[column][:40]!r}. {remedy}")
         return value
 
@@ -51,10 +51,10 @@ class _Row:
         return (60 * hour + int(clock[2])) // STEP_MINUTES
 
 
-def read_households(path: Path) -> list[House]:
+def read_households(path: Path, encoding: str | None = None, decimal: str = "") -> list[House]:
     """Return the houses in the order of their first rows. Raises `BadInput` or `OSError`."""
     rows: dict[str, list[_Row]] = {}
-    for row in _read(path, ("household", "time"), ("used_kwh", "solar_kwh", "battery_kwh")):
+    for row in _read(path, ("household", "time"), ("used_kwh", "solar_kwh", "battery_kwh"), encoding, decimal):
         if not row.cells["household"]:
             raise BadInput(f"{row.where}: the household has no name. Write its name in each row.")
         rows.setdefault(row.cells["household"], []).append(row)
@@ -63,9 +63,9 @@ def read_households(path: Path) -> list[House]:
     return [_house(name, own) for name, own in rows.items()]
 
 
-def read_prices(path: Path) -> Tariff:
+def read_prices(path: Path, encoding: str | None = None, decimal: str = "") -> Tariff:
     """Return the prices of each step. Raises `BadInput` or `OSError`."""
-    rows = _by_step(_read(path, ("time",), ("retail_cents", "feed_in_cents")))
+    rows = _by_step(_read(path, ("time",), ("retail_cents", "feed_in_cents"), encoding, decimal))
     tariff: list[GridPrices] = []
     for start, end in pairwise([*rows, STEPS]):
         row = rows[start]
@@ -109,13 +109,11 @@ def _by_step(rows: Sequence[_Row]) -> dict[int, _Row]:
     return dict(sorted(found.items()))
 
 
-def _read(path: Path, texts: Sequence[str], amounts: Sequence[str]) -> list[_Row]:
-    with path.open("rb") as source:
-        encoding = encoding_of(source)
-    with path.open(encoding=encoding, newline="") as text:
+def _read(path: Path, texts: Sequence[str], amounts: Sequence[str], encoding: str | None, decimal: str) -> list[_Row]:
+    with path.open("rb") as source, as_text(source, encoding) as text:
         table = Table(text, str(path), [*texts, *amounts])
         places = {column: table.place(column) for column in (*texts, *amounts)}
-        numbers = Numbers(table.separator)
+        numbers = Numbers(table.separator, decimal)
         rows = [
             _Row(f"{path}, line {line}", {column: cleaned(cells[place]) for column, place in places.items()}, numbers)
             for line, cells in table.rows()

@@ -113,8 +113,8 @@ def test_check_shows_how_a_file_is_read(tmp_path, monkeypatch, capsys):
     assert "'age' is out of bounds in 1 of its 4 cells" in err
     assert main(["data", "check", "t.csv", "--column", "town", "--encoding", "cp1250", "--json"]) == 0
     assert json.loads(capsys.readouterr().out)["examples"] == ["łódź", "bonn"]
-    assert main(["data", "check", "t.csv"]) == 0
-    assert "Windows-1252 is a guess" in capsys.readouterr().err
+    assert main(["data", "check", "t.csv"]) == 1
+    assert "--encoding" in capsys.readouterr().err
 
 
 def test_show_hides_no_byte_from_the_approver():

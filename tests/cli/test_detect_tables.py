@@ -55,8 +55,9 @@ def expected(tmp_path_factory: pytest.TempPathFactory) -> list[float]:
 @pytest.mark.parametrize(
     ("text", "encoding", "told"),
     [
-        (CLEAN, "utf-8-sig", "UTF-8-SIG with commas: value; timestamp: dates"),
+        (CLEAN, "utf-8-sig", "UTF-8 with commas: value; timestamp: dates"),
         (CLEAN, "utf-16", "UTF-16 with commas"),
+        ("\ufeff" + CLEAN, "utf-16-be", "UTF-16-BE with commas"),
         (CLEAN, "utf-16-le", "UTF-16-LE with commas"),
         ("timestamp,value,Ort\n" + rows(iso, lambda x: f"{x},Köln"), "cp1252", "CP1252"),
         (CLEAN.replace("\n", "\r\n"), "utf-8", "UTF-8 with commas"),
@@ -96,7 +97,8 @@ def test_a_variant_scores_like_the_clean_file(
 ) -> None:
     path = tmp_path / "readings.csv"
     path.write_bytes(text.encode(encoding))
-    assert scores(path) == pytest.approx(expected, abs=1e-4)
+    words = () if encoding.startswith("utf-8") else ("--encoding", encoding)
+    assert scores(path, *words) == pytest.approx(expected, abs=1e-4)
     assert told in capsys.readouterr().err
 
 
@@ -125,6 +127,111 @@ def test_an_option_decides_between_two_meanings(tmp_path: Path) -> None:
         out = tmp_path / "out.csv"
         assert main(["detect", str(path), "--dates", order, "--out", str(out)]) == 0
         assert out.read_text().splitlines()[2].startswith(second)
+
+
+def saved(tmp_path: Path, separator: str, cells: list[str]) -> str:
+    with (tmp_path / "t.csv").open("w", encoding="utf-8", newline="") as file:
+        csv.writer(file, delimiter=separator).writerows([("timestamp", "value"), *enumerate(cells)])
+    return str(tmp_path / "t.csv")
+
+
+@pytest.mark.parametrize(
+    ("separator", "cells", "decimal", "values"),
+    [
+        (",", ["1.002", "998"], "", [1.002, 998]),
+        (",", ["1,002", "2.5"], "", [1002, 2.5]),
+        (",", ["1.002", "2,5"], "", [1002, 2.5]),
+        (",", ["1.002"], ",", [1002]),
+        (";", ["1.002", "-21,5", "\u22123", "1\u202f000"], "", [1002, -21.5, -3, 1000]),
+        (";", ["1,002", "0,125"], "", [1.002, 0.125]),
+        (";", ["1.002", "1.000.000"], "", [1002, 10**6]),
+        (";", ["1.002"] * 1500 + ["2,5"], "", [1002] * 1500 + [2.5]),
+        (";", ["1.002"], ".", [1.002]),
+        ("\t", ["1.002", "1e-3", "1'000.5", "-inf"], "", [1.002, 0.001, 1000.5, -math.inf]),
+    ],
+)
+def test_a_number_is_read_with_the_decimal_mark_of_its_table(
+    separator: str,
+    cells: list[str],
+    decimal: str,
+    values: list[float],
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    assert main(["detect", saved(tmp_path, separator, cells), *(["--decimal", decimal] if decimal else [])]) == 0
+    assert [float(row["value"]) for row in csv.DictReader(capsys.readouterr().out.splitlines())] == values
+
+
+@pytest.mark.parametrize(
+    ("separator", "cells", "words", "cause"),
+    [
+        (";", ["20,5", "21.5"], (), "line 3: 'value' is '21.5', which does not fit the decimal comma that '20,5'"),
+        (",", ["20.5", "21,5"], (), "line 3: 'value' is '21,5', which does not fit the decimal point that '20.5'"),
+        (",", ["1.002"] * 1500 + ["2,5"], (), "line 1502: 'value' is '2,5', which does not fit the decimal point"),
+        (";", ["21.5"], ("--decimal", ","), "line 2: 'value' is '21.5', which does not fit the decimal comma"),
+        (";", ["998", "1.002"], (), "line 3: 'value' is '1.002', which may be 1.002 or 1002"),
+        (";", ["998", "1,002"], (), "line 3: 'value' is '1,002', which may be 1.002 or 1002"),
+        ("\t", ["998", "-1.002"], (), "line 3: 'value' is '-1.002', which may be -1002 or -1.002"),
+    ],
+)
+def test_mixed_or_ambiguous_numbers_are_refused(
+    separator: str,
+    cells: list[str],
+    words: tuple[str, ...],
+    cause: str,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    assert main(["detect", saved(tmp_path, separator, cells), *words]) == 1
+    error = capsys.readouterr().err
+    assert cause in error
+    assert "--decimal" in error
+
+
+@pytest.mark.parametrize("cell", ["1 2", "1,2,3", "01.05.2024", "1_0"])
+def test_digits_with_stray_separators_are_not_a_number(
+    cell: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["detect", saved(tmp_path, ";", ["2,5", cell])]) == 1
+    assert f"line 3: 'value' is '{cell}', not a number" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("detector", ["default", "best"])
+def test_a_month_stands_for_its_first_day(detector: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    outputs: list[str] = []
+    for form in ("{}-{:02}-01 00:00:00", "{}-{:02}", "{}/{:02}"):
+        months = "".join(f"{form.format(1749 + n // 12, n % 12 + 1)},{x}\n" for n, (_, x) in enumerate(READINGS))
+        (tmp_path / "t.csv").write_text(f"timestamp,value\n{months}")
+        assert main(["detect", str(tmp_path / "t.csv"), "--detector", detector]) == 0
+        outputs.append(capsys.readouterr().out)
+    assert outputs == [outputs[0]] * 3
+
+
+@pytest.mark.parametrize(
+    ("content", "words", "cause"),
+    [
+        (f"{CLEAN * 3}Köln".encode("cp1252"), (), "line 604 is not valid text in utf-8"),
+        (CLEAN.encode("utf-16"), (), "line 1 is not valid text in utf-8"),
+        (CLEAN.encode("utf-16-le"), (), "NUL characters"),
+        (CLEAN.encode("utf-16-be"), ("--time", "1", "--columns", "2"), "NUL characters"),
+        (CLEAN.encode("utf-16-le"), ("--encoding", "utf-16"), "line 1 is not valid text in utf-16"),
+    ],
+    ids=["cp1252", "utf-16", "utf-16-le", "by position", "no byte order mark"],
+)
+def test_an_encoding_is_never_guessed(
+    content: bytes, words: tuple[str, ...], cause: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "t.csv").write_bytes(content)
+    assert main(["detect", str(tmp_path / "t.csv"), *words]) == 1
+    error = capsys.readouterr().err
+    assert cause in error
+    assert "--encoding" in error
+
+
+@pytest.mark.parametrize("name", ["klingon", "base64"])
+def test_an_unknown_encoding_is_refused(name: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["detect", saved(tmp_path, ",", ["1"]), "--encoding", name]) == 1
+    assert f"the encoding '{name}' is unknown" in capsys.readouterr().err
 
 
 @pytest.mark.slow

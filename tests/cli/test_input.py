@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import bz2
 import gzip
 import io
-import lzma
 import os
 import re
 import tarfile
@@ -14,18 +12,17 @@ from itertools import chain, islice, repeat
 
 import pytest
 
-from agentbus.cli.commands._detect import BadInput, read
+from agentbus.tables import BadInput, Table
 from agentbus.tables._table_reader import MAX_LINE
 from tests.cli.commands import agentbus, finish, line, running, start
 
 CSV = b"timestamp,value\n1700000000,1\n1700000060,2\n"
 
 
-def zipped(*names, content=CSV):
+def workbook():
     file = io.BytesIO()
-    with zipfile.ZipFile(file, "w") as archive:
-        for name in names:
-            archive.writestr(name, content)
+    with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
+        archive.writestr("xl/workbook.xml", CSV)
     return file.getvalue()
 
 
@@ -37,32 +34,36 @@ def tarred():
 
 
 FILES = {
-    "an Excel workbook,": zipped("[Content_Types].xml", "xl/workbook.xml"),
-    "an OpenDocument spreadsheet": zipped("mimetype", content="application/vnd.oasis.opendocument.spreadsheet"),
-    "an Excel workbook or another": bytes.fromhex("d0cf11e0a1b11ae1") + bytes(504),
-    "a ZIP archive": zipped("readings.csv"),
-    "a gzip archive": gzip.compress(CSV),
-    "a bzip2 archive": bz2.compress(CSV),
-    "an xz archive": lzma.compress(CSV),
-    "a tar archive": tarred(),
+    "xlsx": workbook(),
+    "xls": bytes.fromhex("d0cf11e0a1b11ae1") + bytes(504),
+    "gzip": gzip.compress(CSV),
+    "tar": tarred(),
 }
 
 
 @pytest.mark.parametrize("what", FILES)
-async def test_detect_names_a_workbook_or_an_archive_whatever_its_suffix(tmp_path, what):
+async def test_detect_refuses_a_workbook_or_an_archive_with_the_remedy(tmp_path, what):
     (tmp_path / "readings.csv").write_bytes(FILES[what])
     done = await agentbus("detect", "readings.csv", cwd=tmp_path)
     assert (done.status, done.out) == (1, "")
-    assert f"readings.csv is {what}" in done.err
+    assert re.search("--encoding.*workbook, save it as CSV.*archive, unpack it", done.err)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("words", [("detect", "-"), ("call", "agent", "Type", "-")])
-async def test_a_workbook_on_standard_input_is_named(tmp_path, words):
-    (tmp_path / "book").write_bytes(FILES["an Excel workbook,"])
-    with (tmp_path / "book").open("rb") as book:
-        done = await finish(await start("-m", "agentbus", *words, stdin=book))
-    assert "standard input is an Excel workbook" in done.err
+@pytest.mark.parametrize(
+    ("words", "content", "remedy"),
+    [
+        (("detect", "-"), FILES["xlsx"], "save it as CSV"),
+        (("call", "agent", "Type", "-"), FILES["xlsx"], "saved as UTF-8"),
+        (("call", "agent", "Type", "-"), "{}".encode("utf-16"), "saved as UTF-8"),
+    ],
+    ids=["detect", "call", "call with utf-16"],
+)
+async def test_standard_input_must_be_utf_8(tmp_path, words, content, remedy):
+    (tmp_path / "input").write_bytes(content)
+    with (tmp_path / "input").open("rb") as source:
+        done = await finish(await start("-m", "agentbus", *words, stdin=source))
+    assert re.search(f"standard input, line .*{remedy}", done.err)
 
 
 @pytest.mark.slow
@@ -86,13 +87,13 @@ async def test_endless_input_ends_at_the_limit_that_the_help_states(server, word
 
 
 @pytest.mark.slow
-def test_detect_limits_each_row_and_not_the_stream():
+def test_table_limits_each_row_and_not_the_stream():
     header, filler = ["timestamp,value,note\n"], "x" * 100_000
     rows = 2 * MAX_LINE // len(filler)
-    records = read(chain(header, repeat(f"1700000000,1,{filler}\n")), ["value"], "feed")
+    records = Table(chain(header, repeat(f"1700000000,1,{filler}\n")), "feed").rows()
     assert len(list(islice(records, rows))) == rows
     with pytest.raises(BadInput, match="longer than the limit"):
-        next(read(chain(header, ['1,1,"\n'], repeat(f'{filler}","\n')), ["value"], "feed"))
+        next(Table(chain(header, ['1,1,"\n'], repeat(f'{filler}","\n')), "feed").rows())
 
 
 async def test_detect_scores_a_named_pipe_while_it_is_open(tmp_path):

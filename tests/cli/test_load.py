@@ -205,13 +205,12 @@ LINES = '{"room": "a"}\n{"room": "é"}\n'
     [
         LINES.encode(),
         LINES.encode("utf-8-sig"),
-        LINES.encode("utf-16"),
         LINES.replace("\n", "\r\n").encode() + b"\r\n  \r\n",
         LINES.replace('"', '""').replace("{", '"{').replace("}", '}"').encode("utf-8-sig"),
         b'[{"room": "a"},\n {"room": "\\u00e9"}]',
         '[\r\n {"room": "a", "celsius": {{number}}},\r\n {"room": "é",\r\n  "celsius": {{ number%9 }}}\r\n]'.encode(),
     ],
-    ids=["lines", "byte order mark", "UTF-16", "CRLF and empty lines", "cells of a spreadsheet", "an array", "numbers"],
+    ids=["lines", "byte order mark", "CRLF and empty lines", "cells of a spreadsheet", "an array", "numbers"],
 )
 async def test_messages_come_from_a_file(
     server: NatsServer, realm: str, node: Node, tmp_path: Path, content: bytes

@@ -17,7 +17,7 @@ from tests.cli.commands import agentbus
 
 FORMATS = {
     "lines": lambda texts: "\r\n\n".join(texts).encode(),
-    "UTF-16": lambda texts: "\n".join(texts).encode("utf-16"),
+    "byte order mark": lambda texts: "\n".join(texts).encode("utf-8-sig"),
     "cells": lambda texts: "\n".join('"' + text.replace('"', '""') + '"' for text in texts).encode("utf-8-sig"),
     "array on one line": lambda texts: f"[{','.join(texts)}]".encode(),
     "array": lambda texts: (" [\n" + " ,\n".join(texts) + "\n]\n").encode(),

@@ -31,6 +31,12 @@ def test_a_file_of_bgzip_needs_its_end_of_file_block(tmp_path):
         Cohort([path], 1, "GRCh37", tmp_path)
 
 
+def test_samples_whose_names_are_not_utf_8_are_refused(tmp_path):
+    (path := tmp_path / "cohort.vcf").write_bytes(vcf("2 100 C A 1").replace(b"s0", "Müller".encode("cp1252")))
+    with pytest.raises(BadInput, match=r"line \d is not valid text in UTF-8"):
+        Cohort([path], 1, "GRCh37", tmp_path)
+
+
 def test_samples_are_counted_by_name_across_files_with_and_without_the_cache(tmp_path):
     files = [tmp_path / name for name in ("one.vcf", "two.vcf.gz")]
     files[0].write_bytes(vcf("1 100 C A 1 0", "1 200 C A 1 0", "1 300 C A 1 1"))

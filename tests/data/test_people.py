@@ -85,8 +85,9 @@ async def test_table_without_ids_counts_equal_rows_as_different_people(tmp_path)
 def test_table_without_ids_is_checked_for_headers_and_totals(tmp_path):
     with pytest.raises(BadInput, match="line 3: the header is repeated"):
         read(tmp_path, "town,age\nUlm,30\ntown,age\n", **WITHOUT_IDS)
-    (warning,) = read(tmp_path, "town,age\nUlm,30\nTotal,30\n", **WITHOUT_IDS).summary.warnings
-    assert "line 3 counts as a person" in warning
+    with pytest.raises(BadInput, match="the last row looks like a summary"):
+        read(tmp_path, "town,age\nUlm,30\nTotal,30\n", **WITHOUT_IDS)
+    assert read(tmp_path, "health,age\naverage,30\ngood,30\naverage,30\n", **WITHOUT_IDS).summary.people == 3
     (warning,) = read(tmp_path, "town,age\n-,-\nUlm,30\n", **WITHOUT_IDS).summary.warnings
     assert "Check line 2" in warning
 

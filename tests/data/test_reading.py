@@ -33,12 +33,13 @@ def entries(folder, content, encoding=None, header=None, missing=None, one_row_p
 @pytest.mark.parametrize(
     ("encoding", "name"), [("cp1250", "Młyn Łódź"), ("cp1251", "Москва"), ("shift_jis", "表参道ポート")]
 )
-def test_another_encoding_is_read_with_the_setting_and_causes_a_warning_without(tmp_path, encoding, name):
+def test_another_encoding_is_read_with_the_setting_and_refused_without(tmp_path, encoding, name):
     content = f"nr;id\r\n1;{name}\r\n".encode(encoding)
     assert entries(tmp_path, content, encoding) == ([name], "")
-    assert "is a guess. Set `encoding`" in entries(tmp_path, content)[1]
+    with pytest.raises(BadInput, match=r"line 2 is not valid text in utf-8.*`encoding`"):
+        entries(tmp_path, content)
     assert table(tmp_path, content, {"id": [name]}, person="nr", encoding=encoding).cells == {"id": [0]}
-    with pytest.raises(BadInput, match=r"no column.*Set `encoding`"):
+    with pytest.raises(BadInput, match=r"line 1 is not valid text in utf-8.*`encoding`"):
         table(tmp_path, f"id;{name}\n".encode(encoding), {name: ["x"]})
 
 
@@ -47,8 +48,11 @@ def test_another_encoding_is_read_with_the_setting_and_causes_a_warning_without(
     [
         (b"id\n\xff\n", "utf-8", "line 2 is not valid text in utf-8"),
         ("id\nä\n".encode("utf-8-sig"), "cp1250", "byte order mark"),
-        ("id\n".encode("utf-16") + b"a", None, "not valid text in utf-16"),
+        ("id\n".encode("utf-16") + b"a", "utf-16", "not valid text in utf-16"),
+        ("id\n".encode("utf-16"), None, "line 1 is not valid text in utf-8"),
+        (b"id\n" + b"a\n" * 9000 + b"\xf6\n", None, "line 9002 is not valid text in utf-8"),
     ],
+    ids=["utf-8", "mark", "cut off", "utf-16", "late"],
 )
 def test_a_wrong_encoding_is_refused(tmp_path, content, encoding, cause):
     with pytest.raises(BadInput, match=cause):
@@ -121,8 +125,6 @@ def test_a_missing_number_applies_in_any_spelling_but_not_to_people(tmp_path):
         ("001", "1", "the lines 2 and 5"),
         ("1.001", "1001", "the lines 2 and 5"),
         ("'01", "01", "the lines 2 and 5"),
-        ("1", "Total (n=3)", "line 5 counts as a person"),
-        ("1", "Gesamt", "line 5 counts as a person"),
         ("1.1", "11", ""),
         ("1", "Summers", ""),
     ],
@@ -133,9 +135,9 @@ def test_a_doubtful_person_causes_a_warning_and_the_last_row_is_shown(tmp_path, 
     assert (summary.people, [example[-1] for example in summary.examples]) == (4, ["1", "2", "4"])
 
 
-def test_utf_8_under_another_encoding_causes_a_warning(tmp_path):
-    assert "valid UTF-8, but `encoding` is cp1252" in entries(tmp_path, "id\nMüller\n", "cp1252")[1]
-    assert entries(tmp_path, "id\nMiller\n", "cp1252") == (["Miller"], "")
+@pytest.mark.parametrize("encoding", [None, "utf-8", "UTF8", "utf-8-sig"])
+def test_a_byte_order_mark_is_no_part_of_the_header(tmp_path, encoding):
+    assert entries(tmp_path, "\ufeffid\nMüller\n", encoding) == (["Müller"], "")
 
 
 def test_headings_that_differ_only_in_letter_case_cause_a_warning(tmp_path):

@@ -24,8 +24,8 @@ def read(tmp_path, content, **changes):
     "content",
     [
         CLEAN,
-        CLEAN.replace("\n", "\r\n").encode("utf-16"),
-        CLEAN.replace(",", "\t").encode("cp1252"),
+        CLEAN.replace("\n", "\r\n"),
+        CLEAN.replace(",", "\t"),
         "\ufeffStaff, 2024\n\nID;PAY;Town;\n1;1.200,50; KÖLN ;\n;;;\n2;\u22123,0;none;\n3;n/a;N/A;\n",
         'id,pay,town\n1,"1,200.5",Ko\u0308ln\n2,-3e0,None\n3,-,\n',
     ],
@@ -34,7 +34,7 @@ def test_a_saved_table_equals_the_clean_table(tmp_path, content):
     table = read(tmp_path, content)
     assert table.cells == {"pay": [2401, -6, None], "town": [0, 1, None]}
     assert (table.summary.people, table.clean.decode()) == (3, CLEAN)
-    assert len(table.summary.warnings) == ("guessed" in table.summary.encoding)
+    assert table.summary.warnings == []
 
 
 @pytest.mark.parametrize(
@@ -64,10 +64,13 @@ def test_a_number_is_read_by_the_terms_alone(tmp_path, cell, mark, steps):
         ('id,pay,town\n1,1,"\n2,2,Köln\n3,3,"\n', {}, "line 2: a quoted cell.*up to line 4"),
         ("id,pay,town\n,1,\n", {}, "id is empty"),
         ("id,pay,town\n1,1,\nTotal,1,\n", {}, "summary"),
+        ("id,pay,town\n1,1,\nTotal (n=1):,1,\n", {}, "summary"),
+        ("id,pay,town\n1,1,\nGesamt,1,\n", {}, "summary"),
         ("id,pay,town\n1,1,\nid,pay,town\n", {}, "header is repeated"),
         ("id,town\n1,Köln\n", {}, "no column 'pay'"),
         ("id,pay\n1,2.5\n", {"columns": {"pay": {"from": 0, "to": 9}}}, "Name the column's step"),
-        (b"PK\x03\x04\x00xl/", {}, "Excel workbook"),
+        (b"PK\x03\x04\x00xl/", {}, "workbook, save it as CSV"),
+        (CLEAN.encode() + "4,1,Köln\n".encode("cp1252"), {}, "line 5 is not valid text in utf-8"),
     ],
 )
 def test_a_bad_table_is_refused_with_its_cause(tmp_path, content, changes, cause):
@@ -75,8 +78,11 @@ def test_a_bad_table_is_refused_with_its_cause(tmp_path, content, changes, cause
         read(tmp_path, content, **changes)
 
 
-def test_a_row_in_another_encoding_does_not_change_the_other_rows(tmp_path):
-    assert read(tmp_path, CLEAN.encode() + "4,1,Köln\n".encode("cp1252")).cells["town"] == [0, 1, None, 0]
+@pytest.mark.parametrize("encoding", ["utf-16", "cp1252"])
+def test_terms_must_be_utf_8(tmp_path, encoding):
+    (tmp_path / "terms.toml").write_text(TOML + 'town = ["Köln"]', encoding=encoding)
+    with pytest.raises(ConfigurationError, match="Save it as UTF-8"):
+        Terms.load(tmp_path / "terms.toml")
 
 
 def test_a_cell_may_have_several_lines(tmp_path):

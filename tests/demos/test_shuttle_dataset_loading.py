@@ -69,9 +69,18 @@ def test_a_file_that_cannot_be_opened(tmp_path: Path, name: str) -> None:
 def test_a_file_from_a_spreadsheet(tmp_path: Path) -> None:
     path = tmp_path / "mine.csv"
     path.write_text("Leitstand;;\n\nDruck;Wärme;Fehler\n1,5;2;0\n\n1.003,25;4;1\n", encoding="cp1252")
-    mine = load(str(path), "Fehler")
+    with pytest.raises(BadData, match=r"line 3 is not valid text in utf-8.*--encoding"):
+        load(str(path), "Fehler")
+    mine = load(str(path), "Fehler", encoding="cp1252")
     assert mine.channels == ("Druck", "Wärme")
     assert mine.records.tolist() == [[1.5, 2.0], [1003.25, 4.0]]
+
+
+@pytest.mark.parametrize("text", ["a;b\n1.002;1\n", "a\n1.002\n"])
+def test_an_ambiguous_number_needs_the_decimal_mark(tmp_path: Path, text: str) -> None:
+    with pytest.raises(BadData, match=r"line 2: column 'a' is '1.002'.*--decimal"):
+        load(file(tmp_path, text))
+    assert [load(file(tmp_path, text), decimal=mark).records[0, 0] for mark in ".,"] == [1.002, 1002]
 
 
 def test_a_broken_archive_is_told(tmp_path: Path) -> None:
@@ -108,4 +117,4 @@ def test_missing_readings_repeat_the_previous_value_and_reach_the_feeder(tmp_pat
     mine = load(file(tmp_path, "timestamp,value\n1,\n2,1.125\n3,nan\n4,inf\n"))
     assert (mine.records.ravel().tolist(), mine.missing) == ([1.125, 1.125, 1.125, 1e150], 2)
     mine.save(tmp_path / "saved.csv")
-    assert load(str(tmp_path / "saved.csv")).records.tolist() == mine.records.tolist()
+    assert load(str(tmp_path / "saved.csv"), decimal=".").records.tolist() == mine.records.tolist()

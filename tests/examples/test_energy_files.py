@@ -27,7 +27,7 @@ def saved(path, text, encoding="utf-8"):
     ],
 )
 def test_readings_are_spread_over_their_intervals(tmp_path, text, encoding):
-    [house] = read_households(saved(tmp_path / "meters.csv", text, encoding))
+    [house] = read_households(saved(tmp_path / "meters.csv", text, encoding), encoding)
     assert (house.name, house.battery.capacity) == ("Müller", 2500)
     assert house.used == (100,) * 38 + (101,) * 10 + (0,) * 48
     assert house.made == (0,) * 48 + (200,) * 48

@@ -100,7 +100,9 @@ def _webhook_url(arguments: Namespace) -> str | None:
     if arguments.notify_file is None:
         return os.environ.get("AGENTBUS_NOTIFY", "").strip() or None
     try:
-        return Path(arguments.notify_file).read_text("utf-8-sig", "replace").strip()
+        return Path(arguments.notify_file).read_text("utf-8-sig").strip()
+    except UnicodeDecodeError:
+        raise ConfigurationError(f"{arguments.notify_file} is not valid text in UTF-8. Save it as UTF-8") from None
     except OSError as error:
         raise ConfigurationError(
             f"can't read {arguments.notify_file}: {error.strerror}. Give --notify-file a file with the webhook's URL"

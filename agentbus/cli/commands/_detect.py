@@ -1,16 +1,20 @@
 """Score each row of a CSV file for anomalies, based on the rows before it.
 
 By default, the file needs the columns timestamp and value. Lines above the header line are skipped. A timestamp is a
-number of seconds, or a date and time such as 2014-04-01 00:00:00 (UTC unless it has a time zone).
+number of seconds, a month such as 2014-04, or a date and time such as 2014-04-01 00:00:00 (UTC unless it has a time
+zone).
 
 For each input row, the command writes a CSV row with the columns timestamp, value and score. Scores range from 0
 (normal) to 1 (very unusual). A row without a value scores 0. A note on standard error reports how the file was
 interpreted.
 
-Cells of up to 131,072 characters are separated by commas, semicolons, tabs or vertical bars. Numbers have a decimal
-point or comma, and the encoding is UTF-8, UTF-16 or Windows-1252. Save a workbook as CSV, and unpack an archive first.
-Later rows resolve an ambiguous date, except in a pipe, where you must pass --dates. Pass --unit ms for times before
-1973 that are given in milliseconds.
+Cells of up to 131,072 characters are separated by commas, semicolons, tabs or vertical bars. The file is read as UTF-8
+unless you pass --encoding. Save a workbook as CSV, and unpack an archive first.
+
+All numbers must have the same decimal mark, which is a point or a comma. A number such as 1.002 or 1,002 is ambiguous,
+and is refused unless another number or --decimal shows the mark. In a comma-separated file, 1.002 has a decimal point
+by default. Later rows resolve an ambiguous number or date, except in a pipe, where you must pass --decimal or --dates.
+Pass --unit ms for times before 1973 that are given in milliseconds.
 
 A line can have up to 16,777,216 characters. Piped rows are processed as they arrive, so the input may be endless.
 """
@@ -18,38 +22,26 @@ A line can have up to 16,777,216 characters. Piped rows are processed as they ar
 from __future__ import annotations
 
 import csv
-import io
 import os
 import sys
 from argparse import ArgumentParser, Namespace
-from collections.abc import Callable, Generator, Iterable, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
-from itertools import chain, islice
+from itertools import dropwhile, islice
 from math import isfinite
-from typing import TextIO, cast
+from typing import TextIO
 
 from agentbus._text._terminal_escaping import json_text
 from agentbus.detection.detectors import DETECTORS, make
-from agentbus.tables import (
-    NOTHING,
-    SEPARATORS,
-    SHOWN,
-    BadInput,
-    Numbers,
-    Table,
-    Times,
-    cleaned,
-    encoding_of,
-    marked_encoding,
-)
-from agentbus.tables._binary_file_detection import START_BYTES, check_is_text
+from agentbus.tables import BadInput, Numbers, Table, Times, as_text, cleaned
+from agentbus.tables._number_cells import NOTHING
+from agentbus.tables._table_reader import SEPARATORS
 
 from .. import _output as output
 from .._error_output import UsageError
 
 NAMES = "default, best, novelty, range, mean-range, day-range, ewma, entropy, half-space-trees, river-gaussian"
-__all__ = ["SHOWN", "TIME", "BadInput", "Record", "detect", "read", "time_s"]
 
 TIME = "timestamp"
 LOOKED_AT = 1000
@@ -82,11 +74,18 @@ def configure(parser: ArgumentParser) -> None:
         choices=["s", "ms", "us", "ns"],
         help="the unit of numeric timestamps (default: guessed from the magnitude of the numbers)",
     )
+    parser.add_argument(
+        "--decimal",
+        default="",
+        choices=[".", ","],
+        metavar="MARK",
+        help="the decimal mark, . or , (default: the mark of the first unambiguous number)",
+    )
+    parser.add_argument("--encoding", metavar="NAME", help="the file's encoding, such as cp1252 (default: UTF-8)")
     parser.add_argument("--out", metavar="FILE", help="the file to write the scores to (default: standard output)")
 
 
 def execute(arguments: Namespace) -> int:
-
     detect(arguments)
     return 0
 
@@ -119,15 +118,16 @@ def detect(arguments: Namespace) -> None:
     with ExitStack() as stack:
         live = arguments.file == "-" or not os.path.isfile(arguments.file)
         name = "standard input" if arguments.file == "-" else arguments.file
-        text = stack.enter_context(_stream(arguments.file, name) if live else _text(name))
+        text = stack.enter_context(_text(arguments.file, name, arguments.encoding))
         table = Table(text, name, wanted)
-        cells = Cells(table, wanted, Times(arguments.dates, arguments.unit))
+        cells = Cells(table, wanted, Times(arguments.dates, arguments.unit), arguments.decimal)
         if not live:
-            cells.look_ahead(stack.enter_context(_text(arguments.file)))
+            with _text(arguments.file, name, arguments.encoding) as again:
+                cells.look_ahead(again)
         records = cells.records()
         record = next(records, None)  # Read before opening the output, so that bad input does not truncate a file.
         out = stack.enter_context(_target(arguments.out, arguments.file))
-        output.note(f"read as {text.encoding.upper()} {cells.understood()}")
+        output.note(f"read as {(arguments.encoding or 'utf-8').upper()} {cells.understood()}")
         write = _json(out, columns) if arguments.json else _csv(out, columns)
         while record is not None:
             value = record.values[0] if len(columns) == 1 else record.values
@@ -137,20 +137,6 @@ def detect(arguments: Namespace) -> None:
             record = next(records, None)
 
 
-def read(lines: Iterable[str], columns: Sequence[str], name: str) -> Generator[Record, None, None]:
-    """Yield the records of a file. `name` is used in error messages."""
-    wanted = (TIME, *columns)
-    return Cells(Table(lines, name, wanted), wanted, Times()).records()
-
-
-def time_s(text: str, where: str) -> float:
-    """Parse a date and time, or a number of seconds. `where` is used in error messages."""
-    try:
-        return Times(unit="s").read(text)[0]
-    except ValueError as error:
-        raise BadInput(f"{where}: {TIME!r} {error}") from None
-
-
 class Cells:
     """Parses the selected columns of a table into records.
 
@@ -158,36 +144,43 @@ class Cells:
         table: the table.
         wanted: the selected columns, with the time column first.
         times: the parser for the time column.
+        decimal: the decimal mark, if the user has named it.
     """
 
-    def __init__(self, table: Table, wanted: Sequence[str], times: Times) -> None:
+    def __init__(self, table: Table, wanted: Sequence[str], times: Times, decimal: str = "") -> None:
         self.places = [table.place(column) for column in wanted]
         self._table = table
         self._wanted = wanted
         self._times = times
-        self._numbers = Numbers(table.separator)
+        self._numbers = Numbers(table.separator, decimal)
 
-    def look_ahead(self, text: Iterable[str]) -> None:
+    def look_ahead(self, text: TextIO) -> None:
         """Scan the file to resolve ambiguous formats. Raises `BadInput` if a column contains no number."""
-        rows = Table(text, self._table.name, self._wanted).rows()
-        first = [[row.cells[place] for place in self.places] for row in islice(rows, LOOKED_AT)]
+
+        def rows() -> Iterator[list[str]]:
+            text.seek(0)
+            return (texts for _, texts in self._selected(Table(text, self._table.name, self._wanted)))
+
+        first = list(islice(rows(), LOOKED_AT))
         self._times.learn_unit([cells[0] for cells in first])
-        self._numbers.learn(cell for cells in first for cell in cells[1:])
-        self._times.learn(chain((cells[0] for cells in first), (row.cells[self.places[0]] for row in rows)))
+        self._times.learn(cells[0] for cells in rows())
+        numbers = [cell for cells in first for cell in cells[1:]]
+        self._numbers.learn(numbers)
+        if any(map(self._numbers.is_ambiguous, numbers)):
+            self._numbers.learn(cell for cells in rows() for cell in cells[1:])
         for number, column in enumerate(self._wanted[1:], 1):
-            empty = first and all(cleaned(cells[number]).casefold() in NOTHING for cells in first)
-            if empty and all(cleaned(row.cells[self.places[number]]).casefold() in NOTHING for row in rows):
+            if first and all(cleaned(cells[number]).casefold() in NOTHING for cells in rows()):
                 raise BadInput(f"{self._table.name}: column {column!r} has no number")
+
+    def _selected(self, table: Table) -> Iterator[tuple[int, list[str]]]:
+        """Yield the line and the selected cells of each row, apart from a line of units below the header."""
+        rows = ((line, [cells[place] for place in self.places]) for line, cells in table.rows())
+        return dropwhile(lambda row: not any(map(_has_digit, row[1])), rows)
 
     def records(self) -> Generator[Record, None, None]:
         """Yield the records. Raises `BadInput`."""
-        began = False
-        for line, cells in self._table.rows():
-            texts = [cells[place] for place in self.places]
-            if not began and not any(map(_has_digit, texts)):
-                continue  # a line of units below the header
-            began = True
-            where, column = f"{self._table.name}, line {line}", self._wanted[0]
+        for line, texts in self._selected(self._table):
+            column = self._wanted[0]
             try:
                 timestamp_s, time = self._times.read(texts[0])
                 values: list[float] = []
@@ -196,7 +189,7 @@ class Cells:
                     value, texts[place] = self._numbers.read(texts[place])
                     values.append(value)
             except ValueError as error:
-                raise BadInput(f"{where}: {column!r} {error}") from None
+                raise BadInput(f"{self._table.name}, line {line}: {column!r} {error}") from None
             yield Record(texts=[time, *texts[1:]], timestamp_s=timestamp_s, values=values)
 
     def understood(self) -> str:
@@ -214,29 +207,13 @@ def _has_digit(text: str) -> bool:
 
 
 @contextmanager
-def _stream(file: str, name: str) -> Generator[TextIO, None, None]:
-    """Open standard input, a pipe or a device. Such a stream can be read only once, and may never end."""
-    with ExitStack() as stack:
-        try:
-            source = sys.stdin.buffer if file == "-" else stack.enter_context(open(file, "rb"))
-            start = cast("io.BufferedReader", source).peek(START_BYTES)
-        except OSError as error:
-            raise UsageError(f"{name}: {error.strerror}") from None
-        check_is_text(start, name)
-        wrapper = io.TextIOWrapper(source, encoding=marked_encoding(start), newline="")
-        stack.callback(wrapper.detach)
-        yield wrapper
-
-
-@contextmanager
-def _text(name: str) -> Generator[TextIO, None, None]:
+def _text(file: str, name: str, encoding: str | None) -> Generator[TextIO, None, None]:
+    """Open a file, a pipe or a device, or standard input for ``-``."""
     try:
-        with open(name, "rb") as source:
-            encoding = encoding_of(source)
-        text = open(name, encoding=encoding, newline="")  # noqa: SIM115  # closed below
+        source = open(sys.stdin.fileno() if file == "-" else file, "rb", closefd=file != "-")  # noqa: SIM115
     except OSError as error:
         raise UsageError(f"{name}: {error.strerror}") from None
-    with text:
+    with source, as_text(source, encoding) as text:
         yield text
 
 

@@ -43,7 +43,7 @@ def run(options: Namespace) -> int:
     configure("error")
     console = open_console(140)
     try:
-        telemetry = load(options.data, options.label, options.limit)
+        telemetry = load(options.data, options.label, options.limit, encoding=options.encoding, decimal=options.decimal)
     except BadData as error:
         print(error, file=sys.stderr)
         return USAGE

@@ -6,7 +6,7 @@ from argparse import ArgumentParser, ArgumentTypeError, Namespace
 from collections.abc import Sequence
 from pathlib import Path
 
-from .._option_parsing import parsed
+from .._option_parsing import add_table_options, check_table_options, parsed
 
 FAULTS = ("kill", "stop", "lie", "slow", "broker", "partition")
 MOST_AGENTS, FEWEST_AGENTS = 64, 4
@@ -47,6 +47,7 @@ def add_options(parser: ArgumentParser) -> None:
         "--seed", type=int, default=1, help="random seed for choosing the agents that the faults affect (default 1)"
     )
     parser.add_argument("--data", metavar="FILE", help="your own CSV file, with a header row and rows of numbers")
+    add_table_options(parser)
     parser.add_argument(
         "--label", metavar="COLUMN", help="with --data: the column that holds labels; this column is not scored"
     )
@@ -75,6 +76,7 @@ def check(options: Namespace) -> None:
         raise ValueError(f"--limit {options.limit}: use 1 or more")
     if not 1.0 <= options.pace <= 100_000.0:
         raise ValueError(f"--pace {options.pace:g}: use 1 to 100000 records a second")
+    check_table_options(options)
     if options.label is not None and options.data is None:
         raise ValueError("--label goes with --data")
     for path in (options.report, options.picture):

@@ -42,7 +42,9 @@ def run(options: Namespace) -> int:
     console = open_console()
     columns = [name.strip() for name in options.columns.split(",")] if options.columns else []
     try:
-        telemetry = load(options.data, options.label, options.limit, columns)
+        telemetry = load(
+            options.data, options.label, options.limit, columns, encoding=options.encoding, decimal=options.decimal
+        )
     except BadData as error:
         print(error, file=sys.stderr)
         return USAGE

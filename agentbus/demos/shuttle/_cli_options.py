@@ -5,7 +5,7 @@ from __future__ import annotations
 from argparse import ArgumentParser, Namespace
 from collections.abc import Sequence
 
-from .._option_parsing import parsed
+from .._option_parsing import add_table_options, check_table_options, parsed
 
 MOST_DETECTORS = 64
 THRESHOLD = 0.5
@@ -20,6 +20,7 @@ def add_options(parser: ArgumentParser) -> None:
         metavar="FILE",
         help="your own CSV file, in any format that `agentbus detect` reads; - reads standard input",
     )
+    add_table_options(parser)
     parser.add_argument(
         "--columns",
         metavar="A,B",
@@ -59,6 +60,7 @@ def check(options: Namespace) -> None:
         raise ValueError(f"--threshold {options.threshold}: scores are from 0 to 1")
     if options.secure and options.url:
         raise ValueError("--secure starts its own nats-server. Remove --url.")
+    check_table_options(options)
     if options.label is not None and options.data is None:
         raise ValueError("--label goes with --data")
     if options.columns is not None and options.data is None:

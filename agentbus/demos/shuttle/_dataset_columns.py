@@ -8,7 +8,9 @@ from itertools import pairwise
 
 import numpy as np
 
-from agentbus.tables import BadInput, Numbers, Row, Table
+from agentbus.tables import BadInput, Numbers, Table, cleaned
+from agentbus.tables._number_cells import readings
+from agentbus.tables._table_reader import Row
 
 from ._half_space_trees import Floats
 
@@ -20,12 +22,15 @@ LARGEST = 1e150
 """Larger values are clipped, as in the detectors, so that the width of a range stays finite."""
 
 
-def read_columns(table: Table, rows: Sequence[Row], places: Sequence[int], *, chosen: bool) -> dict[int, Floats]:
+def read_columns(
+    table: Table, rows: Sequence[Row], places: Sequence[int], *, chosen: bool, decimal: str
+) -> dict[int, Floats]:
     """Return the values of the columns to score, by their index. A missing reading is NaN.
 
     Args:
         places: the indices of the candidate columns.
         chosen: whether the user has named these columns. If not, times, text and empty columns are left out.
+        decimal: the decimal mark, if the user has named it.
 
     Raises:
         BadInput: a column of numbers has an invalid cell, or no column remains.
@@ -36,8 +41,8 @@ def read_columns(table: Table, rows: Sequence[Row], places: Sequence[int], *, ch
     if not chosen:
         places = [place for place in places if names[place] not in ("", "timestamp")]
         places = [place for place in places if any(_is_numeric(row.cells[place]) for row in rows)]
-    numbers = Numbers(table.separator)
-    numbers.learn(row.cells[place] for row in rows for place in places if _is_numeric(row.cells[place]))
+    numbers = Numbers(table.separator if len(names) > 1 else "", decimal)  # One heading shows no separator.
+    numbers.learn(row.cells[place] for row in rows for place in places)
     columns: dict[int, Floats] = {}
     for place in places:
         try:
@@ -67,16 +72,7 @@ def _refuse_totals(table: Table, rows: Sequence[Row], time_place: int) -> None:
 
 def _is_numeric(cell: str) -> bool:
     """Return whether a cell is a number with either decimal mark."""
-    for mark in ".,":
-        numbers = Numbers(";")
-        numbers.mark = mark
-        try:
-            # With a decimal comma, the points of a date or an IP address would pass as thousands separators.
-            if mark == "." or all(len(group) == 3 for group in cell.strip().split(",")[0].split(".")[1:]):
-                return not math.isnan(numbers.read(cell)[0])
-        except ValueError:
-            continue
-    return False
+    return bool(readings(cleaned(cell)))
 
 
 def _read_column(table: Table, rows: Sequence[Row], place: int, numbers: Numbers) -> Floats:

@@ -22,7 +22,7 @@ from typing import TextIO
 import numpy as np
 from numpy.typing import NDArray
 
-from agentbus.tables import BadInput, Table, cleaned, encoding_of
+from agentbus.tables import BadInput, Table, as_text, cleaned
 
 from ._dataset_columns import DETECT_COLUMNS, fill_gaps, read_columns
 from ._half_space_trees import Floats
@@ -63,13 +63,21 @@ class Telemetry:
 
 
 def load(
-    data: str | None, label: str | None = None, limit: int | None = None, columns: Sequence[str] = ()
+    data: str | None,
+    label: str | None = None,
+    limit: int | None = None,
+    columns: Sequence[str] = (),
+    *,
+    encoding: str | None = None,
+    decimal: str = "",
 ) -> Telemetry:
     """The first `limit` records of a CSV file, or of the Shuttle's telemetry when `data` is None.
 
     Args:
         data: the file's path, or ``-`` for standard input.
         columns: the columns to score, by name or position. By default, these are all numeric columns except times.
+        encoding: the file's encoding, by default UTF-8.
+        decimal: the decimal mark. By default, the first unambiguous number decides.
 
     Raises:
         BadData: with the file's name and the line's number.
@@ -78,8 +86,8 @@ def load(
     if data is None or source is None:
         data, source, label = str(shuttle()), "NASA Shuttle telemetry", SHUTTLE_LABEL
     try:
-        with _open(data) as text:
-            return _parse(_find_table(text, source, label, columns), label, limit, columns)
+        with _open(data, encoding) as text:
+            return _parse(_find_table(text, source, label, columns), label, limit, columns, decimal)
     except BadInput as error:
         raise BadData(str(error)) from None
     except (OSError, EOFError) as error:
@@ -92,7 +100,7 @@ def shuttle() -> Path:
 
 
 @contextmanager
-def _open(data: str) -> Generator[TextIO, None, None]:
+def _open(data: str, encoding: str | None) -> Generator[TextIO, None, None]:
     """Open the data so that it can be read several times. A pipe is read into memory for this."""
     with ExitStack() as stack:
         opened = gzip.open if data.endswith(".gz") else open
@@ -101,9 +109,7 @@ def _open(data: str) -> Generator[TextIO, None, None]:
             source = io.BytesIO(source.read(MAX_PIPED + 1))
             if len(source.getvalue()) > MAX_PIPED:
                 raise BadData(f"{data}: a pipe may hold at most {MAX_PIPED >> 20} MiB. Save the records to a file")
-        encoding = encoding_of(source)
-        source.seek(0)
-        yield stack.enter_context(io.TextIOWrapper(source, encoding=encoding, newline=""))
+        yield stack.enter_context(as_text(source, encoding))
 
 
 def _find_table(text: TextIO, name: str, label: str | None, columns: Sequence[str]) -> Table:
@@ -117,7 +123,7 @@ def _find_table(text: TextIO, name: str, label: str | None, columns: Sequence[st
     return Table(text, name)
 
 
-def _parse(table: Table, label: str | None, limit: int | None, columns: Sequence[str]) -> Telemetry:
+def _parse(table: Table, label: str | None, limit: int | None, columns: Sequence[str], decimal: str) -> Telemetry:
     name, header = table.name, table.header
     if not header:
         raise BadData(f"{name}: empty; the first line must name the columns")
@@ -131,7 +137,7 @@ def _parse(table: Table, label: str | None, limit: int | None, columns: Sequence
     rows = list(islice(below_units, limit))
     if not rows:
         raise BadData(f"{name}: no records below the header")
-    values = read_columns(table, rows, places, chosen=bool(columns))
+    values = read_columns(table, rows, places, chosen=bool(columns), decimal=decimal)
     labels = None
     if labelled is not None:
         labels = np.array([_label(f"{name}, line {line}", header[labelled], cells[labelled]) for line, cells in rows])

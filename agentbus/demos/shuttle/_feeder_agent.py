@@ -38,7 +38,7 @@ class Feeder(ReferenceKeeper):
         self, data: str | None = None, label: str | None = None, limit: int | None = None, detectors: int = 1
     ) -> None:
         super().__init__()
-        self.telemetry: Telemetry = load(data, label, limit)
+        self.telemetry: Telemetry = load(data, label, limit, decimal=".")
         self.detectors = detectors
         self.window = -1
 

@@ -12,6 +12,7 @@ import pytest
 
 from agentbus.cli._main import parse
 from agentbus.cli.commands._dashboard import _webhook_url
+from agentbus.errors import ConfigurationError
 from agentbus.monitoring._dashboard._notifier import _for_chat
 from tests.cli.commands import end, environment, line, running
 
@@ -51,6 +52,9 @@ def test_webhook_comes_from_an_option_a_file_or_the_environment(tmp_path, monkey
     given = {"option": ["--notify=https://example.org/option"], "file": [f"--notify-file={tmp_path}/hook"]}
     for source in ("option", "file", "variable"):
         assert _webhook_url(parse(["dashboard", *given.get(source, ())])[1]) == f"https://example.org/{source}"
+    (tmp_path / "hook").write_text("https://example.org/für", encoding="cp1252")
+    with pytest.raises(ConfigurationError, match="Save it as UTF-8"):
+        _webhook_url(parse(["dashboard", *given["file"]])[1])
 
 
 @pytest.mark.parametrize(

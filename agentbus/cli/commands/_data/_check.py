@@ -19,7 +19,7 @@ VCF_ENDINGS = (".vcf", ".vcf.gz", ".vcf.bgz")
 def add_format(parser: ArgumentParser) -> None:
     """Add the options for reading a list."""
     add = parser.add_argument_group("reading a list", "A table has these settings in its terms.").add_argument
-    add("--encoding", metavar="NAME", help="the file's encoding, such as cp1250 (default: UTF-8 or UTF-16)")
+    add("--encoding", metavar="NAME", help="the file's encoding, such as cp1250 (default: UTF-8)")
     add("--header", type=count, metavar="LINE", help="the number of the header's line (default: search for it)")
     add(
         "--missing",
