@@ -1,8 +1,8 @@
 """Describe what a model's inputs and outputs mean, so that unlike models are not averaged. No I/O.
 
 Two sites whose columns are in different orders have weights of equal shapes. A schema therefore holds a short string
-for each aspect of the data that a site knows. Only aspects that both sides know are compared, because plain arrays,
-older learners and older saved runs have no schema.
+for each aspect of the data that a site knows. Only aspects that both sides know are compared, because plain arrays
+have no schema, and a saved run may have none.
 
 Columns are compared instead of sorted, since the user applies the final weights to data in the original order.
 """

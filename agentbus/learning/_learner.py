@@ -87,7 +87,6 @@ class Learner(Agent):
             epoch=ctx.epoch,
             evaluates=self._can_evaluate(),
             works=ctx.working > 0 or self._desk().fetches,
-            knows_layouts=True,
             has_model=type(self).local_weights is not Learner.local_weights,
             data_schema=self._desk().schema,
         )

@@ -130,11 +130,6 @@ class LearnerDiscovery:
         """The learners that are there, except for those that were late and have since missed a roll call."""
         return sorted(self.names - (self._late - self._answered))
 
-    @property
-    def outdated(self) -> set[str]:
-        """The learners that run version 0.1."""
-        return {name for name, here in self.announcements.items() if not here.knows_layouts}
-
     def note(self, outcomes: Mapping[str, str]) -> None:
         """Record which learners have died or were late."""
         self._check_link()

@@ -14,7 +14,7 @@ from ..errors import AgentBusError, Busy, Closed, DeadlineExceeded, NoResponders
 from ._codec import DESCRIBE, PREPARE, RECALL, Freight, LearnReply, LearnRequest, from_weights
 from ._data_schema import DataSchema, complete_schema, refusal_text, schema_difference
 from ._model import COUNTED, DIED, DUPLICATE_NAME, LATE, NOT_FINITE, REFUSED, WRONG_SHAPE
-from ._weight_layout import ArrayKind, ModelLayout, digest
+from ._weight_layout import ModelLayout, digest
 from ._weight_serialization import Bytes, Weights, packed
 from ._weight_transfer import INLINE_BYTES, WeightServer
 
@@ -219,15 +219,15 @@ class LearnerClient:
         self,
         weights: Weights,
         version: int,
-        layout: ModelLayout | None = None,
-        frozen_hash: bytes = b"",
+        layout: ModelLayout,
+        frozen_hash: bytes,
         *,
         changed: bool = False,
     ) -> None:
         """Make all further requests about these weights, which are the result of round `version`.
 
         Args:
-            layout: the layout of `weights`; by default, the layout that `weights` have.
+            layout: the layout of `weights`.
             frozen_hash: the hash of the frozen arrays.
             changed: whether learners may hold other weights under the same version, so that each must receive these.
         """
@@ -237,7 +237,6 @@ class LearnerClient:
         if changed:
             self._have = {}
         self._about.version = version
-        layout = layout or ModelLayout.of(weights)
         if layout != self._layout or frozen_hash != self._set_up.frozen_hash:
             self._layout, self._set_up, self._have = layout, _set_up(self._about, layout, frozen_hash), {}
         self._whole = self._shared = _PackedWeights(self._depot, weights)
@@ -260,7 +259,6 @@ class LearnerClient:
         fits: bool = False,
         scheme: str = "",
         two_sums: bool = False,
-        whole: Collection[str] = (),
     ) -> RoundAnswers:
         """Send a request to several learners at once.
 
@@ -275,12 +273,11 @@ class LearnerClient:
             fits: whether the learners train in this step of secure aggregation.
             scheme: the kind of secure aggregation, in its first step only.
             two_sums: whether the scheme sums statistics and counters separately.
-            whole: the learners that receive and return the whole model, as learners of version 0.1 do.
         """
         about = LearnRequest(round=number, kind=kind, fits=fits, scheme=scheme)  # pyright: ignore[reportArgumentType]
         about.MergeFrom(self._about)
         about.two_sums = two_sums
-        usual, outdated = self._questions(about)
+        question = self._question(about)
         loop = asyncio.get_running_loop()
         tracker = RoundTracker(steps, terms, loop.time())
         answers = RoundAnswers({}, {}, {})
@@ -289,7 +286,7 @@ class LearnerClient:
 
         def begin(name: str) -> asyncio.Task[LearnerAnswer]:
             left_s = max(LEAST_S, tracker.ends_s - loop.time())
-            asking = self._one(name, outdated if name in whole else usual, steps[name], left_s)
+            asking = self._one(name, question, steps[name], left_s)
             task = spawn(asking, f"ask the learner {name}", expected=AgentBusError)
             asked[task], self._open[name], self._moved_s[name] = name, task, loop.time()
             return task
@@ -326,19 +323,13 @@ class LearnerClient:
         self._refuse_other_schemas(answers)
         return answers
 
-    def _questions(self, about: LearnRequest) -> tuple[_RequestVariants, _RequestVariants]:
-        """Return the request with the shared arrays, and the request with the whole model."""
+    def _question(self, about: LearnRequest) -> _RequestVariants:
+        """Return the request without and with the shared arrays."""
         if about.kind in (DESCRIBE, RECALL):  # these requests need no model
-            question = _RequestVariants(about, lambda: about, large=False)
-            return question, question
+            return _RequestVariants(about, lambda: about, large=False)
         keyed = LearnRequest(layout_key=self._set_up.layout_key)
         keyed.MergeFrom(about)
-        if not all_trained(self._layout):
-            about.compression = ""  # a learner without the layout would also compress statistics and counters
-        return (
-            _RequestVariants(keyed, cache(lambda: self._shared.added_to(keyed)), self._shared.large),
-            _RequestVariants(about, cache(lambda: self._whole.added_to(about)), self._whole.large),
-        )
+        return _RequestVariants(keyed, cache(lambda: self._shared.added_to(keyed)), self._shared.large)
 
     async def _one(self, name: str, question: _RequestVariants, step: bytes, timeout_s: float) -> LearnerAnswer:
         if name in self._duplicates:  # The broker would give each request to one of them at random.
@@ -387,11 +378,6 @@ class LearnerClient:
             # The download needs no timeout, because the end of the round cancels this task.
             return LearnerAnswer(reply, await self._depot.fetch(reply.freight, self._node.port))
         return LearnerAnswer(reply, reply.weights.data or reply.change or reply.step)
-
-
-def all_trained(layout: ModelLayout) -> bool:
-    """Return whether every array is trained, so that learners of version 0.1 treat the model correctly."""
-    return all(kind is ArrayKind.TRAINED for kind in layout.kinds)
 
 
 def _set_up(about: LearnRequest, layout: ModelLayout, frozen_hash: bytes) -> LearnRequest:

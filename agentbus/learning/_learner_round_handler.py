@@ -35,7 +35,7 @@ from ._weight_serialization import Array, Bytes, Vector, Weights, arrays, packed
 from ._weight_transfer import INLINE_BYTES, WeightServer
 from .privacy import SchemeClient, client
 from .privacy._gaussian_noise import clip_change
-from .privacy._privacy_requirements import OfferedPrivacy, Privacy, PrivacyPolicy
+from .privacy._privacy_requirements import Privacy, PrivacyPolicy
 from .privacy._resolution import ResolutionWarning, rounded_in_update
 from .privacy._split_secure_aggregation import TwoSumsClient, split
 from .privacy.masks import threshold_of
@@ -78,7 +78,6 @@ class RoundHandler:
         self._reply: LearnReply | None = None
         self._lost = (0, Residual())
         self._hider: SchemeClient | None = None
-        self._offer = (0, OfferedPrivacy())
         self._trained: _FitResult | None = None
         self._samples = 0
         self._rounded: list[int] = []  # the arrays of the last hidden update whose values are too small for the sum
@@ -140,13 +139,10 @@ class RoundHandler:
             steps = split(request.step) if request.two_sums else [request.step]
             threshold = min(map(threshold_of, steps)) if request.scheme == "masks" else 0
             offer = offer._replace(scheme=request.scheme, threshold=threshold)
-            self._offer = request.run, offer
         elif request.kind == HIDE or request.kind in (PREPARE, DESCRIBE):
             return  # a later step of a scheme needs an accepted first step, and the set-up uses no data
         elif request.kind != EVALUATE:
             offer = offer._replace(scheme="", threshold=0)
-        elif not request.HasField("offer") and self._offer[0] == request.run:  # a coordinator of version 0.1
-            offer = self._offer[1]
         required = PrivacyPolicy.of(self._learner.requires, "requires").offer
         if not offer.meets(required):
             raise Refused(f"{name!r} requires {required}, and the round offers {offer}. Set privacy= in Federation.")
@@ -212,7 +208,7 @@ class RoundHandler:
             if request.layout_key:
                 self._model.receive_shared(to_weights(request.weights, came), set(request.zero_arrays))
             else:
-                self._model.receive_whole(to_weights(request.weights, came), has_kinds=bool(request.training))
+                self._model.receive_whole(to_weights(request.weights, came))
             self._hold(request)
         reply, data = {EVALUATE: self._evaluate, HIDE: self._hide, FIT: self._fit}[request.kind](request, plan, name)
         if request.kind != HIDE or request.fits:  # The other steps of secure aggregation use no data.

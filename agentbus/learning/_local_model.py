@@ -8,9 +8,7 @@ key in each later request. A request without a key carries the whole model.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import replace
 from enum import Enum, auto
-from typing import Any, cast
 
 import numpy as np
 
@@ -72,12 +70,9 @@ class LocalModel:
             raise ValueError("the arrays do not fit the layout")
         self._adopt(layout, key, training, weights)
 
-    def receive_whole(self, weights: Weights, *, has_kinds: bool) -> None:
-        """Take a whole model without names. Coordinators of version 0.1 treat every array as trained."""
-        layout = ModelLayout.of(weights)
-        self._adopt(
-            layout if has_kinds else replace(layout, kinds=(ArrayKind.TRAINED,) * len(weights)), b"", 0, weights
-        )
+    def receive_whole(self, weights: Weights) -> None:
+        """Take a whole model without names, whose types determine its layout."""
+        self._adopt(ModelLayout.of(weights), b"", 0, weights)
 
     def receive_shared(self, shared: Weights, zeros: Collection[int] = ()) -> None:
         """Take the shared arrays of a new round. The arrays at the positions `zeros` were left out, and hold zeros."""
@@ -117,9 +112,9 @@ class LocalModel:
 
 
 def own_weights(learner: object) -> Weights | None:
-    """Return the learner's own copy of the model. A learner of version 0.1 may store data under `local_weights`."""
-    method: Any = getattr(learner, "local_weights", None)
-    return cast("Weights | None", method()) if callable(method) else None
+    """Return the learner's own copy of the model. A gossip learner may be any object, and need not have the method."""
+    method: Callable[[], Weights | None] | None = getattr(learner, "local_weights", None)
+    return None if method is None else method()
 
 
 def _has_shapes(weights: Weights, layout: ModelLayout) -> bool:

@@ -198,11 +198,8 @@ class Participants:
             names=names,
             expected=settings.sample * (learners or len(self.there)),
             at=layout.vector(model.weights),
-            forms=layout.shared_forms,
             keys=roster.keys,
             layout=layout,
-            weights=model.weights,
-            outdated=roster.outdated,
             may_be_empty=settings.poisson,  # another draw would make each learner more likely than `sample`
         )
         # With noise, `enough` does not end the round either, because one learner could then make others late.
@@ -250,7 +247,7 @@ class Participants:
         answers, begun_s = RoundAnswers({}, {}, {}), self._loop.time()
         while names:
             steps = dict.fromkeys(names, b"")
-            answers = await self._asker.ask(steps, number, EVALUATE, _check_samples, terms, whole=roster.outdated)
+            answers = await self._asker.ask(steps, number, EVALUATE, _check_samples, terms)
             roster.note(answers.outcomes)
             # A restart of the broker must not leave a round without the evaluation that `until` reads.
             outage = begun_s - RETURN_S <= roster.no_link_s and self._loop.time() < roster.no_link_s + RETURN_S
@@ -258,7 +255,7 @@ class Participants:
             if not (lost and outage):
                 break
             await asyncio.sleep(RETURN_S / 20)
-        found = _evaluated(dict.fromkeys(able, LATE) | answers.outcomes, answers, roster.outdated)
+        found = _evaluated(dict.fromkeys(able, LATE) | answers.outcomes, answers)
         if self._settings.robust:
             reports = {name: each.metrics for name, each in found.evaluations.items() if each.samples}
             found.update(medians(reports, roster.keys))
@@ -286,7 +283,7 @@ class Participants:
 
     async def recall(self, layout: ModelLayout) -> tuple[int, list[Array]] | None:
         """Return the round and the shared arrays that most learners still have of the saved run, if any."""
-        names = [name for name in await self.ready() if name not in self._roster.outdated]
+        names = await self.ready()
         answers = await self._asker.ask(dict.fromkeys(names, b""), 0, RECALL, accept, self._settings.request_limits)
         votes, models = Counter[tuple[int, bytes]](), dict[tuple[int, bytes], list[Array]]()
         for answer in answers.replies.values():
@@ -307,13 +304,13 @@ def _check_samples(_name: str, answer: LearnerAnswer) -> tuple[str, str]:
     return COUNTED, ""
 
 
-def _evaluated(outcomes: Mapping[str, str], answers: RoundAnswers, outdated: Collection[str]) -> Evaluated:
+def _evaluated(outcomes: Mapping[str, str], answers: RoundAnswers) -> Evaluated:
     """Weight each learner by the samples of its evaluation, else of its last training, else by the others' mean."""
     known: dict[str, float] = {}
     for name, (reply, _) in answers.replies.items():
         if SAMPLES in reply.metrics:
             known[name] = reply.metrics[SAMPLES]
-        elif reply.samples > (name in outdated):  # version 0.1 sends 1 for an unknown number
+        elif reply.samples:
             known[name] = reply.samples
     usual = _mean([samples for samples in known.values() if samples])
     expected = common_metrics(set(reply.metrics) - {SAMPLES} for reply, _ in answers.replies.values())

@@ -144,7 +144,7 @@ class TrainingState:
         saved = record.identity
         if not record.has_progress and not (record.finished and record.forms):
             return Relation.UNRELATED
-        if saved is None:  # version 0.1 recorded only the shapes
+        if saved is None:  # A stored run of version 0.1 has only the shapes.
             shapes = shape_difference(record.forms[: record.weights], self.start.layout.forms)
             self._refuse(record, [shapes, _too_few_rounds(stage, record.number)])
             return Relation.SAME

@@ -12,12 +12,12 @@ import numpy as np
 
 from ._aggregation_rules import AggregationRule, Combined, combine, is_robust, mean
 from ._codec import FIT, HIDE, to_weights
-from ._learner_requests import LearnerAnswer, LearnerClient, RoundLimits, accept, all_trained
-from ._model import COUNTED, DIED, LATE, NOT_FINITE, REFUSED, Done, Evaluated
+from ._learner_requests import LearnerAnswer, LearnerClient, RoundLimits, accept
+from ._model import COUNTED, NOT_FINITE, REFUSED, Done, Evaluated
 from ._robust_metrics import by_identity, medians
 from ._update_compression import Compression, for_layout
 from ._weight_layout import ModelLayout
-from ._weight_serialization import Forms, Vector, Weights, fault, flat
+from ._weight_serialization import Vector, fault, flat
 from .privacy import Scheme
 from .privacy._gaussian_noise import Noise
 from .privacy._split_secure_aggregation import TwoSumsServer
@@ -35,11 +35,8 @@ class RoundInput(NamedTuple):
         names: the learners that were drawn for it.
         expected: the divisor of a sum with noise.
         at: the vector of the shared arrays.
-        forms: the types and shapes of the shared arrays.
         keys: the learners' public keys, if the realm has identities. Each identity has one vote.
         layout: the layout of the model.
-        weights: the whole model.
-        outdated: the learners of version 0.1, which receive and return the whole model.
         may_be_empty: whether a round without updates still makes new weights, from the noise alone.
     """
 
@@ -47,12 +44,9 @@ class RoundInput(NamedTuple):
     names: Sequence[str]
     expected: float
     at: Vector
-    forms: Forms
     keys: Mapping[str, bytes]
-    layout: ModelLayout = ModelLayout((), (), ())
-    weights: Weights = ()
-    outdated: Collection[str] = ()
-    may_be_empty: bool = False
+    layout: ModelLayout
+    may_be_empty: bool
 
 
 @dataclass(slots=True)
@@ -88,12 +82,7 @@ class RoundResult:
         each = (f"{name}: {self.details.get(name, outcome)}" for name, outcome in self.left_out.items() if outcome)
         return ": ".join(filter(None, [self.failure or "no update could be used", "; ".join(each)]))
 
-    @property
-    def passes(self) -> bool:
-        """Whether another attempt may succeed, which is not so if every learner has failed by its own fault."""
-        return bool(self.failure) or set(self.left_out.values()) <= {LATE, DIED}
-
-    def done(self, number: int, evaluation: Mapping[str, float]) -> Done:
+    def done(self, number: int, evaluation: Evaluated) -> Done:
         """Convert the result into the `Done` that users receive."""
         counted = tuple(name for name, outcome in self.outcomes.items() if outcome == COUNTED)
         return Done(
@@ -103,8 +92,8 @@ class RoundResult:
             metrics=self.metrics,
             evaluation=dict(evaluation),
             details=self.details,
-            evaluations=evaluation.evaluations if isinstance(evaluation, Evaluated) else {},
-            absent=evaluation.absent if isinstance(evaluation, Evaluated) else (),
+            evaluations=evaluation.evaluations,
+            absent=evaluation.absent,
         )
 
 
@@ -136,7 +125,7 @@ class PlainCollector:
 
         def judge(name: str, answer: LearnerAnswer) -> tuple[str, str]:
             try:
-                found = self._read(answer, begun, name in begun.outdated)
+                found = self._read(answer, begun)
             except ValueError as error:
                 return REFUSED, f"its answer can't be read: {error}"
             if isinstance(found, str):
@@ -147,9 +136,7 @@ class PlainCollector:
                 updates[name] = found
             return COUNTED, ""
 
-        answers = await asker.ask(
-            dict.fromkeys(begun.names, b""), begun.number, FIT, judge, terms, whole=begun.outdated
-        )
+        answers = await asker.ask(dict.fromkeys(begun.names, b""), begun.number, FIT, judge, terms)
         names = sorted(answers.replies)
         if thawed or not (names or begun.may_be_empty):
             return RoundResult(None, answers.outcomes, details=answers.details, thawed=thawed)
@@ -177,20 +164,18 @@ class PlainCollector:
         metrics = medians(reports, begun.keys) if is_robust(self._rule) else means(answers.replies)
         return RoundResult(vector, answers.outcomes, metrics, answers.details, reports=reports)
 
-    def _read(self, answer: LearnerAnswer, begun: RoundInput, outdated: bool) -> Vector | list[int] | str:
+    def _read(self, answer: LearnerAnswer, begun: RoundInput) -> Vector | list[int] | str:
         """Return the vector of a reply, the frozen arrays that the learner has changed, or what is wrong."""
         layout = begun.layout
         if answer.reply.thawed:
             if not set(answer.reply.thawed) <= set(layout.frozen):
                 raise ValueError("it lists arrays that are not frozen")
             return list(answer.reply.thawed)
-        if self._compress is not None and (not outdated or all_trained(layout)):
+        if self._compress is not None:
             change = for_layout(self._compress, layout).decode(bytes(answer.data), begun.at.size)
             return begun.at + change if np.isfinite(change).all() else NOT_FINITE
         weights = to_weights(answer.reply.weights, answer.data)
-        if outdated:
-            return fault(weights, layout.forms) or layout.changed(begun.weights, weights) or layout.vector(weights)
-        return fault(weights, begun.forms) or flat(weights)
+        return fault(weights, layout.shared_forms) or flat(weights)
 
 
 class SecureCollector:
@@ -209,28 +194,10 @@ class SecureCollector:
 
     async def collect(self, asker: LearnerClient, begun: RoundInput, terms: RoundLimits) -> RoundResult:
         """Have the learners train, and combine their updates."""
-        outdated = [name for name in begun.names if name in begun.outdated]
-        if outdated and self._noise is not None:
-            found = await self._sum(asker, begun._replace(names=sorted(set(begun.names) - set(outdated))), terms)
-            found.outcomes |= dict.fromkeys(outdated, REFUSED)
-            found.details |= dict.fromkeys(outdated, "it cannot clip its update. Upgrade agentbus on its node")
-            return found
-        if not outdated or not begun.layout.frozen:
-            return await self._sum(asker, begun, terms)
-        # All vectors of a sum have the same size, so every learner uses the whole model in this round.
-        whole = begun.layout.whole()
-        found = await self._sum(asker, begun._replace(at=whole.vector(begun.weights), outdated=begun.names), terms)
-        if found.vector is not None:
-            weights = whole.model(found.vector, begun.weights)
-            found.thawed = begun.layout.changed(begun.weights, weights)
-            found.vector = None if found.thawed else begun.layout.convert(found.vector, whole)
-        return found
-
-    async def _sum(self, asker: LearnerClient, begun: RoundInput, terms: RoundLimits) -> RoundResult:
         outcomes: dict[str, str] = dict.fromkeys(begun.names, "")
         scheme = self._scheme.for_learners(len(begun.names)) if isinstance(self._scheme, Masks) else self._scheme
-        trained = begun.layout.trained if set(begun.names).isdisjoint(begun.outdated) else None
-        ask = partial(asker.ask, two_sums=trained is not None, whole=begun.outdated)
+        trained = begun.layout.trained
+        ask = partial(asker.ask, two_sums=trained is not None)
         try:
             if trained is None:
                 server = scheme.server(begun.names, begun.at.size)

@@ -251,7 +251,7 @@ class ModelLayout:
         return np.concatenate([vector[:0], *rows])
 
     def whole(self) -> ModelLayout:
-        """Return the layout in which every array is shared, which is how version 0.1 sends and saves a model."""
+        """Return the layout in which every array is shared."""
         return replace(self.thaw(self.frozen), local_statistics=False)
 
 

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from agentbus import Node, rpc
+from agentbus import Node
 from agentbus.errors import ConfigurationError
 from agentbus.learning import (
     Federation,
@@ -18,7 +18,6 @@ from agentbus.learning import (
     noise,
     top_k,
 )
-from agentbus.learning._codec import LearnerHere, LearnersQuery
 from bench._harness.broker import nats_server
 from bench.learning.traffic_meter import metered
 
@@ -67,14 +66,6 @@ class Owns(Tunes):
 
     def local_weights(self):
         return self.own
-
-
-class Outdated(Tunes):
-    """Answers the roll call as version 0.1 does, so that it receives whole models."""
-
-    @rpc(LearnersQuery, LearnerHere)
-    async def answer_roll_call(self, query, ctx):
-        return LearnerHere(federation=self.federation, evaluates=True)
 
 
 def train(learners, count=3, start=None, logged=None, **options):
@@ -197,14 +188,6 @@ async def test_saved_run_keeps_its_frozen_arrays_if_the_start_has_others(size, t
     assert (federation.weights[0][-1], federation.weights[1][0]) == (1.0, 4.0)
 
 
-def test_learner_may_store_its_own_data_as_local_weights():
-    learner = Tunes()
-    learner.local_weights = [np.ones(2)]
-    _, weights = train({"a": learner})
-    assert weights[1].tolist() == [3.0] * 4
-    assert Gossip(learner, [np.ones(2)], rounds=1).weights[0].tolist() == [1.0, 1.0]
-
-
 def test_restarted_learner_gets_the_frozen_arrays_again():
     async def work(sim, node):
         federation = Federation(node, model(), name="toys", enough=1)
@@ -236,17 +219,3 @@ def test_arrays_in_another_order_are_matched_by_name():
     (done,), weights = train({"a": Reverses(1), "b": Renames(1)}, 1, start)
     assert [each[0] for each in weights] == [1.0, 10.0]
     assert "another order" in done.details["b"]
-
-
-@pytest.mark.slow
-@pytest.mark.sampled
-@each_option
-@pytest.mark.parametrize("thaws_in", [0, 2])
-def test_learner_of_the_last_version_takes_part_with_whole_models(options, thaws_in):
-    rounds, weights = train({"a": Tunes(), "b": Tunes(), "old": Outdated(thaws_in=thaws_in)}, **options)
-    if isinstance(options.get("privacy"), list):
-        assert "Upgrade" in rounds[-1].details["old"]
-        return
-    assert rounds[-1].counted == ("a", "b", "old")
-    assert weights[0] == pytest.approx(np.full(4, 1 + thaws_in / 3), rel=0.01)
-    assert weights[1] == pytest.approx(np.full(4, 3 + thaws_in / 6), rel=0.01)

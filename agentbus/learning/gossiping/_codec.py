@@ -69,7 +69,7 @@ def to_model(data: bytes, like: Vector) -> Vector:
     return model
 
 
-def from_share(run: int, share: PushSumShare, origin: ModelOrigin | None = None) -> ModelShare:
+def from_share(run: int, share: PushSumShare, origin: ModelOrigin) -> ModelShare:
     """Encode a share."""
     return ModelShare(run=run, round=share.number, mass=share.mass, model=from_vector(share.model), origin=origin)
 

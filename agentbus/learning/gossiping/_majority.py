@@ -19,7 +19,7 @@ POLL_TIMEOUT_S = 2.0
 UNCONFIRMED_S = 60.0
 """Seconds after which a polled peer is ignored, unless it makes progress or confirms that it is training.
 
-This limits the wait for an unreachable peer, and for an older peer, which does not report that it has given up.
+This limits the wait for an unreachable peer.
 """
 
 
@@ -81,10 +81,8 @@ class MajorityTracker:
             del self._polls[name]
         if state.run != self._run or state.failed:
             self._failed.add(name)
-        elif state.HasField("sent"):
+        else:
             self._failed.discard(name)
             self._unconfirmed_s.pop(name, None)
             self.record(name, state.sent)
-        else:
-            self.record(name, state.round)
         self._changed()

@@ -75,12 +75,9 @@ class ExperimentIdentity:
             return f"its plan differs in {', '.join(names)}"
         return ""
 
-    def accept(self, other: GossipIdentity | None) -> list[str]:
-        """Add a peer without a `difference` to the run; None stands for a peer of version 0.1. Returns warnings."""
+    def accept(self, other: GossipIdentity) -> list[str]:
+        """Add a peer without a `difference` to the run, and return the warnings about it."""
         model = self._model
-        if other is None:
-            model.thaw(model.layout.frozen)
-            return []
         warnings: list[str] = []
         if self.plans.isdisjoint(other.plans):
             warnings.append("a learner with another plan starts together with this learner, and their models are mixed")
@@ -186,7 +183,7 @@ class PeerDiscovery:
                     self._leave_out(
                         peer[0], "its model has other shapes, or it learns for another number of rounds", ctx
                     )
-            elif self._admit(peer, state.identity if state.HasField("identity") else None, ctx):
+            elif self._admit(peer, state.identity, ctx):
                 rounds[peer[0]] = state.round
                 self.begun |= state.begun
         for name, _ in self._there.difference(there):
@@ -252,17 +249,15 @@ class PeerDiscovery:
         peer = ctx.sender, ctx.sender_epoch
         if query.run != self._run:
             return False
-        if query.HasField("identity"):
-            ours = self._admit(peer, query.identity, ctx)
-        else:  # a request for the model, or the introduction of a peer of version 0.1
-            ours = query.model or self._admit(peer, None, ctx)
+        # Only a peer that has been admitted asks for the model, so that request needs no identity.
+        ours = self._admit(peer, query.identity, ctx) if query.HasField("identity") else query.model
         self.begun |= ours and query.round > 0
         return ours
 
-    def _admit(self, peer: tuple[str, int], other: GossipIdentity | None, ctx: Context) -> bool:
+    def _admit(self, peer: tuple[str, int], other: GossipIdentity, ctx: Context) -> bool:
         """Decide whether a peer with the same run id belongs to this experiment."""
         name = peer[0]
-        difference = "" if other is None else self._identity.difference(other, self.begun)
+        difference = self._identity.difference(other, self.begun)
         self._ours[peer] = not difference
         if difference:
             if self._conflicts.get(name) != difference:
@@ -270,8 +265,7 @@ class PeerDiscovery:
             self._conflicts[name] = difference
             return False
         self._conflicts.pop(name, None)
-        if other is not None:
-            self._identities[name] = other
+        self._identities[name] = other
         for warning in self._identity.accept(other):
             if warning not in self._warned:
                 self._warned.add(warning)

@@ -154,7 +154,7 @@ class RoundLoop:
             model=model,
             origin=self._origin(),
             identity=self._identity.message(begun) if query.HasField("identity") else None,
-            sent=None if query.run else self._answer_poll(ctx),
+            sent=0 if query.run else self._answer_poll(ctx),
             failed=self.error is not None,
             node=ctx.node,
             epoch=ctx.epoch,
@@ -211,7 +211,7 @@ class RoundLoop:
 
     def _is_foreign(self, message: ModelShare | LearnerState) -> bool:
         """Whether a message comes from another experiment, whose learner has not noticed a restart here."""
-        return message.HasField("origin") and message.origin.plan not in self._identity.plans
+        return message.origin.plan not in self._identity.plans
 
     def _decode(self, message: ModelShare | LearnerState) -> Vector:
         data = self._shared.receive(message.model, message.origin)

@@ -1,8 +1,7 @@
 """The part of a peer's model that travels, and the frozen arrays that stay. No I/O.
 
 Each message lists the arrays that its vector omits, with a hash of their numbers. A peer that receives an array which
-it considers frozen thaws that array, so the news that some `fit` changes an array spreads with the models. A peer of
-version 0.1 omits nothing, which makes its neighbours send whole models too.
+it considers frozen thaws that array, so the news that some `fit` changes an array spreads with the models.
 """
 
 from __future__ import annotations

@@ -8,7 +8,4 @@ from __future__ import annotations
 from ._failover import CoordinatorFailover
 from ._model import Saved
 
-__all__ = ["CoordinatorFailover", "Post", "Saved"]
-
-Post = CoordinatorFailover
-"""The name under which earlier releases export `CoordinatorFailover`."""
+__all__ = ["CoordinatorFailover", "Saved"]

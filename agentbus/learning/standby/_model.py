@@ -31,7 +31,7 @@ class Saved:
         weights: the model after that round. Frozen arrays are stored separately.
         server: the state of the server optimizer.
         finished: whether the run has ended.
-        identity: the program that the run belongs to; None in runs of version 0.1.
+        identity: the program that the run belongs to; None in stored runs of version 0.1.
         account: the privacy that the training has spent; None without noise.
     """
 
@@ -61,7 +61,7 @@ class Record:
         weights: how many of the arrays are weights.
         data: the numbers of all arrays.
         content: the content address of the numbers, if they are too large for `data`.
-        identity: the program that the run belongs to; None in runs of version 0.1.
+        identity: the program that the run belongs to; None in stored runs of version 0.1.
         account: the privacy that the training had spent when the record was written; None without noise.
     """
 

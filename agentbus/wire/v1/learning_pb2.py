@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1f\x61gentbus/wire/v1/learning.proto\x12\x10\x61gentbus.wire.v1\"#\n\rLearnersQuery\x12\x12\n\nfederation\x18\x01 \x01(\t\"\x81\x02\n\x0bLearnerHere\x12\x12\n\nfederation\x18\x01 \x01(\t\x12\x0c\n\x04node\x18\x02 \x01(\t\x12\r\n\x05\x65poch\x18\x03 \x01(\x04\x12\x11\n\tevaluates\x18\x04 \x01(\x08\x12\r\n\x05works\x18\x05 \x01(\x08\x12\x15\n\rknows_layouts\x18\x06 \x01(\x08\x12\x11\n\thas_model\x18\x07 \x01(\x08\x12\x42\n\x0b\x64\x61ta_schema\x18\x08 \x03(\x0b\x32-.agentbus.wire.v1.LearnerHere.DataSchemaEntry\x1a\x31\n\x0f\x44\x61taSchemaEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\")\n\tArrayForm\x12\r\n\x05\x64type\x18\x01 \x01(\t\x12\r\n\x05shape\x18\x02 \x03(\x04\"H\n\x0cModelWeights\x12*\n\x05\x66orms\x18\x01 \x03(\x0b\x32\x1b.agentbus.wire.v1.ArrayForm\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\"N\n\x0cPrivacyOffer\x12\x0e\n\x06scheme\x18\x01 \x01(\t\x12\x11\n\tthreshold\x18\x02 \x01(\r\x12\r\n\x05sigma\x18\x03 \x01(\x01\x12\x0c\n\x04\x63lip\x18\x04 \x01(\x01\"\xe7\x04\n\x0cLearnRequest\x12\x12\n\nfederation\x18\x01 \x01(\t\x12\x0b\n\x03run\x18\x02 \x01(\x06\x12\r\n\x05round\x18\x03 \x01(\x04\x12)\n\x04kind\x18\x04 \x01(\x0e\x32\x1b.agentbus.wire.v1.LearnKind\x12\x0c\n\x04plan\x18\x05 \x01(\t\x12\x0f\n\x07version\x18\x06 \x01(\x04\x12/\n\x07weights\x18\x07 \x01(\x0b\x32\x1e.agentbus.wire.v1.ModelWeights\x12\x13\n\x0b\x63ompression\x18\x08 \x01(\t\x12\x0e\n\x06scheme\x18\t \x01(\t\x12\x0c\n\x04step\x18\n \x01(\x0c\x12\x0c\n\x04\x66its\x18\x0b \x01(\x08\x12*\n\x07\x66reight\x18\x0c \x01(\x0b\x32\x19.agentbus.wire.v1.Freight\x12\x10\n\x08training\x18\r \x01(\x06\x12\x11\n\tsaved_run\x18\x0e \x01(\x04\x12\x12\n\nlayout_key\x18\x0f \x01(\x0c\x12\x0e\n\x06layout\x18\x10 \x01(\t\x12\x13\n\x0b\x66rozen_hash\x18\x11 \x01(\x0c\x12-\n\x05offer\x18\x12 \x01(\x0b\x32\x1e.agentbus.wire.v1.PrivacyOffer\x12\x10\n\x08two_sums\x18\x13 \x01(\x08\x12\x13\n\x0bshared_hash\x18\x14 \x01(\x0c\x12\x13\n\x0bzero_arrays\x18\x15 \x03(\r\x12\x43\n\x0b\x64\x61ta_schema\x18\x16 \x03(\x0b\x32..agentbus.wire.v1.LearnRequest.DataSchemaEntry\x1a\x31\n\x0f\x44\x61taSchemaEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xf5\x03\n\nLearnReply\x12\x15\n\rlacks_weights\x18\x01 \x01(\x08\x12/\n\x07weights\x18\x02 \x01(\x0b\x32\x1e.agentbus.wire.v1.ModelWeights\x12\x0e\n\x06\x63hange\x18\x03 \x01(\x0c\x12\x0f\n\x07samples\x18\x04 \x01(\x04\x12:\n\x07metrics\x18\x05 \x03(\x0b\x32).agentbus.wire.v1.LearnReply.MetricsEntry\x12\x0c\n\x04step\x18\x06 \x01(\x0c\x12*\n\x07\x66reight\x18\x07 \x01(\x0b\x32\x19.agentbus.wire.v1.Freight\x12\x14\n\x0clacks_layout\x18\x08 \x01(\x08\x12\x0e\n\x06thawed\x18\t \x03(\r\x12\x0e\n\x06layout\x18\n \x01(\t\x12\x0f\n\x07version\x18\x0b \x01(\x04\x12\x1b\n\x13other_frozen_arrays\x18\x0c \x01(\x08\x12\x41\n\x0b\x64\x61ta_schema\x18\r \x03(\x0b\x32,.agentbus.wire.v1.LearnReply.DataSchemaEntry\x1a.\n\x0cMetricsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x01:\x02\x38\x01\x1a\x31\n\x0f\x44\x61taSchemaEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"E\n\x07\x46reight\x12\r\n\x05inbox\x18\x01 \x01(\t\x12\r\n\x05token\x18\x02 \x01(\t\x12\x0c\n\x04size\x18\x03 \x01(\x04\x12\x0e\n\x06sha256\x18\x04 \x01(\x0c\"K\n\x0e\x46reightRequest\x12\r\n\x05token\x18\x01 \x01(\t\x12\x0f\n\x07subject\x18\x02 \x01(\t\x12\n\n\x02\x61t\x18\x03 \x01(\x04\x12\r\n\x05until\x18\x04 \x01(\x04*\xb1\x01\n\tLearnKind\x12\x1a\n\x16LEARN_KIND_UNSPECIFIED\x10\x00\x12\x12\n\x0eLEARN_KIND_FIT\x10\x01\x12\x17\n\x13LEARN_KIND_EVALUATE\x10\x02\x12\x13\n\x0fLEARN_KIND_HIDE\x10\x03\x12\x16\n\x12LEARN_KIND_PREPARE\x10\x04\x12\x17\n\x13LEARN_KIND_DESCRIBE\x10\x05\x12\x15\n\x11LEARN_KIND_RECALL\x10\x06\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1f\x61gentbus/wire/v1/learning.proto\x12\x10\x61gentbus.wire.v1\"#\n\rLearnersQuery\x12\x12\n\nfederation\x18\x01 \x01(\t\"\xf0\x01\n\x0bLearnerHere\x12\x12\n\nfederation\x18\x01 \x01(\t\x12\x0c\n\x04node\x18\x02 \x01(\t\x12\r\n\x05\x65poch\x18\x03 \x01(\x04\x12\x11\n\tevaluates\x18\x04 \x01(\x08\x12\r\n\x05works\x18\x05 \x01(\x08\x12\x11\n\thas_model\x18\x07 \x01(\x08\x12\x42\n\x0b\x64\x61ta_schema\x18\x08 \x03(\x0b\x32-.agentbus.wire.v1.LearnerHere.DataSchemaEntry\x1a\x31\n\x0f\x44\x61taSchemaEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01J\x04\x08\x06\x10\x07\")\n\tArrayForm\x12\r\n\x05\x64type\x18\x01 \x01(\t\x12\r\n\x05shape\x18\x02 \x03(\x04\"H\n\x0cModelWeights\x12*\n\x05\x66orms\x18\x01 \x03(\x0b\x32\x1b.agentbus.wire.v1.ArrayForm\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\"N\n\x0cPrivacyOffer\x12\x0e\n\x06scheme\x18\x01 \x01(\t\x12\x11\n\tthreshold\x18\x02 \x01(\r\x12\r\n\x05sigma\x18\x03 \x01(\x01\x12\x0c\n\x04\x63lip\x18\x04 \x01(\x01\"\xe7\x04\n\x0cLearnRequest\x12\x12\n\nfederation\x18\x01 \x01(\t\x12\x0b\n\x03run\x18\x02 \x01(\x06\x12\r\n\x05round\x18\x03 \x01(\x04\x12)\n\x04kind\x18\x04 \x01(\x0e\x32\x1b.agentbus.wire.v1.LearnKind\x12\x0c\n\x04plan\x18\x05 \x01(\t\x12\x0f\n\x07version\x18\x06 \x01(\x04\x12/\n\x07weights\x18\x07 \x01(\x0b\x32\x1e.agentbus.wire.v1.ModelWeights\x12\x13\n\x0b\x63ompression\x18\x08 \x01(\t\x12\x0e\n\x06scheme\x18\t \x01(\t\x12\x0c\n\x04step\x18\n \x01(\x0c\x12\x0c\n\x04\x66its\x18\x0b \x01(\x08\x12*\n\x07\x66reight\x18\x0c \x01(\x0b\x32\x19.agentbus.wire.v1.Freight\x12\x10\n\x08training\x18\r \x01(\x06\x12\x11\n\tsaved_run\x18\x0e \x01(\x04\x12\x12\n\nlayout_key\x18\x0f \x01(\x0c\x12\x0e\n\x06layout\x18\x10 \x01(\t\x12\x13\n\x0b\x66rozen_hash\x18\x11 \x01(\x0c\x12-\n\x05offer\x18\x12 \x01(\x0b\x32\x1e.agentbus.wire.v1.PrivacyOffer\x12\x10\n\x08two_sums\x18\x13 \x01(\x08\x12\x13\n\x0bshared_hash\x18\x14 \x01(\x0c\x12\x13\n\x0bzero_arrays\x18\x15 \x03(\r\x12\x43\n\x0b\x64\x61ta_schema\x18\x16 \x03(\x0b\x32..agentbus.wire.v1.LearnRequest.DataSchemaEntry\x1a\x31\n\x0f\x44\x61taSchemaEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xf5\x03\n\nLearnReply\x12\x15\n\rlacks_weights\x18\x01 \x01(\x08\x12/\n\x07weights\x18\x02 \x01(\x0b\x32\x1e.agentbus.wire.v1.ModelWeights\x12\x0e\n\x06\x63hange\x18\x03 \x01(\x0c\x12\x0f\n\x07samples\x18\x04 \x01(\x04\x12:\n\x07metrics\x18\x05 \x03(\x0b\x32).agentbus.wire.v1.LearnReply.MetricsEntry\x12\x0c\n\x04step\x18\x06 \x01(\x0c\x12*\n\x07\x66reight\x18\x07 \x01(\x0b\x32\x19.agentbus.wire.v1.Freight\x12\x14\n\x0clacks_layout\x18\x08 \x01(\x08\x12\x0e\n\x06thawed\x18\t \x03(\r\x12\x0e\n\x06layout\x18\n \x01(\t\x12\x0f\n\x07version\x18\x0b \x01(\x04\x12\x1b\n\x13other_frozen_arrays\x18\x0c \x01(\x08\x12\x41\n\x0b\x64\x61ta_schema\x18\r \x03(\x0b\x32,.agentbus.wire.v1.LearnReply.DataSchemaEntry\x1a.\n\x0cMetricsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x01:\x02\x38\x01\x1a\x31\n\x0f\x44\x61taSchemaEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"E\n\x07\x46reight\x12\r\n\x05inbox\x18\x01 \x01(\t\x12\r\n\x05token\x18\x02 \x01(\t\x12\x0c\n\x04size\x18\x03 \x01(\x04\x12\x0e\n\x06sha256\x18\x04 \x01(\x0c\"K\n\x0e\x46reightRequest\x12\r\n\x05token\x18\x01 \x01(\t\x12\x0f\n\x07subject\x18\x02 \x01(\t\x12\n\n\x02\x61t\x18\x03 \x01(\x04\x12\r\n\x05until\x18\x04 \x01(\x04*\xb1\x01\n\tLearnKind\x12\x1a\n\x16LEARN_KIND_UNSPECIFIED\x10\x00\x12\x12\n\x0eLEARN_KIND_FIT\x10\x01\x12\x17\n\x13LEARN_KIND_EVALUATE\x10\x02\x12\x13\n\x0fLEARN_KIND_HIDE\x10\x03\x12\x16\n\x12LEARN_KIND_PREPARE\x10\x04\x12\x17\n\x13LEARN_KIND_DESCRIBE\x10\x05\x12\x15\n\x11LEARN_KIND_RECALL\x10\x06\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -39,32 +39,32 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_LEARNREPLY_METRICSENTRY']._serialized_options = b'8\001'
   _globals['_LEARNREPLY_DATASCHEMAENTRY']._loaded_options = None
   _globals['_LEARNREPLY_DATASCHEMAENTRY']._serialized_options = b'8\001'
-  _globals['_LEARNKIND']._serialized_start=1818
-  _globals['_LEARNKIND']._serialized_end=1995
+  _globals['_LEARNKIND']._serialized_start=1801
+  _globals['_LEARNKIND']._serialized_end=1978
   _globals['_LEARNERSQUERY']._serialized_start=53
   _globals['_LEARNERSQUERY']._serialized_end=88
   _globals['_LEARNERHERE']._serialized_start=91
-  _globals['_LEARNERHERE']._serialized_end=348
-  _globals['_LEARNERHERE_DATASCHEMAENTRY']._serialized_start=299
-  _globals['_LEARNERHERE_DATASCHEMAENTRY']._serialized_end=348
-  _globals['_ARRAYFORM']._serialized_start=350
-  _globals['_ARRAYFORM']._serialized_end=391
-  _globals['_MODELWEIGHTS']._serialized_start=393
-  _globals['_MODELWEIGHTS']._serialized_end=465
-  _globals['_PRIVACYOFFER']._serialized_start=467
-  _globals['_PRIVACYOFFER']._serialized_end=545
-  _globals['_LEARNREQUEST']._serialized_start=548
-  _globals['_LEARNREQUEST']._serialized_end=1163
-  _globals['_LEARNREQUEST_DATASCHEMAENTRY']._serialized_start=299
-  _globals['_LEARNREQUEST_DATASCHEMAENTRY']._serialized_end=348
-  _globals['_LEARNREPLY']._serialized_start=1166
-  _globals['_LEARNREPLY']._serialized_end=1667
-  _globals['_LEARNREPLY_METRICSENTRY']._serialized_start=1570
-  _globals['_LEARNREPLY_METRICSENTRY']._serialized_end=1616
-  _globals['_LEARNREPLY_DATASCHEMAENTRY']._serialized_start=299
-  _globals['_LEARNREPLY_DATASCHEMAENTRY']._serialized_end=348
-  _globals['_FREIGHT']._serialized_start=1669
-  _globals['_FREIGHT']._serialized_end=1738
-  _globals['_FREIGHTREQUEST']._serialized_start=1740
-  _globals['_FREIGHTREQUEST']._serialized_end=1815
+  _globals['_LEARNERHERE']._serialized_end=331
+  _globals['_LEARNERHERE_DATASCHEMAENTRY']._serialized_start=276
+  _globals['_LEARNERHERE_DATASCHEMAENTRY']._serialized_end=325
+  _globals['_ARRAYFORM']._serialized_start=333
+  _globals['_ARRAYFORM']._serialized_end=374
+  _globals['_MODELWEIGHTS']._serialized_start=376
+  _globals['_MODELWEIGHTS']._serialized_end=448
+  _globals['_PRIVACYOFFER']._serialized_start=450
+  _globals['_PRIVACYOFFER']._serialized_end=528
+  _globals['_LEARNREQUEST']._serialized_start=531
+  _globals['_LEARNREQUEST']._serialized_end=1146
+  _globals['_LEARNREQUEST_DATASCHEMAENTRY']._serialized_start=276
+  _globals['_LEARNREQUEST_DATASCHEMAENTRY']._serialized_end=325
+  _globals['_LEARNREPLY']._serialized_start=1149
+  _globals['_LEARNREPLY']._serialized_end=1650
+  _globals['_LEARNREPLY_METRICSENTRY']._serialized_start=1553
+  _globals['_LEARNREPLY_METRICSENTRY']._serialized_end=1599
+  _globals['_LEARNREPLY_DATASCHEMAENTRY']._serialized_start=276
+  _globals['_LEARNREPLY_DATASCHEMAENTRY']._serialized_end=325
+  _globals['_FREIGHT']._serialized_start=1652
+  _globals['_FREIGHT']._serialized_end=1721
+  _globals['_FREIGHTREQUEST']._serialized_start=1723
+  _globals['_FREIGHTREQUEST']._serialized_end=1798
 # @@protoc_insertion_point(module_scope)

@@ -30,7 +30,7 @@ class LearnersQuery(_message.Message):
     def __init__(self, federation: _Optional[str] = ...) -> None: ...
 
 class LearnerHere(_message.Message):
-    __slots__ = ("federation", "node", "epoch", "evaluates", "works", "knows_layouts", "has_model", "data_schema")
+    __slots__ = ("federation", "node", "epoch", "evaluates", "works", "has_model", "data_schema")
     class DataSchemaEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -43,7 +43,6 @@ class LearnerHere(_message.Message):
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     EVALUATES_FIELD_NUMBER: _ClassVar[int]
     WORKS_FIELD_NUMBER: _ClassVar[int]
-    KNOWS_LAYOUTS_FIELD_NUMBER: _ClassVar[int]
     HAS_MODEL_FIELD_NUMBER: _ClassVar[int]
     DATA_SCHEMA_FIELD_NUMBER: _ClassVar[int]
     federation: str
@@ -51,10 +50,9 @@ class LearnerHere(_message.Message):
     epoch: int
     evaluates: bool
     works: bool
-    knows_layouts: bool
     has_model: bool
     data_schema: _containers.ScalarMap[str, str]
-    def __init__(self, federation: _Optional[str] = ..., node: _Optional[str] = ..., epoch: _Optional[int] = ..., evaluates: bool = ..., works: bool = ..., knows_layouts: bool = ..., has_model: bool = ..., data_schema: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    def __init__(self, federation: _Optional[str] = ..., node: _Optional[str] = ..., epoch: _Optional[int] = ..., evaluates: bool = ..., works: bool = ..., has_model: bool = ..., data_schema: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class ArrayForm(_message.Message):
     __slots__ = ("dtype", "shape")

@@ -6,9 +6,7 @@ import pytest
 from agentbus.errors import ConfigurationError
 from agentbus.learning import Gossip, Update, links, masks
 from agentbus.learning._weight_layout import NamedWeights
-from agentbus.learning._weight_serialization import forms
 from agentbus.learning.gossiping import _frozen_weight_sync
-from agentbus.learning.gossiping._codec import ModelShare, run_id
 from agentbus.learning.gossiping._round_loop import ShareSender
 from agentbus.testing import Simulation
 
@@ -115,22 +113,6 @@ def test_array_that_only_some_peers_freeze_is_trained():
         assert (await peers["a"].finished())[0] == pytest.approx(3.0, abs=0.01)
 
     Simulation(seed=3).run(scenario)
-
-
-def test_whole_model_from_a_peer_of_the_first_version_is_mixed(sizes):
-    async def scenario(sim):
-        peers = {name: Gossip(Tunes(), model(), rounds=40) for name in "ab"}
-        await host(sim, peers)
-        old = await sim.node("old")
-        number = (await anext(peers["a"].progress())).number
-        whole = np.full(1004, 5, "f4").tobytes()
-        await old.send(
-            ModelShare(run=run_id("tunes", 40, forms(model())), round=number + 1, mass=0.5, model=whole), to="a"
-        )
-        assert (await peers["b"].finished())[0].min() > 1.5
-
-    Simulation(seed=4).run(scenario)
-    assert max(sizes) == 4016
 
 
 @pytest.mark.slow

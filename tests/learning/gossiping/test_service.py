@@ -14,7 +14,7 @@ from agentbus.learning._model import Plan, Update
 from agentbus.learning._weight_serialization import Weights, forms
 from agentbus.learning.gossiping import Gossip, complete, links, ring
 from agentbus.learning.gossiping import _peer_discovery as meeting
-from agentbus.learning.gossiping._codec import ModelShare, run_id
+from agentbus.learning.gossiping._codec import LearnerState, LearnerStateQuery, ModelShare, run_id
 from agentbus.membership import Membership, local
 from agentbus.testing import Simulation
 from bench.learning.kills import once
@@ -120,6 +120,7 @@ def test_false_messages_are_refused_and_told_once() -> None:
         run = run_id("points", 40, forms(start()))
         nan, zeros = np.full(4, np.nan).tobytes(), bytes(32)
         await sim.sleep(2.0)
+        state = await stranger.request(LearnerStateQuery(), LearnerState, to="n1")
         for false in (
             ModelShare(run=run + 1, round=20, mass=0.5, model=zeros),
             ModelShare(run=run, round=41, mass=0.5, model=zeros),
@@ -129,6 +130,7 @@ def test_false_messages_are_refused_and_told_once() -> None:
             ModelShare(run=run, round=1, mass=0.5, model=nan),
             ModelShare(run=run, round=40, model=nan, last=True),
         ):
+            false.origin.plan = state.origin.plan
             await stranger.send(false, to="n1")
         assert place(await learners["n1"].finished()) == pytest.approx(1.5, abs=0.1)
         assert {done.counted async for done in learners["n1"].progress()} == {("n1", "n2")}

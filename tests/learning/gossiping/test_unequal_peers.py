@@ -97,19 +97,7 @@ def test_dead_majority_does_not_block_the_survivor():
     Simulation(seed=1).run(scenario)
 
 
-@pytest.mark.parametrize("older", [False, True])
-def test_peer_that_has_given_up_does_not_block_the_other(older, monkeypatch):
-    def older_state(*arguments):
-        reply = state(*arguments)
-        reply.ClearField("sent")
-        reply.ClearField("failed")
-        return reply
-
-    state = RoundLoop.state
-    if older:
-        monkeypatch.setattr(RoundLoop, "state", older_state)
-        monkeypatch.setattr(_majority, "UNCONFIRMED_S", 2.0)
-
+def test_peer_that_has_given_up_does_not_block_the_other():
     async def scenario(sim):
         good, bad = await hosted(sim, [gossip(1, rounds=6), Gossip(Drawn("no number"), start(), rounds=6)])
         with pytest.raises(AgentStopped):
