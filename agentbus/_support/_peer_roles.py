@@ -14,9 +14,8 @@ def groups_of(peer: Peer) -> list[str]:
 
 
 def is_service(peer: Peer) -> bool:
-    """Return whether an agent is one of the services of self-healing. Earlier releases send no tags."""
-    by_name = peer.id.name in SERVICES and all(name.startswith("agentbus.") for name in peer.answers)
-    return by_name or peer.tags.get(ROLE) == "service"
+    """Return whether an agent is one of the services of self-healing."""
+    return peer.tags.get(ROLE) == "service"
 
 
 def fails_over(peer: Peer) -> bool:

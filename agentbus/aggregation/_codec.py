@@ -33,7 +33,6 @@ from ._model import (
 
 __all__ = ["Aggregate", "EstimateReply", "EstimateRequest", "decode", "encode", "encode_estimate"]
 
-VERSION = 1
 MAX_NUMBER = 1 << 62
 """The upper bound of epoch numbers, which ensures that a next number exists."""
 
@@ -43,7 +42,6 @@ _KINDS = {int(kind): kind for kind in PacketKind}
 
 def encode(packet: Packet) -> Aggregate:
     return Aggregate(
-        version=VERSION,
         kind=int(packet.kind),  # pyright: ignore[reportArgumentType]
         source=packet.source,
         life=packet.life,
@@ -51,7 +49,6 @@ def encode(packet: Packet) -> Aggregate:
         starter=packet.epoch.starter,
         sequence=packet.sequence,
         ask=packet.ask,
-        frozen=packet.frozen,
         age_s=packet.age_s,
         given=_encode_mass(packet.given),
         held=_encode_mass(packet.held),
@@ -60,9 +57,9 @@ def encode(packet: Packet) -> Aggregate:
 
 
 def decode(message: Aggregate) -> Packet | None:
-    """Decode a packet, or return None if it has a later version or invalid fields."""
+    """Decode a packet, or return None if it has invalid fields."""
     kind = _KINDS.get(message.kind)
-    if kind is None or message.version > VERSION or not 0 < message.epoch < MAX_NUMBER:
+    if kind is None or not 0 < message.epoch < MAX_NUMBER:
         return None
     if not _NAME.fullmatch(message.source) or not _NAME.fullmatch(message.starter):
         return None
@@ -81,7 +78,6 @@ def decode(message: Aggregate) -> Packet | None:
         given=given,
         held=held,
         extrema=extrema,
-        frozen=message.frozen,
         age_s=message.age_s,
     )
 

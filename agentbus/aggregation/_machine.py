@@ -105,7 +105,6 @@ class Aggregation:
         self._agreed: SettledEpoch | None = None
         self._expected = checksums({name: life})
         self._lost: dict[str, float] = {}  # When each node vanished, since the last agreement.
-        self._outdated: set[str] = set()
         self._now = self._started = now
         self._at = now + rng.random() * config.period_s
         self._discovery_rounds = config.settle_rounds(1)  # A new node may not know the other members yet.
@@ -212,8 +211,6 @@ class Aggregation:
     @property
     def obstacle(self) -> str:
         """Why no new estimate is possible, or empty if unknown."""
-        if self._outdated:
-            return "a node runs an earlier release, which does not freeze its contributions. Upgrade all nodes"
         lost = sum(not self._peers or self._now - since < LOST_S for since in self._lost.values())
         if lost > len(self._peers):
             return "at least half of the nodes are unreachable. Restart them, or repair the network"
@@ -293,11 +290,9 @@ class Aggregation:
 
     def _meet(self, lives: Mapping[str, int]) -> None:
         lives = {name: lives[name] for name in sorted(lives) if name != self.name}
-        gone = {name for name, life in self._peers.items() if lives.get(name) != life}
-        # The root leaves with the starter, and the checksums do not cover transfers with an earlier release.
-        if self.epoch.starter in gone or gone & self._outdated & self._ledger.links.keys():
+        starter = self.epoch.starter
+        if starter in self._peers and lives.get(starter) != self._peers[starter]:  # The root leaves with the starter.
             self._abandoned = True
-        self._outdated -= gone
         self._lost = {name: since for name, since in self._lost.items() if name not in lives}
         self._expected = checksums({**lives, self.name: self.life})
         for name in self._peers.keys() - lives.keys():
@@ -320,8 +315,6 @@ class Aggregation:
         life = self._peers.get(packet.source)
         if life is None or packet.life < life:
             return []
-        if not packet.frozen:
-            self._outdated.add(packet.source)
         # Step 1: agree on the epoch, because the masses of two epochs must not mix. The reply to a push from an older
         # epoch announces the current epoch.
         if packet.epoch != self.epoch:

@@ -58,7 +58,6 @@ class Packet:
         given: The net total that the sender has transferred to the receiver in this epoch.
         held: The sender's whole mass. It is set only in a push of push-pull.
         extrema: The extrema that the sender knows.
-        frozen: Whether the sender freezes its contributions for each epoch. Earlier releases do not.
         age_s: Seconds since the epoch started.
     """
 
@@ -71,7 +70,6 @@ class Packet:
     given: Mapping[Key, float]
     held: Mapping[Key, float]
     extrema: Mapping[str, tuple[float, float]]
-    frozen: bool = True
     age_s: float = 0.0
 
 

@@ -149,7 +149,7 @@ class Aggregator(Agent):
         """Handle a packet for this node."""
         packet = decode(message)
         if packet is None or self._machine is None:
-            ctx.log.debug("ignored a packet that is invalid or has another version", topic=ctx.topic)
+            ctx.log.debug("ignored an invalid packet", topic=ctx.topic)
             return
         if not is_from_node(ctx, packet.source, packet.life):
             ctx.log.debug("ignored a packet that names another node as its source", source=packet.source)

@@ -13,7 +13,6 @@ from ._model import Handover, HandoverStep, Packet, PacketKind, Status, WriterId
 
 __all__ = ["BoardGossip", "BoardStatusRequest", "StatusReply", "decode", "encode", "encode_status"]
 
-VERSION = 1
 MAX_WALL_MS = 1 << 48
 """The upper limit for timestamps, which ensures that a later timestamp always exists."""
 
@@ -24,7 +23,6 @@ _STEPS = {int(step): step for step in HandoverStep}
 
 def encode(packet: Packet) -> BoardGossip:
     return BoardGossip(
-        version=VERSION,
         kind=int(packet.kind),  # pyright: ignore[reportArgumentType]
         source=packet.source,
         life=packet.life,
@@ -45,9 +43,9 @@ def encode(packet: Packet) -> BoardGossip:
 
 
 def decode(message: BoardGossip) -> Packet | None:
-    """The packet, or None if it is invalid, of a later version, or without a sender."""
+    """Decode a packet, or return None if it is invalid or has no sender."""
     kind = _KINDS.get(message.kind)
-    if kind is None or message.version > VERSION or not _NAME.fullmatch(message.source):
+    if kind is None or not _NAME.fullmatch(message.source):
         return None
     if len(message.sums) != (BUCKETS if kind is PacketKind.BUCKETS else 0):
         return None

@@ -178,7 +178,7 @@ class Blackboard(Agent):
         if packet is None or not is_from_node(ctx, packet.source, packet.life) or ctx.sender != ctx.me:
             self._malformed += 1
             ctx.log.debug(
-                "ignored a packet with an unknown version or a wrong sender", source=message.source, sender=ctx.sender
+                "ignored a packet that is invalid or has a wrong sender", source=message.source, sender=ctx.sender
             )
             return
         machine = self.machine

@@ -93,9 +93,7 @@ def _from_load(load: wire.AgentLoad) -> Load:
     return Load(load.agent, load.group, load.latency_s, load.error_rate, load.queued, load.messages, behaviors)
 
 
-def to_report(
-    who: Witness, lag_s: float, loads: Sequence[Load], resting: Mapping[str, int] | None = None
-) -> LoadReport:
+def to_report(who: Witness, lag_s: float, loads: Sequence[Load], resting: Mapping[str, int]) -> LoadReport:
     """Encode a node's load report. `resting` is the number of unlisted idle agents in each group."""
     return LoadReport(
         node=who.node,

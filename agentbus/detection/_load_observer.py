@@ -27,7 +27,8 @@ RING_S = 10.0
 NAMED = 16
 """The number of idle agents per group that a report lists.
 
-These are enough for a comparison, even on a node of an older release that ignores the count of unlisted agents.
+A small group is thus listed in full. An agent that has just left the list counts twice for a while, by its last value
+and among the unlisted agents, which would distort the comparison within a small group.
 """
 
 
@@ -102,7 +103,7 @@ class LoadObserver:
         me: Witness,
         gauges: Sequence[Gauges],
         watch: Watch,
-        votes: Callable[[str], bool] = lambda node: True,
+        votes: Callable[[str], bool],
     ) -> None:
         self._ctx = ctx
         self._me = me
@@ -208,7 +209,7 @@ class LoadObserver:
 
     # -- receiving -------------------------------------------------------------------------------------------------
 
-    def hear_report(self, report: LoadReport, now: float, *, to_all: bool = False) -> None:
+    def hear_report(self, report: LoadReport, now: float, *, to_all: bool) -> None:
         """Process another node's load report. The caller has verified its sender."""
         if report.node == self._me.node:
             return

@@ -106,7 +106,10 @@ def to_belief(belief: Belief, now: float) -> AgentStanding:
 
 
 def from_belief(told: AgentStanding, now: float, longest_s: float) -> Belief | None:
-    """Decode a standing, or return None if this version does not know it. A probation is capped at `longest_s`."""
+    """Decode a standing, or return None if it is invalid or means full trust.
+
+    A probation is capped at `longest_s`.
+    """
     standing = _FROM_WIRE.get(told.standing)
     if standing is None or standing is Standing.TRUSTED:
         return None

@@ -81,7 +81,10 @@ class Knowledge:
         return self._lost.pop(node, (0.0, 0))[1]
 
     def is_local(self, node: str) -> bool:
-        """Return whether a node is at this node's site. Earlier releases report no site, and run at the hub."""
+        """Return whether a node is at this node's site.
+
+        A node that has started before the realm got its first site reports no site, and runs at the hub.
+        """
         site = self.sites.get(node, "")
         return site == self.site or (self.at_hub and not site)
 

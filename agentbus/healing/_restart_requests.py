@@ -61,9 +61,7 @@ class RestartRequestHandler:
         agents_to_rehost: returns the name of each agent that needs a new host after a fault.
     """
 
-    def __init__(
-        self, host: RequestHost, agents_to_rehost: Callable[[Life], list[str]] = lambda life: [life.agent]
-    ) -> None:
+    def __init__(self, host: RequestHost, agents_to_rehost: Callable[[Life], list[str]]) -> None:
         self._host = host
         self._agents_to_rehost = agents_to_rehost
         self._done: dict[str, float] = {}

@@ -422,7 +422,7 @@ class Healer(Agent):
         self._tasks.spawn(work, name)
 
     async def _call_roll(self, move: Perform | None, ctx: Context) -> None:
-        """Ask all healers for their standings, which every release answers, and count the answers within `turn_s`."""
+        """Ask all healers for their standings, and count the answers within `turn_s`."""
         answered, refusal, until_s = {ctx.node}, self._machine.fleet.refusal, ctx.now() + self.config.turn_s
         healers = {peer.node for peer in ctx.peers.alive() if full_name(PlanRequest) in peer.answers}
         others = frozenset(self._knowledge.local_nodes() - healers)

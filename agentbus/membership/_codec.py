@@ -1,7 +1,6 @@
 """Convert membership packets and updates to and from protobuf.
 
-Received messages are not trusted. A packet that this version does not understand decodes to None, and invalid updates
-are omitted.
+Received messages are not trusted. An invalid packet decodes to None, and invalid updates are omitted.
 """
 
 from __future__ import annotations
@@ -32,7 +31,6 @@ __all__ = [
     "read_members",
 ]
 
-VERSION = 1
 MAX_NUMBER = 1 << 63
 """The upper bound of lifetime and incarnation numbers, which ensures that a next number exists."""
 MAX_ACCUSERS = 32
@@ -46,7 +44,6 @@ _STATES = {int(state) + 1: state for state in State}
 def encode(packet: Packet) -> Gossip:
     """Encode a packet for one node."""
     return Gossip(
-        version=VERSION,
         kind=int(packet.kind),  # pyright: ignore[reportArgumentType]
         source=packet.source,
         epoch=packet.epoch,
@@ -57,9 +54,9 @@ def encode(packet: Packet) -> Gossip:
 
 
 def decode(message: Gossip) -> Packet | None:
-    """Decode a packet, or return None if it has a later version or an invalid name."""
+    """Decode a packet, or return None if it has an invalid kind or name."""
     kind = _KINDS.get(message.kind)
-    if kind is None or message.version > VERSION or not _NAME.fullmatch(message.source):
+    if kind is None or not _NAME.fullmatch(message.source):
         return None
     if message.target and not _NAME.fullmatch(message.target):
         return None
@@ -69,13 +66,13 @@ def decode(message: Gossip) -> Packet | None:
 
 def encode_join(packet: Packet) -> Join:
     """Encode a join, which is broadcast to all nodes."""
-    return Join(version=VERSION, word=_encode_word(packet.words[0]), untold=bool(packet.sequence))
+    return Join(word=_encode_word(packet.words[0]), untold=bool(packet.sequence))
 
 
 def decode_join(message: Join) -> Packet | None:
-    """Decode a join, or return None if it has a later version or is invalid."""
+    """Decode a join, or return None if it is invalid."""
     words = _decode_words([message.word])
-    if message.version > VERSION or not words or words[0].state is not State.ALIVE:
+    if not words or words[0].state is not State.ALIVE:
         return None
     return Packet(PacketKind.JOIN, words[0].node, words[0].epoch, int(message.untold), "", words)
 

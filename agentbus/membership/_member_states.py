@@ -129,10 +129,6 @@ class MemberStates:
                 if word is held or word.rank < held.rank:
                     continue
                 if word.rank == held.rank:
-                    if word.site and not held.site and word.node == source and word.state is State.ALIVE:
-                        # A node of an earlier release has forwarded this announcement without its site.
-                        member.word = member.alive = word
-                        self._notify(ChangeKind.CHANGED, member, "it has announced its site")
                     suspicion = member.suspicion
                     if suspicion is None or suspicion.accusers.issuperset(word.by):
                         continue

@@ -153,7 +153,7 @@ class Membership(Agent):
 
     async def _hear(self, packet: Packet | None, ctx: Context) -> None:
         if packet is None:
-            ctx.log.debug("ignored a packet that is invalid or has another version", topic=ctx.topic)
+            ctx.log.debug("ignored an invalid packet", topic=ctx.topic)
             return
         if not is_from_node(ctx, packet.source, packet.epoch):
             ctx.log.debug(

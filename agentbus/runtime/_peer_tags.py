@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .._support._peer_roles import GROUPS, ROLE, SERVICES
+from .._support._peer_roles import GROUPS, ROLE
 from ..agents._agent import Agent, is_singleton
 from ..agents._instance_behaviors import definition_of
 
@@ -10,7 +10,7 @@ from ..agents._instance_behaviors import definition_of
 def tags_of(agent: Agent, name: str) -> dict[str, str]:
     """Return the tags of an agent. Most agents have none."""
     if agent.__agentbus_service__:
-        return {} if name in SERVICES else {ROLE: "service"}
+        return {ROLE: "service"}
     if is_singleton(agent):
         return {ROLE: "singleton"}
     groups = {spec.durable or spec.queue or "" for spec in definition_of(agent).behaviors.on} - {""}

@@ -91,9 +91,7 @@ def test_a_packet_comes_through_the_wire_as_it_was() -> None:
 
 def spoil(what: str) -> Aggregate:
     message = packet()
-    if what == "version":
-        message.version = 99
-    elif what == "kind":
+    if what == "kind":
         message.kind = 0  # type: ignore[assignment]
     elif what == "source":
         message.source = "a b"
@@ -110,7 +108,7 @@ def spoil(what: str) -> Aggregate:
     return message
 
 
-@pytest.mark.parametrize("what", ["version", "kind", "source", "starter", "epoch", "nan", "bins", "extrema"])
+@pytest.mark.parametrize("what", ["kind", "source", "starter", "epoch", "nan", "bins", "extrema"])
 def test_what_makes_no_sense_is_not_read(what: str) -> None:
     assert decode(packet()) is not None
     assert decode(spoil(what)) is None

@@ -50,7 +50,6 @@ def test_an_item_weighs_no_less_than_on_the_wire() -> None:
 
 
 SPOILT: dict[str, Callable[[BoardGossip], object]] = {
-    "version": lambda message: setattr(message, "version", 99),
     "kind": lambda message: setattr(message, "kind", 9),
     "no kind": lambda message: setattr(message, "kind", 0),
     "source": lambda message: setattr(message, "source", "a b"),

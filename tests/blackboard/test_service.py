@@ -425,7 +425,7 @@ async def troubled(sim: Simulation) -> None:
     node: Node = await sim.node("a", agents={"m": Membership(members()), TEAM: board, "ann": courier, "liar": Liar()})
     courier.notes.put("x", 1)
     await node.publish(Receipt(), topic="stumble")
-    await node.publish(BoardGossip(version=99), topic=f"{TEAM}.a")
+    await node.publish(BoardGossip(), topic=f"{TEAM}.a")
     await node.request(Delivery(), Receipt, to="liar", timeout_s=1.0)
     await sim.sleep(1.0)
     assert (courier.notes.get("x"), board.status().malformed, board.status().messages_sent) == (1, 2, 0)

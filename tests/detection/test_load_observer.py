@@ -62,10 +62,9 @@ def test_who_has_worked_is_named_until_others_have_forgotten_its_last_value() ->
 class Crowd:
     """An observer on ``here`` of a node ``far`` with 1,000 agents, of which it knows all."""
 
-    def __init__(self, *, knows_resting: bool = True) -> None:
+    def __init__(self) -> None:
         self.peers = tuple(Peer(id=PeerId(f"w-{number}", 7), node="far") for number in range(1_000))
         self.watch = Watch("here", self, CONFIG)
-        self.knows_resting = knows_resting
         self.far = LoadReporter(CONFIG.stale_s)
         self.far.take([counts(f"w-{number}") for number in range(1_000)], 0.0)
 
@@ -84,19 +83,17 @@ class Crowd:
             heard = LoadReport.FromString(sent.SerializeToString())
             who, loads = from_report(heard)
             self.watch.heard(who, now)
-            if self.knows_resting:
-                self.watch.rest(who.node, heard.resting, now)
+            self.watch.rest(who.node, heard.resting, now)
             self.watch.take(measured(loads, who.node, who.id.epoch, CONFIG), now)
             yield self.watch.suspicions(now)
             now += CONFIG.report_s
 
 
-def test_one_of_many_that_is_overloaded_is_found_also_by_a_release_that_knows_nothing_of_those_at_rest() -> None:
-    for knows_resting in (True, False):
-        crowd = Crowd(knows_resting=knows_resting)
-        *_, last = crowd.reports(5.0, queued=500)
-        assert last == [Suspicion(OVERLOADED, PeerId("w-500", 7), "far", "queue")]
-        assert not [found for found in crowd.reports(20.0, begin=5.0) if found]
+def test_one_overloaded_agent_among_many_idle_agents_is_found() -> None:
+    crowd = Crowd()
+    *_, last = crowd.reports(5.0, queued=500)
+    assert last == [Suspicion(OVERLOADED, PeerId("w-500", 7), "far", "queue")]
+    assert not [found for found in crowd.reports(20.0, begin=5.0) if found]
 
 
 def test_that_an_agent_rests_which_no_report_names_is_known() -> None:

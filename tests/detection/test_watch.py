@@ -220,7 +220,7 @@ def test_loads_are_what_happened_since_the_report_before() -> None:
         ([], 1.0, 10, True),
         ([], 0.8, 10, False),
         ([0.0, 0.0], 1 / 3, 3, False),  # four failures can be chance
-        ([0.0, 0.0], 1 / 3, 0, True),  # earlier releases do not report the number of messages
+        ([0.0, 0.0], 1 / 3, 0, True),  # a gauge has no number of messages
     ],
 )
 def test_error_rates_are_checked_with_few_busy_peers(

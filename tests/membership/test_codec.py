@@ -1,4 +1,4 @@
-"""Packets on the wire: there and back, of other versions, and of no sense."""
+"""Packets on the wire: round trips and invalid packets."""
 
 from __future__ import annotations
 
@@ -89,10 +89,10 @@ def test_what_is_no_answer_is_said_to_be_none() -> None:
 
 @pytest.mark.parametrize(
     "changes",
-    [{"version": 2}, {"kind": 0}, {"kind": 99}, {"source": ""}, {"source": "a.b"}, {"source": "*"}, {"target": ">"}],
+    [{"kind": 0}, {"kind": 99}, {"source": ""}, {"source": "a.b"}, {"source": "*"}, {"target": ">"}],
     ids=str,
 )
-def test_a_packet_of_a_later_version_or_of_nobody_is_none(changes: dict[str, object]) -> None:
+def test_a_packet_with_an_invalid_kind_or_name_is_none(changes: dict[str, object]) -> None:
     message = encode(Packet(PacketKind.PING, "a", 1, 7, "b"))
     for field, value in changes.items():
         setattr(message, field, value)
@@ -120,12 +120,5 @@ def test_a_word_that_makes_no_sense_is_left_out(changes: dict[str, object]) -> N
     decoded = decode(message)
     assert decoded is not None
     assert decoded.words == (good,)
-    join = Join(version=1, word=message.words[0])
+    join = Join(word=message.words[0])
     assert decode_join(join) is None
-
-
-def test_a_join_of_a_later_version_is_none() -> None:
-    word = Word(state=State.ALIVE, node="b", epoch=1, life=1, incarnation=0)
-    message = encode_join(Packet(PacketKind.JOIN, "b", 1, 1, "", (word,)))
-    message.version = 9
-    assert decode_join(message) is None

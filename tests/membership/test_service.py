@@ -151,14 +151,13 @@ def test_a_node_whose_link_hangs_accuses_nobody_and_is_back_when_it_moves() -> N
     Simulation(5).run(scenario)
 
 
-def test_packets_of_no_sense_and_of_later_versions_do_no_harm() -> None:
+def test_invalid_packets_do_no_harm() -> None:
     async def scenario(sim: Simulation) -> None:
         one, two = await start(sim, 2)
         stranger = await sim.node("stranger")
-        for message in (Gossip(), Gossip(version=7, kind=1, source="n1"), Gossip(version=1, kind=1, source="a.b")):
+        for message in (Gossip(), Gossip(kind=1, source="a.b")):
             await stranger.publish(message, topic="n0")
-        for join in (Join(), Join(version=9)):
-            await stranger.publish(join, topic="join")
+        await stranger.publish(Join(), topic="join")
         for subject in ("Gossip.n0", "Join.join"):
             raw = f"default.ev.agentbus-wire-v1-{subject}"
             stranger.transport.send(raw, b"\xff\xff\xff")
@@ -207,11 +206,11 @@ def test_a_packet_in_anothers_name_is_not_heard() -> None:
         stranger = await sim.node("stranger")
         word = nodes[2].epoch
         for kind in range(1, 9):
-            said = Gossip(version=1, kind=kind, source="n1", epoch=nodes[1].epoch)  # pyright: ignore[reportArgumentType]
+            said = Gossip(kind=kind, source="n1", epoch=nodes[1].epoch)  # pyright: ignore[reportArgumentType]
             for state in (3, 4):  # failed, left
                 said.words.add(state=state, node="n2", epoch=word, incarnation=50, by=["n1"])  # pyright: ignore[reportArgumentType]
             await stranger.publish(said, topic="n0")
-        join = Join(version=1)
+        join = Join()
         join.word.state, join.word.node, join.word.epoch = 1, "n2", word + 1  # pyright: ignore[reportAttributeAccessIssue]
         await stranger.publish(join, topic="join")
         await sim.sleep(5.0)

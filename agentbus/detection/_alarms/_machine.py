@@ -67,7 +67,6 @@ class AlarmTable:
         self._known_since: dict[str, float] = {}
         self._confirmed: dict[str, int] = {}
         self._round = 0
-        self._pushed: tuple[str, Version] | None = None  # the last receiver and version of `push_readings`
 
     @property
     def reporter(self) -> str:
@@ -143,15 +142,6 @@ class AlarmTable:
         packet = replace(self._packet(4, self._round), entries={self._name: self._entries[self._name]})
         return [(node, packet) for node in sorted(self._live - {self._name})]
 
-    def push_readings(self) -> list[tuple[str, Packet]]:
-        """Send a changed entry directly to the reporter, because nodes of earlier releases relay it without values."""
-        reporter, entry = self.reporter, self._entries[self._name]
-        if self.is_reporter or self._pushed == (reporter, entry.version):
-            return []
-        self._pushed = reporter, entry.version
-        packet = replace(self._packet(4, self._round), entries={self._name: entry})
-        return [(reporter, packet)] if entry.has_readings else []
-
     def record(self, incident: IncidentRecord) -> None:
         known = self.incidents.get(incident.subject)
         if known is None or incident > known:
@@ -195,10 +185,9 @@ class AlarmTable:
 
     def _meet(self, node: str, absent_s: float | None) -> None:
         """Note a node that is no member. A failure keeps its age, or a fleet of young nodes would never forget it."""
-        silent = (each.nodes for each in self.incidents.values() if each.kind == SILENT and each.state != ENDED)
         if absent_s is not None:
             self._absent_since[node] = self._now - min(absent_s, FORGET_S)
-        elif not any(node in nodes for nodes in silent):  # Earlier releases do not send the age.
+        else:
             self._joining_until[node] = self._now + JOINING_S
 
     def _note_confirmation(self, packet: Packet) -> None:
@@ -233,7 +222,7 @@ class AlarmTable:
 
     def _merge(self, node: str, entry: NodeEntry) -> None:
         known = self._entries.get(node)
-        if known is not None and (entry.version, entry.has_readings) <= (known.version, known.has_readings):
+        if known is not None and entry.version <= known.version:
             return
         self._entries[node], self._digest = entry, b""
         if known is not None and node == self._name:  # The others have given this node up, so it refutes that.

@@ -58,17 +58,10 @@ class NodeEntry(NamedTuple):
     version: Version
     metrics: Mapping[str, StreamState]
 
-    @property
-    def has_readings(self) -> bool:
-        return any(each.reading for each in self.metrics.values())
-
 
 @dataclass(frozen=True, slots=True, kw_only=True, order=True)
 class IncidentRecord:
-    """The fields of an `Incident`. Of two records for one subject, the greater record wins.
-
-    A node of an earlier release passes a record on without the fields that have defaults. Such a copy is the lesser.
-    """
+    """The fields of an `Incident`. Of two records for one subject, the greater record wins."""
 
     revision: int
     id: str

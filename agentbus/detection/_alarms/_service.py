@@ -232,7 +232,7 @@ class Alarms(Agent):
         with suppress(NotConnected, DeadlineExceeded):  # The next round tries again.
             for incident in rules.due(now, ctx.clock()):
                 await self._report(incident, table, ctx)
-            for node, packet in table.push_readings() + table.start_round(confirm=rules.has_changes):
+            for node, packet in table.start_round(confirm=rules.has_changes):
                 await ctx.publish(encode(packet), topic=node, timeout_s=ROUND_S)
 
     @on(AlarmGossip, topic="{node}", mailbox=1_024, overflow="drop_oldest")

@@ -54,8 +54,7 @@ class Extremum(_message.Message):
     def __init__(self, series: _Optional[str] = ..., minimum: _Optional[float] = ..., maximum: _Optional[float] = ...) -> None: ...
 
 class Aggregate(_message.Message):
-    __slots__ = ("version", "kind", "source", "life", "epoch", "starter", "sequence", "ask", "given", "held", "extrema", "frozen", "age_s")
-    VERSION_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ("kind", "source", "life", "epoch", "starter", "sequence", "ask", "given", "held", "extrema", "age_s")
     KIND_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     LIFE_FIELD_NUMBER: _ClassVar[int]
@@ -66,9 +65,7 @@ class Aggregate(_message.Message):
     GIVEN_FIELD_NUMBER: _ClassVar[int]
     HELD_FIELD_NUMBER: _ClassVar[int]
     EXTREMA_FIELD_NUMBER: _ClassVar[int]
-    FROZEN_FIELD_NUMBER: _ClassVar[int]
     AGE_S_FIELD_NUMBER: _ClassVar[int]
-    version: int
     kind: AggregateKind
     source: str
     life: int
@@ -79,9 +76,8 @@ class Aggregate(_message.Message):
     given: Mass
     held: Mass
     extrema: _containers.RepeatedCompositeFieldContainer[Extremum]
-    frozen: bool
     age_s: float
-    def __init__(self, version: _Optional[int] = ..., kind: _Optional[_Union[AggregateKind, str]] = ..., source: _Optional[str] = ..., life: _Optional[int] = ..., epoch: _Optional[int] = ..., starter: _Optional[str] = ..., sequence: _Optional[int] = ..., ask: _Optional[int] = ..., given: _Optional[_Union[Mass, _Mapping]] = ..., held: _Optional[_Union[Mass, _Mapping]] = ..., extrema: _Optional[_Iterable[_Union[Extremum, _Mapping]]] = ..., frozen: bool = ..., age_s: _Optional[float] = ...) -> None: ...
+    def __init__(self, kind: _Optional[_Union[AggregateKind, str]] = ..., source: _Optional[str] = ..., life: _Optional[int] = ..., epoch: _Optional[int] = ..., starter: _Optional[str] = ..., sequence: _Optional[int] = ..., ask: _Optional[int] = ..., given: _Optional[_Union[Mass, _Mapping]] = ..., held: _Optional[_Union[Mass, _Mapping]] = ..., extrema: _Optional[_Iterable[_Union[Extremum, _Mapping]]] = ..., age_s: _Optional[float] = ...) -> None: ...
 
 class EstimateRequest(_message.Message):
     __slots__ = ("name",)

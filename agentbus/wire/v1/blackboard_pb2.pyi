@@ -89,8 +89,7 @@ class BoardHandover(_message.Message):
     def __init__(self, step: _Optional[_Union[BoardHandoverStep, str]] = ..., instance: _Optional[str] = ..., actor: _Optional[str] = ..., generation: _Optional[int] = ..., checksum: _Optional[int] = ...) -> None: ...
 
 class BoardGossip(_message.Message):
-    __slots__ = ("version", "kind", "source", "life", "notes", "tallies", "root", "sums", "opened", "have", "want", "ahead_ms", "handover")
-    VERSION_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ("kind", "source", "life", "notes", "tallies", "root", "sums", "opened", "have", "want", "ahead_ms", "handover")
     KIND_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     LIFE_FIELD_NUMBER: _ClassVar[int]
@@ -103,7 +102,6 @@ class BoardGossip(_message.Message):
     WANT_FIELD_NUMBER: _ClassVar[int]
     AHEAD_MS_FIELD_NUMBER: _ClassVar[int]
     HANDOVER_FIELD_NUMBER: _ClassVar[int]
-    version: int
     kind: BoardGossipKind
     source: str
     life: int
@@ -116,7 +114,7 @@ class BoardGossip(_message.Message):
     want: _containers.RepeatedScalarFieldContainer[int]
     ahead_ms: int
     handover: BoardHandover
-    def __init__(self, version: _Optional[int] = ..., kind: _Optional[_Union[BoardGossipKind, str]] = ..., source: _Optional[str] = ..., life: _Optional[int] = ..., notes: _Optional[_Iterable[_Union[BoardNote, _Mapping]]] = ..., tallies: _Optional[_Iterable[_Union[BoardTally, _Mapping]]] = ..., root: _Optional[int] = ..., sums: _Optional[_Iterable[int]] = ..., opened: _Optional[_Iterable[int]] = ..., have: _Optional[_Iterable[int]] = ..., want: _Optional[_Iterable[int]] = ..., ahead_ms: _Optional[int] = ..., handover: _Optional[_Union[BoardHandover, _Mapping]] = ...) -> None: ...
+    def __init__(self, kind: _Optional[_Union[BoardGossipKind, str]] = ..., source: _Optional[str] = ..., life: _Optional[int] = ..., notes: _Optional[_Iterable[_Union[BoardNote, _Mapping]]] = ..., tallies: _Optional[_Iterable[_Union[BoardTally, _Mapping]]] = ..., root: _Optional[int] = ..., sums: _Optional[_Iterable[int]] = ..., opened: _Optional[_Iterable[int]] = ..., have: _Optional[_Iterable[int]] = ..., want: _Optional[_Iterable[int]] = ..., ahead_ms: _Optional[int] = ..., handover: _Optional[_Union[BoardHandover, _Mapping]] = ...) -> None: ...
 
 class BoardStatusRequest(_message.Message):
     __slots__ = ()

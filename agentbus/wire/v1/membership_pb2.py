@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!agentbus/wire/v1/membership.proto\x12\x10\x61gentbus.wire.v1\"\x90\x01\n\x0bMemberAgent\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07\x61nswers\x18\x02 \x03(\t\x12\x35\n\x04tags\x18\x03 \x03(\x0b\x32\'.agentbus.wire.v1.MemberAgent.TagsEntry\x1a+\n\tTagsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xc3\x01\n\nMemberWord\x12,\n\x05state\x18\x01 \x01(\x0e\x32\x1d.agentbus.wire.v1.MemberState\x12\x0c\n\x04node\x18\x02 \x01(\t\x12\r\n\x05\x65poch\x18\x03 \x01(\x04\x12\x0c\n\x04life\x18\x04 \x01(\x04\x12\x13\n\x0bincarnation\x18\x05 \x01(\x04\x12\n\n\x02\x62y\x18\x06 \x03(\t\x12-\n\x06\x61gents\x18\x07 \x03(\x0b\x32\x1d.agentbus.wire.v1.MemberAgent\x12\x0c\n\x04site\x18\x08 \x01(\t\"\xb3\x01\n\x06Gossip\x12\x0f\n\x07version\x18\x01 \x01(\r\x12*\n\x04kind\x18\x02 \x01(\x0e\x32\x1c.agentbus.wire.v1.GossipKind\x12\x0e\n\x06source\x18\x03 \x01(\t\x12\r\n\x05\x65poch\x18\x04 \x01(\x04\x12\x10\n\x08sequence\x18\x05 \x01(\x04\x12\x0e\n\x06target\x18\x06 \x01(\t\x12+\n\x05words\x18\x07 \x03(\x0b\x32\x1c.agentbus.wire.v1.MemberWord\"S\n\x04Join\x12\x0f\n\x07version\x18\x01 \x01(\r\x12*\n\x04word\x18\x02 \x01(\x0b\x32\x1c.agentbus.wire.v1.MemberWord\x12\x0e\n\x06untold\x18\x03 \x01(\x08\"\x10\n\x0eMembersRequest\"k\n\x0cMembersReply\x12\x0c\n\x04node\x18\x01 \x01(\t\x12\x0e\n\x06health\x18\x02 \x01(\r\x12\x0e\n\x06\x66rozen\x18\x03 \x01(\x08\x12-\n\x07members\x18\x04 \x03(\x0b\x32\x1c.agentbus.wire.v1.MemberWord*\x8d\x01\n\x0bMemberState\x12\x1c\n\x18MEMBER_STATE_UNSPECIFIED\x10\x00\x12\x16\n\x12MEMBER_STATE_ALIVE\x10\x01\x12\x18\n\x14MEMBER_STATE_SUSPECT\x10\x02\x12\x17\n\x13MEMBER_STATE_FAILED\x10\x03\x12\x15\n\x11MEMBER_STATE_LEFT\x10\x04*\xe1\x01\n\nGossipKind\x12\x1b\n\x17GOSSIP_KIND_UNSPECIFIED\x10\x00\x12\x14\n\x10GOSSIP_KIND_PING\x10\x01\x12\x13\n\x0fGOSSIP_KIND_ACK\x10\x02\x12\x1c\n\x18GOSSIP_KIND_PING_REQUEST\x10\x03\x12\x14\n\x10GOSSIP_KIND_NACK\x10\x04\x12\x16\n\x12GOSSIP_KIND_GOSSIP\x10\x05\x12\x13\n\x0fGOSSIP_KIND_ASK\x10\x06\x12\x14\n\x10GOSSIP_KIND_TELL\x10\x07\x12\x14\n\x10GOSSIP_KIND_ECHO\x10\x08\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n!agentbus/wire/v1/membership.proto\x12\x10\x61gentbus.wire.v1\"\x90\x01\n\x0bMemberAgent\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07\x61nswers\x18\x02 \x03(\t\x12\x35\n\x04tags\x18\x03 \x03(\x0b\x32\'.agentbus.wire.v1.MemberAgent.TagsEntry\x1a+\n\tTagsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xc3\x01\n\nMemberWord\x12,\n\x05state\x18\x01 \x01(\x0e\x32\x1d.agentbus.wire.v1.MemberState\x12\x0c\n\x04node\x18\x02 \x01(\t\x12\r\n\x05\x65poch\x18\x03 \x01(\x04\x12\x0c\n\x04life\x18\x04 \x01(\x04\x12\x13\n\x0bincarnation\x18\x05 \x01(\x04\x12\n\n\x02\x62y\x18\x06 \x03(\t\x12-\n\x06\x61gents\x18\x07 \x03(\x0b\x32\x1d.agentbus.wire.v1.MemberAgent\x12\x0c\n\x04site\x18\x08 \x01(\t\"\xa8\x01\n\x06Gossip\x12*\n\x04kind\x18\x02 \x01(\x0e\x32\x1c.agentbus.wire.v1.GossipKind\x12\x0e\n\x06source\x18\x03 \x01(\t\x12\r\n\x05\x65poch\x18\x04 \x01(\x04\x12\x10\n\x08sequence\x18\x05 \x01(\x04\x12\x0e\n\x06target\x18\x06 \x01(\t\x12+\n\x05words\x18\x07 \x03(\x0b\x32\x1c.agentbus.wire.v1.MemberWordJ\x04\x08\x01\x10\x02\"H\n\x04Join\x12*\n\x04word\x18\x02 \x01(\x0b\x32\x1c.agentbus.wire.v1.MemberWord\x12\x0e\n\x06untold\x18\x03 \x01(\x08J\x04\x08\x01\x10\x02\"\x10\n\x0eMembersRequest\"k\n\x0cMembersReply\x12\x0c\n\x04node\x18\x01 \x01(\t\x12\x0e\n\x06health\x18\x02 \x01(\r\x12\x0e\n\x06\x66rozen\x18\x03 \x01(\x08\x12-\n\x07members\x18\x04 \x03(\x0b\x32\x1c.agentbus.wire.v1.MemberWord*\x8d\x01\n\x0bMemberState\x12\x1c\n\x18MEMBER_STATE_UNSPECIFIED\x10\x00\x12\x16\n\x12MEMBER_STATE_ALIVE\x10\x01\x12\x18\n\x14MEMBER_STATE_SUSPECT\x10\x02\x12\x17\n\x13MEMBER_STATE_FAILED\x10\x03\x12\x15\n\x11MEMBER_STATE_LEFT\x10\x04*\xe1\x01\n\nGossipKind\x12\x1b\n\x17GOSSIP_KIND_UNSPECIFIED\x10\x00\x12\x14\n\x10GOSSIP_KIND_PING\x10\x01\x12\x13\n\x0fGOSSIP_KIND_ACK\x10\x02\x12\x1c\n\x18GOSSIP_KIND_PING_REQUEST\x10\x03\x12\x14\n\x10GOSSIP_KIND_NACK\x10\x04\x12\x16\n\x12GOSSIP_KIND_GOSSIP\x10\x05\x12\x13\n\x0fGOSSIP_KIND_ASK\x10\x06\x12\x14\n\x10GOSSIP_KIND_TELL\x10\x07\x12\x14\n\x10GOSSIP_KIND_ECHO\x10\x08\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,10 +33,10 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_MEMBERAGENT_TAGSENTRY']._loaded_options = None
   _globals['_MEMBERAGENT_TAGSENTRY']._serialized_options = b'8\001'
-  _globals['_MEMBERSTATE']._serialized_start=795
-  _globals['_MEMBERSTATE']._serialized_end=936
-  _globals['_GOSSIPKIND']._serialized_start=939
-  _globals['_GOSSIPKIND']._serialized_end=1164
+  _globals['_MEMBERSTATE']._serialized_start=773
+  _globals['_MEMBERSTATE']._serialized_end=914
+  _globals['_GOSSIPKIND']._serialized_start=917
+  _globals['_GOSSIPKIND']._serialized_end=1142
   _globals['_MEMBERAGENT']._serialized_start=56
   _globals['_MEMBERAGENT']._serialized_end=200
   _globals['_MEMBERAGENT_TAGSENTRY']._serialized_start=157
@@ -44,11 +44,11 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_MEMBERWORD']._serialized_start=203
   _globals['_MEMBERWORD']._serialized_end=398
   _globals['_GOSSIP']._serialized_start=401
-  _globals['_GOSSIP']._serialized_end=580
-  _globals['_JOIN']._serialized_start=582
-  _globals['_JOIN']._serialized_end=665
-  _globals['_MEMBERSREQUEST']._serialized_start=667
-  _globals['_MEMBERSREQUEST']._serialized_end=683
-  _globals['_MEMBERSREPLY']._serialized_start=685
-  _globals['_MEMBERSREPLY']._serialized_end=792
+  _globals['_GOSSIP']._serialized_end=569
+  _globals['_JOIN']._serialized_start=571
+  _globals['_JOIN']._serialized_end=643
+  _globals['_MEMBERSREQUEST']._serialized_start=645
+  _globals['_MEMBERSREQUEST']._serialized_end=661
+  _globals['_MEMBERSREPLY']._serialized_start=663
+  _globals['_MEMBERSREPLY']._serialized_end=770
 # @@protoc_insertion_point(module_scope)

@@ -78,32 +78,28 @@ class MemberWord(_message.Message):
     def __init__(self, state: _Optional[_Union[MemberState, str]] = ..., node: _Optional[str] = ..., epoch: _Optional[int] = ..., life: _Optional[int] = ..., incarnation: _Optional[int] = ..., by: _Optional[_Iterable[str]] = ..., agents: _Optional[_Iterable[_Union[MemberAgent, _Mapping]]] = ..., site: _Optional[str] = ...) -> None: ...
 
 class Gossip(_message.Message):
-    __slots__ = ("version", "kind", "source", "epoch", "sequence", "target", "words")
-    VERSION_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ("kind", "source", "epoch", "sequence", "target", "words")
     KIND_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     TARGET_FIELD_NUMBER: _ClassVar[int]
     WORDS_FIELD_NUMBER: _ClassVar[int]
-    version: int
     kind: GossipKind
     source: str
     epoch: int
     sequence: int
     target: str
     words: _containers.RepeatedCompositeFieldContainer[MemberWord]
-    def __init__(self, version: _Optional[int] = ..., kind: _Optional[_Union[GossipKind, str]] = ..., source: _Optional[str] = ..., epoch: _Optional[int] = ..., sequence: _Optional[int] = ..., target: _Optional[str] = ..., words: _Optional[_Iterable[_Union[MemberWord, _Mapping]]] = ...) -> None: ...
+    def __init__(self, kind: _Optional[_Union[GossipKind, str]] = ..., source: _Optional[str] = ..., epoch: _Optional[int] = ..., sequence: _Optional[int] = ..., target: _Optional[str] = ..., words: _Optional[_Iterable[_Union[MemberWord, _Mapping]]] = ...) -> None: ...
 
 class Join(_message.Message):
-    __slots__ = ("version", "word", "untold")
-    VERSION_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ("word", "untold")
     WORD_FIELD_NUMBER: _ClassVar[int]
     UNTOLD_FIELD_NUMBER: _ClassVar[int]
-    version: int
     word: MemberWord
     untold: bool
-    def __init__(self, version: _Optional[int] = ..., word: _Optional[_Union[MemberWord, _Mapping]] = ..., untold: bool = ...) -> None: ...
+    def __init__(self, word: _Optional[_Union[MemberWord, _Mapping]] = ..., untold: bool = ...) -> None: ...
 
 class MembersRequest(_message.Message):
     __slots__ = ()

@@ -1,6 +1,5 @@
 """Gradual outages are found, an open incident hides no worse one, and a failed node causes one notification."""
 
-from dataclasses import replace
 from math import exp, sin, tau
 from random import Random
 
@@ -13,7 +12,7 @@ from agentbus.detection._alarms._codec import decode, encode, encode_incident
 from agentbus.detection._alarms._daily_profile import DailyProfile
 from agentbus.detection._alarms._incident_rules import IncidentRules
 from agentbus.detection._alarms._machine import AlarmTable
-from agentbus.detection._alarms._model import NodeEntry, Reading, StreamState
+from agentbus.detection._alarms._model import Reading, StreamState
 from agentbus.detection._alarms._reports import problems
 from agentbus.detection._alarms._stream import WatchedStream
 from agentbus.detection.detectors import make
@@ -31,8 +30,11 @@ class Tables:
 
     def set(self, node, **metrics):
         self.tables[node].set_own(metrics)
-        for _, packet in self.tables[node].push_readings():
-            self.reporter.receive(decode(encode(packet)))
+        sender, receiver = self.tables[node], self.reporter
+        if sender is not receiver:
+            packet = sender.start_round(confirm=False)[0][1]
+            while packet := receiver.receive(decode(encode(packet))):
+                sender, receiver = receiver, sender
 
     def events(self):
         for node, packet in self.reporter.start_round(confirm=True):
@@ -286,16 +288,6 @@ def test_a_failed_node_does_not_delay_the_report_of_a_later_silence():
         symptoms = with_reports([], problems(fleet.reporter, 0.0), now_s)
         listed = tracker.update(symptoms, now_s, first_look=False, dismissed={})
     assert [each.key for each in listed if each.reported] == ["incident/silent/disk"]
-
-
-def test_an_entry_that_an_earlier_release_has_relayed_gets_its_values():
-    fleet = Tables("ab")
-    fleet.tables["b"].set_own({"rate": alarm(1.0)})
-    [(_, packet)] = fleet.tables["b"].push_readings()
-    relayed = replace(packet, entries={"b": NodeEntry(packet.entries["b"].version, {"rate": StreamState("anomaly")})})
-    for each in (relayed, packet, relayed):
-        fleet.reporter.receive(each)
-    assert fleet.reporter.streams("rate") == {"b": alarm(1.0)}
 
 
 @pytest.mark.parametrize(("delay_s", "key"), [(None, "incident/failed/b"), (0, "vanished/b"), (25, "vanished/b")])
