@@ -64,8 +64,8 @@ class Orders(Department):
 
     @on(Placed, durable="orders")
     async def place(self, placed: Placed, ctx: Context) -> None:
-        # The release 0.2.0, which runs this shop as the reference, has only the current time.
-        self.due[placed.order] = getattr(ctx.delivery, "stored_s", ctx.clock()) + PAYMENT_LIMIT_S
+        assert ctx.delivery is not None
+        self.due[placed.order] = ctx.delivery.stored_s + PAYMENT_LIMIT_S
 
     @on(Paid, durable="orders")
     async def pay(self, payment: Paid, ctx: Context) -> None:

@@ -32,7 +32,7 @@ def arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
     names = [sweep.name for sweep in SWEEPS]
     parser = argparse.ArgumentParser(prog="python -m bench.growth", description=__doc__)
     parser.add_argument("--only", nargs="+", choices=names, metavar="NAME", help=f"run only: {', '.join(names)}")
-    parser.add_argument("--release", default="0.4.0", metavar="VERSION", help="the reference (default: %(default)s)")
+    parser.add_argument("--release", default="0.5.0", metavar="VERSION", help="the reference (default: %(default)s)")
     parser.add_argument("--no-release", action="store_true", help="measure only this checkout")
     parser.add_argument("--rounds", type=int, help="number of rounds (default: one for counts, more for times)")
     parser.add_argument("--quick", action="store_true", help="smoke test with the smallest size and few messages")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 from pathlib import Path
 from statistics import mean
 from typing import Any
@@ -20,8 +19,6 @@ SAMPLE = 8
 BUYERS = 4
 LOAD = 0.7
 DELAY_S = (0.0008, 0.0012)
-UNSAMPLED_JOBS = 100
-"""A version without samples has no discovery to average over, and a minute of its jobs takes very long to simulate."""
 
 
 class Task(Message, package="growth"):
@@ -41,17 +38,12 @@ class Worker(Agent):
 
 async def offer_jobs(sim: Simulation, bidders: int, seconds: float, work_s: float) -> Measures:
     """Offer jobs at random times, starting with buyers that know no bidder."""
-    options: dict[str, Any] = {"deadline_s": 60.0}
     rate = LOAD * bidders / work_s
     count = round(rate * seconds)
-    if "sample" in inspect.signature(Node.delegate).parameters:
-        options["sample"] = SAMPLE
-    else:
-        count = min(count, UNSAMPLED_JOBS)
 
     async def timed(buyer: Node) -> float:
         began_s = sim.now()
-        await buyer.delegate(Task(work_s=work_s), Task, **options)
+        await buyer.delegate(Task(work_s=work_s), Task, deadline_s=60.0, sample=SAMPLE)
         return sim.now() - began_s
 
     for number in range(bidders):
@@ -87,11 +79,10 @@ def sweep(name: str, *, work_s: float, seconds: int, sizes: tuple[int, ...], plo
 
     return Sweep(
         name=name,
-        title=f"Jobs (with sample={SAMPLE} in this version)",
+        title=f"Jobs with sample={SAMPLE}",
         method=(
             f"In the simulation, {BUYERS} buyers offer jobs of {work_s:g} s for {seconds} s, at {LOAD:.0%} of the "
-            "capacity of equal workers. Every delivered frame counts, including discovery, heartbeats and moves. "
-            f"A version without samples calls all bidders, and does {UNSAMPLED_JOBS} jobs."
+            "capacity of equal workers. Every delivered frame counts, including discovery, heartbeats and moves."
         ),
         grows="bidders",
         sizes=sizes,
