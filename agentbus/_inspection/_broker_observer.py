@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 PARTS = ("Servers", "Durable names", "Sites", "Expiry dates")
 TIMEOUT_S = 10.0
 """JetStream waits for several seconds before it lists a stream as unavailable."""
-PERMIT = "Use an identity with the role operator. If an older version created the realm, run agentbus realm push."
+PERMIT = "Use an identity with the role operator."
 REGISTER_S = 300.0
 """Seconds between two reads of the register of members."""
 

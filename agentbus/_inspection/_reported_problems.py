@@ -115,7 +115,7 @@ def _incident(key: str, group: Sequence[NodeProblem], now_s: float) -> Problem:
     """Every node lists the fleet's incidents, so take the version that most nodes have."""
     usual = mode((each.scope, each.detail) for each in group)
     agreeing = (each for each in group if (each.scope, each.detail) == usual)
-    report = max(agreeing, key=lambda each: (each.escalations, bool(each.reading)))  # Earlier releases send neither.
+    report = max(agreeing, key=lambda each: each.escalations)
     alarm, scope = _ALARMS.get(report.outcome, "has an alarm"), _SCOPES.get(report.scope, "on some nodes")
     return Problem(
         key=key,

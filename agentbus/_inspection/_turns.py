@@ -37,7 +37,7 @@ class TurnSummary:
     """One turn.
 
     Attributes:
-        id, method: Empty if the journal does not record them, as in version 0.4.0. A queued turn has no method.
+        id, method: Empty if the stored journal lacks them, as those of version 0.4.0 do. A queued turn has no method.
         state: One of `UNFINISHED`, or else ``completed``, ``failed`` or ``cancelled``.
         changed_s: The time of the journal's last write.
         failed: The turn's record, while the turn is listed as failed.

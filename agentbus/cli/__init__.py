@@ -7,8 +7,7 @@ several commands.
 Data goes to standard output, and everything else to standard error.
 
 A web page that connects to ``agentbus server --websocket`` needs a bundler, because browsers cannot load npm packages
-by name. For example, run ``npm install @nats-io/nats-core vite`` and ``npx vite --port 3000``. If an earlier version
-created a realm with identities, its roles may not permit WebSocket connections until you run ``agentbus realm push``.
+by name. For example, run ``npm install @nats-io/nats-core vite`` and ``npx vite --port 3000``.
 """
 
 from __future__ import annotations

@@ -44,19 +44,13 @@ _FORMS: dict[object, str] = {
 }
 
 
-def untyped_value(text: str) -> Any:
-    """Return the value of a JSON text, or else the text itself."""
-    try:
-        return json.loads(text)
-    except (ValueError, RecursionError):
-        return text
-
-
 def setting_value(agent: type, key: str, text: str) -> object:
     """Return the value for the constructor argument `key`. Raises a `ValueError` that lists the valid forms."""
-    parsed = untyped_value(text)
-    if parsed is None or (isinstance(parsed, str) and parsed is not text):
-        return parsed
+    parsed: Any = text
+    with suppress(ValueError, RecursionError):
+        parsed = json.loads(text)
+        if parsed is None or isinstance(parsed, str):
+            return parsed
     kinds = _alternatives(_annotation(agent, key))
     if str in kinds and parsed is text and text.lower() not in ("true", "false"):
         return text  # Words such as "no", "None" and "007" are valid strings.

@@ -16,7 +16,6 @@ RED, GREY, BLUE = "#c62828", "#777", "#4c78a8"
 _STEPS = (0.01, 0.1, 1.0, 10.0, 100.0, 1000.0, 10_000.0, 100_000.0, 1_000_000.0)
 LABELS = 7
 """The maximum number of labels on a time axis."""
-Points = Iterable[tuple[float, float]]
 
 
 def page(title: str, about: str, sections: Iterable[str]) -> str:

@@ -70,10 +70,6 @@ class SubscriberTracker:
         self.silent: list[str] = []
         self.backlog = 0
 
-    def look(self, told: Sequence[SubscriberCounts]) -> bool:
-        """Like `update`, for counts whose time of arrival is unknown."""
-        return self.update([SubscriberSample(counts, 0.0, 0) for counts in told], 0)
-
     def update(self, samples: Sequence[SubscriberSample], sent: int) -> bool:
         """Record a poll that ended after `sent` events, and return whether any subscriber has made progress."""
         progress = [self._record(sample) for sample in samples]

@@ -52,7 +52,7 @@ class StatisticsPoller:
         last: the latest statistics that were not empty.
     """
 
-    def __init__(self, ask: PollStatistics, expected: Collection[str] = ()) -> None:
+    def __init__(self, ask: PollStatistics, expected: Collection[str]) -> None:
         self._ask = ask
         self._expected = expected
         self.last: Sequence[SubscriberCounts] = ()

@@ -39,17 +39,15 @@ exception of a group. An error's text is cut to 1,000 characters. Entries of tur
 text nor source lines, which could quote a conversation. If the stream is missing, or refuses a write for lack of space
 or permission, the node drops its entries. While the broker is unreachable, a node buffers the newest 1,024.
 
-Nodes write the history whether or not a dashboard runs. If a realm with identities from an earlier version lacks the
-history's stream, ``agentbus doctor`` reports this, and ``agentbus realm push`` adds the stream without a restart of the
-nodes. An `AgentBusError` that a handler raises counts as a refusal of the request, which may be normal. Refusals appear
-in the history, but are not listed as problems.
+Nodes write the history whether or not a dashboard runs. An `AgentBusError` that a handler raises counts as a refusal of
+the request, which may be normal. Refusals appear in the history, but are not listed as problems.
 
 The dashboard's first view names the sources that it cannot read. The view Broker lists each durable name with its
 subscribers, its unhandled events and the age of the oldest event, and each stream with its replicas and their lag. An
 agent's view shows its behaviors, queues, tools, models and failures. The view Conversations lists the running turns,
 and the turns, tool calls, tokens and cents of each session. Dead letters are grouped by the innermost line of your own
-code in the traceback. Letters from older nodes have no traceback, and are grouped only by handler and type of
-exception. The button that retries or drops letters, and its confirmation, show how many letters are affected.
+code in the traceback. Letters without a traceback are grouped only by handler and type of exception.
+The button that retries or drops letters, and its confirmation, show how many letters are affected.
 
 Some alerts in ``alerts.yml`` have one rule for the dashboard's metrics and another rule for the nodes' metrics. An
 alert's annotations give the cause and the remedy. In the log, ``behavior failed`` includes the traceback, and

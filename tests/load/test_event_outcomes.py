@@ -34,7 +34,7 @@ def test_an_event_counts_when_each_group_has_handled_it() -> None:
 
 def test_a_durable_event_is_open_after_a_failed_attempt() -> None:
     hearers = SubscriberTracker([SubscriberCounts("a", "clerks")])
-    hearers.look([SubscriberCounts("a", "clerks", 32, 40)])
+    poll(hearers, [SubscriberCounts("a", "clerks", 32, 40)])
     assert (hearers.waiting(40), hearers.open(40)) == (0, 8)
 
 
@@ -49,26 +49,26 @@ def test_a_newcomer_helps_its_group_and_need_not_hear_all() -> None:
 
 def test_agents_are_behind_by_their_own_rate() -> None:
     hearers = SubscriberTracker([SubscriberCounts("a", "a")])
-    hearers.look([SubscriberCounts("a", "a", 200)])
+    poll(hearers, [SubscriberCounts("a", "a", 200)])
     assert hearers.behind_s(800, 2.0) == 6.0
 
 
 def test_a_silent_node_keeps_its_last_counts() -> None:
     hearers = SubscriberTracker(SHARING)
-    hearers.look([SubscriberCounts("a", "queue", 150, 5, 0, 5), SubscriberCounts("b", "queue", 27)])
-    assert not hearers.look([SubscriberCounts("a", "queue", 150, 5, 0, 5)])
+    poll(hearers, [SubscriberCounts("a", "queue", 150, 5, 0, 5), SubscriberCounts("b", "queue", 27)])
+    assert not poll(hearers, [SubscriberCounts("a", "queue", 150, 5, 0, 5)])
     assert (hearers.open(100), hearers.silent) == (30, ["b"])
 
 
 def test_a_node_that_has_started_again_counts_from_zero() -> None:
     hearers = SubscriberTracker(SHARING[:1])
-    hearers.look([SubscriberCounts("a", "queue", 30)])
+    poll(hearers, [SubscriberCounts("a", "queue", 30)])
     assert hearers.unhandled(100) == 70
 
 
 def test_without_statistics_nothing_is_known_to_be_missing() -> None:
     hearers = SubscriberTracker([])
-    hearers.look([])
+    poll(hearers, [])
     assert (hearers.open(100), hearers.unhandled(100), hearers.behind_s(100, 1.0)) == (0, 0, 0.0)
 
 

@@ -76,8 +76,7 @@ async def _opened(arguments: Namespace) -> AsyncGenerator[tuple[Rollback, str]]:
         except Unauthorized:
             raise Unauthorized(
                 f"this identity may not use the checkpoints in the bucket {name!r}. The command needs the operator "
-                "role, and a bucket that the realm declares. If an earlier version created the realm, run `agentbus "
-                "realm push` first."
+                "role, and a bucket that the realm declares."
             ) from None
 
 

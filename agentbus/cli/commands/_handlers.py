@@ -69,9 +69,6 @@ async def _ask(arguments: Namespace) -> list[HandlerListing]:
 
 def _show(copy: HandlerListing, arguments: Namespace) -> None:
     place = f"{arguments.agent} on node {copy.node}"
-    if copy.running is None:
-        note(f"{place} runs an older version of agentbus, which does not list its handlers.")
-        return
     if not arguments.json:
         line(f"{place}: {copy.running or 'no'} running handler{'s' * (copy.running != 1)}")
     for each in copy.listed:

@@ -66,7 +66,7 @@ from .._common_options import add_link, count, port, seconds
 from .._error_output import UsageError
 from .._joining import enroll, joining
 from .._output import record
-from .._setting_values import setting_value, untyped_value
+from .._setting_values import setting_value
 from .._user_module_imports import check_here, import_here, module_of
 
 if TYPE_CHECKING:
@@ -262,7 +262,7 @@ class Setting:
 
     agent: str
     key: str
-    value: object
+    text: str
     word: str
 
 
@@ -356,12 +356,12 @@ def _setting(word: str, named: Mapping[str, object]) -> Setting:
         raise UsageError(f"--set {word}: write KEY=VALUE or NAME.KEY=VALUE")
     if agent and agent not in named:
         raise UsageError(f"--set {word}: there is no agent {agent!r} here. The agents are {_listed(named)}")
-    return Setting(agent=agent, key=own, value=untyped_value(text), word=word)
+    return Setting(agent=agent, key=own, text=text, word=word)
 
 
 def _value(setting: Setting, target: type[Agent]) -> object:
     try:
-        return setting_value(target, setting.key, setting.word.partition("=")[2])
+        return setting_value(target, setting.key, setting.text)
     except ValueError as error:
         raise UsageError(f"--set {setting.word}: {error}") from None
 

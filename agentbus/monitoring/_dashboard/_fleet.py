@@ -143,9 +143,8 @@ class Fleet:
             if (before := self.services.get(service.id)) is not None:
                 count = max(0, service.handled + service.failed - before.handled - before.failed)
                 self.rates[service.id] = count / elapsed_s
-                if service.process.host:
-                    used_s = max(0.0, service.process.cpu_s - before.process.cpu_s)
-                    self.cpu[service.node, service.epoch] = used_s / elapsed_s
+                used_s = max(0.0, service.process.cpu_s - before.process.cpu_s)
+                self.cpu[service.node, service.epoch] = used_s / elapsed_s
                 messages[service.name] += count
                 busy_s[service.name] = busy_s.get(service.name, 0.0) + max(0.0, _busy_s(service) - _busy_s(before))
         for name, count in messages.items():

@@ -101,7 +101,7 @@ def reported_expiries(value: object) -> Iterator[ReportedExpiry]:
 
 
 def started_agents(entry: HistoryEntry) -> list[str]:
-    """Return the agents with which a node has started. Older nodes do not report them."""
+    """Return the agents with which a node has started. A stored entry may lack them."""
     value = entry.details.get("agents")
     return (
         [each[:200] for each in cast("list[object]", value) if isinstance(each, str)] if isinstance(value, list) else []

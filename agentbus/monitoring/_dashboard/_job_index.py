@@ -1,11 +1,8 @@
 """Derive the recent jobs of each type, and their bidders, from the nodes' decisions. This module does no I/O.
 
-The buyer's decision ``done`` or ``not done`` is the outcome of a job. Two cases need more than that:
-
-* A busy winner may offer its job again. That offer has its own id and outcome, but it is not another job.
-* A buyer's decisions are lost when its process ends, as `agentbus load` does. The bidder's decision ``took it`` then
-  stands in for the outcome, although it does not show whether the job succeeded. A later ``gave it back`` cancels that
-  record.
+The buyer's decision ``done`` or ``not done`` is the outcome of a job. But a buyer's decisions are lost when its process
+ends, as `agentbus load` does. The bidder's decision ``took it`` then stands in for the outcome, although it does not
+show whether the job succeeded. A later ``gave it back`` cancels that record.
 """
 
 from __future__ import annotations
@@ -49,10 +46,10 @@ class Job(NamedTuple):
 
 
 class BidderCopy(NamedTuple):
-    """A running copy of a bidder. Nodes of earlier releases do not report their `backlog`."""
+    """A running copy of a bidder."""
 
     policy: str
-    backlog: int | None
+    backlog: int
 
 
 @dataclass(slots=True)
@@ -91,14 +88,13 @@ class JobType:
 
     def _bidder(self, name: str, prices: Sequence[float], total: int) -> Json:
         copies = self.bidders.get(name, {}).values()
-        backlogs = [copy.backlog for copy in copies if copy.backlog is not None]
         return {
             "name": name,
             "copies": len(copies),
             "policies": sorted({copy.policy for copy in copies}),
             "share": len(prices) / max(1, total),
             "mean_price": sum(prices) / len(prices) if prices else None,
-            "backlog": sum(backlogs) if backlogs else None,
+            "backlog": sum(copy.backlog for copy in copies) if copies else None,
         }
 
 
@@ -114,17 +110,11 @@ class JobIndex:
             self._type(name).add(jobs.values())
         for known in self.types.values():
             known.bidders = {}
-        type_of_job = {job: known for known in self.types.values() for job in known.jobs}
         for decision in decisions:
             if decision["what"] == "bidder":
                 known = self._type(_text(decision, "type"))
                 copy = BidderCopy(_text(decision, "policy"), int(_number(decision, "backlog")))
-            elif decision["what"] == "bid" and decision["job"] in type_of_job:  # Only earlier releases send their bids.
-                known, weight = type_of_job[decision["job"]], _number(decision, "weight")
-                copy = BidderCopy({0.0: "cooperative", 1.0: "competitive"}.get(weight, f"hybrid {weight:g}"), None)
-            else:
-                continue
-            known.bidders.setdefault(decision["agent"], {})[decision["node"]] = copy
+                known.bidders.setdefault(decision["agent"], {})[decision["node"]] = copy
         self.types = {name: known for name, known in self.types.items() if known.jobs or known.bidders}
 
     def _type(self, name: str) -> JobType:
@@ -133,15 +123,14 @@ class JobIndex:
 
 
 def _jobs_by_type(decisions: Sequence[Json]) -> dict[str, dict[str, Job]]:
-    original_of = {_text(each, "offered_as"): each["job"] for each in decisions if "offered_as" in each["facts"]}
     running = {_epoch(each["job"]) for each in decisions if each["what"] in ("awarded", "done", "not done")}
     type_of_behavior = {_behavior(each): _text(each, "type") for each in decisions if each["what"] == "bidder"}
     given_back = Counter((each["job"], _behavior(each)) for each in decisions if each["what"] == "gave it back")
     found: dict[str, dict[str, Job]] = {}
     for decision in decisions:
-        what, job_id = decision["what"], original_of.get(decision["job"], decision["job"])
-        if what in ("done", "not done") and job_id == decision["job"]:
-            name, agent = _text(decision, "type"), _text(decision, "by") or _text(decision, "winner")
+        what, job_id = decision["what"], decision["job"]
+        if what in ("done", "not done"):
+            name, agent = _text(decision, "type"), _text(decision, "winner")
         elif what == "took it" and _epoch(job_id) not in running and _behavior(decision) in type_of_behavior:
             name, agent = type_of_behavior[_behavior(decision)], decision["agent"]
         else:

@@ -79,7 +79,7 @@ class WebhookNotifier:
         self._url, self._facts, self._problems, self._page_url = urlsplit(url), facts, problems, page_url
         self._resolved = resolved
         self._file = folder / f"notified-{hashlib.sha256(url.encode()).hexdigest()[:16]}.json"
-        self._posted: dict[str, Message | None] = {}  # The file of an older version has only the keys.
+        self._posted: dict[str, Message | None] = {}  # None if the stored file is a plain list of keys
         self._queued: dict[str, Message] = {}
         with suppress(OSError, ValueError, TypeError):
             stored: Any = json.loads(self._file.read_bytes())

@@ -28,7 +28,8 @@ class LetterSummary(NamedTuple):
     """A dead letter without its event.
 
     Attributes:
-        group: Equal for the letters of one handler, exception type and raising line. Older letters have no line.
+        group: Equal for the letters of one handler, exception type and raising line. A stored letter may lack
+            the line.
     """
 
     number: int

@@ -163,7 +163,7 @@ class PageViews:
         return {"nodes": tiles}
 
     def _process(self, service: Service) -> Json:
-        """Describe the process of an agent's node. Older nodes report only their version, if anything."""
+        """Describe the process of an agent's node."""
         return {
             "host": service.process.host[:200],
             "version": service.framework_version[:100],

@@ -15,7 +15,7 @@ KINDS = ("model", "tool", "approval")
 
 
 async def ask_for_steps(link: CommandConnection, agent: str, turn: str) -> Mapping[str, Any]:
-    """Return the details of a running turn. They are empty if the turn has ended, or runs on an older node."""
+    """Return the details of a running turn. They are empty if the turn has ended."""
     for reply in await link.collect(f"$SRV.STATS.{agent}", turn.encode(), timeout_s=ANSWER_S):
         with suppress(ValueError, RecursionError):
             match json.loads(reply):
@@ -27,7 +27,7 @@ async def ask_for_steps(link: CommandConnection, agent: str, turn: str) -> Mappi
 
 
 def waterfall(details: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the valid steps in the order of their start. `steps` is None if the node records no steps."""
+    """Return the valid steps in the order of their start. `steps` is None if the details have no steps."""
     rows, count = details.get("steps"), details.get("step_count")
     if not isinstance(rows, list):
         return {"steps": None}

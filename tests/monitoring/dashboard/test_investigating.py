@@ -45,7 +45,7 @@ async def test_letters_are_grouped_by_cause_and_show_their_payload_and_traceback
     async with Node(url, realm="shop", agents=[Billing()]) as node, opened(tmp_path, url) as page:
         for item in ("tax 1", "tax 2", "tax 3", "tax 4", "oars 1", "oars 2", "Öl 3", "deep"):
             await node.publish(Order(item=item), durable=True)
-        for number in "12":  # as older releases store them
+        for number in "12":  # stored letters without a traceback
             headers = {"Agentbus-Dead-Reason": f"ValueError: {number}", "Agentbus-Dead-Behavior": "billing.invoice"}
             await node.transport.store("shop.dead.gone-Type", b"\x08\x01", message_id=number, headers=headers)
         found = await view(page, "dead-letters", lambda v: v["count"] == 10)
@@ -100,11 +100,11 @@ async def test_a_node_reports_its_process(tmp_path, url):
     assert 10 << 20 < process["memory_bytes"] < 100 << 30
 
 
-def test_cpu_is_a_share_of_the_time_between_rounds_and_unknown_for_older_nodes():
+def test_cpu_is_a_share_of_the_time_between_rounds():
     fleet = Fleet()
     for at in (10.0, 12.0):
         new = Service(id="a", name="a", node="new", process=ProcessUsage("host", at / 4, 1))
-        fleet.observe([new, Service(id="b", name="b", node="old")], (), at)
+        fleet.observe([new], (), at)
     assert fleet.cpu == {("new", 0): 0.25}
 
 

@@ -10,7 +10,6 @@ import pytest
 import structlog
 
 from agentbus import Node, cooperative
-from agentbus._inspection._job_decisions import read_decisions
 from agentbus.awards import lowest_bids
 from agentbus.bidding._decision_history import RECENT_JOBS, DecisionHistory
 from agentbus.demos._temporary_realm import secured
@@ -20,7 +19,7 @@ from agentbus.monitoring._dashboard._network import NetworkFacts
 from agentbus.security import Identity
 from agentbus.security.realm._permissions import Layout
 from agentbus.testing import Simulation
-from tests.bidding.cabs import Cab, Ride, Trip, buy_as_version_0_4
+from tests.bidding.cabs import Cab, Ride, Trip
 
 from .couriers import courier, couriers, offer
 from .test_dashboard import opened, view
@@ -86,35 +85,18 @@ async def test_jobs_show_how_long_they_waited(start):
     assert (await first_type(buyer))["waited_s"] == pytest.approx({"median": 2.5, "longest": 4.5}, abs=0.02)
 
 
-@pytest.mark.parametrize("subcontracted", [False, True])
-def test_a_shared_job_counts_once_also_after_its_buyer_has_stopped(monkeypatch, subcontracted):
-    if subcontracted:
-        buy_as_version_0_4(monkeypatch)
-    simulated(lambda start: count_shared_jobs(start, subcontracted))()
-
-
-async def count_shared_jobs(start, subcontracted):
+@simulated
+async def test_a_shared_job_counts_once_also_after_its_buyer_has_stopped(start):
     rank = await start({"near": Cab(10), "far": Cab(11)})
     buyers = [await start({}) for _ in range(4)]
     deals = await asyncio.gather(*(buyer.negotiate(Ride(takes_s=1), Trip, deadline_s=30) for buyer in buyers))
     winners = [deal.winners[0] for deal in deals]
-    assert any(winner.by != winner.agent for winner in winners) == subcontracted
-    assert {winner.by for winner in winners} == {"near", "far"}
+    assert {winner.agent for winner in winners} == {"near", "far"}
     for unconfirmed in (0, 4):
         shown = await first_type(rank)
-        assert sorted(job["awards"][0].agent for job in shown["jobs"]) == sorted(winner.by for winner in winners)
+        assert sorted(job["awards"][0].agent for job in shown["jobs"]) == sorted(winner.agent for winner in winners)
         assert (shown["unconfirmed"], shown["failures"]) == (unconfirmed, [])
         await asyncio.gather(*(buyer.stop() for buyer in buyers))
-
-
-@simulated
-async def test_the_plain_reply_of_an_earlier_release_gives_everything_but_the_backlog(start):
-    node = await start(couriers())
-    await offer(node, 1)
-    index = JobIndex()
-    index.observe(read_decisions(await NetworkFacts(node, None).link.collect(node.subjects.why(), timeout_s=1)))
-    current = await first_type(node)
-    assert index.types["depot.Delivery"].view()["bidders"] == [row | {"backlog": None} for row in current["bidders"]]
 
 
 def test_a_frequent_type_does_not_crowd_a_rare_type_out_of_the_overview():

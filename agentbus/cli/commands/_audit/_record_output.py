@@ -46,7 +46,7 @@ def links(record: Record) -> tuple[str, str]:
     """
     if record.type != DECISION:
         return record.message_id, record.cause
-    cause = record.cause or _facts(record).get("message", "")  # Earlier versions stored the cause in the facts.
+    cause = record.cause or _facts(record).get("message", "")  # A stored record may have the cause in its facts.
     return (record.subject, str(cause)) if cause else ("", record.subject)
 
 

@@ -110,7 +110,7 @@ class SubscriberCensus(Census):
 
     def add(self, body: bytes) -> None:
         super().add(body)
-        with suppress(ValueError, KeyError, TypeError, AttributeError):  # Ignore other frameworks and releases.
+        with suppress(ValueError, KeyError, TypeError, AttributeError):  # Ignore other frameworks.
             statistics: Any = json.loads(body)
             node = statistics["metadata"]["node"]
             behaviors: dict[str, Any] = (

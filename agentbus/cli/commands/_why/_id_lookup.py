@@ -65,8 +65,8 @@ def can_write(text: str) -> bool:
 async def _asked(link: CommandConnection, arguments: Namespace) -> tuple[Sequence[dict[str, Any]], Chain | None]:
     """Return the decisions and the chain for an ID. For a job, the chain is returned only with ``--tree``.
 
-    Nodes of earlier versions report only decisions, and do not reply if they have none. Both queries therefore run
-    concurrently, and the first result may make the other unnecessary.
+    A node without decisions does not reply, and the search for a chain takes several round trips. Both queries
+    therefore run concurrently, and the first result may make the other unnecessary.
     """
     subject = Subjects(arguments.realm).why()
     asking = link.collect(subject, arguments.id.encode(), timeout_s=arguments.timeout)

@@ -45,21 +45,6 @@ async def show_newest(arguments: Namespace) -> None:
             screen.rows([[_time(entry), entry["job"], entry["what"], _facts(entry)] for entry in entries])
 
 
-async def show(arguments: Namespace) -> None:
-    """Show the job ``arguments.job``, or the newest jobs if it is empty. Raises `NoResponders`."""
-    if not arguments.job:
-        await show_newest(arguments)
-        return
-    async with linked(arguments.url, arguments.realm, arguments.identity) as link:
-        subject = Subjects(arguments.realm).why()
-        known = read_decisions(
-            await link.collect(subject, arguments.job.encode(), timeout_s=arguments.timeout, required=True)
-        )
-    if not known:
-        raise NoResponders(f"no node of realm {arguments.realm!r} knows of job {arguments.job!r}")
-    show_decisions(known, as_json=arguments.json)
-
-
 def show_decisions(entries: Sequence[Mapping[str, Any]], *, as_json: bool) -> None:
     """Print the decisions about a job."""
     with LiveTable(COLUMNS, (), live=False) as screen:

@@ -60,7 +60,7 @@ export function deadLetter({ letter }) {
     ),
     read && [
       section("Payload", h("div.card.text", block(letter.payload)), letter.omitted > 0 && h("p.pager.muted", `For the remaining ${plural(letter.omitted, "character")}, run agentbus dead show ${letter.number}.`)),
-      section("Traceback", letter.traceback ? h("div.card.text", block(letter.traceback)) : empty("This letter has no traceback. It is from an older version of agentbus, or no handler raised its error.")),
+      section("Traceback", letter.traceback ? h("div.card.text", block(letter.traceback)) : empty("This letter was stored without a traceback, for example because no handler raised its error.")),
     ],
   ];
 }

@@ -20,7 +20,7 @@ const TONES = {
 const state = (word) => badge(String(word).replaceAll("_", " "), Object.hasOwn(TONES, word) ? TONES[word] : "plain");
 const calls = (counts) => Object.entries(counts).map(([name, count]) => (count > 1 ? `${name} × ${count}` : name)).join(", ");
 
-/** The process of a node. Older nodes do not report all of these values. */
+/** The process of a node. Its CPU usage is known only after two polls. */
 function processFacts({ host, version, cpu, memory_bytes }) {
   const values = {
     Host: host, CPU: cpu != null && `${(100 * cpu).toFixed(1)} %`, Memory: memory_bytes && `${number(memory_bytes / 2 ** 20)} MiB`, Version: version,

@@ -7,7 +7,7 @@ import { badge, empty, latency, plural } from "./parts.js";
 const TONES = { model: "info", tool: "good", approval: "warn" };
 
 export function waterfall({ steps, omitted, duration_s }) {
-  if (!steps) return empty("No steps are known. The turn is older than the history, or ran on an older version of agentbus.");
+  if (!steps) return empty("No steps are known. The history has no entry with the steps of this turn.");
   if (!steps.length) return empty("No model or tool was called, and no approval was requested.");
   const total = Math.max(1e-6, duration_s, ...steps.map((step) => step.end_s ?? step.start_s));
   const tick = roundUp(total / 4);
