@@ -38,6 +38,7 @@ ROUNDS = 4
 class Stall(Agent):
     """Streams as many words as it is asked for. `hold` sends one word and waits, and `open` counts such turns."""
 
+    reads_history = False
     held = 0
 
     @tool

@@ -71,6 +71,7 @@ async def scripted(messages: list[dict[str, Any]], tools: object) -> AsyncIterat
 class Desk(Agent):
     """Opens tickets, places orders, and otherwise repeats everything that its model receives."""
 
+    reads_history = True
     model = Model(scripted)
 
     def __init__(self, orders: Counter[str]) -> None:

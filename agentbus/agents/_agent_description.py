@@ -14,9 +14,9 @@ from ..declared._type_description_replies import DescribedAgent, TypeDescription
 from ..errors import SchemaMismatch
 from ..messaging._encoding._serialization import full_name
 from ._agent import Agent
-from ._history_support import ASK, reads_history
 from ._instance_behaviors import definition_of
 
+_ASK = "agentbus.wire.v1.Ask"
 _TOOL_REQUESTS = ("agentbus.wire.v1.FindTools", "agentbus.wire.v1.CallTool")
 
 
@@ -33,7 +33,8 @@ class BehaviorDescription:
         joins: whether the behavior has a `join` function (see `rpc`).
         durable: whether each request starts a durable turn.
         approval: the name of the approval that a request may need, or an empty string.
-        history: whether the behavior answers `Ask` and reads its history (`Agent.reads_history`).
+        history: whether the behavior answers `Ask` and reads its history (`Agent.reads_history`). It is None if the
+            behavior answers `Ask`, but the agent does not declare that attribute.
         honors_ids: whether a request with an ``id`` takes effect only once.
     """
 
@@ -45,7 +46,7 @@ class BehaviorDescription:
     joins: bool
     durable: bool
     approval: str
-    history: bool = False
+    history: bool | None = False
     honors_ids: bool = False
 
 
@@ -88,10 +89,15 @@ def write_description(agent: Agent) -> DescribedAgent:
             durable=spec.durable,
             approval=spec.approval,
             inner=spec.name.startswith("_") or full_name(spec.type) in _TOOL_REQUESTS,
-            history=full_name(spec.type) == ASK and reads_history(agent, spec.name),
+            history=_reads_history(agent) if full_name(spec.type) == _ASK else False,
             honors_ids=spec.honors_ids,
         )
     return described
+
+
+def _reads_history(agent: Agent) -> bool | None:
+    declared = getattr(agent, "reads_history", getattr(definition_of(agent), "reads_history", None))
+    return declared if isinstance(declared, bool) else None
 
 
 def read_description(name: str, reply: TypeDescriptions) -> AgentDescription:
@@ -123,7 +129,7 @@ def _read_behavior(behavior: DescribedAgent.Behavior, pool: descriptor_pool.Desc
         joins=behavior.joins,
         durable=behavior.durable,
         approval=behavior.approval,
-        history=behavior.history,
+        history=behavior.history if behavior.HasField("history") else None,
         honors_ids=behavior.honors_ids,
     )
 

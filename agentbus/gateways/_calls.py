@@ -15,7 +15,7 @@ from .._lowlevel.frames import UserSpeaker, refuses_id
 from ..agents._streamed_replies import Answer
 from ..conversations import Ask
 from ..conversations.sessions._open_and_list import LIMIT, LONGEST, ONCE_S
-from ..conversations.sessions._supplied_history import adapted, check_history
+from ..conversations.sessions._supplied_history import adapted, check_declared, check_history, has_history
 from ..conversations.tools._codec import CallTool
 from ..errors import AgentBusError, Busy, Refused, SchemaMismatch
 from ..users import User
@@ -293,12 +293,13 @@ class CallFactory:
             survives_stop: Whether another gateway process continues the call, so that a stop must not fail it.
 
         Raises:
-            Refused, SchemaMismatch, PayloadTooLarge: The message holds something that a client may not send.
+            Refused, SchemaMismatch, PayloadTooLarge: The message holds something that a client may not send, or it has
+                a history and the agent does not declare `reads_history`.
         """
         client, storage = caller.client, list[_StorageUse | _TurnUse]()
         if message.DESCRIPTOR.full_name == Ask.DESCRIPTOR.full_name:
             assert behavior is not None
-            message = ask = _checked_ask(caller, message, behavior)
+            message = ask = _checked_ask(caller, message, to, behavior)
             if self._quotas is not None and _may_store(ask, behavior):
                 storage.append(_StorageUse(self._quotas, client, to, ask))
         elif message.DESCRIPTOR.full_name == CallTool.DESCRIPTOR.full_name and not isinstance(message, CallTool):
@@ -324,7 +325,7 @@ class CallFactory:
         return caller.call
 
 
-def _checked_ask(caller: Caller, message: Message, behavior: BehaviorDescription) -> Ask:
+def _checked_ask(caller: Caller, message: Message, agent: str, behavior: BehaviorDescription) -> Ask:
     """Return the question as the agent receives it. `message` may have a class that the agent has described."""
     try:
         ask = message if isinstance(message, Ask) else Ask.FromString(message.SerializeToString())
@@ -333,7 +334,9 @@ def _checked_ask(caller: Caller, message: Message, behavior: BehaviorDescription
     if any(attachment.cid for attachment in ask.attachments):
         raise Refused("a client of a gateway may not refer to stored content. Send the attachment as data")
     check_history(ask)
-    if not ask.session and behavior.history:
+    if has_history(ask):
+        check_declared(agent, behavior)
+    if not ask.session and behavior.history is not False:  # Nobody could continue a session without a name.
         ask.history.temporary = True
     ask.session = caller.session(ask.session)
     return adapted(ask, behavior, caller.request_id)

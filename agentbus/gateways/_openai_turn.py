@@ -17,6 +17,7 @@ from starlette.requests import Request
 
 from .._concurrency._retry import retry
 from ..conversations import Ask, Part
+from ..conversations.sessions._supplied_history import check_declared
 from ..conversations.sessions._tool_records import ToolRecords
 from ..errors import AgentBusError, error_text
 from ..storage.turns import TurnNotFound
@@ -36,6 +37,7 @@ POLL_S, RETRY_S = 0.01, 0.1
 async def chat_behavior(frontend: Frontend, request: Request, agent: str) -> BehaviorDescription:
     if (behavior := (await frontend.entry(request, agent)).chat) is None:
         raise HTTPException(404, f"the agent {agent!r} does not answer `Ask`. Choose a model from /v1/models")
+    check_declared(agent, behavior)
     return behavior
 
 
@@ -57,7 +59,7 @@ class ChatTurn:
         keeps_tools: bool = False,
     ) -> None:
         ask = ask_of(messages, request.headers.get(frontend.chat_header, ""), caller_of(request).request_id)
-        ask.history.wants_tool_record = keeps_tools and ask.history.temporary and behavior.history
+        ask.history.wants_tool_record = keeps_tools and ask.history.temporary and bool(behavior.history)
         self._recorded_session = caller_of(request).session(ask.session) if ask.history.wants_tool_record else ""
         self._agent = agent
         self._store = frontend.store

@@ -109,6 +109,7 @@ def _price_agent(agent: Agent, meter: PriceMeter, tariff: Tariff) -> Agent:
         members |= {name: rpc(AskModelOnce, ModelPiece)(refuse), f"_turns_of_{name}": None}
         if Ask not in specs:
             members["chat"] = rpc(Ask, Part, concurrency=STREAMING_CONCURRENCY)(chat).with_meter(meter)
+            members["reads_history"] = True
     members |= {"description": kind.description, "__module__": kind.__module__, ONE_INSTANCE: True}
     set_definition(agent, type(kind.__name__, (kind,), members))
     return agent

@@ -26,6 +26,8 @@ class Receipt(Message, package="soak"):
 class Counter(Agent):
     """Answers requests, publishes and handles durable events, and logs the vitals of its process."""
 
+    reads_history = False
+
     def __init__(self, sample_s: float) -> None:
         self._sample_s = sample_s
 

@@ -36,6 +36,7 @@ class Count:
 class Desk(Agent):
     """Keeps sessions."""
 
+    reads_history = True
     model = Model(scripted)
 
     def __init__(self):
@@ -66,6 +67,8 @@ class Desk(Agent):
 
 class Clerk(Agent):
     """Keeps no sessions. It repeats words, waits at the word `wait`, and raises the error that a word names."""
+
+    reads_history = False
 
     def __init__(self):
         self.asks, self.waiting, self.go = [], asyncio.Event(), asyncio.Event()

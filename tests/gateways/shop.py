@@ -37,6 +37,7 @@ async def scripted(messages, tools):
 class Shop(Agent):
     """Sells boats."""
 
+    reads_history = True
     model = Model(scripted)
 
     def __init__(self):
@@ -64,6 +65,8 @@ class Shop(Agent):
 
 class Stall(Agent):
     """Streams the words of a question, and acts on the words `hang`, `refuse` and `who`."""
+
+    reads_history = False
 
     def __init__(self):
         self.hanging, self.cancelled, self.release = asyncio.Event(), asyncio.Event(), asyncio.Event()

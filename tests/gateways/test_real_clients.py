@@ -98,6 +98,8 @@ async def test_whole_numbers_of_a_data_part_stay_whole():
 
 
 class Partner(Agent):
+    reads_history = False
+
     @rpc(Ask, Part)
     async def chat(self, ask, ctx):
         yield Part(status="Looking for seats")

@@ -40,6 +40,8 @@ async def test_request_that_waits_at_a_stopping_copy_is_answered_by_another_copy
 
 
 class Yard(Agent):
+    reads_history = False
+
     def __init__(self):
         self.waiting, self.go, self.ended, self.orders = asyncio.Event(), asyncio.Event(), asyncio.Event(), 0
 

@@ -158,6 +158,8 @@ async def test_realm_with_identities_works_before_and_after_the_push(tmp_path, m
 
 
 class Notary(Agent):
+    reads_history = False
+
     @rpc(Ask, Part, durable=True)
     async def chat(self, ask, ctx):
         yield Part(text="Noted.")

@@ -26,6 +26,8 @@ from .test_oauth import running_issuer, with_issuer
 
 
 class Porter(Agent):
+    reads_history = False
+
     def __init__(self):
         self.users = []
 

@@ -35,6 +35,7 @@ async def test_a_priced_model_answers_only_on_a_tab(url, make):
         await fund(bank, node)
         await EscrowClient(bank).open("takings-opens", "takings")
         await bank.add(seller, name="poet")
+        assert (await node.describe("poet")).behavior_for(Ask).history is True
         free = [(Ask(text="Hi"), Part)]
         if make is model:
             free += [(AskModel(), ModelPiece), (AskModelOnce(id="buyer:1"), ModelPiece)]

@@ -128,6 +128,8 @@ async def store_sessions(url):
 class Assistant(Agent):
     """Repeats a question. If `stalls` is true, the answer to "open" stops after its first part."""
 
+    reads_history = False
+
     def __init__(self, stalls):
         self.stalls = stalls
 

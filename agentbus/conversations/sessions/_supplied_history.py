@@ -48,14 +48,32 @@ def check_history(ask: Ask) -> None:
             _image(image)
 
 
+def has_history(ask: Ask) -> bool:
+    """Return whether the caller has sent its own view of the chat, even an empty one, or system messages."""
+    return ask.HasField("history") or bool(ask.system_messages)
+
+
+def check_declared(agent: str, behavior: BehaviorDescription) -> None:
+    """Raise `SchemaMismatch` unless the agent declares `reads_history`.
+
+    A wrong default would go unnoticed: the agent would either lose the history, or find it inside the question.
+    """
+    if behavior.history is None:
+        raise SchemaMismatch(
+            f"the agent {agent!r} does not declare `reads_history`, so the gateway cannot pass a chat's history to it. "
+            "In the agent's class, set `reads_history = True` if its handler opens ctx.session(ask.session) or reads "
+            "ask.history, or `reads_history = False` to receive the earlier messages as part of ask.text"
+        )
+
+
 def adapted(ask: Ask, behavior: BehaviorDescription, nonce: str = "") -> Ask:
     """Return the question in the form that the agent understands.
 
-    An agent that does not announce support receives the earlier messages in the text. Nothing can compare that agent's
+    An agent with ``reads_history = False`` receives the earlier messages in the text. Nothing can compare that agent's
     memory with the client's messages, so a question with a history also gets a session name that was never used.
     That name ends with `nonce`, or with a random value.
     """
-    if behavior.history or not (ask.HasField("history") or ask.system_messages):
+    if behavior.history is not False or not has_history(ask):
         return ask
     plain = Ask()
     plain.CopyFrom(ask)

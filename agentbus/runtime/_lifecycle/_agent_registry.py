@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, TypeGuard, TypeVar, cast
 from ..._concurrency._tasks import OwnedTasks
 from ..._support._subjects import check_name, node_of
 from ...agents._agent import Agent, default_name_of, has_checkpoints, is_hosted, is_singleton, renew
-from ...agents._history_support import history_guesses
 from ...agents._instance_behaviors import definition_of
 from ...agents._supervision import Supervision
 from ...approvals import ApprovalDesk
@@ -163,14 +162,6 @@ class AgentRegistry:
                 f"an earlier version of agent {name!r} is still running in this program, and answers, too",
                 on=other,
                 remedy="await node.stop() before you start it again",
-            )
-        for behavior, guess in history_guesses(agent).items():
-            node.log.info(
-                "reads_history is not declared, so it was guessed",
-                agent=name,
-                behavior=behavior,
-                reads_history=guess,
-                remedy="set reads_history = True if the agent opens ctx.session(ask.session), and False otherwise",
             )
         try:
             while not await self._try_start(cell, outages):

@@ -1,13 +1,12 @@
 """The history that comes with an `Ask` is the truth, and a stored session counts only while it matches."""
 
 import asyncio
-import json
 from contextlib import suppress
 
 import pytest
 
 from agentbus import Agent, Context, Node, rpc
-from agentbus.conversations import Ask, Attachment, Model, Part, session, tool, user_of
+from agentbus.conversations import Ask, Attachment, Model, Part, tool, user_of
 from agentbus.conversations.sessions import list_sessions, read_session
 from agentbus.conversations.sessions._supplied_history import adapted, chat_digest
 from agentbus.errors import AnswerCutOff, HandlerFailed, SchemaMismatch
@@ -40,6 +39,7 @@ async def script(messages, tools):
 
 
 class Helpdesk(Agent):
+    reads_history = True
     model = Model(script)
     sent: list
 
@@ -262,28 +262,10 @@ def test_durable_single_completion_continues_in_another_process_without_repeatin
     Simulation(seed=1).run(scenario)
 
 
-async def elsewhere(ask, ctx):
-    async with session(ctx, ask.session) as opened:
-        return Part(text=json.dumps([each.text for each in opened.said]))
-
-
-class WithHelper(Agent):
-    @rpc(Ask, Part)
-    async def chat(self, ask: Ask, ctx: Context) -> Part:
-        return await elsewhere(ask, ctx)
-
-
 class OwnMemory(Agent):
     @rpc(Ask, Part)
     async def chat(self, ask: Ask, ctx: Context) -> Part:
         return Part(text=f"{ask.session} {ask.session} {ask.text}")
-
-
-class Forgetful(Helpdesk):
-    @rpc(Ask, Part)
-    async def chat(self, ask: Ask, ctx: Context) -> Part:
-        async with ctx.session("") as opened:
-            return Part(text=await self.model.ask(opened, ask.text))
 
 
 class Announcing(OwnMemory):
@@ -294,14 +276,8 @@ class Declining(Helpdesk):
     reads_history = False
 
 
-@pytest.mark.parametrize(
-    ("agent", "announces"),
-    [
-        *((agent, True) for agent in (Helpdesk, Durable, WithHelper, Announcing)),
-        *((agent, False) for agent in (OwnMemory, Forgetful, Declining)),
-    ],
-)
-async def test_agent_that_does_not_announce_support_gets_the_history_as_text(agent, announces):
+@pytest.mark.parametrize(("agent", "announces"), [(Durable, True), (Announcing, True), (Declining, False)])
+async def test_agent_that_does_not_read_the_history_gets_it_as_text(agent, announces):
     ask = question("Hi", "Hello", "Well?", system_messages=["No refunds."])
     async with Node("memory://", agents={"desk": agent()}) as node:
         sent = adapted(ask, (await node.describe("desk")).behavior_for(Ask))
