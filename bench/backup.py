@@ -148,7 +148,7 @@ class Client:
 def new_realm(folder: Path) -> RealmFolder:
     buckets = {"checkpoints": ("{agent}.>", "padding.*"), "packed": (">",)}
     now_s, layout = int(time.time()), Layout(realm=REALM, buckets=buckets, escrows=("escrow",))
-    realm = create(folder / "realm", layout, now_s=now_s, servers=3, ports=free_ports(6), machines=True)
+    realm = create(folder / "realm", layout, now_s=now_s, servers=3, ports=free_ports(6))
     for name, agents in NODES.items():
         pair = KeyPair.create()
         wanted = Wanted(key=pair.key, node=name, role="agent", names=agents)

@@ -117,7 +117,7 @@ async def measure(cluster: FarCluster) -> bool:
 
 
 async def run(folder: Path, round_trips_ms: Sequence[int]) -> bool:
-    realm = create(folder, Layout(realm="far"), now_s=int(time.time()), servers=3, ports=free_ports(6), machines=True)
+    realm = create(folder, Layout(realm="far"), now_s=int(time.time()), servers=3, ports=free_ports(6))
     identity, met = Identity.load(realm.enroller / "enroller.id"), True
     async with FarCluster(realm) as cluster, Node(identity=identity, agents={"enroller": Enroller(realm.enroller)}):
         for round_trip_ms in sorted(round_trips_ms):  # A shorter delay would reorder the bytes in flight.

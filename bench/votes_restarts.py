@@ -178,7 +178,7 @@ async def takeovers(decisions: int, reference: dict[str, Path], folder: Path) ->
 
     layout = Layout(realm="bench", buckets=dict.fromkeys(("checkpoints", "log"), ("{agent}.>",)))
     ports, numbers = [free_port() for _ in range(6)], count()
-    realm = create(folder / "realm", layout, now_s=int(time.time()), ports=ports, servers=3, machines=True)
+    realm = create(folder / "realm", layout, now_s=int(time.time()), ports=ports, servers=3)
     fleet = Fleet(folder, realm=realm)
     async with fleet, AsyncExitStack() as processes:
         await fleet.start()

@@ -33,9 +33,12 @@ def open_realm(folder: Path, url: str | None) -> RealmFolder:
     """Open a realm's folder, whose connections all go to `url` if it is given. Raises `ConfigurationError`."""
     from agentbus.security.realm._operator_folder import RealmFolder
 
-    if url:  # A wrong URL is reported before the command changes the folder.
-        url = ",".join(f"tls://{server.where}" for server in servers(Endpoint(url=url)))
-    return RealmFolder(folder, url=url or None)
+    return RealmFolder(folder, url=realm_url(url))
+
+
+def realm_url(url: str | None) -> str | None:
+    """Check ``--url`` before a command changes the realm's folder, and return it in the form for `RealmFolder`."""
+    return ",".join(f"tls://{server.where}" for server in servers(Endpoint(url=url))) if url else None
 
 
 def realm_folder(arguments: Namespace) -> RealmFolder:

@@ -22,8 +22,9 @@ from ._credentials import Credentials
 from ._nkeys import KeyPair
 from ._node_credential_rotation import Identity
 from .enroller._enrolment_decisions import machine_node
-from .enroller._register_storage import ROLE, RegisterStorage
+from .enroller._model import ROLE
 from .enroller._service import Enroller
+from .enroller._shared_register import SharedRegister
 from .realm._identity_issuer import VALID_S, Wanted, issue
 
 CHECK_S = 1.0
@@ -76,7 +77,7 @@ async def _run_once(folder: Path, number: int, valid_s: int, started: Callable[[
         running.result()
 
 
-def _issued(storage: RegisterStorage, pair: KeyPair, number: int) -> Credentials:
+def _issued(storage: SharedRegister, pair: KeyPair, number: int) -> Credentials:
     realm = storage.snapshot().public
     if "" in realm.urls[number - 1 : number]:
         raise ServerRetired

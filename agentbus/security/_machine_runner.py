@@ -15,7 +15,6 @@ from ..runtime._store_reporter import StoreReporter
 from ..transports.embedded._full_disk import wait_if_full
 from ..transports.embedded._store_check import LOSSES
 from ._machine_enroller import run_enroller
-from .enroller._folder_register import file_stamp
 from .realm._admission_config import DEMANDS
 from .realm._machine_files import MachineFile
 from .realm._machine_server import (
@@ -28,6 +27,7 @@ from .realm._machine_server import (
     unpack,
 )
 from .realm._peer_replicas import connect, own_name
+from .realm._record_files import file_stamp
 from .realm._server_config import needs_restart
 from .realm._store_repair import FINDING, StoreRepair
 

@@ -65,7 +65,6 @@ class Fleet:
             now_s=now() - age_s,
             ports=ports,
             servers=servers,
-            machines=True,
             **options,
         )
         self.pids: dict[int, int] = {}

@@ -60,7 +60,7 @@ class Servers:
     def __init__(self, folder: Path, stack: AsyncExitStack) -> None:
         ports = [free_port("127.0.0.1", 0) for _ in range(6)]
         layout = Layout(realm="prod")
-        self.realm = create(folder / "prod", layout, now_s=int(time.time()), ports=ports, servers=3, machines=True)
+        self.realm = create(folder / "prod", layout, now_s=int(time.time()), ports=ports, servers=3)
         self.processes: dict[int, ChildProcess] = {}
         self._folder, self._stack = folder, stack
 

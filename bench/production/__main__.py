@@ -137,7 +137,7 @@ async def compare_all(folder: Path, asked: argparse.Namespace) -> list[Outcome]:
     # This is the call that `agentbus realm init --cluster 3` makes, but with free ports.
     sides = (OURS, CHOSEN) if asked.release else (OURS,)
     layout = Layout(realm="default", entities=tuple(f"entities-{side}" for side in sides))
-    realm = create(folder / "realm", layout, now_s=int(time.time()), servers=3, ports=free_ports(6), machines=True)
+    realm = create(folder / "realm", layout, now_s=int(time.time()), servers=3, ports=free_ports(6))
     enroller = Identity.load(realm.enroller / "enroller.id")
     async with RealmCluster(realm) as cluster, Node(identity=enroller, agents=[Enroller(realm.enroller)]):
         ground = Ground(cluster.url, asked.quick, machine.python_with)

@@ -52,7 +52,7 @@ GREETINGS = {
 def realm(tmp_path_factory):
     hosts = ["one.invalid", "two.invalid", "::1", "removed.invalid"]
     folder = tmp_path_factory.mktemp("trust") / "realm"
-    realm = create(folder, Layout(realm="plant"), now_s=now(), hosts=hosts, servers=4, machines=True)
+    realm = create(folder, Layout(realm="plant"), now_s=now(), hosts=hosts, servers=4)
     retire_in_folder(realm, 4, now())
     return realm
 

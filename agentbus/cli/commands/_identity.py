@@ -344,9 +344,10 @@ def _enroll(arguments: Namespace) -> int:
         keep()
         made = realm.enroll(pair, wanted, int(time()), arguments.valid + realm.public.sites.get(arguments.site, 0))
         shared(realm, "The identity is valid, but the enrollers have not received it yet")
-        if realm.state.machines and wanted.role not in realm.state.machine_roles and arguments.valid <= 86400:
+        if wanted.role not in realm.state.machine_roles and arguments.valid <= 86400:
             note(
-                f"The machines' enrollers do not renew the role {wanted.role}. For a longer validity, use --valid 365d."
+                f"Enrollers that run from machine files do not renew the role {wanted.role}. For a longer validity, "
+                "use --valid 365d."
             )
     else:
         made = _joined(arguments, pair, wanted, keep)

@@ -40,6 +40,7 @@ with a file picker, but should not save it. To add a WebSocket to your own nats-
 
 from __future__ import annotations
 
+import asyncio
 from argparse import ArgumentParser, ArgumentTypeError, Namespace
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import asynccontextmanager
@@ -321,7 +322,6 @@ def serve_secure(arguments: Namespace) -> int:
 
 def _realm(arguments: Namespace, folder: Path) -> RealmFolder:
     from agentbus.security.realm._creation import create
-    from agentbus.security.realm._operator_folder import RealmFolder
     from agentbus.security.realm._server_config import NEW_REALM_DISK_BYTES, ServerLimits
     from agentbus.security.realm._state_file import REALM
 
@@ -329,7 +329,7 @@ def _realm(arguments: Namespace, folder: Path) -> RealmFolder:
 
     where = folder / "realm"
     if (where / REALM).exists():
-        realm = RealmFolder(where)
+        realm = _migrated(where)
         check_founded(arguments, realm)
         if arguments.realm_name not in ("default", realm.public.realm):
             note(f"warning: --realm-name is ignored, because the realm in {where} is named {realm.public.realm!r}")
@@ -339,7 +339,7 @@ def _realm(arguments: Namespace, folder: Path) -> RealmFolder:
     if arguments.max_payload is not None:
         limits = replace(limits, payload=arguments.max_payload)
     layout = layout_of(arguments)
-    check_new_realm(layout, 1, machines=False)
+    check_new_realm(layout, 1)
     return create(
         where,
         layout,
@@ -350,6 +350,23 @@ def _realm(arguments: Namespace, folder: Path) -> RealmFolder:
         limits=limits,
         admission=demands_of(arguments),
     )
+
+
+def _migrated(folder: Path) -> RealmFolder:
+    """Open a realm's folder. If it needs ``realm push``, run its server for that, because nothing else would."""
+    from agentbus.security.realm._operator_folder import RealmFolder
+    from agentbus.security.realm._server_process import serve_realm
+
+    from ._realm._folder_migration import MigratingFolder
+    from ._realm._server_sync import push_realm
+
+    async def migrate() -> None:
+        async with serve_realm(realm, now_s=int(time())):
+            await asyncio.to_thread(push_realm, realm)
+
+    if not (realm := MigratingFolder(folder)).is_current:
+        run_async(migrate())
+    return RealmFolder(folder)
 
 
 def _warn(realm: RealmFolder) -> None:

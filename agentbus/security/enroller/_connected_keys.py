@@ -24,31 +24,24 @@ from ..realm._identity_issuer import OPERATOR_NODE, STORE_CHECK_NODE
 from ..realm._jwt import decode
 from ..realm._operator_folder import RealmFolder
 from ..realm._registry_file import RegistryFile
-from ..realm._server_push_and_drift import ask, connect_as, system_connection
+from ..realm._server_push_and_drift import ask, connect_as
 from ._enrolment_decisions import machine_node
 
 PAGE = 256
 ANSWER_S = 3.0
-_OPEN = 0
 _OPEN_AND_CLOSED = 2
 
 
-async def connected_keys(
-    realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0, open_only: bool = False
-) -> list[Member]:
+async def connected_keys(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> list[Member]:
     """Return the newest enrolment of each key that has connected. Raises `NotConnected` or `Unauthorized`.
 
     Joiners, the operator's commands and the machines' own nodes are left out, because they are never registered.
     """
-    if (realm.folder / "offline").is_dir():  # The role operator lacks the permission until an older realm is pushed.
-        connection, account = system_connection(realm, now_s, timeout_s), realm.public.account
-    else:
-        connection, account = connect_as(realm, "operator", now_s, timeout_s), "PING"
-    query = {"auth": True, "state": _OPEN if open_only else _OPEN_AND_CLOSED, "limit": PAGE}
-    async with connection as transport:
-        jwts = await _presented_jwts(transport, f"$SYS.REQ.ACCOUNT.{account}.CONNZ", query, realm.state.servers)
+    query = {"auth": True, "state": _OPEN_AND_CLOSED, "limit": PAGE}
+    async with connect_as(realm, "operator", now_s, timeout_s) as transport:
+        jwts = await _presented_jwts(transport, "$SYS.REQ.ACCOUNT.PING.CONNZ", query, realm.state.servers)
     own = {("joiner", "joiner"), (OPERATOR_NODE, "joiner"), (OPERATOR_NODE, "operator")}
-    own |= {(machine_node(number + 1), "enroller") for number in range(len(realm.public.urls)) if realm.state.machines}
+    own |= {(machine_node(number + 1), "enroller") for number in range(len(realm.public.urls))}
     members = sorted(_members(jwts, realm.public), key=lambda each: each.issued_s)
     own |= {(each.node, "enroller") for each in members if each.node.startswith(STORE_CHECK_NODE)}
     return [*{each.key: each for each in members if (each.node, each.role) not in own}.values()]

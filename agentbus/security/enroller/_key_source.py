@@ -6,24 +6,21 @@ from contextlib import suppress
 from pathlib import Path
 
 from ...errors import AgentBusError
-from ..realm._operator_folder import ACCOUNT_JWT
-from ..realm._record_files import RECORDS
-from ._folder_register import file_stamp
-from ._register_storage import RegisterStorage
+from ..realm._record_files import RECORDS, file_stamp
+from ._shared_register import SharedRegister
 
 
 class KeySource:
     """Reads the files only after a change, because it is called several times a second."""
 
-    def __init__(self, folder: Path, storage: RegisterStorage) -> None:
-        names = (ACCOUNT_JWT, RECORDS, *(f"roles/{role}.nk" for role in storage.state.public.roles))
+    def __init__(self, folder: Path, storage: SharedRegister) -> None:
+        names = (RECORDS, *(f"roles/{role}.nk" for role in storage.state.public.roles))
         self._paths = [folder / name for name in names]
         self._storage = storage
         self._version: object = None
         self._current = ("", "")
 
     def __call__(self) -> tuple[str, str]:
-        """Raises `Refused` if the enroller's folder cannot be read."""
         version = (self._storage.state.public.issued_s, *map(file_stamp, self._paths))
         if version != self._version:
             realm, keys = self._storage.snapshot(), list[str]()

@@ -13,8 +13,9 @@ NEWCOMER, RENEWAL = "newcomer", "renewal"
 """The two kinds of request."""
 RESERVATION = "reservation"
 """A request that has the form of a renewal, but only reserves the agent names in its wish."""
+ROLE = "enroller"
 PROBE = "probe"
-"""A request without a wish. Only an enroller that enforces the expiry and revocation of join tokens accepts it."""
+"""A request without a wish, with which a command finds out whether an enroller runs."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

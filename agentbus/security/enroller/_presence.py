@@ -52,6 +52,8 @@ class Presence:
         return {**{node: False for node in nodes if node not in self._missing_s}, **absent}
 
     async def _missing(self, transport: Transport, nodes: list[str]) -> set[str]:
+        if not nodes:
+            return set()
         missing, inbox = set[str](), f"{cast('NatsTransport', transport).inbox}.{secrets.token_hex(4)}"
 
         def receive(subject: str, body: bytes, reply: str, headers: Headers | None) -> None:

@@ -4,8 +4,7 @@ Identities are valid for an hour by default. Only the roles enroller and operato
 signing keys of roles and the join key, but no key of the operator or of an account. It signs voter sets with the
 signing key of its own role, which the account's JWT lists.
 
-The register of members is a stream that several enrollers share (`_shared_register`). A realm without machine files
-has one enroller, which keeps the register in a file (`_folder_register`).
+The register of members is a stream that several enrollers share (`_shared_register`).
 """
 
 from __future__ import annotations
@@ -42,40 +41,34 @@ from ..realm._join_token import is_token_proof
 from ..realm._operator_folder import join_key, signing_key
 from ..realm._registry_file import RegistryFile
 from ..realm._server_config import MAX_SERVERS
-from ..realm._state_file import read_state
 from ._codec import EnrolmentGrant, EnrolmentRequest, decode_request, encode_grant, encode_puzzle
 from ._enrolment_decisions import RESERVED, EnrolmentDecider, EnrolmentTerms, RenewalPolicy, machine_node, policy_of
-from ._folder_register import FolderRegister, own_set
 from ._key_source import KeySource
 from ._key_updates import KeyRelay
-from ._model import PROBE, RESERVATION, Request
-from ._register_storage import ROLE, RegisterStorage, unrevoked
+from ._model import PROBE, RESERVATION, ROLE, Request
 from ._replay_record_room import GROWTH_CHECK_S, make_room_for_records
-from ._shared_register import SharedRegister
+from ._shared_register import SharedRegister, unrevoked
 from ._site_provisioning import SiteProvisioner
 from ._stream_provisioning import StreamProvisioner, is_hub
 from ._stream_specs import BUCKET_BYTES
-
-__all__ = ["ROLE", "Enroller", "own_set"]
 
 TICK_S = 0.25
 """Seconds between two checks for changed files and ended enrolments."""
 REPAIR_S = 2.0
 """Seconds between two checks whether the newest voter set is still stored."""
-CONTENT_S = 60.0
-"""Seconds between two attempts to create the stream for large durable events."""
+ROOM_S = 60.0
+"""Seconds between two attempts to create the optional streams for which the servers had no room."""
 SITES_S = 5.0
 """Seconds between two checks whether the sites have their streams."""
 START_S = 3.0
-"""Seconds for which an enroller with a shared register waits for the streams before it starts to renew identities."""
+"""Seconds for which an enroller waits for the streams before it starts to renew identities."""
 
 
 class Enroller(Agent):
     """Enrolls nodes in a realm, and publishes which nodes have a vote.
 
-    In a realm with machine files, all enrollers are active, and you may add or kill enrollers at any time. In other
-    realms, host exactly one enroller. See docs/guides/identities.md for an introduction, and docs/enrollers.md to run
-    an enroller yourself.
+    All enrollers are active, and you may add or kill enrollers at any time. See docs/guides/identities.md for an
+    introduction, and docs/enrollers.md to run an enroller yourself.
 
     A new node that enrolls over the network cannot get the role ``operator``, ``approver`` or ``enroller``, the agent
     name ``*``, access to a sharded job, or the name of an escrow ledger. Enroll such a node from the realm's folder or
@@ -143,7 +136,6 @@ class Enroller(Agent):
     ) -> None:
         self._folder = folder = Path(folder)
         self._clock = clock
-        state = read_state(folder)
         self._streams = StreamProvisioner(streams, bucket_bytes)
         self._sites = SiteProvisioner()
         # A newcomer may get its puzzle from one enroller, and send the solution to another.
@@ -154,16 +146,11 @@ class Enroller(Agent):
             else AllOf(*admission)
         )
         self._quotas = [*quotas(policy)]
-        storage = (
-            SharedRegister(folder, clock, longest_quota_s(policy))
-            if state.machines
-            else FolderRegister(folder, clock, valid_s)
-        )
-        self._storage: RegisterStorage = storage
+        self._storage = storage = SharedRegister(folder, clock, longest_quota_s(policy))
         self._follows_terms = terms is None
         renewal = RenewalPolicy(
             lambda: storage.state.public.issuers,
-            state.public.realm,
+            storage.state.public.realm,
             lambda key, at_s: storage.snapshot().void(key, at_s),
         )
         self._signing_key = cache(storage.signing_key)  # Each decision clears the cache, and reads a key only once.
@@ -195,12 +182,9 @@ class Enroller(Agent):
         """Create the realm's streams, and monitor the size of the dead-letter stream, which ordinary nodes may not
         do."""
         state = self._storage.state
-        if state.machines:  # Renewals must not wait for the storage. `follow_layout` keeps trying.
-            with suppress(TimeoutError, AgentBusError):
-                async with asyncio.timeout(START_S):
-                    await self._streams.ensure(ctx, state)
-        else:
-            await self._streams.ensure(ctx, state)
+        with suppress(TimeoutError, AgentBusError):  # Renewals must not wait for storage. `follow_layout` keeps trying.
+            async with asyncio.timeout(START_S):
+                await self._streams.ensure(ctx, state)
         streams = DurableStreams(ctx.transport, Subjects(ctx.realm), self._streams.limits(state))
         self._monitor = StreamMonitor(ctx.transport, streams, ctx.log)
         self._monitor.begin()
@@ -260,14 +244,14 @@ class Enroller(Agent):
     async def look(self, ctx: Context) -> None:
         """Issue and publish a voter set after an enrolment by hand, a revocation, an expiry or the end of a
         probation."""
-        # Voter sets are stored in the stream ``agentbus_{realm}_epochs``. With machine files, the enrollers share their
+        # Voter sets are stored in the stream ``agentbus_{realm}_epochs``. The enrollers share their
         # register in ``agentbus_{realm}_register``. Each numbers its first set with the time in milliseconds, so that
         # nodes still accept new sets after a restore.
         await self._attempt(ctx, "the voter set can't be brought up to date", self._storage.refresh(ctx))
 
     @every(REPAIR_S)
-    async def put_back(self, ctx: Context) -> None:
-        """Store the voter set again if something else has replaced it, and find nodes that have left."""
+    async def check_members(self, ctx: Context) -> None:
+        """Save the copy of the register, and find nodes that have left."""
         await self._storage.repair(ctx)
 
     @every(REPAIR_S, immediately=True)
@@ -289,13 +273,11 @@ class Enroller(Agent):
         sites = state.sites if is_hub(ctx, state) else ()
         await asyncio.gather(*(make_room_for_records(ctx.transport, state, site) for site in ("", *sites)))
 
-    @every(CONTENT_S)
-    async def make_content_stream(self, ctx: Context) -> None:
-        """Retry creating or updating the stream for large durable events and the gateways' bucket, after a failure."""
-        if not self._streams.has_content:
-            await self._streams.ensure_content(ctx, self._storage.state)
-        if not self._streams.has_gateway_bucket:
-            await self._streams.ensure_gateway_bucket(ctx, self._storage.state)
+    @every(ROOM_S)
+    async def add_optional_streams(self, ctx: Context) -> None:
+        """Create the streams for which the servers had no room, because the operator may have added storage."""
+        if self._streams.lacks_room:
+            await self._streams.ensure_optional(ctx, self._storage.state)
 
     # -- internal ------------------------------------------------------------------------------------------------------
 
@@ -313,7 +295,7 @@ class Enroller(Agent):
         realm, state, node = self._storage.snapshot(), self._storage.state, request.wish.wanted.node
         if self._follows_terms:  # The operator may have added a ledger.
             last = max(MAX_SERVERS, len(state.public.urls) + 1)
-            own = [machine_node(number) for number in range(1, last + 1) if state.machines]
+            own = [machine_node(number) for number in range(1, last + 1)]
             reserved = (*RESERVED, *own, *state.layout.escrows, *state.layout.former_escrows)
             self._decider.terms = EnrolmentTerms(reserved=frozenset(reserved))
         if is_token_proof(request.proofs.join) and any(realm.void_for_good(key) for key in stored.keys_of(node)[:1]):

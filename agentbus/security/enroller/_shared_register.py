@@ -1,4 +1,4 @@
-"""The register of a realm with machine files, which any number of enrollers share in a stream.
+"""The register of members, which any number of enrollers share in a stream.
 
 An enroller reads the new records, decides, and writes one record by compare-and-set. After a conflict, it decides
 again. Without a quorum, the enroller admits no new nodes, but still renews a node's current key, because otherwise a
@@ -18,22 +18,21 @@ from ...errors import Busy, ConfigurationError, Conflict, NotConnected, Refused,
 from .._credentials import write_secret
 from .._nkeys import KeyPair, Kind
 from ..admission import Challenge
+from ..electorate._model import Member
 from ..realm._identity_issuer import REENTRY_S, IssuedCredentials
 from ..realm._join_token import is_token_proof
 from ..realm._jwt import decode, revocations
 from ..realm._machine_files import PREVIOUS_KEY
 from ..realm._operator_folder import signing_key
-from ..realm._record_files import CACHE, LATER_S, RECORDS, read_cache, read_records
+from ..realm._record_files import CACHE, LATER_S, RECORDS, file_stamp, read_cache, read_records
 from ..realm._register_records import NODE, NodeRecord, assembled, entries_of, records_as_text
 from ..realm._register_replica import RegisterReplica
 from ..realm._register_stream import RegisterStream
 from ..realm._registry_file import RegistryFile
 from ..realm._state_file import RealmState, read_state
 from ._enrolment_decisions import RealmSnapshot
-from ._folder_register import file_stamp
-from ._model import RENEWAL, RESERVATION, Request
+from ._model import RENEWAL, RESERVATION, ROLE, Request
 from ._presence import Presence
-from ._register_storage import ROLE, Decision, unrevoked
 from ._shared_voter_sets import SharedVoterSets
 
 QUORUM_S = 2.0
@@ -41,10 +40,24 @@ QUORUM_S = 2.0
 POLL_S = 1.0
 """Seconds between two reads of the stream while nothing changes here."""
 _OUTAGE = (TimeoutError, StorageFailed, NotConnected)
+Decision = Callable[[RegistryFile, list[Member]], IssuedCredentials | Challenge]
+"""Decides on a request, and enters the result into the register that it is given. It may be called several times.
+
+The second argument lists the keys that hold names (see `RegistryFile.usable`), including the keys of absent nodes.
+"""
+
+
+def unrevoked(register: RegistryFile, realm: RealmSnapshot) -> list[Member]:
+    """Return the members whose enrolments have not been revoked."""
+    return [
+        each
+        for each in register.members
+        if not realm.void_for_good(each.key) and not realm.void(each.key, int(each.issued_s))
+    ]
 
 
 class SharedRegister:
-    """Implements `RegisterStorage`.
+    """Stores the register of members, and publishes the voter sets that follow from it.
 
     Args:
         folder: An enroller's folder, from the realm's folder or from a machine file.
@@ -72,12 +85,15 @@ class SharedRegister:
 
     @property
     def voter_set(self) -> bytes:
+        """The newest voter set that is known to be stored."""
         return self._voter_sets.newest
 
     def granter(self) -> bytes:
+        """Return the public key that signs the grants of join tokens."""
         return self._replica.granter.key
 
     def snapshot(self) -> RealmSnapshot:
+        """Return the realm's current keys and revocations."""
         if (stamp := file_stamp(self._folder / RECORDS)) != self._stamp:
             with suppress(ConfigurationError):  # The known records stay valid.
                 self._replica.merge(read_records(self._folder))
@@ -107,6 +123,7 @@ class SharedRegister:
         raise Busy(f"this enroller's key for the role {role!r} has been replaced. Copy its machine file again.")
 
     async def update(self, ctx: Context, request: Request, decide: Decision) -> IssuedCredentials | Challenge:
+        """Make a decision on the current register, store its changes, and return its result."""
         key, result = NODE + request.wish.wanted.node, None
         self._waiting += 1
         try:
@@ -191,6 +208,7 @@ class SharedRegister:
         await self._stream.write(ctx.transport, NODE + node, body, record.keep_s - now_s)
 
     async def refresh(self, ctx: Context) -> None:
+        """Publish a voter set if something has changed or is due. Raises `AgentBusError`."""
         self.snapshot()
         loop_s = asyncio.get_running_loop().time()
         if self._replica.changes == self._published and loop_s < self._poll_s:
@@ -219,6 +237,7 @@ class SharedRegister:
             self._published = changes
 
     async def repair(self, ctx: Context) -> None:
+        """Save the copy of the register, and find the nodes that have left or returned."""
         if self._cached != self._replica.changes:
             self._cached = self._replica.changes
             with suppress(ConfigurationError):  # The folder may be read-only.

@@ -15,7 +15,7 @@ from ..electorate import Electorate, EpochSet
 from ..electorate._model import Member
 from ..electorate._voter_register import Register
 from ..electorate._voter_set_follower import epochs_stream, epochs_subject
-from ._register_storage import ROLE
+from ._model import ROLE
 
 
 class SharedVoterSets:

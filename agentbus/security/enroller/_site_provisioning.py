@@ -46,7 +46,7 @@ async def set_up_site(transport: Transport, state: RealmState, site: str) -> Non
     await set_up_streams(transport, realm, Placement(site), site_limits(state.public.sites[site]))
     for spec in _site_specs(state, site):
         await there.ensure_stream(spec)
-    await forbid_rollups(transport, state, site)
+    await forbid_rollups(transport, state, site)  # The site may have been offline during ``realm push``.
     await StreamGrowth(there, realm, StreamLimits()).check(Placement(site))
 
 

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, cast, get_type_hints
 
 from ..._support._storage_defaults import HUB
 from ...agents._handler_context import Context
-from ...errors import AgentBusError, ConfigurationError, StorageFailed, Unauthorized
+from ...errors import AgentBusError, ConfigurationError, StorageFailed
 from ...messaging._durable._durable_streams import ensure_content_streams
 from ...messaging._durable._realm_event_history import history_spec
 from ...messaging._durable._stream_growth import StreamGrowth
@@ -18,11 +17,7 @@ from ...transports._interface import StreamLimits
 from ..realm._register_stream import register_spec
 from ..realm._state_file import RealmState
 from ._site_provisioning import set_up_hub
-from ._stream_rollups import forbid_rollups
 from ._stream_specs import FEW_ENTITIES, entity_specs, gateway_spec, stream_specs
-
-ROLLUP_CHECK_S = 30.0
-"""Seconds between two checks of whether something has switched rollups on again."""
 
 
 class StreamProvisioner:
@@ -34,18 +29,16 @@ class StreamProvisioner:
 
     Attributes:
         made: The settings for which the streams were last created.
-        has_content: Whether the stream for large durable events exists.
-        has_gateway_bucket: Whether the gateways' bucket exists.
+        lacks_room: Whether an optional stream could not be created.
     """
 
     def __init__(self, limits: StreamLimits | Mapping[str, Any] | None, bucket_bytes: int) -> None:
         self.made: object = None
-        self.has_content = self.has_gateway_bucket = False
+        self.lacks_room = False
         self._limits = limits if limits is None or isinstance(limits, StreamLimits) else _limits_of(limits)
         self._bucket_bytes = bucket_bytes
         self._warned = False
         self._growth: StreamGrowth | None = None
-        self._next_rollup_check_s: float | None = None
 
     def limits(self, state: RealmState) -> StreamLimits:
         """Return the limits of the streams for durable events."""
@@ -67,7 +60,6 @@ class StreamProvisioner:
 
     async def _create(self, ctx: Context, state: RealmState) -> None:
         """Create the streams, unless that was done for the same settings."""
-        await self._check_rollups(ctx, state)
         wanted, limits = (state.layout, state.servers, is_hub(ctx, state), sorted(state.sites)), self.limits(state)
         if wanted == self.made:
             return
@@ -75,47 +67,33 @@ class StreamProvisioner:
             await set_up_hub(ctx.transport, state, limits)
         for spec in stream_specs(state, limits, self._bucket_bytes):
             await ctx.transport.ensure_stream(spec)
-        await self.ensure_content(ctx, state)
-        with suppress(Unauthorized, StorageFailed):  # Agents work without a history, and `doctor` reports its absence.
-            await ctx.transport.ensure_stream(history_spec(state.public.realm, limits.replicas))
-        await self.ensure_gateway_bucket(ctx, state)
+        await self.ensure_optional(ctx, state)
         if len(state.layout.entities) > FEW_ENTITIES:
             ctx.log.info("preparing the entities' buckets, which a new realm needs before it admits nodes")
         for spec in entity_specs(state.layout, limits, Placement(HUB) if is_hub(ctx, state) else None):
             await ctx.transport.ensure_stream(spec)
-        if state.machines:  # The register comes last, so that no node is admitted before its streams exist.
-            await ctx.transport.ensure_stream(register_spec(state.public.realm, limits.replicas))
+        # The register comes last, so that no node is admitted before its streams exist.
+        await ctx.transport.ensure_stream(register_spec(state.public.realm, limits.replicas))
         self.made = wanted
 
-    async def _check_rollups(self, ctx: Context, state: RealmState) -> None:
-        now_s = asyncio.get_running_loop().time()
-        if self._next_rollup_check_s is None:  # At the start, opening the streams switches rollups off.
-            self._next_rollup_check_s = now_s + ROLLUP_CHECK_S
-        elif now_s >= self._next_rollup_check_s:
-            self._next_rollup_check_s = now_s + ROLLUP_CHECK_S
-            sites = state.sites if is_hub(ctx, state) else ()
-            await asyncio.gather(*(forbid_rollups(ctx.transport, state, site) for site in ("", *sites)))
-
-    async def ensure_gateway_bucket(self, ctx: Context, state: RealmState) -> None:
-        """Create the gateways' bucket if that is possible. A gateway works without it, and reports its absence."""
-        self.has_gateway_bucket = False  # The realm's settings may have changed.
-        with suppress(Unauthorized, StorageFailed):
-            await ctx.transport.ensure_stream(gateway_spec(state.layout, self.limits(state), self._bucket_bytes))
-            self.has_gateway_bucket = True
-
-    async def ensure_content(self, ctx: Context, state: RealmState) -> None:
-        """Create the stream for large durable events. A failure is only logged, because all else works without it."""
-        self.has_content = False  # The realm's settings may have changed.
+    async def ensure_optional(self, ctx: Context, state: RealmState) -> None:
+        """Create the streams without which agents still work. A lack of storage is not an error."""
+        realm, limits = state.public.realm, self.limits(state)
+        self.lacks_room = False
         try:
-            await ensure_content_streams(ctx.transport, state.public.realm, self.limits(state), None)
-            self.has_content = True
-        except (Unauthorized, StorageFailed) as error:
+            await ensure_content_streams(ctx.transport, realm, limits, None)
+        except StorageFailed as error:
             if not self._warned:
-                remedy = "run agentbus realm push if an older version created the realm, or give its streams more space"
+                remedy = "give the realm's streams more space"
                 ctx.log.warning(
                     "durable events above the broker's limit can't be stored", error=str(error), remedy=remedy
                 )
-            self._warned = True
+            self._warned = self.lacks_room = True
+        for spec in (history_spec(realm, limits.replicas), gateway_spec(state.layout, limits, self._bucket_bytes)):
+            try:
+                await ctx.transport.ensure_stream(spec)
+            except StorageFailed:  # `doctor` reports a missing history, and a gateway reports its missing bucket.
+                self.lacks_room = True
 
 
 def is_hub(ctx: Context, state: RealmState) -> bool:

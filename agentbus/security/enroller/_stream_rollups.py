@@ -1,4 +1,4 @@
-"""Switch rollups off in existing streams. An older enroller switches them on again whenever it starts."""
+"""Switch rollups off in stored streams, because a member could use a rollup to empty a stream."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ async def forbid_rollups(transport: Transport, state: RealmState, site: str = ""
 
     async def forbid(stream: str) -> None:
         if isinstance(there, NatsTransport):
-            with suppress(AgentBusError):  # The enroller tries again, and `doctor` reports what remains.
+            with suppress(AgentBusError):  # `doctor` reports what remains.
                 await there.forbid_rollups(stream)
 
     await asyncio.gather(*map(forbid, member_streams(state)))

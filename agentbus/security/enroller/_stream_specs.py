@@ -84,7 +84,7 @@ def entity_specs(layout: Layout, limits: StreamLimits, place: Placement | None) 
 
 
 def gateway_spec(layout: Layout, limits: StreamLimits, bucket_bytes: int) -> StreamSpec:
-    """Return the gateways' bucket, which a realm of an older release may not create before ``realm push``."""
+    """Return the gateways' bucket."""
     room = layout.rooms.get(GATEWAY_BUCKET, bucket_bytes)
     return _bucket_spec(layout.realm, GATEWAY_BUCKET, room, limits.replicas)
 

@@ -106,9 +106,8 @@ def accounts_config(
         public.system_account: system_account_jwt(state, offline, now_s),
         offline("streams", Kind.ACCOUNT).public: streams_jwt,
     }
-    quick = bool(state.uplinks) or (full and bool(state.machines))
     return server_files.accounts(
-        encode(own, operator, state.made_s), public.system_account, jwts, full=full, sites=quick
+        encode(own, operator, state.made_s), public.system_account, jwts, full=full or bool(state.uplinks)
     )
 
 

@@ -41,8 +41,6 @@ class ClusterResizer:
     def __init__(self, realm: RealmFolder, report: Callable[[str], None], wait_s: float) -> None:
         if realm.state.servers == 1:
             raise ConfigurationError("the realm has a single server. Turn it into a cluster with --cluster 3 first.")
-        if not realm.state.machines:
-            raise ConfigurationError("the realm has no machine files. Run agentbus realm push DIR --machines first.")
         realm.ca_key()
         self._realm, self._report, self._wait_s = realm, report, wait_s
         self._staying = {realm.state.server_name(number): url for number, url in realm.state.server_urls.items()}

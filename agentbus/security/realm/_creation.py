@@ -17,6 +17,7 @@ from .._nkeys import KeyPair, Kind
 from . import _server_config as server_files
 from ._admission_config import AdmissionConfig, write_demands
 from ._certificates import authority, server_certificate
+from ._folder_format import write_format
 from ._identity_issuer import Wanted
 from ._machine_files import MACHINE_ROLES, machine_names
 from ._operator_folder import ENROLLER, JOIN_KEY, OWN_VALID_S, RealmFolder, signing_key
@@ -46,9 +47,8 @@ def create(
     limits: ServerLimits | None = None,
     log: str = "",
     admission: AdmissionConfig | None = None,
-    machines: bool = False,
 ) -> RealmFolder:
-    """Create a realm's keys, certificates and server configurations, and return its `RealmFolder`.
+    """Create a realm's keys, certificates, server configurations and machine files, and return its `RealmFolder`.
 
     Args:
         folder: The path of the folder. The folder must not hold a realm yet.
@@ -56,13 +56,11 @@ def create(
         hosts: The host names or addresses for the TLS certificate, one for each server or one for all.
         port: The first server's port. Further servers on the same host use the following ports.
         ports: A port for each server, instead of `port`.
-        servers: The number of servers. Two or more form a cluster.
+        servers: The number of servers. Two or more form a cluster, which flushes each write before acknowledging it.
         listen: The address that servers listen on. An empty string means 0.0.0.0 if the servers have different hosts.
         limits: The limits of each server.
         log: The log file, relative to each server's folder, or empty for standard error.
         admission: The conditions for joining. By default, a node must know the generated *join key*.
-        machines: Whether to write a machine file for each server. Several enrollers can then share their register, and
-            a cluster flushes each write before acknowledging it.
 
     Raises:
         ConfigurationError: There is a realm already, or a value is not valid.
@@ -117,14 +115,14 @@ def create(
             cluster_port=routes[number],
             routes=[join_address(host, at) for host, at in zip(each, routes, strict=False)],
             log=log,
-            sync=machines and servers > 1,
+            sync=servers > 1,
         )
         write_secret(where / "server.conf", text)
     state = RealmState(public=public, layout=layout, servers=servers, disk_bytes=limits.disk_bytes, made_s=now_s)
-    if machines:
-        state = replace(state, machines=machine_names(public.urls), machine_roles=MACHINE_ROLES)
+    state = replace(state, machines=machine_names(public.urls), machine_roles=MACHINE_ROLES)
     write_secret(folder / REALM, json.dumps(state.as_json(), indent=1) + "\n")
     write_demands(folder / "enroller", admission or AdmissionConfig())
+    write_format(folder)
     made = RealmFolder(folder)
     made.write(state, now_s)
     _identities(made, now_s)

@@ -93,24 +93,29 @@ def write_machine_files(folder: Path, state: RealmState) -> None:
     servers = ServerFolders(folder / "servers")
     urls = state.server_urls
     keys = [_certificate(folder, state, number) for number in urls]
-    # The shared certificate is accepted too, so that the servers of an older realm can be converted one at a time.
+    # The shared certificate is accepted too, for the servers that run from their server.conf without a machine file.
     pins = [key_pin(certificate) for certificate in (servers.certificate(), *(certificate for certificate, _ in keys))]
     names = [REALM, RECORDS, "join.key", *(f"roles/{role}.nk" for role in state.machine_roles)]
     names += [name for name in (DEMANDS, PREVIOUS_KEY) if (folder / "enroller" / name).exists()]
     common = {f"enroller/{name}": read_secret(folder / "enroller" / name, "restore it") for name in names}
     common[server_files.ACCOUNTS] = read_secret(servers.path / server_files.ACCOUNTS, "run agentbus realm push")
     for (number, url), name, (certificate, key) in zip(urls.items(), state.machines, keys, strict=True):
-        try:
-            config = server_files.for_machine(servers.config(number), url.removeprefix("tls://"), pins)
-        except (ValueError, KeyError):
-            raise ConfigurationError(
-                f"{servers.server(number) / 'server.conf'} cannot be converted for a machine file. Keep each setting "
-                "on one line of the form `name: JSON`, as agentbus realm init has written it."
-            ) from None
+        config = machine_config(servers.server(number) / "server.conf", url.removeprefix("tls://"), pins)
         own = {"server.conf": config, "ca.pem": state.public.ca, CERTIFICATE: certificate, KEY: key}
         files = {**common, **own}
         files["server.conf"] = server_files.with_tag(config, _version_tag(files, servers.config(number), pins[1:]))
         MachineFile(number=number, files=files).save(folder / name)
+
+
+def machine_config(path: Path, address: str, pins: Sequence[str]) -> str:
+    """Read a server's configuration, and convert it with `for_machine`. Raises `ConfigurationError`."""
+    try:
+        return server_files.for_machine(read_secret(path, "restore it from a backup"), address, pins)
+    except (ValueError, KeyError):
+        raise ConfigurationError(
+            f"{path} cannot be converted for a machine file. Keep each setting "
+            "on one line of the form `name: JSON`, as agentbus realm init has written it."
+        ) from None
 
 
 def retired_pins(folder: Path, state: RealmState) -> frozenset[str]:

@@ -3,6 +3,7 @@
 ::
 
     realm.json            the realm's state, which holds no secrets
+    format                the version of the folder's format
     offline/              the keys of the operator, the accounts and the certificate authority
     servers/              the files for nats-server: accounts.conf, tls/, and a folder for each server
     enroller/             the enroller's files: a signing key for each role, the join key, admission rules, registry
@@ -45,6 +46,7 @@ from ._account_jwts import (
     users_account_jwt,
 )
 from ._certificates import hosts_of
+from ._folder_format import require_current_format
 from ._identity_issuer import JOINER_S, Wanted, issue_with_reentry
 from ._join_token import granting_key
 from ._jwt import revocation_times, revocations, signing_keys
@@ -56,7 +58,7 @@ from ._register_records import RealmRecord, assembled
 from ._register_replica import RegisterReplica
 from ._registry_file import locked, open_books, read_books
 from ._server_folders import ServerFolders, host_of, hosts_of_servers, uplink_addresses
-from ._state_file import MACHINES, REALM, RealmState, read_state
+from ._state_file import REALM, RealmState, read_state
 
 ACCOUNT_JWT, JOIN_KEY, JOINER, ENROLLER = "account.jwt", "join.key", "joiner.id", "enroller.id"
 OWN_VALID_S = {"enroller": 365 * 86400, "joiner": JOINER_S}
@@ -86,14 +88,20 @@ class RealmFolder:
         state: The contents of ``realm.json``.
 
     Raises:
-        ConfigurationError: The folder holds no realm.
+        ConfigurationError: The folder holds no realm, needs ``agentbus realm push`` after an upgrade, or was
+            written by a newer agentbus.
     """
 
     def __init__(self, folder: Path | str, *, url: str | None = None) -> None:
         self.folder = Path(folder)
         self.url = url
-        self.state = read_state(self.folder)
+        self.state = self._read_state()
         self._servers = ServerFolders(self.folder / "servers")
+
+    def _read_state(self) -> RealmState:
+        if (self.folder / REALM).exists():  # Otherwise, `read_state` explains where to find a realm.
+            require_current_format(self.folder)
+        return read_state(self.folder)
 
     @property
     def public(self) -> RealmFile:
@@ -137,16 +145,15 @@ class RealmFolder:
         # Members reject an account that is older than the one they know. The account in an old machine file must be
         # strictly older, or it would replace the current account when its server restarts. Nodes also order
         # the versions of the signing keys by this time.
-        rotated = state.public.roles != self.public.roles
-        now_s = max(now_s, state.public.issued_s + bool(state.machines or rotated))
+        now_s = max(now_s, state.public.issued_s + 1)
         public = replace(state.public, issued_s=now_s)
-        machines = machine_names(public.urls) if state.machines else ()
+        machines = machine_names(public.urls)
         for name in {*self.state.machines} - {*machines}:
             (self.folder / name).unlink(missing_ok=True)
         self.state = state = replace(state, public=public, machines=machines)
         jwt = self.account_jwt(now_s)
         # A single server must not forget revocations either when it restarts with an old machine file.
-        text = self.accounts(jwt, now_s, full=state.servers > 1 or bool(machines))
+        text = self.accounts(jwt, now_s, full=True)
         state_json = json.dumps(state.as_json(), indent=1) + "\n"
         write_secret(self._servers.path / server_files.ACCOUNTS, text)
         for site in state.sites:  # A copy of the site's folder that is made later starts with these revocations.
@@ -154,10 +161,6 @@ class RealmFolder:
                 write_secret(self.folder / "sites" / site / server_files.ACCOUNTS, text)
         for folder in (self.enroller, self.folder):
             write_secret(folder / REALM, state_json)
-            if machines:
-                write_secret(
-                    folder / MACHINES, json.dumps({"machines": machines, "machine_roles": state.machine_roles})
-                )
         write_secret(self.enroller / ACCOUNT_JWT, jwt + "\n")
         for path, held in self._own().items():
             # A running node adopts the changed file.
@@ -189,7 +192,7 @@ class RealmFolder:
     def exclusive(self) -> Generator[None]:
         """Lock the folder against other processes, and reload `state`."""
         with locked(self.folder / LOCK, f"the realm in {self.folder}", LOCK_S):
-            self.state = read_state(self.folder)
+            self.state = self._read_state()
             yield
 
     def sign_anew(self, now_s: int) -> str:
@@ -439,10 +442,8 @@ class RealmFolder:
 
 
 def write_for_machines(folder: Path) -> None:
-    """Derive the operator's records and the machine files from a realm's folder, if the realm has machine files."""
+    """Derive the operator's records and the machine files from a realm's folder."""
     enroller = folder / "enroller"
-    if not read_state(folder).machines:
-        return
     with open_books(enroller) as register:  # The lock keeps a slow command from overwriting newer files.
         state = read_state(folder)
         jwt = read_secret(enroller / ACCOUNT_JWT, "run agentbus realm push").strip()

@@ -24,7 +24,7 @@ def local_replica(realm: RealmFolder) -> RegisterReplica:
 
 
 async def share(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> bool:
-    """Store the operator's records, so that all enrollers receive them. A realm without machine files has none.
+    """Store the operator's records, so that all enrollers receive them.
 
     Returns:
         False if the join key has been replaced in another copy of the folder. The enrollers keep that newer key.
@@ -33,8 +33,6 @@ async def share(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> bo
         NotConnected, Unauthorized: No server accepted the connection within `timeout_s`.
         StorageFailed: The register has no quorum, or no enroller has created it yet.
     """
-    if not realm.state.machines:
-        return True
     replica = local_replica(realm)
     stream, own = RegisterStream(replica, "operator.>"), replica.granter.key
     async with connect_as(realm, "operator", now_s, timeout_s) as transport:

@@ -36,6 +36,15 @@ LATER_S = 0.001
 """A new version of a record is at least this much newer than the old version, even if the clock was set back."""
 
 
+def file_stamp(path: Path) -> tuple[int, int]:
+    """Return a value that changes whenever the file is replaced."""
+    try:
+        found = path.stat()
+    except OSError:
+        return 0, 0
+    return found.st_mtime_ns, found.st_ino
+
+
 def read_records(enroller: Path) -> dict[str, bytes]:
     """Read the operator's records. Raises `ConfigurationError`."""
     remedy = "run agentbus realm push in the realm's folder, and copy the file from there"

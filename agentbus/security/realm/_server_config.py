@@ -66,19 +66,16 @@ class ServerLimits:
     disk_bytes: int = 8 << 30
 
 
-def accounts(
-    operator_jwt: str, system_account: str, jwts: Mapping[str, str], *, full: bool, sites: bool = False
-) -> str:
+def accounts(operator_jwt: str, system_account: str, jwts: Mapping[str, str], *, full: bool) -> str:
     """The text of ``accounts.conf``.
 
     Args:
         jwts: The accounts' JWTs, by public key.
-        full: Whether servers store pushed JWTs in a folder (a cluster), or hold them in memory only.
-        sites: Whether the realm has sites or machine files. Their servers can start with old JWTs, and would accept
-            revoked keys. They therefore compare their JWTs with those of the other servers every 2 s.
+        full: Whether servers store pushed JWTs in a folder, or hold them in memory only. A server can start with old
+            JWTs, and would accept revoked keys. The servers therefore compare their stored JWTs every 2 s.
     """
-    stored = {"type": "full", "dir": "./jwt", "allow_delete": False, "interval": "2s" if sites else "1m"}
-    resolver: object = stored if full or sites else "MEMORY"
+    stored = {"type": "full", "dir": "./jwt", "allow_delete": False, "interval": "2s"}
+    resolver: object = stored if full else "MEMORY"
     return config_text(
         {
             "operator": operator_jwt,

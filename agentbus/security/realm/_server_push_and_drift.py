@@ -2,8 +2,8 @@
 
 The requests use the system account, and a new JWT or certificate takes effect at once.
 
-A single server holds accounts in memory, accepts a JWT only on the subject of its account, and reads ``accounts.conf``
-when it restarts. The servers of a cluster store the JWT and pass it to each other.
+A single server gets a JWT on the subject of its account, which works with every resolver. The servers store the JWT,
+and the servers of a cluster pass it to each other.
 """
 
 from __future__ import annotations
@@ -18,7 +18,6 @@ from typing import Any
 
 from ..._concurrency._tasks import OwnedTasks
 from ...errors import ConfigurationError, NotConnected, ServerFailed, StorageFailed, Unauthorized
-from ...messaging._durable._realm_event_history import history_spec
 from ...runtime._command_connection import connecting
 from ...transports._interface import Headers
 from ...transports.nats._transport import Endpoint, NatsTransport
@@ -145,13 +144,6 @@ async def reload(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> l
                 done.append(_name(answer))
     await push(realm, realm.account_jwt(now_s), now_s, timeout_s=timeout_s, streams=True)
     return sorted(done)
-
-
-async def add_history(realm: RealmFolder, now_s: int, *, timeout_s: float = 5.0) -> None:
-    """Create the history stream, which a realm of an earlier release lacks. Raises `AgentBusError`."""
-    async with connect_as(realm, "operator", now_s, timeout_s) as transport:
-        spec = history_spec(realm.public.realm, 3 if realm.state.servers >= 3 else 1)
-        await transport.ensure_stream(spec, timeout_s=timeout_s)
 
 
 async def delete_data(realm: RealmFolder, streams: Sequence[str], now_s: int, *, timeout_s: float = 5.0) -> None:
@@ -287,7 +279,7 @@ def settings_drift(realm: RealmFolder, server: str, running: Mapping[str, Any]) 
         return None  # An administrator has added or renamed this server.
     if int(number) not in realm.state.server_urls:
         return f"Server {server} was retired, but is still running.", "Stop it."
-    if realm.state.machines and (tags := {tag for tag in running.get("tags", ()) if tag.startswith(TAG)}):
+    if tags := {tag for tag in running.get("tags", ()) if tag.startswith(TAG)}:
         file = realm.folder / realm.state.machine_files[int(number)]
         if not tags <= {*server_files.tags_of(MachineFile.load(file).files["server.conf"])}:
             return f"Server {server} runs an outdated machine file.", f"Copy {file} to its machine again."

@@ -14,8 +14,6 @@ from .._credentials import RealmFile, read_secret
 from ._permissions import Layout
 
 REALM = "realm.json"
-MACHINES = "machines.json"
-"""A copy of the state's ``machines`` and ``machine_roles``, which an earlier release drops when it writes the state."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,14 +49,14 @@ class RealmState:
         public: The realm's public data.
         layout: Its buckets, jobs, ledgers and entities.
         revoked: Users, each with the time up to which their enrolments are void.
-        servers: The number of servers. A single server has no resolver that stores pushed JWTs.
+        servers: The number of servers.
         disk_bytes: The disk space for streams on each server.
         made_s: When it was created, seconds since 1970. The operator's JWT always has this time, because running
             servers accept no other.
         uplinks: The addresses at which sites reach the servers. It is empty unless the realm is a hub.
         sites: The sites, by name.
         former_sites: The revoked keys of removed sites.
-        machines: The name of each server's machine file. If there are machine files, the enrollers share a register.
+        machines: The name of each server's machine file.
         machine_roles: The roles whose signing keys the machine files hold.
         revoked_at: Revoked users, each with the time from which its durable events are refused.
     """
@@ -98,17 +96,14 @@ class RealmState:
     def as_json(self) -> dict[str, Any]:
         """Convert to a value that can be written as JSON."""
         layout = self.layout
-        # An older enroller refuses a state whose "rooms" have a name that is neither a bucket nor a ledger.
-        entities = {*layout.entities} - {*layout.buckets, *layout.escrows}
         return {
             "realm": self.public.as_json(),
             "buckets": {name: list(keys) for name, keys in layout.buckets.items()},
             "jobs": list(layout.jobs),
             "escrows": list(layout.escrows),
-            "rooms": {name: room for name, room in layout.rooms.items() if name not in entities},
+            "rooms": dict(layout.rooms),
             "entities": list(layout.entities),
             "entity_sites": dict(layout.entity_sites),
-            "entity_rooms": {name: room for name, room in layout.rooms.items() if name in entities},
             "former_entities": list(layout.former_entities),
             "former_jobs": list(layout.former_jobs),
             "former_escrows": list(layout.former_escrows),
@@ -126,7 +121,10 @@ class RealmState:
 
     @classmethod
     def of_json(cls, told: Mapping[str, Any]) -> Self:
-        """Convert the result of `as_json` back. Raises `ConfigurationError`."""
+        """Convert the result of `as_json` back. Raises `ConfigurationError`.
+
+        Stored machine files and records may lack keys, or list the sizes of entities under ``entity_rooms``.
+        """
         try:
             public = RealmFile.of_json(told["realm"])
             rooms = {**told.get("rooms", {}), **told.get("entity_rooms", {})}
@@ -165,9 +163,6 @@ def read_state(folder: Path) -> RealmState:
     remedy = f"use the folder {nested}" if isfile(nested / REALM) else "create a realm with agentbus realm init"
     text = read_secret(folder / REALM, remedy)
     try:
-        machines: dict[str, Any] = (
-            json.loads(read_secret(folder / MACHINES, "")) if (folder / MACHINES).exists() else {}
-        )
-        return RealmState.of_json({**machines, **json.loads(text)})
+        return RealmState.of_json(json.loads(text))
     except (ValueError, TypeError) as error:
         raise ConfigurationError(f"{folder / REALM}: {error}") from None

@@ -62,7 +62,7 @@ async def test_node_warns_at_once_if_its_server_returns_with_a_wrong_certificate
         async with Fleet(tmp_path / "ours") as fleet:
             await fleet.start(enroller=False)
             port = urlsplit(fleet.realm.public.urls[0]).port
-            realm = create(tmp_path / "other", Layout(realm="plant"), now_s=now(), ports=[port], machines=True)
+            realm = create(tmp_path / "other", Layout(realm="plant"), now_s=now(), ports=[port])
             async with connect_as(fleet.realm, "operator", now(), 60), Fleet(tmp_path, realm=realm) as other:
                 await fleet.stop(1)
                 await other.start(enroller=False)

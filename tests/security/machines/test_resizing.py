@@ -34,9 +34,7 @@ from tests.cli.commands import agentbus
 @pytest.fixture
 def realm(tmp_path):
     """The folder of a cluster that does not run."""
-    return create(
-        tmp_path / "realm", Layout(realm="plant"), now_s=now(), hosts=[*"abc"], servers=3, machines=True, listen=""
-    )
+    return create(tmp_path / "realm", Layout(realm="plant"), now_s=now(), hosts=[*"abc"], servers=3, listen="")
 
 
 def config(realm, host):
@@ -124,9 +122,7 @@ async def test_options_that_do_not_fit_together_are_rejected(tmp_path, words, pr
 )
 async def test_moving_servers_explains_what_happens_to_join_tokens(tmp_path, last, mentions, warns):
     old, new = ([f"127.0.1.{digit}" for digit in digits] for digits in ("123", last))
-    realm = create(
-        tmp_path / "realm", Layout(realm="plant"), now_s=now(), hosts=old, servers=3, machines=True, listen=""
-    )
+    realm = create(tmp_path / "realm", Layout(realm="plant"), now_s=now(), hosts=old, servers=3, listen="")
     ended = await agentbus("realm", "renew", "realm", "--no-push", *(f"--host={host}" for host in new), cwd=tmp_path)
     assert ("agentbus realm join-token realm" in ended.err, "stop working" in ended.err) == (mentions, warns)
     assert (

@@ -28,12 +28,10 @@ from agentbus.security.electorate import EpochSet, signed_epoch_set
 from agentbus.security.electorate._voter_set_follower import epochs_stream, epochs_subject
 from agentbus.security.enroller._codec import encode_application
 from agentbus.security.enroller._one_time_tokens import make_token, read_token
-from agentbus.security.enroller._voter_set_publisher import VoterSetPublisher
 from agentbus.security.realm._admission_config import AdmissionConfig
 from agentbus.security.realm._identity_issuer import Wanted
 from agentbus.security.realm._operator_folder import ENROLLER, signing_key
-from agentbus.security.realm._registry_file import BOOKS, open_books, read_books
-from bench._harness.folders import copy_folder
+from agentbus.security.realm._registry_file import BOOKS, read_books
 from bench._harness.realm_servers import World, Worlds
 from tests.transports.nats_world import until
 
@@ -130,33 +128,6 @@ async def test_a_probation_ends_on_all_members_alike(worlds: Worlds) -> None:
 
 
 @pytest.mark.slow
-async def test_an_enroller_that_dies_before_it_has_published_goes_on_with_the_same_set(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    member = world.identity("member")
-    async with Node(identity=member) as node:
-        async with world.enroller():
-            await until(lambda: voters(member) == {"member"}, "itself")
-        with monkeypatch.context() as patched:
-
-            async def not_reached(*_: object) -> None: ...
-
-            patched.setattr(VoterSetPublisher, "publish", not_reached)  # killed between its books and the stream
-            async with world.enroller() as enroller:
-                await until(lambda: enroller._storage.publisher.issues, "it would issue")
-                lost = await come(world, "lost", by_key(world))
-        written = read_books(world.realm.enroller).signed
-        stored = await node.transport.last(STREAM, SUBJECT)
-        assert stored is not None
-        assert stored.body == member.electorate.signed != written
-        assert Identity(lost).electorate.signed == stored.body, "nobody is shown what is not published"
-        async with world.enroller():
-            await until(lambda: member.electorate.signed == written, "published now")
-        assert voters(member) == {"member", "lost"}
-        assert member.electorate.forks == []
-
-
-@pytest.mark.slow
 async def test_an_enroller_that_is_killed_at_any_time_forks_nothing(world: World) -> None:
     """As a process of its own, killed with SIGKILL while it issues."""
     member = world.identity("member")
@@ -182,7 +153,6 @@ async def test_an_enroller_that_is_killed_at_any_time_forks_nothing(world: World
             wanted = {each.node for each in read_books(folder).members if each.role == "agent"}
             assert len(wanted) == 23
             await until(lambda: voters(member) == wanted, "all of them")
-            assert member.electorate.signed == read_books(folder).signed
     assert member.electorate.forks == []
 
 
@@ -201,26 +171,6 @@ async def test_older_books_go_on_from_the_realms_set_and_fork_nothing(world: Wor
             await until(lambda: voters(member) == {"member", "second", "third"}, "three")
             with pytest.raises(Refused, match="enrolled with another key"):
                 await come(world, "second", by_key(world))
-    assert member.electorate.forks == []
-
-
-@pytest.mark.slow
-async def test_of_two_enrollers_one_issues_sets(world: World) -> None:
-    member, copy = world.identity("member"), world.realm.folder / "copy"
-    async with Node(identity=member), world.enroller() as first:
-        await until(lambda: voters(member) == {"member"}, "itself")
-        copy_folder(world.realm.enroller, copy)
-        original, world.realm.folder = world.realm.enroller, copy.parent
-        second = Node(identity=Identity(Credentials.load(original / ENROLLER)), agents={"enroller": type(first)(copy)})
-        async with second:
-            with open_books(copy) as books:
-                books.members = tuple(each for each in books.members if each.node != "member")
-            await until(lambda: voters(member) == set(), "by the second")
-            world.identity("by-hand")  # in the first one's books
-            await until(lambda: not first._storage.publisher.issues, "the first has seen it")
-            await asyncio.sleep(0.6)
-            assert first._storage.publisher.issues is False
-            assert voters(member) == set()
     assert member.electorate.forks == []
 
 

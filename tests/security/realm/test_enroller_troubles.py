@@ -16,7 +16,6 @@ from agentbus.security import Identity
 from agentbus.security._enrolment_renewal import renewed
 from agentbus.security.electorate import Member
 from agentbus.security.electorate._codec import MAX_SEATS
-from agentbus.security.enroller import _voter_set_publisher as publishing
 from agentbus.security.enroller._service import Enroller
 from agentbus.security.realm._admission_config import AdmissionConfig
 from agentbus.security.realm._operator_folder import ENROLLER
@@ -30,13 +29,10 @@ from .test_electorates import by_key, come, voters, vouched
 pytestmark = pytest.mark.slow
 
 
-async def test_an_enroller_knows_its_own_set_that_a_server_stored_late(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_an_enroller_knows_its_own_set_that_a_server_stored_late(world: World) -> None:
     """The server stands still while several sets are tried; then it stores the first of them. That is nobody else's."""
-    monkeypatch.setattr(publishing, "STORE_S", 0.2)
     member = world.identity("member")
-    async with Node(identity=member), world.enroller() as enroller:
+    async with Node(identity=member), world.enroller():
         await until(lambda: voters(member) == {"member"}, "itself")
         server = world._processes[1]
         server.send_signal(signal.SIGSTOP)
@@ -47,7 +43,6 @@ async def test_an_enroller_knows_its_own_set_that_a_server_stored_late(
         finally:
             server.send_signal(signal.SIGCONT)
         await until(lambda: len(voters(member)) == 4, "all that came meanwhile")
-        assert enroller._storage.publisher.issues
     assert member.electorate.forks == []
 
 
@@ -117,21 +112,13 @@ def connected(identity: Identity) -> bool:
     return identity._transport is not None and identity._transport.connected
 
 
-async def test_a_revoked_members_word_counts_for_nothing_at_once(
-    worlds: Worlds, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Also at an enroller that issues no sets."""
+async def test_a_revoked_members_word_counts_for_nothing_at_once(worlds: Worlds) -> None:
     world = worlds(admission=AdmissionConfig(admit=("quorum:1",)))
     member = world.credentials("member")
-
-    async def replaced(*_: object) -> None: ...
-
-    monkeypatch.setattr(publishing.VoterSetPublisher, "find", replaced)
-    async with world.enroller() as enroller:
+    async with world.enroller():
         world.realm.revoke(member.pair.public, int(time.time()))
         with pytest.raises(Refused, match="0 members have signed"):
             await come(world, "late", vouched(member))
-        assert not enroller._storage.publisher.issues
 
 
 async def test_another_join_key_counts_at_once(world: World) -> None:

@@ -277,7 +277,7 @@ async def test_rotate_and_doctor_name_a_read_only_file_under_the_previous_key(wo
 
 @pytest.mark.slow
 async def test_second_rotation_of_the_enrollers_names_the_tokens_and_no_internal_node(tmp_path):
-    realm = create(tmp_path / "realm", Layout(realm="plant"), now_s=now(), ports=[free_port()], machines=True)
+    realm = create(tmp_path / "realm", Layout(realm="plant"), now_s=now(), ports=[free_port()])
     machine = MachineFile.load(realm.folder / realm.state.machines[0])
     async with serve_realm(realm, now_s=now()), connect(machine, realm.public.urls):
         await push(realm, realm.rotate("enroller", now()), now())

@@ -11,7 +11,7 @@ import pytest
 
 from agentbus import Node
 from agentbus.errors import StorageFailed
-from agentbus.security.enroller._service import CONTENT_S, TICK_S, Enroller
+from agentbus.security.enroller._service import ROOM_S, TICK_S, Enroller
 from agentbus.transports._interface import StreamSpec
 from agentbus.transports.memory._transport import MemoryTransport
 from bench._harness.realm_servers import World
@@ -40,7 +40,7 @@ def test_the_stream_of_large_events_is_tried_again_after_a_failure_at_a_change(
             assert tried == [True]
             layout = realm.state.layout
             realm.change(replace(layout, buckets={**layout.buckets, "seats": ("{agent}.>",)}), int(time.time()))
-            await asyncio.sleep(3 * CONTENT_S)
+            await asyncio.sleep(3 * ROOM_S)
             assert tried == [True, False, True]
 
     run_virtually(scenario())

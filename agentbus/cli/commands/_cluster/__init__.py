@@ -105,7 +105,7 @@ def execute(arguments: Namespace) -> int:
     except Unauthorized as error:
         if arguments.folder is None and arguments.identity is None:
             raise
-        remedy = "Use an operator's identity. If an earlier version created the realm, run agentbus realm push DIR."
+        remedy = "Use an operator's identity."
         raise Unauthorized(f"{str(error).rstrip('.')}. {remedy}") from None
     state = broker.cluster
     problems = [state.error] if state.error else []

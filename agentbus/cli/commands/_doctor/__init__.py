@@ -5,13 +5,12 @@ of each node. It also finds failing calls, stuck handlers, full disks, damaged s
 soon refuse writes, backlogs without a subscriber, events that are about to be dropped, and singletons that run nowhere.
 
 With DIR, it also checks the servers' permissions, account exports and configuration, the streams and credentials of
-sites, and the certificates and long-lived identities that expire within 30 days. It suggests batch signatures if all
-nodes that reply are up to date.
+sites, and the certificates and long-lived identities that expire within 30 days.
 
 With identities, the command reports streams that allow rollups, because one member could empty them. It also lists
 the nodes that are behind after a rotation or a revocation.
 
-The exit status is 1 if a problem is found. Suggestions do not count.
+The exit status is 1 if a problem is found.
 
 The command also reports servers without client pings, wrong clocks, missing enrollers, outdated machine files, and
 servers that need a restart to apply a new certificate or new limits. A node without agents does not answer, and is not
@@ -39,8 +38,14 @@ from agentbus._inspection._discovery import Census, Service, read_services
 from agentbus._inspection._problem_collector import current_problems, read_once
 from agentbus._inspection._problem_tracking import Problem, setup_problem
 from agentbus._inspection._queries import CommandConnection
-from agentbus._text._terminal_escaping import shell_command
-from agentbus.errors import ConfigurationError, DeadlineExceeded, NoResponders, StorageFailed, Unauthorized
+from agentbus.errors import (
+    ConfigurationError,
+    ConnectionFailed,
+    DeadlineExceeded,
+    NoResponders,
+    StorageFailed,
+    Unauthorized,
+)
 from agentbus.messaging._durable._durable_stream_monitor import removal_command, set_by_older_node
 from agentbus.messaging._durable._durable_streams import content_spec, dead_spec, log_spec
 from agentbus.messaging._durable._realm_event_history import history_spec
@@ -55,7 +60,13 @@ from ..._common_options import add_link, seconds
 from ..._error_output import printable
 from ..._operator_connection import cluster_command, folder_command, operator_link, realm_folder
 from ..._output import line, note, record
-from ._expiry_checks import connection_findings, findings_beside_machines, folder_findings, identity_findings
+from ._expiry_checks import (
+    connection_findings,
+    findings_beside_machines,
+    folder_findings,
+    identity_findings,
+    unreachable_findings,
+)
 from ._gateway_checks import gateway_findings
 from ._isolation_checks import realm_rollup_findings, rollup_findings, uplink_findings
 from ._key_checks import key_findings, running_key_findings
@@ -138,14 +149,14 @@ def _area(problem: Problem) -> str:
 async def _check_link(arguments: Namespace) -> AsyncIterator[Problem]:
     realm, identity = arguments.realm, arguments.identity
     specs = [log_spec(realm, StreamLimits()), dead_spec(realm, StreamLimits())]
-    starter = "a node of this version that uses durable events"
+    starter = "a node that uses durable events"
     push = "Run: agentbus realm push DIR" if identity is not None else ""
     if identity is not None:
         note(
             "Permissions, exports, servers, client pings and most expiry dates are checked only with the realm's "
             "folder: agentbus doctor DIR"
         )
-        starter = "the enroller of this version"
+        starter = "the enroller"
         for finding in identity_findings(identity.credentials):
             yield finding
     async with operator_link(arguments) as (link, _, _):
@@ -181,11 +192,15 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Problem]:
 
     configure_logs("error")
     realm, now_s, timeout_s = realm_folder(arguments), int(time()), arguments.timeout
-    folder = realm.folder
     for finding in folder_findings(realm):  # These come first, because they may be why no server can be reached.
         yield finding
     push = f"Run: {folder_command(realm, 'realm', 'push')}"
-    problems, settings = await server_findings(realm, now_s, timeout_s)
+    try:
+        problems, settings = await server_findings(realm, now_s, timeout_s)
+    except ConnectionFailed:
+        for finding in unreachable_findings(realm):
+            yield finding
+        raise
     for finding in problems:
         yield finding
     async with operator_link(arguments) as (link, name, _), OwnedTasks() as tasks:
@@ -199,18 +214,17 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Problem]:
             return
         specs = [*stream_specs(realm.state, StreamLimits()), content_spec(name, StreamLimits())]
         specs += entity_specs(realm.state.layout, StreamLimits(), None)[1:]  # The log is already in the list.
-        streams = _check_streams(link, name, specs, "the enroller of this version", timeout_s, required=True, push=push)
+        streams = _check_streams(link, name, specs, "the enroller", timeout_s, required=True, push=push)
         # These checks need many round trips, so they run beside the checks of the nodes.
         storage = tasks.spawn(
             _findings_of(register_findings(realm, now_s, push), streams), "storage checks", expected=Exception
         )
         services = await _services(link, timeout_s)
-        if realm.state.machines:
-            for finding in findings_beside_machines(realm, settings.values(), {each.node for each in services}):
-                yield finding
+        for finding in findings_beside_machines(realm, settings.values(), {each.node for each in services}):
+            yield finding
         async for finding in enroller_findings(realm, services):
             yield finding
-        async for finding in member_findings(realm, now_s):
+        async for finding in member_findings(realm):
             yield finding
         for finding in await key_findings(link, realm, timeout_s):
             yield finding
@@ -220,15 +234,8 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Problem]:
             yield finding
         for finding in gateway_findings(services, name):
             yield finding
-        upgraded = True
         async for finding in _check_nodes(link, name, timeout_s):
-            upgraded = False
             yield finding
-    if upgraded and not realm.public.batch_signatures:
-        note(
-            "No older node answered, so signed durable events can share signatures, which is faster. If no older node "
-            f"will start again, run: {shell_command('agentbus', 'realm', 'change', folder, '--batch-signatures')}"
-        )
 
 
 async def _findings_of(*checks: AsyncIterator[Problem]) -> list[Problem]:
@@ -321,7 +328,7 @@ async def _check_streams(
             yield setup_problem("server", problem, _CHECK_SERVERS)
         elif spec is history:
             problem = f"Stream {spec.name} does not exist, so failures and restarts are not recorded."
-            remedy = "Start a node of this version with an agent, and leave 32 MiB of storage for the stream."
+            remedy = "Start a node with an agent, and leave 32 MiB of storage for the stream."
             if push or await _has_agents(link, realm, timeout_s):  # otherwise the first agent's node creates it
                 yield setup_problem("stream", problem, push or remedy)
         elif required:
@@ -358,10 +365,11 @@ async def _check_nodes(link: CommandConnection, realm: str, timeout_s: float) ->
         others = sorted({each.realm for each in services if each.framework == "agentbus"})
         elsewhere = f" Agents run in these realms: {', '.join(others)}." if others else ""
         note(f"No agent of the realm {realm} answered, so no node was checked.{elsewhere}")
+    remedy = f"Stop it, because all nodes of a realm must run the same agentbus. Then start it with {__version__}."
     for node, version in nodes:
         if _numbers(version) < _numbers(__version__):
-            runs = f"agentbus {version}" if version else "a version of agentbus before 0.2.0"
-            yield setup_problem("node", f"Node {node} runs {runs}.", f"Upgrade it to {__version__}, and restart it.")
+            runs = f"agentbus {version}" if version else "an older agentbus"
+            yield setup_problem("node", f"Node {node} runs {runs}.", remedy)
 
 
 def _not_permitted(what: str, subject: str, *, realm_folder: bool) -> Problem:

@@ -36,12 +36,17 @@ def connection_findings(transport: Transport, site: str) -> Iterator[Problem]:
 
 
 def folder_findings(realm: RealmFolder) -> Iterator[Problem]:
-    """Check the dates in a realm's folder, except those of files that machine files have replaced."""
-    from agentbus.security.realm._expiry_dates import enroller_expiry, folder_expiries, shared_certificate_expiry
+    """Check the dates in a realm's folder, except those that `findings_beside_machines` checks."""
+    from agentbus.security.realm._expiry_dates import folder_expiries
 
-    yield from _findings(folder_expiries(realm))
-    if not realm.state.machines:
-        yield from _findings([shared_certificate_expiry(realm), *enroller_expiry(realm).values()])
+    return _findings(folder_expiries(realm))
+
+
+def unreachable_findings(realm: RealmFolder) -> Iterator[Problem]:
+    """Check the shared certificate and ``enroller.id``, if no server can report whether they are in use."""
+    from agentbus.security.realm._expiry_dates import enroller_expiry, shared_certificate_expiry
+
+    return _findings([shared_certificate_expiry(realm), *enroller_expiry(realm).values()])
 
 
 def findings_beside_machines(

@@ -27,7 +27,7 @@ def rollup_findings(streams: Iterable[Mapping[str, Any]], site: str = "") -> Ite
     for config in (stream["config"] for stream in streams if stream.get("config", {}).get("allow_rollup_hdrs")):
         where = f" at site {site}" if site else ""
         problem = f"Stream {config['name']}{where} allows rollups, so any member that writes to it can empty it."
-        remedy = "Upgrade and restart every enroller. An older enroller switches rollups on again when it starts."
+        remedy = "Run: agentbus realm push DIR"
         if config.get("allow_msg_schedules"):
             remedy = (
                 "The setting allow_msg_schedules forces rollups on, and cannot be switched off. Create the stream "

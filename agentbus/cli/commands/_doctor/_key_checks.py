@@ -11,7 +11,7 @@ from agentbus._inspection._queries import CommandConnection
 from agentbus._text._strings import abbreviated_list
 
 from ..._output import note
-from .._realm._key_survey import silent_nodes, survey
+from .._realm._key_survey import survey
 from .._realm._members import known_members
 
 if TYPE_CHECKING:
@@ -19,14 +19,7 @@ if TYPE_CHECKING:
 
 _UNINFORMED = (
     "These nodes are behind, because they lack the realm's newest signing keys or revocations",
-    "Run agentbus realm push DIR, and check that the nodes can reach an enroller of this version.",
-)
-_SILENT = (
-    "These nodes may be behind, because they do not report their signing keys and revocations",
-    (
-        "Upgrade them before you copy the machine files. An older node refuses a new signing key until it renews, and "
-        "receives no revocations."
-    ),
+    "Run agentbus realm push DIR, and check that the nodes can reach an enroller.",
 )
 _READ_ONLY = (
     "These nodes are behind, because their read-only identity files have a previous signing key",
@@ -51,7 +44,6 @@ async def key_findings(link: CommandConnection, realm: RealmFolder, timeout_s: f
         return []  # The keys have never changed.
     statuses, known = await survey(link, public.realm, timeout_s), await known_members(realm)
     members = known.register.members
-    informed = {each.node for each in members if each.issued_s > public.issued_s and not revoked}
     current = {each.key for each in members if each.until_s > time()}
     behind = [
         each for each in known.admitted if each.role not in SELF_ISSUED and each.issuer in public.keys_of(each.role)[1:]
@@ -67,7 +59,6 @@ async def key_findings(link: CommandConnection, realm: RealmFolder, timeout_s: f
     uninformed = {each.node for each in statuses if {*each.trusted} != trusted or each.revocations < len(revoked)}
     return [
         *_listed(_UNINFORMED, uninformed),
-        *_listed(_SILENT, await silent_nodes(link, realm, timeout_s) - informed - {each.node for each in statuses}),
         *_listed(_READ_ONLY, {each.node for each in statuses if each.file_issuer and each.file_issuer not in newest}),
         *_listed(_UNRENEWED, unrenewed | {each.node for each in statuses if each.outdated}),
     ]

@@ -1,32 +1,26 @@
-"""Check the members' names, and whether all enrollers refuse revoked join tokens."""
+"""Check the members' names."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from agentbus._inspection._problem_tracking import Problem, setup_problem
 from agentbus._text._terminal_escaping import shell_command
-from agentbus.errors import ConnectionFailed
 
 from .._realm._members import known_members
-from .._realm._older_enrollers import older_enroller_answers
 
 if TYPE_CHECKING:
     from agentbus.security.realm._operator_folder import RealmFolder
 
 _RECORD_NOW = (
-    "An upgraded enroller records them at each node's next renewal. To record them now, restart a node that has a join "
+    "An enroller records them at each node's next renewal. To record them now, restart a node that has a join "
     "token, or run agentbus identity rotate FILE. Revoke the nodes that you do not know or no longer need."
 )
-BRIEF_PROBE_S = 0.5
-"""Seconds for which the enrollers' replies are collected, unless a revoked token depends on the result."""
 
 
-async def member_findings(realm: RealmFolder, now_s: int) -> AsyncIterator[Problem]:
-    """Find nodes that can act as another node's agent, and the gaps that earlier releases have left."""
-    from agentbus.security.realm._join_token_file import read_token_records
+async def member_findings(realm: RealmFolder) -> AsyncIterator[Problem]:
+    """Find nodes that can act as another node's agent, and gaps in the stored register."""
     from agentbus.security.realm._name_conflicts import conflicts
 
     known = await known_members(realm)
@@ -52,11 +46,3 @@ async def member_findings(realm: RealmFolder, now_s: int) -> AsyncIterator[Probl
             f"The register lacks the nodes {', '.join(nodes)}, so a new node could take their names.",
             _RECORD_NOW,
         )
-    has_revoked = any(each.key in realm.state.revoked for each in read_token_records(realm))
-    with suppress(ConnectionFailed):  # The other checks report unreachable servers.
-        if await older_enroller_answers(realm, None if has_revoked else BRIEF_PROBE_S):
-            yield setup_problem(
-                "node",
-                "An older enroller is running. It lets a node take an agent's name, and accepts revoked join tokens.",
-                "Upgrade all enrollers.",
-            )

@@ -16,7 +16,7 @@ from agentbus._text._terminal_escaping import shell_command
 from agentbus.errors import ConnectionFailed
 from agentbus.messaging._sites._site_server_config import PING_INTERVAL_S
 
-from .._realm._older_enrollers import any_enroller_runs
+from .._realm._enroller_probe import any_enroller_runs
 
 if TYPE_CHECKING:
     from agentbus.security.realm._operator_folder import RealmFolder
@@ -40,20 +40,14 @@ async def server_findings(
         asked_s = time()
         (settings,) = await ask_servers(realm, ["$SYS.REQ.SERVER.PING.VARZ"], now_s, timeout_s)
         clocks = clock_findings(settings, asked_s, time())
-        pings = ping_findings(settings, realm.folder, machines=bool(realm.state.machines))
+        pings = ping_findings(settings, realm.folder)
         return [*await drift, *clocks, *pings], settings
 
 
-def ping_findings(
-    settings: Mapping[str, Mapping[str, Any]], folder: Path, *, machines: bool = False
-) -> Iterator[Problem]:
+def ping_findings(settings: Mapping[str, Mapping[str, Any]], folder: Path) -> Iterator[Problem]:
     """Find the servers that keep a silent client for long. `settings` has each server's ``VARZ`` report."""
-    if machines:
-        push = shell_command("agentbus", "realm", "push", folder)
-        then = f"Edit the files in {folder / 'servers'}, run {push}, and copy the machine files again."
-    else:
-        convert = shell_command("agentbus", "realm", "push", "--machines", folder)
-        then = f"Then restart the server. Converting the realm to machine files with {convert} also sets both values."
+    push = shell_command("agentbus", "realm", "push", folder)
+    then = f"Edit the files in {folder / 'servers'}, run {push}, and copy the machine files again."
     for name, running in sorted(settings.items()):
         interval_s = running.get("ping_interval", 0) / 1e9
         silent_s = interval_s * (running.get("ping_max", 0) + 1)
@@ -80,18 +74,18 @@ async def register_findings(realm: RealmFolder, now_s: int, push: str) -> AsyncI
     from agentbus.security.realm._operator_records import undelivered
 
     with suppress(ConnectionFailed):  # The other checks report why the register cannot be read.
-        if realm.state.machines and await undelivered(realm, now_s):
+        if await undelivered(realm, now_s):
             yield setup_problem(
                 "permissions", "The enrollers have not received all changes to the realm's folder.", push
             )
 
 
 async def enroller_findings(realm: RealmFolder, services: Sequence[Service]) -> AsyncIterator[Problem]:
-    """Find out whether an enroller runs, and whether a cluster with machine files depends on a single enroller."""
+    """Find out whether an enroller runs, and whether a cluster depends on a single enroller."""
     from agentbus.security.enroller._enrolment_decisions import machine_node
 
     machines = realm.state.machines
-    remedy = "Run agentbus server FILE without --no-enroller on each machine." if machines else "Start the enroller."
+    remedy = "Run agentbus server FILE without --no-enroller on each machine, or start your own enroller."
     own = {machine_node(number): name for number, name in realm.state.machine_files.items()}
     nodes = {each.node for each in services if each.name == "enroller"}
     if not await any_enroller_runs(realm):

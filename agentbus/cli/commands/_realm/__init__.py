@@ -11,7 +11,7 @@ from pathlib import Path
 from time import time
 
 from agentbus._concurrency._interrupts import run_async
-from agentbus.errors import AgentBusError, ConfigurationError
+from agentbus.errors import NotConnected
 from agentbus.observability._log_setup import configure as configure_logs
 
 from ..._common_options import (
@@ -26,13 +26,13 @@ from ..._common_options import (
     whole_seconds,
 )
 from ..._error_output import UsageError
-from ..._operator_connection import folder_command, open_realm
+from ..._operator_connection import folder_command, open_realm, realm_url
 from ..._output import line, note
 from . import _change, _join_token
 from ._init_options import add_founding, demands_of, entity_words, files_of, layout_of
 from ._lockout import warn_of_lockout, warn_of_running_nodes
 from ._members import check_names_by_hand, describe_keys, members_of, print_rows
-from ._server_sync import addresses_changed, copy_machine_files, pushed, shared, take_over
+from ._server_sync import addresses_changed, copy_machine_files, push_realm, pushed, shared, take_over
 
 
 def configure(parser: ArgumentParser) -> None:
@@ -122,7 +122,7 @@ def _init(arguments: Namespace) -> int:
 
     layout = layout_of(arguments)
     servers = arguments.cluster or len(arguments.host) or 1
-    check_new_realm(layout, servers, machines=True)
+    check_new_realm(layout, servers)
     realm = create(
         arguments.folder,
         layout,
@@ -132,7 +132,6 @@ def _init(arguments: Namespace) -> int:
         servers=servers,
         listen=arguments.listen,
         admission=demands_of(arguments),
-        machines=True,
     )
     tell(arguments, {**files_of(realm), "join_token": _join_token.new_token(realm)})
     if len({*arguments.host}) == 1 and not arguments.listen and not is_loopback(arguments.host[0]):
@@ -208,8 +207,10 @@ def _show(arguments: Namespace) -> int:
 
 def _push_words(parser: ArgumentParser) -> None:
     parser.description = (
-        "Send the realm's current settings to the servers. After an upgrade, this updates the roles' permissions and "
-        "other settings, and raises a cluster's storage limit to the number of servers times disk_bytes in realm.json. "
+        "Send the realm's current settings to the servers. After an upgrade, this migrates the folder, the roles' "
+        "permissions and the streams, and gives a realm without machine files these files. An interrupted migration "
+        "can be repeated. The command also "
+        "raises a cluster's storage limit to the number of servers times disk_bytes in realm.json. "
         "Every command that changes the realm also pushes. It first reads the servers' revocations, so that an old "
         "copy of the folder cannot undo one, and refuses to run if another copy has rotated a signing key. It stores "
         "the settings, manual enrolments and one-time tokens in the enrollers' register, and rewrites the machine "
@@ -224,51 +225,32 @@ def _push_words(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--machines",
         action="store_true",
-        help="convert a realm that has no machine files. This writes a file for each machine, and moves the register "
-        "of members to the servers. Stop the realm's enroller first",
+        help="list the machine files. If the realm has none yet, migrate it even though its register.json is out of "
+        "date. The missing members are then taken from the voter set, and all one-time tokens are dropped",
     )
     parser.add_argument(
         "--register",
         type=Path,
         metavar="FILE",
-        help="with --machines: the register.json of an enroller that ran from a copy of the folder enroller/",
+        help="for a realm without machine files: the register.json of an enroller that ran from a copy of enroller/",
     )
 
 
 def _push(arguments: Namespace) -> int:
+    from ._folder_migration import MigratingFolder
 
-    from agentbus.security.enroller._conversion_to_machines import convert
-    from agentbus.security.realm._server_push_and_drift import add_history
-
-    from ._older_enrollers import any_enroller_runs
-
-    realm = open_realm(arguments.folder, arguments.url)
-    now_s = int(time())
-    there = take_over(realm, now_s)
-    converts = arguments.machines and not realm.state.machines
+    realm = MigratingFolder(arguments.folder, url=realm_url(arguments.url))
+    converts = realm.lacks_machine_files
     if arguments.register and not converts:
-        raise UsageError("--register is only for the conversion of a realm with --machines")
-    if converts and run_async(any_enroller_runs(realm)):
-        raise ConfigurationError(
-            "the realm's enroller is still running, and would keep its own register. Stop the enroller, but not "
-            "the servers. If it runs on another machine, pass a copy of its register.json with --register."
-        )
-    if converts and not run_async(convert(realm, now_s, other=arguments.register)):
-        note(
-            "warning: register.json was older than the realm's voter set. The missing members were taken from the "
-            "voter set, and all one-time tokens were dropped, because they may have been used."
-        )
-    updated = pushed(realm, realm.sign_anew(now_s), now_s, there=there, saved=False, share=not converts)
-    try:
-        run_async(add_history(realm, now_s))
-    except AgentBusError as error:  # the permissions are pushed, and agents work without a history
-        note(f"the history stream was not added: {error}")
-    machines = {"machines": files_of(realm)["machines"]} if arguments.machines else {}
+        note("--register is ignored, because the realm already has machine files and a shared register.")
+    updated = push_realm(realm, register=arguments.register, force=arguments.machines)
+    machines = {"machines": files_of(realm)["machines"]} if converts or arguments.machines else {}
     tell(arguments, {"told": updated, **machines})
     if converts:
         note(
-            "On each machine in turn, stop nats-server and run: agentbus server HOST.server --data FOLDER. "
-            "FOLDER is the folder in which that nats-server ran, and which contains jetstream/."
+            "The realm now has machine files. Start your enroller again, with a new copy of enroller/ if it runs "
+            "elsewhere. Alternatively, on each machine in turn, stop nats-server and run: agentbus server HOST.server "
+            "--data FOLDER. FOLDER is the folder in which that nats-server ran, and which contains jetstream/."
         )
     return 0
 
@@ -277,8 +259,8 @@ def _renew_words(parser: ArgumentParser) -> None:
     parser.description = (
         "Renew the servers' TLS certificate, enroller.id and joiner.id. After --host, copy the machine files and each "
         "site's server.conf again. A machine with a new host name gets a new key, and the other servers refuse its old "
-        "key. For servers without machine files, copy servers/tls to their machines, and run 'nats-server --signal "
-        "reload'. If all addresses change, restart the nodes with new join tokens."
+        "key. For servers that run from their server.conf, copy servers/tls to their machines, and run "
+        "'nats-server --signal reload'. If all addresses change, restart the nodes with new join tokens."
     )
     _folder(parser)
     add_address(parser)
@@ -305,7 +287,7 @@ def _renew(arguments: Namespace) -> int:
     realm = open_realm(arguments.folder, arguments.url)
     now_s = int(time())
     before = open_realm(arguments.folder, arguments.url)  # Running servers are still reached with the old settings.
-    expired = end_of(realm.certificate).timestamp() <= now_s and not realm.state.machines
+    expired = end_of(realm.certificate).timestamp() <= now_s
     until = realm.renew(now_s, arguments.host)
     renew_site_certificates(realm, now_s)
     moved_sites = realm.state.uplinks != before.state.uplinks
@@ -314,15 +296,20 @@ def _renew(arguments: Namespace) -> int:
     if realm.state.sites:
         files = "server.conf and tls/" if moved_sites else "tls/"
         note(f"Copy the new {files} from each folder in {realm.folder / 'sites'} to its site, and restart its server.")
-    if expired:  # No client can connect, so the servers cannot be asked to reload.
-        note("The old certificate has expired. Restart the servers, or send SIGHUP to them.")
-    updated = [] if arguments.no_push or expired else run_async(reload(before, now_s))
+    try:
+        updated = [] if arguments.no_push else run_async(reload(before, now_s, timeout_s=1.0 if expired else 5.0))
+    except NotConnected:
+        if not expired:
+            raise
+        updated = []  # No client can connect to a server with that certificate, so it cannot be asked to reload.
+    if expired and not updated:
+        note("The old certificate has expired. Restart the servers that use it, or send SIGHUP to them.")
     if updated:
         shared(realm, "The enrollers have not received the change")
     if arguments.host:
         copy_machine_files(realm)
-    elif not realm.state.machines:
-        note(f"If the enroller runs from a copy of {realm.enroller}, copy the new enroller.id there.")
+    else:
+        note(f"If an enroller runs from a copy of {realm.enroller}, copy the new enroller.id there.")
     if realm.public.urls != before.public.urls:
         addresses_changed(realm, before.public.urls)
     moved = {"urls": [*realm.state.server_urls.values()]} if arguments.host else {}
@@ -364,8 +351,8 @@ def _rotate(arguments: Namespace) -> int:
     now_s = int(time())
     there = not arguments.no_push and take_over(realm, now_s)
     warn_of_lockout(realm, arguments.role, cut=arguments.cut, connect=there)
-    if there:
-        warn_of_running_nodes(realm, arguments.role, cut=arguments.cut)
+    if there and not arguments.cut:
+        warn_of_running_nodes(realm, arguments.role)
     now_s = int(time())  # The removed key's events count until this time, and the checks may have taken seconds.
     removes_key = arguments.cut or len(realm.public.roles[arguments.role]) > 1
     jwt = realm.rotate(arguments.role, now_s, keep=not arguments.cut)
@@ -376,7 +363,7 @@ def _rotate(arguments: Namespace) -> int:
     if arguments.role not in ("joiner", "enroller"):
         doctor = folder_command(realm, "doctor")
         note(f"Before you rotate this role again, check that no node is behind: {doctor}")
-    elif realm.state.machines:
+    else:
         when = "now" if removes_key else "before you rotate this role again"
         note(f"Give the nodes a new join token {when}. Print one with: agentbus realm join-token DIR")
     return 0

@@ -188,7 +188,7 @@ def _change(arguments: Namespace, realm: RealmFolder) -> None:
         "entities": entity_words(layout),
         "rooms": [f"{name}={room}" for name, room in layout.rooms.items()],
         "deleted" if arguments.delete_data else "kept": gone,
-        "told": [] if arguments.no_push else pushed(realm, jwt, now_s, there=reachable, streams=bool(arguments.entity)),
+        "told": [] if arguments.no_push else pushed(realm, jwt, now_s, there=reachable),
     }
     if arguments.batch_signatures is None:
         tell(arguments, fields)
@@ -212,14 +212,8 @@ def _grow(arguments: Namespace, realm: RealmFolder) -> None:
     servers = [str(realm.server(number + 1)) for number in range(realm.state.servers)]
     tell(arguments, {"servers": servers, "urls": list(realm.public.urls), "streams": streams})
     addresses_changed(realm, old_urls)
-    if realm.state.machines:
-        note(f"Copy each server's folder and its file ({', '.join(realm.state.machines)}) to the server's machine.")
-        note("Then run on each machine: agentbus server FILE --data FOLDER")
-        return
-    note(
-        "Start each server in its folder with nats-server -c server.conf. Then restart the enroller with the "
-        "new enroller/ folder."
-    )
+    note(f"Copy each server's folder and its file ({', '.join(realm.state.machines)}) to the server's machine.")
+    note("Then run on each machine: agentbus server FILE --data FOLDER")
 
 
 def _room(word: str) -> tuple[str, int]:

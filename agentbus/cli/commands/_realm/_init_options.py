@@ -174,7 +174,7 @@ def files_of(realm: RealmFolder) -> dict[str, Any]:
     return {
         "realm": realm.public.realm,
         "urls": [*realm.state.server_urls.values()],
-        **({"machines": [str(realm.folder / name) for name in realm.state.machines]} if realm.state.machines else {}),
+        "machines": [str(realm.folder / name) for name in realm.state.machines],
         "servers": [str(realm.server(number)) for number in realm.state.server_urls],
         "enroller": str(realm.enroller),
         "joiner": str(realm.joiner),

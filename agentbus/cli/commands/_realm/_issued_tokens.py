@@ -12,7 +12,6 @@ from agentbus.errors import ConfigurationError
 from ..._common_options import tell
 from ..._output import note, record
 from ._members import KnownMembers, iso_time, members_of, print_rows
-from ._older_enrollers import require_current_enrollers
 from ._server_sync import copy_machine_files, pushed, shared, sites_waiting, take_over
 
 if TYPE_CHECKING:
@@ -54,7 +53,7 @@ def list_tokens(realm: RealmFolder, arguments: Namespace) -> int:
     elif rows:
         print_rows(rows)
     else:
-        note("No join token is on record. A token of an earlier release is listed after it has admitted a node.")
+        note("No join token is on record. A token from another folder is listed after it has admitted a node.")
     return 0
 
 
@@ -62,7 +61,7 @@ def revoke_token(realm: RealmFolder, arguments: Namespace) -> int:
     from agentbus.security.realm._join_token_file import add_token_record
 
     token_id, token = _find(realm, arguments.revoke.strip())
-    reachable = require_current_enrollers(realm, "--revoke") and take_over(realm, int(time()))
+    reachable = take_over(realm, int(time()))
     add_token_record(realm, token)
     # The token comes first, so that it admits no node after its nodes have been looked up.
     servers, done = _revoke_keys(realm, [token.key], reachable=reachable)
@@ -86,8 +85,6 @@ def revoke_token(realm: RealmFolder, arguments: Namespace) -> int:
     copy_machine_files(
         realm, "A server that loses its disk knows only the revocations in its file until it has rejoined."
     )
-    if not realm.state.machines:
-        note(f"If the enroller runs from a copy of {realm.enroller}, copy the new account.jwt and realm.json there.")
     if not done:
         note("The revocation is incomplete. Run this command again while the servers are running.")
     return 0 if done else 1

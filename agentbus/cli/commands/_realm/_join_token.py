@@ -13,10 +13,9 @@ from agentbus._support._subjects import check_name
 from ..._common_options import add_address, add_heal_names, agent_names, whole_seconds
 from ..._error_output import UsageError
 from ..._operator_connection import open_realm
-from ..._output import line, note, record
+from ..._output import line, record
 from ._issued_tokens import list_tokens, revoke_token
 from ._members import iso_time
-from ._older_enrollers import require_current_enrollers
 from ._server_sync import copy_machine_files, shared
 
 if TYPE_CHECKING:
@@ -106,14 +105,10 @@ def _create(arguments: Namespace) -> int:
         raise UsageError("--heal requires --agent. A token without --agent already allows all agents")
     names = [check_name(name, "agent") for name in agent_names(arguments)]
     realm, delivered = open_realm(arguments.folder, arguments.url), True
-    if arguments.valid or arguments.gateway:
-        require_current_enrollers(realm, "--valid" if arguments.valid else "--gateway")
     if arguments.replace:
         replace_join_key(realm.folder)
         delivered = shared(realm, "The earlier tokens still work")
         copy_machine_files(realm, "The enrollers accept --join-key only after they have the new key.")
-        if not realm.state.machines:
-            note(f"If the enroller runs from a copy of {realm.enroller}, copy the new join.key there.")
     token = new_token(realm, names, label=arguments.label, valid_s=arguments.valid or 0, gateway=arguments.gateway)
     if arguments.json:
         parsed = JoinToken.decode(token)

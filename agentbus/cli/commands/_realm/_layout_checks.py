@@ -63,10 +63,10 @@ def check_room(state: RealmState, layout: Layout, existing: Reservations) -> Non
         )
 
 
-def check_new_realm(layout: Layout, servers: int, *, machines: bool) -> None:
+def check_new_realm(layout: Layout, servers: int) -> None:
     """Raise `ConfigurationError` if the servers of a new realm have no room for its streams."""
     servers = max(1, servers)  # `create` explains a wrong number.
-    planned = {spec.name: spec.limits for spec in _planned_streams(layout, servers, machines=machines)}
+    planned = {spec.name: spec.limits for spec in _planned_streams(layout, servers)}
     needed = sum(limits.max_bytes * limits.replicas for limits in planned.values()) / servers
     if needed > NEW_REALM_DISK_BYTES:
         entities = [planned[spec.name] for spec in entity_specs(layout, StreamLimits(), None)[1:]]
@@ -81,7 +81,7 @@ def check_new_realm(layout: Layout, servers: int, *, machines: bool) -> None:
         )
 
 
-def _planned_streams(layout: Layout, servers: int, *, machines: bool) -> list[StreamSpec]:
+def _planned_streams(layout: Layout, servers: int) -> list[StreamSpec]:
     realm, limits = layout.realm, StreamLimits(replicas=min(3, servers))
     return [
         *layout_specs(layout, limits, BUCKET_BYTES),
@@ -89,13 +89,13 @@ def _planned_streams(layout: Layout, servers: int, *, machines: bool) -> list[St
         content_spec(realm, limits),
         history_spec(realm, limits.replicas),
         gateway_spec(layout, limits, BUCKET_BYTES),
-        *([register_spec(realm, limits.replicas)] if machines else []),
+        register_spec(realm, limits.replicas),
     ]
 
 
 def _reservations(state: RealmState, existing: Reservations) -> Reservations:
     found = dict(existing)
-    for spec in _planned_streams(state.layout, state.servers, machines=bool(state.machines)):
+    for spec in _planned_streams(state.layout, state.servers):
         size, replicas = found.setdefault(spec.name, (spec.limits.max_bytes, spec.limits.replicas))
         if not is_default(spec.limits.max_bytes):
             found[spec.name] = max(size, spec.limits.max_bytes), replicas

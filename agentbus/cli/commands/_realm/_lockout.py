@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from time import time
 from typing import TYPE_CHECKING
@@ -12,7 +13,7 @@ from agentbus._text._strings import abbreviated_list
 from agentbus.errors import ConnectionFailed, Unauthorized
 
 from ..._output import note
-from ._key_survey import silent_nodes, survey
+from ._key_survey import survey
 from ._members import members_of
 from ._server_sync import CONNECT_S
 
@@ -42,7 +43,7 @@ def warn_of_lockout(realm: RealmFolder, role: str, *, cut: bool, connect: bool) 
     if nodes := _names([each for each in members if not each.issuer and not cut]):
         note(
             f"warning: this rotation locks out the identities of {nodes}, unless they were issued after the "
-            f"previous rotation. An earlier release has not recorded their signing key. {_REMEDY}"
+            f"previous rotation. The stored register lacks their signing key. {_REMEDY}"
         )
 
 
@@ -55,30 +56,22 @@ def _names(members: list[Member]) -> str:
     return abbreviated_list([*sorted(valid), *expired], len(valid) + LISTED_EXPIRED)
 
 
-def warn_of_running_nodes(realm: RealmFolder, role: str, *, cut: bool) -> None:
-    """Name the running nodes that cannot receive the new key, or cannot store their renewed identity."""
-    with suppress(ConnectionFailed, Unauthorized):  # A failed survey must not prevent the rotation.
-        run_async(_survey_and_warn(realm, role, cut=cut))
+def warn_of_running_nodes(realm: RealmFolder, role: str) -> None:
+    """Name the running nodes whose read-only identity files have a key that the rotation removes."""
+    if previous := realm.public.roles[role][1:]:
+        with suppress(ConnectionFailed, Unauthorized):  # A failed survey must not prevent the rotation.
+            run_async(_survey_and_warn(realm, previous))
 
 
-async def _survey_and_warn(realm: RealmFolder, role: str, *, cut: bool) -> None:
+async def _survey_and_warn(realm: RealmFolder, previous: Sequence[str]) -> None:
     from agentbus.security.realm._identity_issuer import OPERATOR_NODE
     from agentbus.security.realm._server_push_and_drift import connect_as
 
-    previous = realm.public.roles[role][1:]
     async with connect_as(realm, "operator", int(time()), CONNECT_S) as transport:
         link = CommandConnection(transport, f"{OPERATOR_NODE}.survey", realm.public.realm)
-        silent = await silent_nodes(link, realm, SURVEY_S)
-        statuses = await survey(link, realm.public.realm, SURVEY_S) if previous and not cut else []
+        statuses = await survey(link, realm.public.realm, SURVEY_S)
     if nodes := sorted({each.node for each in statuses if each.file_issuer in previous}):
         note(
             f"warning: this rotation locks out the read-only identity files of {', '.join(nodes)}. Enroll these nodes "
             "again, and replace the files before the nodes restart."
-        )
-    if nodes := sorted(silent):
-        when = "before you copy the machine files" if realm.state.machines and not cut else "now"
-        note(
-            "warning: these nodes do not report their keys, so they probably run an older release: "
-            f"{', '.join(nodes)}. Until such a node renews its identity, it refuses every node that has the new key"
-            f"{', and accepts the cut key' if cut else ''}. Upgrade these nodes {when}."
         )

@@ -47,7 +47,6 @@ async def known_members(realm: RealmFolder, *, connect: bool = True) -> KnownMem
     from agentbus.security.enroller._connected_keys import connected_keys, with_connected
     from agentbus.security.realm._operator_records import cached_replica, read_replica, register_of
     from agentbus.security.realm._register_records import assembled
-    from agentbus.security.realm._registry_file import read_books
 
     now_s, gap, replica = int(time()), "", None
     connected: list[Member] = []
@@ -55,8 +54,7 @@ async def known_members(realm: RealmFolder, *, connect: bool = True) -> KnownMem
         async with OwnedTasks() as tasks:
             listing = tasks.spawn(connected_keys(realm, now_s, timeout_s=CONNECT_S), "connections", expected=Exception)
             try:
-                if realm.state.machines:
-                    replica = await read_replica(realm, now_s, timeout_s=CONNECT_S)
+                replica = await read_replica(realm, now_s, timeout_s=CONNECT_S)
             except ConnectionFailed as error:
                 gap = f"the register on the servers cannot be read, so some nodes may be missing: {error}"
             try:
@@ -64,13 +62,10 @@ async def known_members(realm: RealmFolder, *, connect: bool = True) -> KnownMem
             except (ConnectionFailed, Unauthorized):
                 gap = (
                     "the servers did not list their connections, so unregistered nodes are not shown. Check that the "
-                    "servers are running, and that agentbus realm push was run after the last upgrade."
+                    "servers are running."
                 )
-    if realm.state.machines:
-        replica = replica or cached_replica(realm)
-        register, complete = register_of(replica), assembled(replica.nodes().values())
-    else:
-        register = complete = read_books(realm.enroller)
+    replica = replica or cached_replica(realm)
+    register, complete = register_of(replica), assembled(replica.nodes().values())
     complete = with_connected(complete, connected)
     admitted = [each for each in complete.usable(time()) if public_nkey(each.key) not in realm.state.revoked]
     return KnownMembers(register, complete, sorted(admitted, key=lambda each: each.node), gap)
@@ -90,7 +85,7 @@ def check_names_by_hand(realm: RealmFolder, wanted: Wanted) -> None:
     from agentbus.security.realm._name_conflicts import check_names, names_of
 
     configure_logs("error")
-    holders = run_async(known_members(realm, connect=bool(realm.state.machines))).admitted
+    holders = run_async(known_members(realm)).admitted
     check_names(wanted, holders, names_of(next((each for each in holders if each.node == wanted.node), None)))
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
+from pathlib import Path
 from time import time
 from typing import TYPE_CHECKING
 
@@ -16,8 +17,24 @@ from ..._output import note
 if TYPE_CHECKING:
     from agentbus.security.realm._operator_folder import RealmFolder
 
+    from ._folder_migration import MigratingFolder
+
 CONNECT_S = 1.0
 """Seconds for which a refused connection is retried in a command that also works before the servers have started."""
+
+
+def push_realm(realm: MigratingFolder, *, register: Path | None = None, force: bool = False) -> list[str]:
+    """Do the work of ``realm push``, and return the names of the updated servers. See `prepare` for the options."""
+    from ._folder_migration import finish, prepare
+
+    configure_logs("error")
+    run_async(prepare(realm, int(time()), register=register, force=force))
+    there = take_over(realm, int(time()))
+    now_s = int(time())
+    updated = pushed(realm, realm.sign_anew(now_s), now_s, there=there, saved=False, share=False)
+    run_async(finish(realm, now_s))
+    shared(realm, "The enrollers have not received the change", timeout_s=5.0)
+    return updated
 
 
 def take_over(realm: RealmFolder, now_s: int) -> bool:
@@ -43,7 +60,6 @@ def pushed(
     there: bool = True,
     saved: bool = True,
     share: bool = True,
-    streams: bool = False,
     optional: str = "",
 ) -> list[str]:
     """Push the account to the servers, and return their names. Report unreachable servers on standard error.
@@ -53,7 +69,6 @@ def pushed(
         saved: whether the change takes effect at the next server start, so that an unreachable server is not an error.
             ``realm push`` passes False, which also pushes the account of the streams.
         share: whether to send the operator's records to the enrollers too.
-        streams: whether the change needs an export that the streams' account of an older realm lacks.
         optional: the name of a server that need not be running.
     """
 
@@ -62,20 +77,12 @@ def pushed(
     configure_logs("error")
     command = folder_command(realm, "realm", "push")
     try:
-        updated_servers = run_async(
-            push(realm, jwt, now_s, timeout_s=5.0 if there else 1.0, streams=streams or not saved)
-        )
+        updated_servers = run_async(push(realm, jwt, now_s, timeout_s=5.0 if there else 1.0, streams=not saved))
     except NotConnected as error:
         if not saved:
             raise
         note(f"no server was updated: {error}")
-        if realm.state.machines:
-            note(f"The change is saved in the folder and its machine files. When the servers are back, run: {command}")
-        else:
-            note(
-                "The change is saved, and takes effect when the servers next start. For servers that run from "
-                f"another folder, run: {command}"
-            )
+        note(f"The change is saved in the folder and its machine files. When the servers are back, run: {command}")
         return []
     if missed := missing_servers(realm, [*updated_servers, optional]):
         note(
@@ -108,9 +115,9 @@ def shared(realm: RealmFolder, consequence: str, *, timeout_s: float = CONNECT_S
 
 
 def copy_machine_files(realm: RealmFolder, reason: str = "") -> None:
-    """Remind the operator to distribute the machine files, if the realm has any. `reason` is a sentence."""
-    if files := ", ".join(realm.state.machines):
-        note(f"{reason} Copy these files from {realm.folder} to their machines, one at a time: {files}".lstrip())
+    """Remind the operator to distribute the machine files. `reason` is a sentence."""
+    files = ", ".join(realm.state.machines)
+    note(f"{reason} Copy these files from {realm.folder} to their machines, one at a time: {files}".lstrip())
 
 
 def addresses_changed(realm: RealmFolder, old_urls: Collection[str] | None = None) -> None:

@@ -109,7 +109,6 @@ async def add(arguments: Namespace) -> None:
     if isinstance(hub, PlainSiteFolder):
         hub.write_site(name, options)
     else:
-        await _upgrade_hub(hub)
         await hub.share()
     fields = {"site": name, "port": options["port"], "alone_s": options["alone_s"]}
     tell(arguments, {**fields, "configuration": str(home / "server.conf")})
@@ -223,14 +222,6 @@ async def _set_sources(transport: Transport, hub: SiteFolder, sites: Iterable[st
     limits = StreamLimits(max_age_s=age_s)
     await set_up_streams(transport, hub.realm, Placement(HUB, sites=names), limits)
     await StreamGrowth(transport, hub.realm, limits).check(Placement(HUB))
-
-
-async def _upgrade_hub(hub: RealmSiteFolder) -> None:
-    try:
-        await hub.upgrade_accounts(CONNECT_S)
-    except NotConnected:
-        command = shell_command("agentbus", "realm", "push", hub.folder)
-        note(f"If an older version set up the hub, the site cannot write to the hub's buckets until you run: {command}")
 
 
 async def _seed(hub: SiteFolder, name: str, home: Path) -> None:

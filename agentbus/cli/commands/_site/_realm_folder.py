@@ -35,7 +35,6 @@ from pathlib import Path
 from time import time
 from typing import Any
 
-from agentbus._inspection._server_drift import server_drift
 from agentbus.errors import ConfigurationError
 from agentbus.security.enroller._site_provisioning import set_up_site
 from agentbus.security.realm._operator_folder import RealmFolder, write_for_machines
@@ -65,8 +64,7 @@ class RealmSiteFolder:
         realm = RealmFolder(folder)
         make_hub(realm, uplink, int(time()))
         copy_machine_files(realm)
-        if not realm.state.machines:
-            note("If the realm's servers are running, restart them, so that they accept sites.")
+        note("Restart the servers that run from their server.conf, so that they accept sites.")
         return cls(folder)
 
     @property
@@ -83,8 +81,7 @@ class RealmSiteFolder:
         """Put the hub's changed configuration into its machine files, and explain how it reaches the servers."""
         write_for_machines(self.folder)
         copy_machine_files(self._realm)
-        if not self._realm.state.machines:
-            note("The hub's configuration has changed. If the realm's servers are running, restart them.")
+        note("The hub's configuration has changed. Restart the servers that run from their server.conf.")
 
     async def remove_site(self, name: str) -> None:
         """Unregister a site, and disconnect its server by revoking its key."""
@@ -93,15 +90,8 @@ class RealmSiteFolder:
         await push(self._realm, remove_site(self._realm, name, now_s), now_s, streams=True)
         await self.share()
 
-    async def upgrade_accounts(self, timeout_s: float) -> None:
-        """Push the accounts to a hub that has those of an older version, which cannot store a new site's writes."""
-        now_s = int(time())
-        if any(each.key.startswith("setup/exports/") for each in await server_drift(self._realm, now_s, timeout_s)):
-            await take_over(self._realm, now_s)
-            await push(self._realm, self._realm.sign_anew(now_s), now_s, streams=True)
-
     async def share(self) -> None:
-        """Send the list of sites to the enrollers of a realm with machine files."""
+        """Send the list of sites to the enrollers."""
         await asyncio.to_thread(shared, self._realm, "The enrollers have not received the change")
 
     def connect(self, address: str, timeout_s: float) -> AbstractAsyncContextManager[Transport]:
