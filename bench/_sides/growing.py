@@ -108,7 +108,7 @@ async def keys(channel: Channel, *, count: int) -> dict[str, Any]:
     """
     transport = open_transport("memory://growing", name="growing")
     await transport.connect(timeout_s=5.0)
-    bucket = await Bucket.open(transport, "growing")
+    bucket = await Bucket.open(transport, "growing", realm="agentbus")
     for number in range(count):
         await bucket.put(f"key.{number}", b"x" * 32)
     used = time.process_time()

@@ -106,7 +106,7 @@ def test_a_run_under_storage_faults_has_one_history_of_rounds(seed: int) -> None
 def test_a_late_save_is_no_conflict(delay_s: float) -> None:
     async def scenario(sim: Simulation) -> None:
         node = await sim.node("a")
-        records = RunStore(await Bucket.open(node.transport, "runs"), "digits", node.log)
+        records = RunStore(await Bucket.open(node.transport, "runs", realm="agentbus"), "digits", node.log)
         sim.storage_faults(late_write=1.0, delay_s=(delay_s, delay_s))
         writing = asyncio.create_task(records.write(Record(run=1, number=1)))
         await sim.sleep(1.0)
@@ -141,7 +141,7 @@ def test_a_refused_save_reaches_the_caller(monkeypatch: pytest.MonkeyPatch) -> N
 
     async def scenario(sim: Simulation) -> None:
         node = await sim.node("a")
-        records = RunStore(await Bucket.open(node.transport, "runs"), "digits", node.log)
+        records = RunStore(await Bucket.open(node.transport, "runs", realm="agentbus"), "digits", node.log)
         monkeypatch.setattr(node.transport, "store", refuse)
         with pytest.raises(WriteRefused):
             await records.write(Record(run=1))

@@ -219,9 +219,9 @@ async def test_a_node_probes_after_a_reconnect_and_then_periodically(tmp_path, m
 async def test_without_sites_the_site_is_empty_and_no_other_can_be_named():
     async with Node("memory://no-sites") as node:
         assert node.site == ""
-        await Bucket.open(node.transport, "till", site=node.site)
+        await Bucket.open(node.transport, "till", realm="agentbus", site=node.site)
         with pytest.raises(ConfigurationError, match="no JetStream domain"):
-            await Bucket.open(node.transport, "till", site="north")
+            await Bucket.open(node.transport, "till", realm="agentbus", site="north")
 
 
 async def test_checkpointed_singleton_refuses_a_candidate_at_another_site(network):

@@ -43,7 +43,7 @@ class BucketMachine(RuleBasedStateMachine):
         async def begin() -> None:
             self.transport = MemoryTransport(MemoryBroker())
             await self.transport.connect()
-            self.bucket = await Bucket.open(self.transport, "model")
+            self.bucket = await Bucket.open(self.transport, "model", realm="agentbus")
             self.changes: Watch = self.bucket.watch()
             await self.changes.__aenter__()
 

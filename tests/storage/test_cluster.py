@@ -26,7 +26,7 @@ def test_a_single_server_gets_one_replica(play):
     async def scenario(world):
         link = await world.link()
         with capture_logs() as logs:
-            bucket = await Bucket.open(link, "seats")
+            bucket = await Bucket.open(link, "seats", realm="agentbus")
         assert not logs
         assert (await link.stream_state(bucket.stream)).limits.replicas == 1
 
@@ -38,9 +38,9 @@ async def test_a_cluster_gives_three_replicas_unless_the_caller_or_an_existing_s
     async with Cluster(3) as cluster, Node(cluster.url) as node:
         await node.publish(StringValue(), durable=True)
         assert await replicas_of(node, "agentbus_default_log") == 3
-        assert await replicas_of(node, (await Bucket.open(node.transport, "new")).stream) == 3
-        await Bucket.open(node.transport, "old", replicas=1)
-        assert await replicas_of(node, (await Bucket.open(node.transport, "old")).stream) == 1
+        assert await replicas_of(node, (await Bucket.open(node.transport, "new", realm="agentbus")).stream) == 3
+        await Bucket.open(node.transport, "old", realm="agentbus", replicas=1)
+        assert await replicas_of(node, (await Bucket.open(node.transport, "old", realm="agentbus")).stream) == 1
 
 
 @pytest.mark.slow
@@ -48,7 +48,9 @@ async def test_two_servers_give_two_replicas_and_a_warning():
     async with Cluster(2) as cluster:
         with capture_logs() as logs:
             async with Node(cluster.url) as node:
-                assert await replicas_of(node, (await Bucket.open(node.transport, "seats")).stream) == 2
+                assert (
+                    await replicas_of(node, (await Bucket.open(node.transport, "seats", realm="agentbus")).stream) == 2
+                )
     assert any("has only 2 of 3 replicas" in line.get("text", "") for line in logs)
 
 
@@ -63,21 +65,21 @@ async def test_the_default_uses_the_servers_that_have_room(tmp_path):
             server = NatsServer(folder, extra=extra, jetstream=f"max_file: {room}").start()
             stack.callback(server.kill)
         async with Node(server.url) as node:
-            await Bucket.open(node.transport, "small", max_bytes=1000, replicas=3)
+            await Bucket.open(node.transport, "small", realm="agentbus", max_bytes=1000, replicas=3)
             with capture_logs() as logs:
-                large = await Bucket.open(node.transport, "large", max_bytes=100 << 20)
+                large = await Bucket.open(node.transport, "large", realm="agentbus", max_bytes=100 << 20)
             assert await replicas_of(node, large.stream) == 2
             assert any("has only 2 of 3 replicas" in line.get("text", "") for line in logs)
-            await Bucket.open(node.transport, "large", max_bytes=100 << 20)
+            await Bucket.open(node.transport, "large", realm="agentbus", max_bytes=100 << 20)
             for options in ({"max_bytes": 2 << 30}, {"max_bytes": 100 << 20, "replicas": 3}):
                 with pytest.raises(StorageFailed, match=r"could not be created.*lower max_bytes"):
-                    await Bucket.open(node.transport, "huge", **options)
+                    await Bucket.open(node.transport, "huge", realm="agentbus", **options)
 
 
 @pytest.mark.slow
 async def test_a_deposed_leader_confirms_nothing_and_reports_no_conflict():
     async with Cluster(3, partitions=True) as cluster, Node(cluster.url_of(1)) as far:
-        there = await Bucket.open(far.transport, "seats", max_bytes=4000, timeout_s=60)
+        there = await Bucket.open(far.transport, "seats", realm="agentbus", max_bytes=4000, timeout_s=60)
         await there.put("a", b"Ada")
         with using_reserve():
             await there.put("filler", bytes(3500))
@@ -88,10 +90,12 @@ async def test_a_deposed_leader_confirms_nothing_and_reports_no_conflict():
         try:
             for link in links:
                 await link.connect()
-                assert (await (await Bucket.open(link, "seats")).get("a", confirmed=True)).value == b"Ada"
+                assert (
+                    await (await Bucket.open(link, "seats", realm="agentbus")).get("a", confirmed=True)
+                ).value == b"Ada"
             assert (await far.transport.stream_state(there.stream)).last == 2
             await there.purge("filler")
-            near = [await Bucket.open(link, "seats", timeout_s=1.5) for link in links]
+            near = [await Bucket.open(link, "seats", realm="agentbus", timeout_s=1.5) for link in links]
             await cluster.elect(there.stream, 0)
             cluster.partition([0], [1, 2])
             # Until the others elect a leader, a follower's last reply can still confirm a correct answer.
@@ -113,7 +117,7 @@ async def test_a_user_who_may_not_purge_gets_confirmed_reads_without_a_warning()
     cluster = Cluster(3)
     cluster._settings["authorization"] = {"users": [{"user": "agentbus", "password": cluster._password}, limited]}
     async with cluster, Node(f"nats://clerk:secret@{cluster.url_of(0).partition('@')[2]}") as node:
-        bucket = await Bucket.open(node.transport, "seats")
+        bucket = await Bucket.open(node.transport, "seats", realm="agentbus")
         await bucket.put("a", b"Ada")
         assert (await bucket.get("a", confirmed=True)).value == b"Ada"
         assert "permission" not in node.transport.statistics().errors
@@ -125,7 +129,9 @@ async def test_a_node_leaves_a_server_that_is_cut_off_unless_it_knows_no_other()
         first = mobile.transport.server_name
         here = int(first[-1])
         async with Node(cluster.url_of(here)) as bound:
-            buckets = [await Bucket.open(node.transport, "seats", timeout_s=90) for node in (mobile, bound)]
+            buckets = [
+                await Bucket.open(node.transport, "seats", realm="agentbus", timeout_s=90) for node in (mobile, bound)
+            ]
             cluster.partition([here], [index for index in range(3) if index != here])
             await buckets[0].put("a", b"Ada")
             assert mobile.transport.server_name != first

@@ -331,9 +331,9 @@ def test_names_are_checked_and_realms_are_apart(play_in_memory: Play) -> None:
             with pytest.raises(SubjectError):
                 await bucket.put(key, b"")
         with pytest.raises(SubjectError):
-            await Bucket.open(await world.link(), "no.name")
+            await Bucket.open(await world.link(), "no.name", realm="agentbus")
         with pytest.raises(ConfigurationError, match="1 to 64"):
-            await Bucket.open(await world.link(), "things", history=0)
+            await Bucket.open(await world.link(), "things", realm="agentbus", history=0)
         other = await Bucket.open(await world.link(), "things", realm="other")
         await bucket.put("a", b"1")
         assert await other.get("a") is None

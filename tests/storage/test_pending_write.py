@@ -14,7 +14,7 @@ from agentbus.testing import Simulation
 def simulated(scenario):
     async def run(sim):
         node = await sim.node("writer")
-        await scenario(sim, await Bucket.open(node.transport, "seats", history=8, max_bytes=4000))
+        await scenario(sim, await Bucket.open(node.transport, "seats", realm="agentbus", history=8, max_bytes=4000))
 
     Simulation(1).run(run)
 
@@ -86,7 +86,7 @@ def test_an_unconditional_write_is_not_repeated_after_its_id_is_forgotten():
 
 def test_a_put_with_a_long_timeout_ends_before_its_id_is_forgotten():
     async def scenario(sim, _):
-        bucket = await Bucket.open((await sim.node("patient")).transport, "seats", timeout_s=600)
+        bucket = await Bucket.open((await sim.node("patient")).transport, "seats", realm="agentbus", timeout_s=600)
         sim.storage_faults(late_write=1.0, delay_s=(500, 500))
         began = sim.now()
         with pytest.raises(StorageFailed):
@@ -152,7 +152,7 @@ def test_create_does_not_trust_a_stale_value():
 def test_a_confirmed_read_works_on_a_full_bucket_and_writes_nothing(play):
     async def scenario(world):
         link = await world.link()
-        bucket = await Bucket.open(link, "seats", max_bytes=2000)
+        bucket = await Bucket.open(link, "seats", realm="agentbus", max_bytes=2000)
         await bucket.put("a", bytes(1500))
         with pytest.raises(StorageFull):
             await bucket.put("b", bytes(1500))
@@ -169,7 +169,7 @@ def test_a_custom_transport_without_confirmed_reads_gets_an_error(play_in_memory
             self.ensure_stream, self.store, self.last = link.ensure_stream, link.store, link.last
 
     async def scenario(world):
-        bucket = await Bucket.open(Custom(await world.link()), "seats")
+        bucket = await Bucket.open(Custom(await world.link()), "seats", realm="agentbus")
         await bucket.create("a", b"Ada")
         with pytest.raises(Conflict):
             await bucket.create("a", b"Alan")

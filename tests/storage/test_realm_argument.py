@@ -38,10 +38,18 @@ async def test_bucket_is_in_the_realm_of_a_node_or_context():
 
     async with Node("memory://realm-argument", realm="shop", agents=[opener := Opener()]) as node:
         assert opener.bucket.name == (await Bucket.open(node, "seats")).name == "shop_seats"
-        assert (await Bucket.open(node.transport, "seats")).name == "agentbus_seats"
+        assert (await Bucket.open(node.transport, "seats", realm="agentbus")).name == "agentbus_seats"
         assert (await Bucket.open(node, "seats", realm="agentbus")).name == "agentbus_seats"
         with pytest.raises(ConfigurationError, match="Pass a Node"):
             await Bucket.open(opener, "seats")
+
+
+async def test_bucket_of_a_transport_requires_a_realm():
+    async with Node("memory://realm-required", realm="shop") as node:
+        with pytest.raises(ConfigurationError, match='pass realm="agentbus" to keep that data'):
+            await Bucket.open(node.transport, "seats")
+        for realm in "agentbus", "default", "shop":
+            await assert_no_bucket(node, f"{realm}_seats")
 
 
 async def test_sessions_are_in_the_realm_of_a_node(node):

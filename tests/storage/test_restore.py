@@ -30,7 +30,7 @@ class Broker:
         return self.links[-1]
 
     async def bucket(self, **options):
-        return await Bucket.open(await self.link(), "seats", **options)
+        return await Bucket.open(await self.link(), "seats", realm="agentbus", **options)
 
     async def back_up(self):
         await asyncio.to_thread(self.server.stop)
@@ -86,7 +86,7 @@ async def test_a_watch_delivers_the_current_values_again(broker, overtaken):
             assert not restores_in(logs), "a restart is not a restore"
             async with broker.restoring() as link:
                 for _ in range(overtaken):
-                    await (await Bucket.open(link, "seats")).put("b", b"")
+                    await (await Bucket.open(link, "seats", realm="agentbus")).put("b", b"")
             for watch in (changes, everything):
                 assert (await anext(watch)).value == b"Ada"
             await bucket.put("a", b"Alan")
@@ -138,7 +138,7 @@ async def test_an_update_does_not_match_another_write_with_the_same_revision(bro
     await broker.back_up()
     revision = await write(bucket, "a", b"Ada")
     async with broker.restoring() as link:
-        assert await (await Bucket.open(link, "seats")).create("a", b"Grace") == revision
+        assert await (await Bucket.open(link, "seats", realm="agentbus")).create("a", b"Grace") == revision
     with pytest.raises(Conflict, match="restore"):
         await bucket.update("a", b"Ada again", revision)
     entry = await bucket.get("a")
@@ -149,7 +149,7 @@ async def test_an_update_does_not_match_another_write_with_the_same_revision(bro
 @pytest.mark.slow
 async def test_modify_is_not_applied_twice_if_a_restart_forgets_its_id(broker):
     link, other = await broker.link(), await broker.bucket()
-    bucket = await Bucket.open(link, "seats")
+    bucket = await Bucket.open(link, "seats", realm="agentbus")
 
     def lose_the_acknowledgement(old):
         (replies,) = (each for each in link._interests.table.values() if each.subject.endswith(".r.*"))
@@ -169,7 +169,7 @@ async def test_modify_is_not_applied_twice_if_a_restart_forgets_its_id(broker):
 
 async def test_a_permission_probe_is_a_certain_conflict_across_a_reconnect(broker):
     link = await broker.link()
-    bucket = await Bucket.open(link, "seats")
+    bucket = await Bucket.open(link, "seats", realm="agentbus")
     (replies,) = (each for each in link._interests.table.values() if each.subject.endswith(".r.*"))
     receive, connections, lost = replies.receiver, link.statistics().reconnects, asyncio.Event()
     replies.receiver = lambda *reply: receive(*reply) if link.statistics().reconnects > connections else lost.set()
@@ -237,7 +237,7 @@ async def test_a_writer_that_claims_after_the_restore_fences_the_earlier_writer(
         await first.save("till", state)
     await running.claim("till")
     async with broker.restoring() as link:
-        assert (await Checkpoints(await Bucket.open(link, "seats")).claim("till")).state == b"1"
+        assert (await Checkpoints(await Bucket.open(link, "seats", realm="agentbus")).claim("till")).state == b"1"
     with pytest.raises(Conflict):
         await running.save("till", b"5")
 

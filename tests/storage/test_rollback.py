@@ -46,6 +46,6 @@ async def test_a_rollback_names_the_method_that_converts_or_drops_the_state(url,
 
 async def test_a_time_in_place_of_a_lifetime_is_refused(url):
     async with Node(url) as node:
-        bucket = await Bucket.open(node.transport, "seats")
+        bucket = await Bucket.open(node.transport, "seats", realm="agentbus")
         with pytest.raises(ConfigurationError, match=r"ttl_s=.* is a time"):
             await bucket.put("seat", b"", ttl_s=int(time.time()) + 3)

@@ -30,7 +30,7 @@ def keys_in(subjects):
 
 
 async def test_only_expired_and_deleted_keys_are_forgotten(link, clock):
-    bucket = await Bucket.open(link, "seats")
+    bucket = await Bucket.open(link, "seats", realm="agentbus")
     await bucket.put("expired", b"", ttl_s=60)
     await bucket.put("renewed", b"", ttl_s=60)
     await bucket.put("renewed", b"", ttl_s=600)

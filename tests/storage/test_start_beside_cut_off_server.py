@@ -26,7 +26,7 @@ async def test_node_leaves_a_cut_off_server_while_it_opens_its_first_stream(monk
 
     async def put(name):
         async with Node(transport=NatsTransport(url, rng=InOrder())) as node:
-            bucket = await Bucket.open(node.transport, name, timeout_s=90)
+            bucket = await Bucket.open(node.transport, name, realm="agentbus", timeout_s=90)
             await bucket.put("a", b"Ada")
             return (await bucket.get("a")).value
 
@@ -36,7 +36,7 @@ async def test_node_leaves_a_cut_off_server_while_it_opens_its_first_stream(monk
         url = ",".join(map(cluster.url_of, (cut, *others)))
         async with Node(cluster.url) as node:
             for name, leader in (("led-here", cut), ("led-there", others[0])):
-                bucket = await Bucket.open(node.transport, name, replicas=3, timeout_s=90)
+                bucket = await Bucket.open(node.transport, name, realm="agentbus", replicas=3, timeout_s=90)
                 await cluster.elect(bucket.stream, leader, timeout_s=90)
         cluster.partition([cut], others)
         assert await asyncio.gather(*map(put, ("led-here", "led-there", "new"))) == [b"Ada"] * 3

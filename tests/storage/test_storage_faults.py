@@ -37,7 +37,7 @@ async def until_stored(call):
 def test_checkpoints_lose_no_acknowledged_save_and_fence_only_a_replaced_writer(seed):
     async def scenario(sim):
         rng = Random(seed)
-        bucket = await Bucket.open((await sim.node("host")).transport, "checkpoints")
+        bucket = await Bucket.open((await sim.node("host")).transport, "checkpoints", realm="agentbus")
         padding = rng.choice([0, 0, 0, bucket.max_value])  # a large state has chunks
         writer, count, acknowledged = Checkpoints(bucket), 0, 0
         await writer.save("counter", b"0")
@@ -70,7 +70,7 @@ def test_leases_never_have_two_sure_holders(seed):
     async def scenario(sim):
         rng, tokens, everyone = Random(seed), [], []
         for name in "abc":
-            bucket = await Bucket.open((await sim.node(name)).transport, "leases")
+            bucket = await Bucket.open((await sim.node(name)).transport, "leases", realm="agentbus")
             everyone.append(Leases(bucket, Holder(name=name, epoch=1), on_acquired=lambda _, t: tokens.append(t)))
         leases = dict(zip("abc", (each.lease("till") for each in everyone), strict=True))
         for lease in leases.values():
@@ -146,7 +146,7 @@ def test_a_realm_wide_key_never_has_two_handlers(seed):
 
 def test_a_holder_that_can_read_but_not_write_stops_being_sure():
     async def scenario(sim):
-        bucket = await Bucket.open((await sim.node("a")).transport, "leases")
+        bucket = await Bucket.open((await sim.node("a")).transport, "leases", realm="agentbus")
         async with Leases(bucket, Holder(name="a", epoch=1)) as leases:
             lease = await leases.acquire("till")
             sim.storage_faults(undecided=1.0, delay_s=(60, 60))
@@ -158,7 +158,7 @@ def test_a_holder_that_can_read_but_not_write_stops_being_sure():
 
 def test_a_lease_counts_from_the_time_at_which_its_write_was_sent():
     async def scenario(sim):
-        bucket = await Bucket.open((await sim.node("a")).transport, "leases")
+        bucket = await Bucket.open((await sim.node("a")).transport, "leases", realm="agentbus")
         await bucket.put("first", b"")  # The first write also reads the bucket's size.
         sim.link(delay_s=(0.4, 0.4))
         async with Leases(bucket, Holder(name="a", epoch=1)) as leases:
@@ -171,7 +171,7 @@ def test_a_lease_counts_from_the_time_at_which_its_write_was_sent():
 
 def test_a_stale_read_does_not_end_a_lease():
     async def scenario(sim):
-        bucket = await Bucket.open((await sim.node("a")).transport, "leases")
+        bucket = await Bucket.open((await sim.node("a")).transport, "leases", realm="agentbus")
         async with Leases(bucket, Holder(name="a", epoch=1)) as leases:
             lease = await leases.acquire("till")
             sim.storage_faults(late_write=0.5, stale_read=1.0, delay_s=(3, 3))

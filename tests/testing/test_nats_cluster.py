@@ -24,7 +24,7 @@ async def test_no_write_is_lost_with_the_leader_and_no_change_is_left_out() -> N
         for transport in transports:
             await transport.connect()
         buckets = [
-            await Bucket.open(transport, "numbers", replicas=3, max_bytes=1 << 22, timeout_s=60.0)
+            await Bucket.open(transport, "numbers", realm="agentbus", replicas=3, max_bytes=1 << 22, timeout_s=60.0)
             for transport in transports
         ]
         leader = await cluster.leader(buckets[0].stream)
@@ -64,7 +64,7 @@ async def test_a_cluster_of_one_and_its_errors() -> None:
         transport = NatsTransport(cluster.url, name="one")
         await transport.connect()
         assert transport.max_payload == 4096
-        bucket = await Bucket.open(transport, "things", max_bytes=1 << 20)
+        bucket = await Bucket.open(transport, "things", realm="agentbus", max_bytes=1 << 20)
         assert await cluster.leader(bucket.stream) == 0
         with pytest.raises(ServerFailed, match="nowhere"):
             await cluster.leader("nowhere", timeout_s=2.0)
@@ -96,5 +96,5 @@ def test_a_free_port_is_given_to_nobody_else_and_takes_a_server() -> None:
 async def test_jetstream_settings_are_added_to_the_servers_own_store(tmp_path):
     async with Cluster(1, folder=tmp_path, settings={"jetstream": {"sync_interval": "always"}}) as cluster:
         async with Node(cluster.url) as node:
-            await Bucket.open(node.transport, "seats")
+            await Bucket.open(node.transport, "seats", realm="agentbus")
         assert paths_in(tmp_path, "**/KV_agentbus_seats")

@@ -24,7 +24,7 @@ FEW, MANY = 300, 3_000
 async def _filled(keys: int, transport: MemoryTransport | None = None) -> Bucket:
     transport = transport or MemoryTransport(MemoryBroker(), name="a")
     await transport.connect()
-    bucket = await Bucket.open(transport, "facts")
+    bucket = await Bucket.open(transport, "facts", realm="agentbus")
     for first in range(0, keys, 100):
         await asyncio.gather(*(bucket.put(f"key.{number}", b"1") for number in range(first, first + 100)))
     return bucket

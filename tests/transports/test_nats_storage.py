@@ -237,7 +237,7 @@ async def test_a_stream_waits_for_a_server_that_is_still_to_join(
 
 async def test_the_largest_value_can_be_stored(nats_servers: Callable[..., NatsServer], connect: Connect) -> None:
     transport = await connect(nats_servers(extra="max_payload: 64MB").start().url)
-    bucket = await Bucket.open(transport, "pictures", max_bytes=-1, timeout_s=60.0)
+    bucket = await Bucket.open(transport, "pictures", realm="agentbus", max_bytes=-1, timeout_s=60.0)
     assert await bucket.put("large", bytes(bucket.max_value)) == 1
 
 

@@ -72,11 +72,11 @@ async def test_an_age_that_an_administrator_gives_to_the_dead_letters_stays(
 
 async def test_opening_a_bucket_does_not_enlarge_it(nats_server: NatsServer, connect: Connect) -> None:
     transport = await connect(nats_server.url)
-    await Bucket.open(transport, "b", max_bytes=2 * MIB, history=3)
+    await Bucket.open(transport, "b", realm="agentbus", max_bytes=2 * MIB, history=3)
     before = await config(transport, "KV_agentbus_b")
-    await Bucket.open(transport, "b")
+    await Bucket.open(transport, "b", realm="agentbus")
     assert await config(transport, "KV_agentbus_b") == before
-    await Bucket.open(transport, "b", max_bytes=3 * MIB)
+    await Bucket.open(transport, "b", realm="agentbus", max_bytes=3 * MIB)
     assert (await config(transport, "KV_agentbus_b"))["max_bytes"] == 3 * MIB
 
 
@@ -84,13 +84,13 @@ async def test_a_stream_opens_again_where_no_other_one_would_have_room(
     nats_servers: Callable[..., NatsServer], connect: Connect
 ) -> None:
     transport = await connect(nats_servers(jetstream="max_file: 100MB").start().url)
-    await Bucket.open(transport, "b", max_bytes=60 * MIB, history=3)
+    await Bucket.open(transport, "b", realm="agentbus", max_bytes=60 * MIB, history=3)
     before = await config(transport, "KV_agentbus_b")
-    await Bucket.open(transport, "b", max_bytes=60 * MIB, history=3)
-    await Bucket.open(transport, "b")
+    await Bucket.open(transport, "b", realm="agentbus", max_bytes=60 * MIB, history=3)
+    await Bucket.open(transport, "b", realm="agentbus")
     assert await config(transport, "KV_agentbus_b") == before
     with pytest.raises(StorageFailed, match="'KV_agentbus_c' could not be created: insufficient storage"):
-        await Bucket.open(transport, "c", max_bytes=60 * MIB)
+        await Bucket.open(transport, "c", realm="agentbus", max_bytes=60 * MIB)
 
 
 async def test_settlements_without_a_link_are_sent_with_the_next(nats_server: NatsServer, connect: Connect) -> None:

@@ -13,7 +13,7 @@ exits with status 1.
 The command cannot detect messages that all running servers have lost without a trace, such as the oldest file of a
 stream together with its index. Unless it prints a warning, each bucket is saved as it was at one moment.
 
-If you open buckets with a bare transport and without realm=, back them up separately with --realm agentbus.
+If you open buckets with another realm=, back them up separately with that --realm.
 
 For an exact backup of entities, stop their nodes first.
 

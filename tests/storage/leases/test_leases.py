@@ -134,7 +134,7 @@ def test_nine_who_want_one_never_hold_it_two_at_once() -> None:
 def test_a_holder_with_longer_leases_keeps_them() -> None:
     async def scenario(sim: Simulation) -> None:
         upgraded, old = await sim.node("upgraded"), await sim.node("old")
-        buckets = [await Bucket.open(node.transport, "locks") for node in (upgraded, old)]
+        buckets = [await Bucket.open(node.transport, "locks", realm="agentbus") for node in (upgraded, old)]
         patient = LeaseConfig(renew_s=20.0, stale_s=90.0)
         async with (
             Leases(buckets[0], Holder(name="one", epoch=1), config=patient) as ones,

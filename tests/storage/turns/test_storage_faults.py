@@ -219,7 +219,7 @@ def test_a_reply_arrives_although_its_watch_lags(silent_watches: list[bool]) -> 
 
 def test_a_listing_ends_although_its_watch_lags(silent_watches: list[bool]) -> None:
     async def scenario(sim: Simulation) -> None:
-        bucket = await Bucket.open((await sim.node("one")).transport, "shelf")
+        bucket = await Bucket.open((await sim.node("one")).transport, "shelf", realm="agentbus")
         await bucket.put("key", b"value")
         silent_watches.append(True)
         assert await asyncio.wait_for(bucket.keys(), 2.0) == ("key",)
