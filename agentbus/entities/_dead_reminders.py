@@ -1,8 +1,8 @@
 """Lets a key cancel a reminder that has become a dead letter. Does no I/O.
 
 The reminder stays in the key's entry, without its message, and is never due. Cancelling it, replacing it and deleting
-the key therefore work as usual, even in copies of earlier versions. A retried letter runs only if the entry still has
-the reminder. A series leaves one such reminder for each failed call, beside its pending occurrence.
+the key therefore work as usual. A retried letter runs only if the entry still has the reminder. A series leaves one
+such reminder for each failed call, beside its pending occurrence.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from ..messaging._encoding._serialization import Frame, decode_frame, encode_fra
 from ._model import MAX_REMINDERS, KeyEntry, Reminder
 
 KEPT_HEADER = "Agentbus-Entity-Reminder-Kept"
-"""Marks the letters that follow this rule. Earlier versions left nothing in the entry, so their letters always run."""
+"""Marks the letters that follow this rule. A letter that an earlier agentbus has stored without it always runs."""
 
 
 def with_dead_reminder(entry: KeyEntry, reminder: Reminder) -> KeyEntry:

@@ -21,8 +21,7 @@ from ._codec import EntityCopy
 from ._follower import PacedFollower
 from ._model import TYPES_KEY
 from ._node_heartbeat import LocalCopy, NodeHeartbeat
-from ._placement import HEARTBEAT_S, REFRESH_S, UPGRADED_REFRESH_S, CopyView, RunningCopy
-from ._releases._entries import ALL_KEPT
+from ._placement import HEARTBEAT_S, REFRESH_S, CopyView, RunningCopy
 from ._store import EntityStore
 from ._types import RecordedTypes
 
@@ -54,7 +53,7 @@ class CopyHeartbeats:
         self._changed = changed
         filters = [store.bucket.pattern("copy.*"), store.bucket.subject(TYPES_KEY)]
         self._reader = PacedFollower(store.transport, store.bucket.name, filters)
-        self._own = EntityCopy(node=bus.name, epoch=bus.epoch, keeps_receipts=True)
+        self._own = EntityCopy(node=bus.name, epoch=bus.epoch)
         self._urgent = asyncio.Event()
         self._stopped = False
         self._after = 0
@@ -70,8 +69,7 @@ class CopyHeartbeats:
             epoch=self._bus.epoch,
             eligible=eligible,
             partitions=sorted(partitions),
-            keeps_receipts=True,
-            types=[ALL_KEPT] if self._stopped else self._types.handled,
+            types=() if self._stopped else self._types.handled,
             requests=() if self._stopped else sorted(self._view.requests),
             claims_keys=self._view.claims_keys,
             standby=standby,
@@ -132,8 +130,7 @@ class CopyHeartbeats:
         return self._urgent.is_set() or not has_come_back or self._until_refresh_s() < 0.01  # A timer can be early.
 
     def _until_refresh_s(self) -> float:
-        period_s = REFRESH_S if self._types.allows_rare_heartbeats else UPGRADED_REFRESH_S
-        return period_s - abs(self._bus.clock_us() - self._stored_us) / 1e6
+        return REFRESH_S - abs(self._bus.clock_us() - self._stored_us) / 1e6
 
     async def follow(self) -> None:
         """Receive the heartbeats of all copies."""
@@ -151,18 +148,14 @@ class CopyHeartbeats:
             self._types.receive(body, revision)
         elif body:
             copy = EntityCopy.FromString(body)
-            now = self._bus.loop.time()
-            if not copy.keeps_receipts:
-                self._view.note_older_copy(now)
             self._view.heartbeat(
                 RunningCopy(
                     copy.node,
                     copy.epoch,
                     copy.eligible,
                     frozenset(copy.partitions),
-                    now,
+                    self._bus.loop.time(),
                     types=tuple(copy.types),
-                    keeps_receipts=copy.keeps_receipts,
                     requests=frozenset(copy.requests),
                     claims_keys=copy.claims_keys,
                     standby=copy.standby,

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from .._support._storage_defaults import ENTITY_PREFIX
 from ..errors import SchemaMismatch
+from ._releases._entries import needs_no_method
 
 PARTITIONS = 16
 MAX_KEY_BYTES = 256
@@ -208,4 +209,5 @@ def record_key(partition: int) -> str:
 
 def missing_types(recorded: Iterable[str], handled: Collection[str]) -> tuple[str, ...]:
     """Return the recorded types that are not handled. A type without a topic covers all its topics."""
-    return tuple(each for each in recorded if each not in handled and each.partition(":")[0] not in handled)
+    unhandled = (each for each in recorded if each not in handled and each.partition(":")[0] not in handled)
+    return tuple(each for each in unhandled if not needs_no_method(each))

@@ -14,7 +14,6 @@ from ._clock import BrokerClock
 from ._lane_tasks import LaneTasks
 from ._machine import Lane
 from ._model import Reminder
-from ._releases._entries import SERIES
 from ._schedules import count_occurrences
 from ._transactions import Transactions
 
@@ -47,7 +46,6 @@ class OccurrenceCounter:
             return
         if lane.partition.active:
             assert lane.entry is not None
-            self._transactions.note_use(SERIES)  # An operator may have removed the fence for a rollback.
             lane.add_outcome(entry=lane.entry.with_reminders((counted, *lane.entry.reminders[1:])))
             await self._transactions.committed(lane)
 

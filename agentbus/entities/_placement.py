@@ -26,8 +26,6 @@ SILENT_S = LATE_S + HEARTBEAT_S
 """A late copy is only probed. After this long, stored heartbeats must decide, which is costly for a busy broker."""
 REFRESH_S = 30.0
 """Seconds after which a copy stores its heartbeat in any case, because the bucket removes old heartbeats."""
-UPGRADED_REFRESH_S = 4.6
-"""The same for an entity that version 0.4.0 has created, whose tools ignore a heartbeat after five seconds."""
 DOUBT_S = 5.0
 """Seconds for which a copy asks for stored heartbeats after its start, and after another copy was silent."""
 MISSED_HEARTBEATS = 5
@@ -48,7 +46,6 @@ class RunningCopy:
     missed: int = 0
     failed_probes: int = 0
     types: tuple[str, ...] = ()
-    keeps_receipts: bool = True
     requests: frozenset[str] = frozenset()
     claims_keys: bool = False
     standby: bool = False
@@ -57,7 +54,7 @@ class RunningCopy:
     accepts_node_heartbeats: bool = False
 
     def lacks(self, request_type: str) -> bool:
-        """Return whether the copy is known to have no method for a request."""
+        """Return whether the copy is known to have no method for a request. A stopping copy reports none."""
         return bool(self.requests) and request_type not in self.requests
 
 
@@ -78,7 +75,6 @@ class CopyView:
         self._counted_s = -inf  # the last own heartbeat that was counted against the other copies
         self._skipped_s = -inf  # the last own heartbeat that did not need to be stored
         self._doubted_s = -inf  # See `DOUBT_S`.
-        self.older_copy_s = -inf  # the last heartbeat of a copy that keeps no receipts
         self._answered_s: dict[str, float] = {}  # the last heartbeat with each request type that this copy lacks
         self.others: dict[int, RunningCopy] = {}
 
@@ -136,10 +132,6 @@ class CopyView:
         return any(
             each.claims_keys and each.eligible and self.requests < each.requests for each in self.others.values()
         )
-
-    def note_older_copy(self, now: float) -> None:
-        """Record that a copy keeps no receipts. A frozen copy leaves `others`, but can still forward a request."""
-        self.older_copy_s = now
 
     def probe_failed(self, epoch: int) -> None:
         """Record that the broker has no subscription of a copy."""

@@ -8,9 +8,6 @@ need no read, and a receipt must not need a write of its own. A day can bring mi
 * Consecutive pages form a *block*, whose part of the index is stored when the next block starts. A new holder therefore
   reads the pages of only the last block.
 * The broker deletes the entries of a block at one time. The *directory* lists the blocks and their sizes.
-
-Receipts are not part of a key's entry or of the partition's record, because a copy of an earlier release would drop
-them there.
 """
 
 from __future__ import annotations

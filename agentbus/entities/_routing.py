@@ -111,10 +111,7 @@ class RequestRouter:
         if not request.forwarded and request.inbound.subject.split(".")[1] == "all":  # The holder has it too.
             self._pass_on(request)
         elif target and may_forward and not target.failed_probes and target.missed <= 2:
-            if target.keeps_receipts or not request.inbound.frame.cause(0).needs_id_support:
-                self._forward(request, target.epoch)
-            else:
-                self._refuse_id(request, target.node)
+            self._forward(request, target.epoch)
         elif (error := self._refusal()) is not None:
             request.worker.counters.dropped += 1
             request.worker.close(request, error)
@@ -153,15 +150,6 @@ class RequestRouter:
     def _fail(self, inbound: Inbound, error: Exception) -> None:
         for index in range(len(inbound.frame.payloads)):
             answer(self._host, inbound, index, error)
-
-    def _refuse_id(self, request: KeyedRequest, node: str) -> None:
-        """Answer for an older copy, whose own `Busy` would not tell a gateway that the id is the obstacle."""
-        error = SchemaMismatch(
-            f"the request with id= was not started, because its key belongs to the copy of {self._host.name!r} on node "
-            f"{node!r}, whose agentbus release keeps no receipts. Upgrade all copies, and send it with the same id."
-        )
-        request.worker.counters.refused += 1
-        request.worker.close(request, error)
 
     def _serve(self, request: KeyedRequest, partition: Partition) -> None:
         if not request.bypasses_lane:

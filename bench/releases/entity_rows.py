@@ -122,7 +122,7 @@ def versioned(version: int, **members: Any) -> type[Agent]:
 
 def keep(entry: str) -> Step:
     """Return the step ``agentbus entity rm-type book ENTRY --keep``."""
-    return Operate(lambda node: node.request(RemoveEntityType(keep_type=entry), EntityTypes, to=AGENT))
+    return Operate(lambda node: node.request(RemoveEntityType(type=entry, keep=True), EntityTypes, to=AGENT))
 
 
 async def _retry_letters(node: Node) -> None:

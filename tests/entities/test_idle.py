@@ -1,13 +1,12 @@
 """Idle copies share their node's heartbeat and poll, and failures are still noticed."""
 
 import asyncio
-from itertools import pairwise
 
 import pytest
 
 from agentbus.entities import _log_poll
-from agentbus.entities._codec import EntityCopy, EntityNodeHeartbeat, EntityPartition, EntityTypes
-from agentbus.entities._model import TYPES_KEY, partition_of, record_key
+from agentbus.entities._codec import EntityCopy, EntityNodeHeartbeat, EntityPartition
+from agentbus.entities._model import partition_of, record_key
 from agentbus.entities._placement import CopyView, RunningCopy
 from agentbus.errors import StorageFailed
 from agentbus.storage import Bucket
@@ -187,27 +186,14 @@ def test_node_heartbeat_confirms_only_a_known_stored_heartbeat(epoch, revision, 
 
 
 @simulated
-async def test_heartbeats_are_stored_while_a_copy_of_an_earlier_version_runs(sim):
+async def test_heartbeats_are_stored_while_any_copy_asks_for_them(sim):
     a, _ = await idle_nodes(sim, ["journal"])
     bucket = await Bucket.open(a, "entity-journal")
     for _ in range(8):
-        await bucket.put("copy.1", EntityCopy(node="older", epoch=1).SerializeToString())
+        await bucket.put("copy.1", EntityCopy(node="doubting", epoch=1).SerializeToString())
         assert await count(sim, 1, "store", subject=f"copy.{a.epoch:x}") == 1
     await sim.sleep(8)
     assert await count(sim, 5, "store", subject="copy.") == 0
-
-
-@pytest.mark.slow
-@simulated
-async def test_entity_of_an_earlier_version_keeps_its_heartbeats_fresh_for_that_versions_tools(sim):
-    bucket = await Bucket.open(await sim.node("first", agents=[Journal()]), "entity-journal")
-    record = EntityTypes.FromString((await bucket.get(TYPES_KEY)).value)
-    record.ClearField("allows_rare_heartbeats")
-    await bucket.put(TYPES_KEY, record.SerializeToString())
-    a, _ = await idle_nodes(sim, ["journal"])
-    await sim.sleep(20)
-    stored = sim.log.find("store", subject=f"copy.{a.epoch:x}")[-4:]
-    assert [4.5 < later.at_s - earlier.at_s < 4.7 for earlier, later in pairwise(stored)] == [True] * 3
 
 
 @pytest.mark.parametrize(("wait", "seconds"), [("sleep", 70), ("skip", 86400)])

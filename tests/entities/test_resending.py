@@ -6,9 +6,7 @@ import pytest
 
 from agentbus import Agent, rpc
 from agentbus._lowlevel import with_request_id
-from agentbus.entities._codec import EntityCopy
 from agentbus.errors import DeadlineExceeded, HandlerFailed
-from agentbus.storage._key_value_bucket import attach_bucket
 
 from .journal import Journal, Lines, Read, lines, simulated
 
@@ -130,16 +128,6 @@ async def test_resend_is_refused_if_the_lost_reply_had_no_receipt_even_by_the_ne
         await writing
     sim.crash("a")
     assert await lines(web, "k") == ["x"]
-
-
-@simulated
-async def test_optional_id_is_not_resent_past_a_copy_that_would_forward_it_without_the_id(sim):
-    web = await two_copies(sim)
-    sim.pause("a")
-    bucket = await attach_bucket(web.transport, web.subjects.realm, "entity-journal")
-    await bucket.put("copy.1", EntityCopy(node="older", epoch=1).SerializeToString())
-    await sim.sleep(6)
-    assert {type(each) for each in await write_all(web, required=False)} == {Lines, DeadlineExceeded}
 
 
 async def stream_all_keys(web, *, required=True, **options):

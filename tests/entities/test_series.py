@@ -6,7 +6,9 @@ from datetime import UTC, datetime
 import pytest
 
 from agentbus.entities import PendingReminder, _dead_reminders, _occurrences, _schedules, reminder
-from agentbus.entities._releases._entries import SERIES
+from agentbus.entities._codec import EntityTypes
+from agentbus.entities._model import PARTITIONS, TYPES_KEY
+from agentbus.storage import Bucket
 
 from .guards.copies import start
 from .journal import Ring, lines, note, simulated
@@ -193,15 +195,22 @@ async def test_handler_reads_the_pending_reminders(sim):
 
 
 @simulated
-async def test_fence_is_recorded_with_the_first_series_and_stays(sim):
-    node, service = await start(sim, Billing([], other=then("rent", 60), start=series(every_s=60)))
-    await lines(node, "k", "other")
-    assert SERIES not in service.types.recorded
-    assert not service.types.is_new_release
-    await lines(node, "k", "start")
-    assert SERIES in service.types.recorded
-    _, service = await start(sim, Billing([]), "b")
-    assert SERIES in service.types.recorded
+async def test_series_continues_if_the_stored_record_lists_an_obsolete_entry(sim):
+    web = await sim.node("web")
+    await start(sim, Billing([]))
+    await lines(web, "k", "start")
+    await sim.stop("a")
+    bucket = await Bucket.open(web, "entity-journal")
+    record = EntityTypes.FromString((await bucket.get(TYPES_KEY)).value)
+    recorded = list(record.types)
+    record.types.append("reminder:repeating-series")
+    await bucket.put(TYPES_KEY, record.SerializeToString())
+
+    _, service = await start(sim, Billing(calls := []), "b")
+    await sim.sleep(5)
+    assert len(service.held) == PARTITIONS
+    assert len(calls) >= 2
+    assert list(service.types.recorded) == recorded
 
 
 @simulated

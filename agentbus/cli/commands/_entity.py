@@ -29,13 +29,11 @@ from google.protobuf.message import Message
 from agentbus._inspection._broker_observer import TIMEOUT_S
 from agentbus._inspection._cluster_state import list_streams
 from agentbus._inspection._entities import Entities
-from agentbus._inspection._entity_liveness import STALE_S
 from agentbus._support._storage_defaults import HUB, STORAGE_S
 from agentbus._support._subjects import check_name
 from agentbus._text._terminal_escaping import listed_name
 from agentbus.entities._codec import (
     DeleteEntityKey,
-    EntityCopy,
     EntityKeyDeleted,
     EntityPartition,
     EntityTypes,
@@ -56,12 +54,10 @@ from agentbus.entities._model import (
     partition_of,
     record_key,
 )
-from agentbus.entities._releases._removal import TypeRemoval
 from agentbus.errors import AgentNotFound, DeadlineExceeded, NoResponders, Refused, SchemaMismatch, Unauthorized
 from agentbus.runtime._node import Node
 from agentbus.storage import Bucket
 from agentbus.storage._declarations import decode_history
-from agentbus.transports._current_reads import read_current
 from agentbus.transports._domains import DomainTransport
 from agentbus.transports.nats._api_calls import allow_for_election
 
@@ -165,10 +161,7 @@ async def _list(arguments: Namespace) -> None:
         try:
             streams = [each["config"]["name"] for each in await list_streams(link, arguments.realm, TIMEOUT_S)]
         except Unauthorized:
-            raise Unauthorized(
-                "this identity may not list the entities. Use an operator's identity. If an older version created the "
-                "realm, run `agentbus realm push` first."
-            ) from None
+            raise Unauthorized("this identity may not list the entities. Use an operator's identity.") from None
         entities = await Entities(link, arguments.realm, TIMEOUT_S).read(streams)
     rows: list[tuple[str, ...]] = []
     for each in entities:
@@ -266,9 +259,6 @@ async def _request(arguments: Namespace, request: Message, reply: type[R], timeo
             raise NoResponders(
                 f"no copy of the entity {arguments.entity!r} is running. Start one, and try again."
             ) from None
-        except SchemaMismatch as error:
-            hint = "If a copy runs an older release of agentbus, upgrade it and try again."
-            raise SchemaMismatch(f"{str(error).rstrip('.')}. {hint}") from None
         except DeadlineExceeded as error:
             hint = "A request that has not started is dropped. `agentbus entity show` shows what a key is waiting for."
             raise DeadlineExceeded(f"{str(error).rstrip('.')}. {hint}") from None
@@ -284,33 +274,6 @@ async def _delete(arguments: Namespace) -> None:
         line(f"Deleted {listed_name(key)}.")
 
 
-async def _check_for_older_copies(arguments: Namespace, request: RemoveEntityType) -> None:
-    """Make the checks that a copy with an older version of agentbus would omit, if such a copy may get the request."""
-    async with _opened(arguments) as (node, bucket):
-        keys = [TYPES_KEY, *map(record_key, range(PARTITIONS)), *await bucket.keys("copy.*")]
-        name = f"{node.subjects.realm}_{bucket_name(arguments.entity)}"
-        state, (recorded, *found) = await read_current(
-            node.transport, f"KV_{name}", [f"$KV.{name}.{key}" for key in keys]
-        )
-        types = EntityTypes.FromString(recorded.body if recorded else b"")
-        removal = TypeRemoval(arguments.entity, node.subjects, request)
-        removal.entries(types)
-        heartbeats = (
-            each for each in found[PARTITIONS:] if each and each.body and state.time_s - each.time_s < STALE_S
-        )
-        copies = [EntityCopy.FromString(each.body) for each in heartbeats]
-        if not (older := sorted(each.node for each in copies if not each.types)):
-            return
-        removal.check_copies(types, copies)
-        if request.keep_type:
-            raise Refused(
-                f"the copies on {', '.join(older)} run a version of agentbus that cannot keep events. Run their code "
-                f"with this version of agentbus, and try again {STALE_S:g} s after they have stopped."
-            )
-        partitions = [EntityPartition.FromString(each.body) for each in found[:PARTITIONS] if each]
-        await removal.check_events(node.transport, node.streams.log, types, partitions, ())
-
-
 async def _skip(arguments: Namespace) -> None:
     key = _key(arguments)
     skipped = await _request(arguments, SkipEntityWork(key=key), EntityWorkSkipped, STORAGE_S)
@@ -322,10 +285,7 @@ async def _skip(arguments: Namespace) -> None:
 
 
 async def _remove_type(arguments: Namespace) -> None:
-    request = RemoveEntityType(type=arguments.type, discard=arguments.discard)
-    if arguments.keep:
-        request = RemoveEntityType(keep_type=arguments.type)
-    await _check_for_older_copies(arguments, request)
+    request = RemoveEntityType(type=arguments.type, keep=arguments.keep, discard=arguments.discard)
     left = await _request(arguments, request, EntityTypes, TIMEOUT_S)
     if arguments.json:
         record({"entity": arguments.entity, "removed": arguments.type, "types": list(left.types)})

@@ -56,7 +56,7 @@ def cut_over(record: EntityTypes, partitions: Sequence[EntityPartition], time_s:
     outdated = [each for each in partitions if missing_types(record.types, each.types)]
     last = max(outdated, key=lambda each: each.position, default=None)
     if last is not None and cutover_after(record.cutovers, last.position, last.time_s) is None:
-        # The partitions name the methods, because an older version of agentbus may have held them.
+        # The partitions name the methods, because a record that an earlier agentbus has stored may lack them.
         known = {each.entry: each for each in record.active_methods}
         entries = dict.fromkeys([*filter(is_event, last.types), *(each.entry for each in known.values() if each.kept)])
         methods = [known.get(entry, EntityMethod(entry=entry)) for entry in entries]

@@ -25,7 +25,7 @@ from ...storage._declarations import (
 from .._codec import EntityField, EntityMethod, EntityTypes
 from .._model import missing_types
 from ._cutovers import predecessors
-from ._entries import ALL_KEPT, KEPT, KEYS, REMINDER, SERIES, STATE, is_fence, type_of
+from ._entries import KEPT, KEYS, REMINDER, STATE, is_fence, type_of
 from ._fields import described_fields, differences, digest_of, merged, message_changes, narrowed
 from ._keys import KeyFunction, key_name, keys_differ
 
@@ -95,7 +95,7 @@ class EntityRelease:
         """Return whether recording this release would affect other releases."""
         if not record.state:
             return bool(self.start_from)  # If the node fails to start, the replaced agent continues.
-        adds = any(each not in record.types for each in self.handled(record) if each not in (ALL_KEPT, SERIES))
+        adds = any(each not in record.types for each in self.handled(record))
         return self._retires(record) or adds or not self.has_started(record) or bool(self.changed_events(record))
 
     def changed_events(self, record: EntityTypes) -> list[type[Message]]:
@@ -131,7 +131,7 @@ class EntityRelease:
             fences.add(f"{STATE}{self.version}.{sum(each.startswith(STATE) for each in fences) + 1}")
         if any(self._changed_keys(record.methods)):
             fences.add(f"{KEYS}{sum(each.startswith(KEYS) for each in fences) + 2}")
-        return sorted({*self.entries, *fences, ALL_KEPT, SERIES})
+        return sorted({*self.entries, *fences})
 
     def _widens(self, record: EntityTypes) -> bool:
         """Return whether this release is the first to store values that older copies would truncate."""
@@ -217,10 +217,9 @@ class EntityRelease:
         fields = merged(self.stored_fields(record), self._fields, self.retired_fields, rollback=rollback)
         kept = [each for each in record.methods if each.kept and missing_types([each.entry], self.entries)]
         added = missing_types(self.entries, record.types) if record.state else ()
-        unrecorded = {ALL_KEPT} if SERIES in record.types else {ALL_KEPT, SERIES}
         changed = EntityTypes(
             unused=sorted({*record.unused, *added}),
-            types=sorted({*self.handled(record), *(KEPT + each.entry for each in kept)} - unrecorded),
+            types=sorted({*self.handled(record), *(KEPT + each.entry for each in kept)}),
             state=full_name(self.state),
             files=described((), [self.state, *self.reminders]).files.SerializeToString(),
             history=encode_history(with_started(history, self._declaration)),

@@ -1,7 +1,7 @@
 """The syntax of the entries in `EntityTypes.types`.
 
-A copy holds partitions only if it handles all entries. Every version of agentbus follows that rule, so a change that
-older copies must not work with adds a *fence*, an entry that only newer copies claim to handle.
+A copy holds partitions only if it handles all entries. A change that the application's earlier releases must not work
+with therefore adds a *fence*, an entry that only the new release claims to handle.
 """
 
 from __future__ import annotations
@@ -11,17 +11,19 @@ from ..._support._subjects import ALL, Subjects, matches
 STATE = "state:"
 KEYS = "keys:"
 KEPT = "kept:"
+"""Marks a removed type whose events become dead letters. Every copy can handle such an entry."""
 REMINDER = "reminder:"
-ALL_KEPT = "kept"
-"""A copy that can make dead letters of removed types lists this entry, which covers every `KEPT` fence."""
-SERIES = "reminder:repeating-series"
-"""Excludes the copies that would drop a reminder's schedule. It is recorded when the first series is set.
-
-Those copies claim every fence with one of the other prefixes, and take this one for a reminder that they lack."""
+_OBSOLETE = ("kept", "reminder:repeating-series")
+"""These entries mean nothing, but the records that agentbus 0.4.0 and 0.5.0 have stored may list them."""
 
 
 def is_fence(entry: str) -> bool:
-    return entry in (ALL_KEPT, SERIES) or entry.startswith((STATE, KEYS, KEPT))
+    return entry.startswith((STATE, KEYS)) or needs_no_method(entry)
+
+
+def needs_no_method(entry: str) -> bool:
+    """Return whether every copy handles an entry, whatever its class declares."""
+    return entry in _OBSOLETE or entry.startswith(KEPT)
 
 
 def is_event(entry: str) -> bool:

@@ -46,7 +46,7 @@ async def is_active(host: AgentView, agent: str) -> bool:
     if agent != host.name and agent in host.port.bus.shared(HistoryWriter).agents:
         return True
     try:
-        with suppress(DeadlineExceeded, SchemaMismatch):  # The agent is frozen, or is of an older version.
+        with suppress(DeadlineExceeded, SchemaMismatch):  # The agent is frozen, or its description is invalid.
             description = await Context(host).describe(agent, timeout_s=DESCRIBE_S)
             return agent != host.name or description.behavior_for(RemoveEntityType) is None
     except (NoResponders, Unauthorized):

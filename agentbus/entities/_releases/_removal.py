@@ -1,7 +1,4 @@
-"""Removes a recorded type without silently discarding its waiting events.
-
-Both the command and the copy run the checks, because a copy with an older version of agentbus checks nothing.
-"""
+"""Removes a recorded type without silently discarding its waiting events."""
 
 from __future__ import annotations
 
@@ -19,7 +16,7 @@ from .._codec import EntityCopy, EntityMethod, EntityPartition, EntityTypes, Rem
 from .._model import missing_types
 from .._placement import RunningCopy
 from ._cutovers import settled_position
-from ._entries import KEPT, KEYS, SERIES, STATE, is_event, patterns_of, receives, type_of
+from ._entries import KEPT, KEYS, STATE, is_event, patterns_of, receives, type_of
 
 MAX_SUBJECTS = 32
 """If more topics than this lose their method, all unhandled events of the removed entry count as waiting."""
@@ -44,7 +41,7 @@ class TypeRemoval:
 
     @property
     def name(self) -> str:
-        return self.request.keep_type or self.request.type
+        return self.request.type
 
     def _command(self, option: str) -> str:
         return self.subjects.command(f"entity rm-type {self.entity} {quote(self.name)} {option}")
@@ -64,12 +61,7 @@ class TypeRemoval:
                 f"{self.name} cannot be removed, because older releases would misread the states or the keys. To undo "
                 "the change, deploy a release with a higher state_version, or with former_keys."
             )
-        if SERIES in found and not self.request.discard:
-            raise Refused(
-                f"without {SERIES}, an older version of agentbus would end each repeating reminder after its next "
-                f"call. To accept that, run `{self._command('--discard')}`."
-            )
-        if any(each.startswith(KEPT) for each in found) and not (self.request.discard or self.request.keep_type):
+        if any(each.startswith(KEPT) for each in found) and not (self.request.discard or self.request.keep):
             raise Refused(
                 f"the events of {self.name} become dead letters. To skip them, run `{self._command('--discard')}`."
             )
@@ -78,9 +70,7 @@ class TypeRemoval:
     def check_copies(self, record: EntityTypes, copies: Sequence[RunningCopy | EntityCopy]) -> None:
         """Raise `Refused` if any copy handles the type, even an idle one."""
         entries = tuple(each for each in self.entries(record) if not each.startswith(KEPT))
-        # A copy of an older version does not report its types, but it handles all of them if it is eligible.
-        handled = [(each.node, each.types or (entries if each.eligible else ())) for each in copies]
-        if users := sorted({node for node, types in handled if missing_types(entries, types) != entries}):
+        if users := sorted({each.node for each in copies if missing_types(entries, each.types) != entries}):
             raise Refused(f"the copies on {', '.join(users)} still handle {self.name}. Replace or stop them first.")
 
     async def check_events(
@@ -95,17 +85,17 @@ class TypeRemoval:
         settled = settled_position(partitions)
         keyed = {each.entry for each in record.active_methods if each.key_path}
         entries = self.entries(record)
-        if not self.request.keep_type:
+        if not self.request.keep:
             entries = [each.removeprefix(KEPT) for each in entries]
         for entry in filter(is_event, entries):
             remaining = _same_type(entry, handled)
             shares_events = is_second_method(entry, handled)
             if self.request.discard:
                 continue
-            if self.request.keep_type and shares_events:
+            if self.request.keep and shares_events:
                 raise self._shared_events(entry)
             first = await self._first_event(transport, log, entry, settled, () if shares_events else remaining)
-            if first < inf and not self.request.keep_type:
+            if first < inf and not self.request.keep:
                 raise self._shared_events(entry) if shares_events else self._waiting(entry, first)
             if entry not in keyed and any(first <= each.position and entry in each.types for each in partitions):
                 raise Refused(
@@ -153,7 +143,7 @@ class TypeRemoval:
         """Remove the entries from a record. See `EntityMethod.waits_until_s`."""
         removed = self.entries(record)
         events = [entry for each in removed if is_event(entry := each.removeprefix(KEPT))]
-        keep = bool(self.request.keep_type)
+        keep = self.request.keep
         record.types[:] = sorted({*record.types} - {*removed} | {KEPT + each for each in events if keep})
         for methods in record.methods, record.active_methods:
             known = {each.entry for each in methods}

@@ -122,7 +122,7 @@ class EntityMarker(_message.Message):
     def __init__(self, commit: _Optional[int] = ...) -> None: ...
 
 class EntityTypes(_message.Message):
-    __slots__ = ("types", "state", "files", "history", "first_version", "fields", "methods", "active_methods", "cutovers", "unused", "events", "allows_rare_heartbeats")
+    __slots__ = ("types", "state", "files", "history", "first_version", "fields", "methods", "active_methods", "cutovers", "unused", "events")
     class EventsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -141,7 +141,6 @@ class EntityTypes(_message.Message):
     CUTOVERS_FIELD_NUMBER: _ClassVar[int]
     UNUSED_FIELD_NUMBER: _ClassVar[int]
     EVENTS_FIELD_NUMBER: _ClassVar[int]
-    ALLOWS_RARE_HEARTBEATS_FIELD_NUMBER: _ClassVar[int]
     types: _containers.RepeatedScalarFieldContainer[str]
     state: str
     files: bytes
@@ -153,8 +152,7 @@ class EntityTypes(_message.Message):
     cutovers: _containers.RepeatedCompositeFieldContainer[EntityCutover]
     unused: _containers.RepeatedScalarFieldContainer[str]
     events: _containers.MessageMap[str, EventFields]
-    allows_rare_heartbeats: bool
-    def __init__(self, types: _Optional[_Iterable[str]] = ..., state: _Optional[str] = ..., files: _Optional[bytes] = ..., history: _Optional[bytes] = ..., first_version: _Optional[int] = ..., fields: _Optional[_Iterable[_Union[EntityField, _Mapping]]] = ..., methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., active_methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., cutovers: _Optional[_Iterable[_Union[EntityCutover, _Mapping]]] = ..., unused: _Optional[_Iterable[str]] = ..., events: _Optional[_Mapping[str, EventFields]] = ..., allows_rare_heartbeats: bool = ...) -> None: ...
+    def __init__(self, types: _Optional[_Iterable[str]] = ..., state: _Optional[str] = ..., files: _Optional[bytes] = ..., history: _Optional[bytes] = ..., first_version: _Optional[int] = ..., fields: _Optional[_Iterable[_Union[EntityField, _Mapping]]] = ..., methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., active_methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., cutovers: _Optional[_Iterable[_Union[EntityCutover, _Mapping]]] = ..., unused: _Optional[_Iterable[str]] = ..., events: _Optional[_Mapping[str, EventFields]] = ...) -> None: ...
 
 class EventFields(_message.Message):
     __slots__ = ("fields",)
@@ -225,7 +223,7 @@ class EntityCutover(_message.Message):
     def __init__(self, sequence: _Optional[int] = ..., time_s: _Optional[float] = ..., methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., letters_handled: bool = ...) -> None: ...
 
 class EntityCopy(_message.Message):
-    __slots__ = ("node", "epoch", "eligible", "partitions", "keeps_receipts", "types", "requests", "claims_keys", "standby", "draining_chains", "accepts_node_heartbeats")
+    __slots__ = ("node", "epoch", "eligible", "partitions", "types", "requests", "claims_keys", "standby", "draining_chains", "accepts_node_heartbeats")
     class DrainingChainsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -237,7 +235,6 @@ class EntityCopy(_message.Message):
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     ELIGIBLE_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
-    KEEPS_RECEIPTS_FIELD_NUMBER: _ClassVar[int]
     TYPES_FIELD_NUMBER: _ClassVar[int]
     REQUESTS_FIELD_NUMBER: _ClassVar[int]
     CLAIMS_KEYS_FIELD_NUMBER: _ClassVar[int]
@@ -248,14 +245,13 @@ class EntityCopy(_message.Message):
     epoch: int
     eligible: bool
     partitions: _containers.RepeatedScalarFieldContainer[int]
-    keeps_receipts: bool
     types: _containers.RepeatedScalarFieldContainer[str]
     requests: _containers.RepeatedScalarFieldContainer[str]
     claims_keys: bool
     standby: bool
     draining_chains: _containers.ScalarMap[int, int]
     accepts_node_heartbeats: bool
-    def __init__(self, node: _Optional[str] = ..., epoch: _Optional[int] = ..., eligible: bool = ..., partitions: _Optional[_Iterable[int]] = ..., keeps_receipts: bool = ..., types: _Optional[_Iterable[str]] = ..., requests: _Optional[_Iterable[str]] = ..., claims_keys: bool = ..., standby: bool = ..., draining_chains: _Optional[_Mapping[int, int]] = ..., accepts_node_heartbeats: bool = ...) -> None: ...
+    def __init__(self, node: _Optional[str] = ..., epoch: _Optional[int] = ..., eligible: bool = ..., partitions: _Optional[_Iterable[int]] = ..., types: _Optional[_Iterable[str]] = ..., requests: _Optional[_Iterable[str]] = ..., claims_keys: bool = ..., standby: bool = ..., draining_chains: _Optional[_Mapping[int, int]] = ..., accepts_node_heartbeats: bool = ...) -> None: ...
 
 class EntityNodeHeartbeat(_message.Message):
     __slots__ = ("revisions",)
@@ -345,11 +341,11 @@ class EntityWorkSkipped(_message.Message):
     def __init__(self, sequence: _Optional[int] = ..., reminder: _Optional[str] = ...) -> None: ...
 
 class RemoveEntityType(_message.Message):
-    __slots__ = ("type", "keep_type", "discard")
+    __slots__ = ("type", "discard", "keep")
     TYPE_FIELD_NUMBER: _ClassVar[int]
-    KEEP_TYPE_FIELD_NUMBER: _ClassVar[int]
     DISCARD_FIELD_NUMBER: _ClassVar[int]
+    KEEP_FIELD_NUMBER: _ClassVar[int]
     type: str
-    keep_type: str
     discard: bool
-    def __init__(self, type: _Optional[str] = ..., keep_type: _Optional[str] = ..., discard: bool = ...) -> None: ...
+    keep: bool
+    def __init__(self, type: _Optional[str] = ..., discard: bool = ..., keep: bool = ...) -> None: ...

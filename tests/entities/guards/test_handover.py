@@ -9,7 +9,7 @@ from agentbus.entities import _entry_cache, _machine
 from agentbus.entities._codec import EntityPartition, EntityTypes
 from agentbus.entities._model import record_key
 from agentbus.entities._placement import RunningCopy
-from agentbus.errors import ConfigurationError, DeadlineExceeded, SchemaMismatch, StorageFull
+from agentbus.errors import ConfigurationError, DeadlineExceeded, StorageFull
 from agentbus.storage import Put
 from tests.entities.journal import Lines, Note, Read, lines, note, simulated
 from tests.rare_moments import HeldCall, was_logged
@@ -248,12 +248,3 @@ async def test_a_new_release_takes_no_partition_while_an_older_copy_holds_one(si
     await sim.sleep(0.5)
     assert not service.held
     await sim.until(lambda: service.held, every_s=0.5)
-
-
-@simulated
-async def test_explicit_id_is_refused_instead_of_forwarded_to_a_holder_without_receipts(sim):
-    node, service = await start(sim, Watched())
-    announce_other_holder(node, service, keeps_receipts=False)
-    service._drop_all()
-    with pytest.raises(SchemaMismatch, match="Upgrade all copies"):
-        await lines(node, "k", "x", id="once")

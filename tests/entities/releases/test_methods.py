@@ -94,7 +94,7 @@ async def test_kept_events_are_dead_letters_until_a_release_handles_them(sim, ke
     old = await roll_back(sim, methods, stuck)
     with pytest.raises(Refused, match=r"are waiting.*--keep.*--discard"):
         await remove(old, type="releases.Paid")
-    await remove(old, keep_type="releases.Paid")
+    await remove(old, type="releases.Paid", keep=True)
     await send(old, Paid, range(18, 24))
     await sim.sleep(2)
     assert await retry_letters(old) == 12 + len(stuck)  # too early, so they are stored again
@@ -112,7 +112,7 @@ async def test_kept_events_are_dead_letters_until_a_release_handles_them(sim, ke
 async def test_discarded_events_are_skipped(sim, kept_first):
     old = await roll_back(sim, BOTH, ())
     if kept_first:
-        await remove(old, keep_type="releases.Paid")
+        await remove(old, type="releases.Paid", keep=True)
         await sim.sleep(2)
         with pytest.raises(Refused, match="--discard"):
             await remove(old, type="releases.Paid")
@@ -127,16 +127,16 @@ async def test_discarded_events_are_skipped(sim, kept_first):
 async def test_keep_refuses_if_it_cannot_tell_which_events_are_waiting(sim):
     old = await roll_back(sim, {"buy": BOUGHT, "pay": on(Paid, key=upper)}, ["K0"])
     with pytest.raises(Refused, match="only some keys have handled"):
-        await remove(old, keep_type="releases.Paid")
+        await remove(old, type="releases.Paid", keep=True)
 
 
 @simulated
 async def test_a_second_method_cannot_be_removed_silently_while_its_events_wait(sim):
     old = await roll_back(sim, {"buy": BOUGHT, "audit": BOUGHT}, ())
     await send(old, Bought, [1])
-    for field in "type", "keep_type":
+    for keep in False, True:
         with pytest.raises(Refused, match="remaining method"):
-            await remove(old, **{field: "releases.Bought#2"})
+            await remove(old, type="releases.Bought#2", keep=keep)
 
 
 @simulated
@@ -184,7 +184,7 @@ async def test_kept_events_that_another_pattern_receives_need_no_retry(sim):
     await sim.sleep(1)
     await sim.stop("old")
     new = await sim.node("new", agents=release({"buy": on(Bought, key="email", topic="*")}))
-    await remove(new, keep_type="releases.Bought:eu")
+    await remove(new, type="releases.Bought:eu", keep=True)
     await sim.sleep(2)
     assert await handled(new, "buy") == [*range(6)]
 

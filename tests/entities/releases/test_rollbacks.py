@@ -127,7 +127,7 @@ async def test_a_script_may_still_remove_the_type(sim, added):
     web = await upgrade(sim, extended(added))
     await roll_back(sim)
     await sim.sleep(2)
-    await remove(web, keep_type="releases.Paid")
+    await remove(web, type="releases.Paid", keep=True)
     assert (await remove(web, type="releases.Paid")).types == ["releases.Bought"]
 
 
@@ -173,6 +173,6 @@ async def test_an_operator_ends_the_wait_for_the_later_release(sim):
     await roll_back(sim)
     await sim.sleep(2)
     await send(web, Paid, [0])
-    await remove(web, keep_type="releases.Paid")
+    await remove(web, type="releases.Paid", keep=True)
     await stored(web, "k0")
     assert len(await web.dead_letters.ls()) == 1
