@@ -82,9 +82,9 @@ __all__ = [
 ]
 
 FORMAT = 1
-"""The format that is written. Raise it when older releases would misread the new one."""
+"""The format that is written. A journal with another format is refused."""
 RETRY_FORMAT = 3
-"""The format of the event of an operator's retry. Older releases would run its finished steps again."""
+"""The format of the event of an operator's retry, which carries the finished steps of the failed turn."""
 HEAD: bytes = TurnRecord(format=FORMAT).SerializeToString()
 """The prefix of each stored value."""
 
@@ -106,7 +106,7 @@ def encode(entry: Entry) -> bytes:
             done = wire.done
             done.step.name, done.step.number = entry.step
             done.outcome = entry.outcome
-        case SubTurn():  # older releases refuse a new kind of entry, and ignore a new field
+        case SubTurn():
             wire.done.step.CopyFrom(_step(entry.step))
             wire.done.sub_turn = entry.id
         case HeldSession():

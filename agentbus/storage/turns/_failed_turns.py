@@ -161,7 +161,7 @@ def _step_traceback(error: Exception) -> dict[str, str]:
 
 
 async def _is_unnoticed(ctx: Context, asked: TurnAsked) -> bool:
-    """Return whether nobody has received the error. Chosen ids and the turns of 0.4.0 are left to their callers."""
+    """Return whether nobody has received the error. Turns without `outlasts_outages` are left to their callers."""
     return bool(asked.inherited) or (asked.outlasts_outages and not await is_error_delivered(ctx, asked.id))
 
 

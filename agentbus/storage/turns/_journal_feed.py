@@ -11,7 +11,7 @@ directly after a gap or a silence.
 from __future__ import annotations
 
 import asyncio
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Iterable
 from contextlib import suppress
 
@@ -29,10 +29,6 @@ from ._machine import TurnClaimed
 
 BUFFERED_UPDATES = 256
 """The most updates that wait for a slow reader, which then reads the older values directly."""
-FIRST_POLL_S = (0.1, 1.0)
-"""Seconds until a new turn is read directly, while a host of 0.4.0 may claim it without an update, and otherwise."""
-TRUSTED_CLAIMS = 32
-"""After this many claims in a row that promise updates, all hosts have probably been upgraded."""
 
 
 class JournalFeeds:
@@ -41,13 +37,11 @@ class JournalFeeds:
     Attributes:
         inbox: The subject on which this node receives updates.
         ports: The port of each agent whose turns this node runs.
-        served_claims: For each agent, how many claims in a row have promised updates to this node.
     """
 
     def __init__(self, bus: Bus) -> None:
         self.inbox = bus.inbox
         self.ports: dict[str, Port] = {}
-        self.served_claims: Counter[str] = Counter()
         self._bus = bus
         self._open: dict[str, list[JournalFeed]] = {}  # by the key prefix of the journal
         bus.hear(full_name(JournalUpdate), self._receive)
@@ -110,18 +104,9 @@ class JournalFeed:
     def close(self) -> None:
         self._feeds.close(self)
 
-    @property
-    def first_poll_s(self) -> float:
-        """The seconds to wait for the claim of a new turn. Early reads would add to the load of busy hosts."""
-        return FIRST_POLL_S[self._feeds.served_claims[_agent_of(self.key)] >= TRUSTED_CLAIMS]
-
-    def note_claim(self, claim: TurnClaimed) -> bool:
-        """Return False if the claiming process sends no updates here, for example because it runs 0.4.0."""
-        if self._feeds.inbox != (claim.caller_inbox if self.is_caller else claim.reader_inbox):
-            del self._feeds.served_claims[_agent_of(self.key)]
-            return False
-        self._feeds.served_claims[_agent_of(self.key)] += 1
-        return True
+    def is_served_by(self, claim: TurnClaimed) -> bool:
+        """Return whether the process that has claimed the turn sends its updates to this node."""
+        return self._feeds.inbox == (claim.caller_inbox if self.is_caller else claim.reader_inbox)
 
     def put(self, update: JournalUpdate) -> None:
         self._updates.append(update)

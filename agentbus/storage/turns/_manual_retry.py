@@ -21,7 +21,6 @@ from ...messaging._encoding._serialization import Cause
 from .._key_value_bucket import Bucket
 from .._store_access import read_confirmed
 from ._codec import RETRY_FORMAT, FailedTurn, FailedTurnData, RetryStarted, RetryTurn, TurnAsked, TurnReceipt
-from ._detached_requests import DetachedRequests
 from ._failed_turns import read_data, read_failed, unlist
 from ._journal_store import JournalStore
 from ._journal_writer import KEEP_S
@@ -38,7 +37,10 @@ async def request_retry(speaker: Speaker, failed: FailedTurn, *, force: bool = F
     try:
         return (await speaker.request(request, RetryStarted, to=failed.agent, timeout_s=RETRY_S)).id
     except SchemaMismatch:
-        raise _outdated(failed.agent) from None
+        raise Refused(
+            f"a copy of agent {failed.agent!r} has no durable method, so it cannot retry turns. Run all copies with "
+            f"the method {failed.behavior!r}, and try again."
+        ) from None
 
 
 @rpc(RetryTurn, RetryStarted, concurrency=STREAMING_CONCURRENCY)
@@ -50,7 +52,7 @@ async def _retry_turn(_: object, request: RetryTurn, ctx: Context) -> RetryStart
         raise Refused(f"turn {request.id!r} is not listed as failed. It may have been retried or dismissed.")
     if (data := await read_data(bucket, failed)) is None:
         raise Refused(f"the request of turn {failed.id!r} is not stored. Finish its work by hand, and dismiss it.")
-    await _check_hosts(ctx, failed)
+    _check_method(ctx, failed)
     if not request.force:
         _check_safe(failed, ctx.clock() - data.asked.first_stored_s, from_turn=data.asked.from_turn)
 
@@ -79,21 +81,12 @@ def _check_operator(ctx: Context) -> None:
         raise Unauthorized(f"{ctx.sender!r} may not retry turns. Use an identity with the role operator.")
 
 
-async def _check_hosts(ctx: Context, failed: FailedTurn) -> None:
+def _check_method(ctx: Context, failed: FailedTurn) -> None:
     if not any(spec.durable and spec.name == failed.behavior for spec in host_of(ctx).behaviors.rpc):
         raise Refused(
             f"agent {ctx.me!r} lacks the durable method {failed.behavior!r}, which began turn {failed.id!r}. Deploy a "
             "release with that method, or dismiss the turn."
         )
-    if await bus_of(ctx).shared(DetachedRequests).common_format(ctx) < RETRY_FORMAT:
-        raise _outdated(ctx.me)
-
-
-def _outdated(agent: str) -> Refused:
-    return Refused(
-        f"a copy of agent {agent!r} cannot retry turns. Run all copies with agentbus 0.5.0 or newer, and with the "
-        "turn's durable method. Then try again after 30 s."
-    )
 
 
 def _check_safe(failed: FailedTurn, age_s: float, *, from_turn: bool) -> None:

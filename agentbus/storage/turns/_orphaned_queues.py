@@ -1,7 +1,7 @@
 """Warns of unfinished turns whose durable method a release has renamed or removed.
 
 Each method has its own consumer, so nothing delivers these turns to the new release. Agents may not list consumers, but
-the subjects in the log name all methods that have had turns, even under earlier versions of agentbus.
+the subjects in the log name all methods that have had turns.
 """
 
 from __future__ import annotations

@@ -46,7 +46,7 @@ from ._journal_writer import FORGOTTEN_S, KEEP_S, key_of
 from ._recursive_turns import RecursiveTurns
 
 REDELIVERY_S = 3600.0
-"""The longest delay of a parked event. It lets earlier releases, which send no wake-ups, continue the turn."""
+"""The longest delay of a parked event. It lets the turn continue even if its wake-up was lost."""
 MAX_RESIDENT = 32
 """The most turns of a behavior that wait in their handlers in one process, even if it has many more slots."""
 CROWD = 1024

@@ -1,6 +1,6 @@
 """Keeps the caller of a waiting turn connected, and frees the handler of its request if the turn is parked.
 
-Callers of every release read the journal themselves after an error that means that their agent was interrupted (see
+Callers read the journal themselves after an error that means that their agent was interrupted (see
 `_resumable_reply`). So the handler sends such an error, which the caller's program never sees, and ends. A plain NATS
 client cannot read the journal, and keeps its handler.
 """

@@ -1,7 +1,7 @@
 """Stores the results and errors of an application's steps together with their classes. Does no I/O.
 
 A result that `encode_outcome` accepts keeps that form, whatever the function's annotation says, because programs rely
-on its conversions, and because older releases can read it.
+on its conversions.
 """
 
 from __future__ import annotations

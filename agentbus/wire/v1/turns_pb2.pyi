@@ -285,10 +285,8 @@ class WithdrawTurn(_message.Message):
     def __init__(self, id: _Optional[str] = ...) -> None: ...
 
 class TurnCancelled(_message.Message):
-    __slots__ = ("format",)
-    FORMAT_FIELD_NUMBER: _ClassVar[int]
-    format: int
-    def __init__(self, format: _Optional[int] = ...) -> None: ...
+    __slots__ = ()
+    def __init__(self) -> None: ...
 
 class JoinTurn(_message.Message):
     __slots__ = ("id", "behavior")

@@ -61,6 +61,18 @@ def run(scenario, **options):
     Simulation(seed=1, **options).run(main)
 
 
+def test_retry_is_refused_by_a_release_without_durable_methods():
+    async def scenario(office):
+        [failed] = await office.fail()
+        await office.sim.stop("bank")
+        await office.sim.node("next", agents={"teller": Agent()})
+        with pytest.raises(Refused, match="has no durable method"):
+            await request_retry(office.desk, failed)
+        assert len(await office.listed()) == 1
+
+    run(scenario)
+
+
 @pytest.mark.parametrize("signed", [False, True])
 @pytest.mark.parametrize("request_id", [None, "t-7"])
 def test_retries_keep_the_steps_the_key_the_sender_the_user_and_the_budget(signed, request_id):
@@ -365,16 +377,6 @@ def test_only_an_operator_may_retry():
             await request_retry(member, *await office.fail())
 
     run(scenario, signed=True)
-
-
-def test_retry_is_refused_while_a_host_reports_an_older_format(monkeypatch):
-    async def scenario(office):
-        with pytest.raises(Refused, match="cannot retry turns"):
-            await request_retry(office.desk, *await office.fail())
-        assert len(await office.listed()) == 1
-
-    monkeypatch.setattr(_durable_rpc, "RETRY_FORMAT", 2)
-    run(scenario)
 
 
 def test_retry_is_refused_after_the_caller_has_started_over():

@@ -173,8 +173,7 @@ async def test_large_chunks_and_a_full_buffer_lose_nothing(sim, monkeypatch):
 
 
 @simulated
-async def test_reader_watches_the_journal_of_a_host_that_sends_no_updates(sim, watches, monkeypatch):
-    monkeypatch.setattr(_journal_feed, "TRUSTED_CLAIMS", 1)
+async def test_reader_watches_the_journal_if_the_claim_promises_no_updates(sim, watches, monkeypatch):
     web = await start(sim, three_steps, hosts=1)
     await timed(sim, web)
     take = TurnJournal.take
@@ -183,8 +182,7 @@ async def test_reader_watches_the_journal_of_a_host_that_sends_no_updates(sim, w
         TurnJournal, "take", lambda self, claim, **options: take(self, replace(claim, reader_inbox=""), **options)
     )
     assert await timed(sim, web) == [("a", 1.0), *ON_TIME[1:]]
-    assert await timed(sim, web) == ON_TIME
-    assert len(watches) == 2
+    assert len(watches) == 1
 
 
 @simulated

@@ -15,7 +15,7 @@ from agentbus.errors import (
 from agentbus.messaging._encoding._caller_scope import ANY_CLIENT, CallerScope
 from agentbus.messaging._encoding._serialization import Signs
 from agentbus.storage.turns import TurnInterrupted, _detached_requests, step_in_pieces
-from agentbus.storage.turns._codec import FORMAT, JoinTurn, TurnAsked, TurnCancelled, TurnJoined, WithdrawTurn
+from agentbus.storage.turns._codec import FORMAT, JoinTurn, TurnAsked, TurnJoined
 from agentbus.storage.turns._detached_requests import DetachedRequests
 from agentbus.storage.turns._durable_rpc import _begin
 from agentbus.storage.turns._earlier_owners import DELAY_S, client_of_turn
@@ -84,23 +84,6 @@ async def test_a_turn_whose_detached_request_is_gone_fails_without_running(sim):
     await publish_turn(node, ctx, request_prefix="clerk.requests.x", request_blob=_detached_requests.blob_id(b"x", 99))
     assert "no longer stored" in str((await node.turn_state("t", Part)).error)
     assert clerk.runs == 0
-
-
-@pytest.mark.parametrize(("name", "fails"), [("clerk", False), ("clerk", True), ("unrelated", False)])
-@simulated
-async def test_a_request_stays_in_the_log_while_a_host_of_its_agent_may_be_older(sim, monkeypatch, name, fails):
-    class Older(Agent):
-        @rpc(WithdrawTurn, TurnCancelled)
-        async def withdraw(self, asked, ctx):
-            if fails:
-                raise StorageFailed("no answer")
-            return TurnCancelled()
-
-    monkeypatch.setattr(_detached_requests, "QUESTIONS", ("tests.turns.Ask",))
-    node, _, ctx = await start(sim)
-    await sim.node("b", agents={name: Older()})
-    moved = await node.bus.shared(DetachedRequests).detach(ctx, TurnAsked(request=bytes(3000)), Ask())
-    assert moved == (3000 if name == "unrelated" else 0)
 
 
 @simulated
