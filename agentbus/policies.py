@@ -2,6 +2,7 @@
 
 # ruff: noqa: F405
 from .agents._bidding_policies import *  # noqa: F403
+from .bidding._strategies import truthful
 
 __all__ = [
     "Decision",

@@ -104,7 +104,7 @@ def test_an_error_of_an_application_says_after_its_way_whether_a_retry_can_help(
     assert type(again) is (HandlerFailed if base is AgentBusError else base)
 
 
-def test_an_earlier_release_understands_the_finer_errors() -> None:
+def test_finer_errors_are_sent_with_the_kind_of_their_base_class() -> None:
     failure = to_failure(errors.StorageFull("2000 bytes"))
     assert failure.kind == "StorageFailed"
     assert failure.error_type == "StorageFull"

@@ -103,7 +103,7 @@ def _reads_history(agent: Agent) -> bool | None:
 def read_description(name: str, reply: TypeDescriptions) -> AgentDescription:
     """Reads the reply of the named agent. Raises `SchemaMismatch`."""
     if not reply.HasField("agent"):
-        raise SchemaMismatch(f"agent {name!r} does not describe its behaviors. Upgrade agentbus on its node.")
+        raise SchemaMismatch(f"agent {name!r} does not describe its behaviors. Check that it is an agentbus agent.")
     try:
         pool = _pool_of(reply.files.SerializeToString())
         found = [(each.inner, _read_behavior(each, pool)) for each in reply.agent.behaviors]

@@ -34,7 +34,7 @@ repeats that request.
 LONGEST_S = 86400.0
 """The time limit for a complete reply, in seconds.
 
-Agents of earlier releases send no heartbeats. They get more than 5 s to reply only if the request has such a limit.
+Without such a limit, a streaming call fails if the first heartbeat takes more than 5 s.
 """
 CHECK_FIRST = "The request may have taken effect, so check before you repeat it with a longer --timeout"
 _SAME_ID = "The request may have taken effect. Repeat this command with the same --id and a longer --timeout"

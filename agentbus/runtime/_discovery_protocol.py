@@ -3,7 +3,7 @@
 Every agent is a NATS micro service. It answers ``$SRV.PING``, ``$SRV.INFO`` and ``$SRV.STATS``, optionally followed by
 its name and id, in the standard JSON format. Each `@rpc` is an endpoint with its real subject, and the endpoint's
 metadata names the types. ``$SRV`` spans all realms, so the service's metadata names the realm. It also contains the
-agentbus version as ``framework_version``, which versions before 0.2.0 do not send.
+agentbus version as ``framework_version``.
 
 The dashboard queries all agents every two seconds. With 1,000 agents, one reply per agent would use a sixth of a CPU
 core. The dashboard therefore sends `GROUPED` as the body of its query, which makes a node describe many agents in each

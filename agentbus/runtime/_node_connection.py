@@ -104,7 +104,7 @@ class NodeConnection:
         )
         self.reporting.history = bus.shared(HistoryWriter)
         self.reporting.history.replicas = self._stream_limits.replicas
-        bus.calls.elsewhere = partial(_missing_agent_hint, self.transport)
+        bus.calls.missing_agent_hint = partial(_missing_agent_hint, self.transport)
         bus.on_unheard = self.reporting.unheard
         bus.pending.on_late = self.reporting.stood_still
         if self._identity is not None:

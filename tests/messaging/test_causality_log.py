@@ -236,7 +236,7 @@ def test_a_message_is_found_by_its_id_by_its_cause_and_by_the_first_of_its_chain
     ]
 
 
-def test_a_budget_without_its_owner_is_written_and_read_as_the_first_release_did() -> None:
+def test_a_budget_without_its_owner_keeps_its_stored_form() -> None:
     released = b"\n\x05t.Ask\x12\x05guide\x18\x07 \x02(\t0\x0b:\x01xB\x02\xf4\x03z\x12\n\x08desk:5:1\x1a\x04trip \x01"
     cause = Cause("desk:5:1", "desk:5:1", Payment("trip"))
     assert encode_frame(Frame("t.Ask", "guide", 7, 2, 9, 11, [b"x"], [500], causes=[(cause, 1)])) == released

@@ -86,7 +86,7 @@ def test_a_frame_comes_back_as_it_was(frame: Frame) -> None:
 
 @pytest.mark.slow
 @given(frame=frames())
-def test_the_first_release_reads_every_frame(frame: Frame) -> None:
+def test_generated_protobuf_code_reads_every_frame(frame: Frame) -> None:
     wire = WireFrame.FromString(encode_frame(frame))
     columns = ("payloads", "deadlines_ms", "traces", "answers", "sources")
     assert [list(getattr(wire, name)) for name in columns] == [list(getattr(frame, name)) for name in columns]
@@ -246,12 +246,8 @@ def test_what_json_cannot_say_is_a_mismatch() -> None:
         to_json(UninterpretedOption.NamePart())
 
 
-@pytest.mark.parametrize(
-    ("text", "field", "expected"),
-    [("any words", True, True), ("ask it by `stream`", False, True), ("any words", False, False)],
-    ids=["field", "words of an older node", "neither"],
-)
-def test_needs_stream_survives_the_wire(text, field, expected):
-    error = SchemaMismatch(text)
-    error.needs_stream = field
-    assert as_error(to_failure(error).SerializeToString()).needs_stream is expected
+@pytest.mark.parametrize("needs_stream", [True, False])
+def test_needs_stream_survives_the_wire_whatever_the_text_says(needs_stream):
+    error = SchemaMismatch("ask it by `stream`")
+    error.needs_stream = needs_stream
+    assert as_error(to_failure(error).SerializeToString()).needs_stream is needs_stream

@@ -217,7 +217,7 @@ def test_handler_that_blocks_events_at_the_broker_is_reported_early():
     Simulation().run(scenario)
 
 
-async def test_custom_transport_gets_the_released_fields_and_fetches_up_to_their_limit():
+async def test_custom_transport_gets_only_plain_fields_and_fetches_up_to_their_limit():
     class Custom(MemoryTransport):
         async def consume(self, spec, receiver, **options):
             return await super().consume(ConsumerSpec(**json.loads(json.dumps(asdict(spec)))), receiver, **options)

@@ -11,17 +11,6 @@ import pytest
 from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Agent, Context, DeadlineExceeded, Node, rpc
-from agentbus.errors import SchemaMismatch
-from agentbus.messaging._encoding._serialization import (
-    FAILURE_TYPE,
-    PLAIN,
-    Frame,
-    Pace,
-    decode_frame,
-    encode_frame,
-    full_name,
-    to_failure,
-)
 from agentbus.testing import Simulation
 
 WAY_S = 0.01
@@ -107,35 +96,5 @@ def test_an_outage_of_the_broker_is_no_silence_of_the_agent(call: Ask) -> None:
         await sim.sleep(10)
         await sim.restart("broker")
         assert await asked == "done"
-
-    simulated(scenario)
-
-
-@CALLS
-def test_an_agent_of_an_earlier_release_is_waited_for_while_it_stops(call: Ask) -> None:
-    """It gives no signs, knows no `Pace`, and hears nothing new while its handlers end."""
-
-    async def scenario(sim: Simulation) -> None:
-        user, old = await sim.node("user"), await sim.node("old")
-        asked: list[tuple[Frame, str]] = []
-
-        def send(request: Frame, reply: str, kind: str, payload: bytes) -> None:
-            answer = Frame(kind, "worker", 1, 1, 1, 0, [payload], [], [], [request.sequence])
-            old.transport.send(reply.rsplit("_", 2)[0], PLAIN + encode_frame(answer))
-
-        def hear(_subject: str, body: bytes, reply: str, _headers: object) -> None:
-            frame = decode_frame(body[2:])
-            if frame.type == full_name(Pace):
-                send(frame, reply, FAILURE_TYPE, to_failure(SchemaMismatch("no behavior for it")).SerializeToString())
-            else:
-                asked.append((frame, reply))
-
-        listening = old.transport.subscribe("default.to.worker.*", hear)
-        call_ = asyncio.ensure_future(call(user))
-        await sim.sleep(10)
-        listening.unsubscribe()
-        await sim.sleep(40)
-        send(*asked[0], full_name(StringValue), StringValue(value="done").SerializeToString())
-        assert await call_ == "done"
 
     simulated(scenario)

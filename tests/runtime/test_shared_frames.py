@@ -13,10 +13,8 @@ from agentbus.approvals import ApprovalDesk, Question, Settle
 from agentbus.limits import Limits, Rate
 from agentbus.messaging._requests._frame_sharing import FrameSharing
 from agentbus.messaging._requests._request_call import RequestCall
-from agentbus.runtime._lifecycle import _dispatcher
 from agentbus.runtime._requests import _sharing_advice
 from agentbus.testing import Simulation
-from agentbus.wire.v1.frame_pb2 import Pace
 
 WIDTH = 32
 WARM_UP = 10
@@ -335,14 +333,6 @@ def test_slow_requests_that_start_at_once_suspend_sharing() -> None:
                 printer.poster_s = poster_s
             assert [await shop.burst(Poster) for _ in range(bursts)][-1] == last_frames
 
-    run(scenario)
-
-
-def test_hosts_that_cannot_return_requests_get_split_batches(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario(shop: Shop) -> None:
-        assert {await shop.burst() for _ in range(2 * WARM_UP)} == {WIDTH}
-
-    monkeypatch.setattr(_dispatcher, "Pace", lambda **_: Pace())  # the reply of an older release
     run(scenario)
 
 

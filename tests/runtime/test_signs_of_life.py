@@ -345,7 +345,7 @@ async def test_a_requester_without_signs_of_a_generator_gets_an_error_that_helps
         await until(lambda: heard)
         frame = decode_frame(heard[0].body[2:])
         assert (frame.type, frame.answers) == ("agentbus.wire.v1.Failure", [1])
-        assert b"ask it by `stream`" in frame.payloads[0]  # older callers look for these words
+        assert b"ask it by `stream`" in frame.payloads[0]
         assert Failure.FromString(frame.payloads[0]).needs_stream
 
 
@@ -368,7 +368,7 @@ def test_an_agent_that_gives_no_signs_has_five_seconds_for_its_answer() -> None:
         async with user.stream(StringValue(value="x"), StringValue, to="old") as parts:
             assert [part.value async for part in parts] == ["whole"]
         began = sim.now()
-        with pytest.raises(DeadlineExceeded, match=r"no heartbeat within 5 s. For an agent of an older release"):
+        with pytest.raises(DeadlineExceeded, match=r"no heartbeat within 5 s. To wait longer"):
             async with user.stream(StringValue(), StringValue, to="old") as parts:
                 await anext(parts)
         assert sim.now() - began == pytest.approx(5.0, abs=0.1)

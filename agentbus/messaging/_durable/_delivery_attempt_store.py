@@ -16,7 +16,7 @@ from ._sent_store import SentStore
 LONG_AGO = 50
 """After this many deliveries, an event without an entry is assumed to have been pushed off its page."""
 _CANCELLED = b"cancelled"
-"""A cancellation is a second entry with another digest, so that earlier releases can read the page, and keep it."""
+"""A cancellation is a second entry with another digest."""
 
 
 class AttemptStore:

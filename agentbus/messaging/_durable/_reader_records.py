@@ -39,7 +39,7 @@ class ReaderRecord(NamedTuple):
     filters: Sequence[str] = ()
     settled: Mapping[int, int] = {}
     agent: str = ""
-    """Only the record of a consumer has an agent. Earlier versions never read the body of such a record."""
+    """Only the record of a consumer has an agent."""
 
 
 class ReaderRecords:

@@ -107,7 +107,7 @@ class SiteMonitor:
     async def _attempt(self, work: Callable[[], Awaitable[None]]) -> None:
         try:
             await work()
-        except AgentBusError as error:  # disconnected, or the realm has older permissions
+        except AgentBusError as error:  # The node is disconnected, or lacks a permission.
             self._log.debug("the setup of sites could not be checked", error=str(error))
 
     async def _check(self, transport: DomainTransport) -> None:

@@ -266,8 +266,7 @@ def as_error(payload: bytes) -> AgentBusError:
     if failure.in_cycle:
         setattr(error, IN_CYCLE, True)
     if isinstance(error, SchemaMismatch):
-        # Older nodes do not set the field, and send only these words.
-        error.needs_stream = failure.needs_stream or "ask it by `stream`" in failure.text
+        error.needs_stream = failure.needs_stream
     return error
 
 

@@ -114,5 +114,5 @@ def send_note(port: PortBase, inbound: Inbound | None, index: int, note: Signs.N
     if inbound is None or inbound.frame.asking is None or not inbound.reply or inbound.foreign:
         return
     note.request = inbound.frame.sequence + index
-    with suppress(AgentBusError):  # if disconnected, the call goes on as it would with an older node
+    with suppress(AgentBusError):  # If this node is disconnected, the call continues without the note.
         port.put_alone(inbound.inbox, Signs(node=port.bus.node, notes=[note]), 0, "")

@@ -307,7 +307,7 @@ class StreamingCall(RequestCall):
             if self._several:
                 self._close()
             else:
-                self._late(f"no heartbeat within {CONTACT_S:g} s. For an agent of an older release, set timeout_s=")
+                self._late(f"no heartbeat within {CONTACT_S:g} s. To wait longer for a blocked agent, set timeout_s=")
         elif idle_s <= now and not reading.items:
             self._late(f"no part for {self._idle_s:g} s (idle_s)")
         else:

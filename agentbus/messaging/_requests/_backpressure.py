@@ -90,10 +90,6 @@ class SendWindow:
         self._asking = PingCall(self._loop.create_future(), self._to, self, PATIENCE_S)
         self._port.ping(self._asking)
 
-    def check_no_more(self) -> None:
-        """Stop the periodic pings. A node of an older release counts each ping as a message that it cannot handle."""
-        self._asked_s = float("inf")
-
     def answered(self, call: RequestCall, error: AgentBusError | None) -> None:
         """Handle the end of a ping."""
         self._asking = None

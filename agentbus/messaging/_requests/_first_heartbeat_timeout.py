@@ -1,13 +1,13 @@
 """Detects requests whose responder died before its first heartbeat.
 
-Silence alone proves nothing. An agent of an older release sends no heartbeats, and an agent that blocks its event loop
-sends the first one late. So after three seconds of silence the node pings the agent, and fails the request if:
+Silence alone proves nothing, because an agent that blocks its event loop sends its first heartbeat late. So after three
+seconds of silence the node pings the agent, and fails the request if:
 
 * The broker reports no subscriber.
 * Every host of the name has started after the request was sent, so none of them can have the request. The broker gives
   each ping to a random host. One reply from a new process therefore proves nothing, but a long series of them does.
 
-If an older process still hosts the name, the request waits until its deadline.
+If a host of the name was already running when the request was sent, the request waits until its deadline.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ PATIENCE_S = 2.0
 ROUNDING_S = 1e-6
 """A process that has started at the same clock reading as a request must not count as newer through rounding."""
 PINGS_PER_HOST = 24
-"""Consecutive replies that are required for each new process. An older host is missed with a probability of 2**-24."""
+"""Consecutive replies that are required for each new process. Another host is missed with a probability of 2**-24."""
 
 
 class FirstHeartbeatTimer:
@@ -110,10 +110,6 @@ class _LivenessCheck:
         self._registry = registry
         self._epochs: Counter[int] = Counter()  # the number of replies from each process
         self.calls = calls
-
-    def check_no_more(self) -> None:
-        """Stop timing the calls. An agent of an older release may unsubscribe before it replies."""
-        self._timer.forget(self.calls)
 
     def answered(self, call: PingCall, error: AgentBusError | None) -> None:
         """Fail the calls if no process is left that can have them, or ping again if that is still possible."""

@@ -46,9 +46,6 @@ class ForgottenStreamCheck:
             self._next_ping_s = now + PATIENCE_S
             port.ping(PingCall(self._loop.create_future(), agent, self, PATIENCE_S))
 
-    def check_no_more(self) -> None:
-        """Ignore an error reply, because another copy of the agent may have sent it."""
-
     def answered(self, call: PingCall, error: AgentBusError | None) -> None:
         """Record the outcome of a ping."""
         call.end()

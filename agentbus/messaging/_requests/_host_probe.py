@@ -24,10 +24,8 @@ MIN_MESSAGES = 128
 """A name is probed in each `PERIOD_S` in which its batches have this many messages. Fewer do not justify the pings."""
 VALID_S = 2.0
 """Seconds from the start of a probe for which its result is used."""
-UNSUPPORTED_S = 600.0
-"""Seconds without probes after a receiver did not understand a ping, or the broker did not permit it."""
-OLDER_HOST_S = 60.0
-"""Seconds for which a host that cannot return requests is remembered. One probe may miss some of many hosts."""
+REFUSED_S = 600.0
+"""Seconds without probes after the broker or the receiver has refused a ping."""
 MAX_NAMES = 4096
 
 SendPing = Callable[[RequestCall], None]
@@ -40,7 +38,6 @@ class HostProbe:
         self._calls, self._name, self._loop = calls, name, asyncio.get_running_loop()
         self._period_end_s = self._single_until_s = self._paused_until_s = self._started_s = -inf
         self._several_until_s = -inf
-        self._older_host_until_s = -inf
         self._messages = self._unanswered = 0
         self._epochs: set[int | None] = set()  # None stands for a failed ping
         self._split_types: set[str] = set()  # from the last complete probe
@@ -60,30 +57,24 @@ class HostProbe:
     def allows_sharing(self, type_name: str) -> bool:
         """Return whether the name is known to have several hosts, which accept shared frames of this type.
 
-        Each host must be able to return waiting requests. A lone host must not, because they would lose their order.
+        A host may return the requests of such a frame. A lone host must not, because they would lose their order.
         """
         if type_name in self._split_types:
             return False
-        return self._older_host_until_s <= self._loop.time() < self._several_until_s
+        return self._loop.time() < self._several_until_s
 
     def _send(self, ping: SendPing) -> None:
         for _ in range(PINGS):
             ping(PingCall(self._loop.create_future(), self._name, self, VALID_S))
-
-    def check_no_more(self) -> None:
-        """See `PingListener`."""
-        self._paused_until_s = self._loop.time() + UNSUPPORTED_S
 
     def answered(self, call: PingCall, error: AgentBusError | None) -> None:
         """See `PingListener`."""
         call.end()
         self._calls.remove(call)
         if error is not None and not error.retryable and not isinstance(error, DeadlineExceeded):
-            self.check_no_more()
+            self._paused_until_s = self._loop.time() + REFUSED_S
         self._unanswered -= 1
         self._epochs.add(self._calls.sender_epoch if error is None else None)
-        if error is None and not call.returns_requests:
-            self._older_host_until_s = self._loop.time() + OLDER_HOST_S
         self._next_split_types.update(call.split_types)
         if not self._unanswered:
             self._split_types = self._next_split_types

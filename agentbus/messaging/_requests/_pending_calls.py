@@ -39,7 +39,7 @@ class CallRegistry:
     Attributes:
         open: The open calls by sequence number. `get` and `pop` are the methods of this dict.
         meant: Returns a known agent whose name resembles a name without responders, or an empty string.
-        elsewhere: Returns the remedy for errors about a missing agent.
+        missing_agent_hint: Returns the remedy for errors about a missing agent.
         left: The ports of calls that were abandoned before their reply, by number. The oldest are forgotten.
         outcomes: Counts how the calls have ended.
         unheard: Handles "no responders" for frames that are not requests.
@@ -58,7 +58,7 @@ class CallRegistry:
         self.get = self.open.get
         self.pop = self.open.pop
         self.meant: Callable[[str], str] = lambda _: ""
-        self.elsewhere: Callable[[], str] = str
+        self.missing_agent_hint: Callable[[], str] = str
         self.unsigned: Callable[[RequestCall], None] = lambda _: None
         self.late_reply: Callable[[int, str], None] = lambda _sequence, _sender: None
         self.left: dict[int, ControlPort] = {}
@@ -143,7 +143,7 @@ class CallRegistry:
                 call.unreached = not call.future.done()
                 call.fail(NoResponders(f"no agent answers {call.what}: did you mean {meant!r}?"))
             else:
-                call.nobody(self.elsewhere())
+                call.nobody(self.missing_agent_hint())
 
     def failed(self, first: int, count: int, error: AgentBusError) -> None:
         """Pass an error to the calls of the frame that has `count` requests, numbered from `first`."""

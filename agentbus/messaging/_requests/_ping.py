@@ -9,16 +9,12 @@ from typing import Protocol
 from google.protobuf.message import DecodeError
 
 from ...errors import AgentBusError
-from .._encoding._serialization import FAILURE_TYPE, Pace
+from .._encoding._serialization import FAILURE_TYPE, Pace, as_error
 from ._request_call import RequestCall
 
 
 class PingListener(Protocol):
     """Receives the outcome of a ping."""
-
-    def check_no_more(self) -> None:
-        """The agent's node runs an older release, which does not know pings. `answered` is called next."""
-        ...
 
     def answered(self, call: PingCall, error: AgentBusError | None) -> None:
         """The ping has ended, with a reply or with `error`."""
@@ -26,17 +22,16 @@ class PingListener(Protocol):
 
 
 class PingCall(RequestCall):
-    """The call of a ping. Any reply counts, because an older node does not know `Pace` and replies with an error.
+    """The call of a ping. Its attributes hold the values of the reply.
 
     Attributes:
         uptime_s: The seconds for which the replying node has been running; 0 if unknown.
         accepts_resends: Whether the agent accepts the resends of `_resending_call`.
         receipts: The requests for which the agent keeps receipts; None if unknown.
-        returns_requests: Whether the node returns the waiting requests of a shared frame; see `_frame_sharing`.
-        split_types: The types of requests that the agent does not want in shared frames.
+        split_types: The types of requests that the agent does not want in shared frames; see `_frame_sharing`.
     """
 
-    __slots__ = ("_asker", "accepts_resends", "receipts", "returns_requests", "split_types", "uptime_s")
+    __slots__ = ("_asker", "accepts_resends", "receipts", "split_types", "uptime_s")
 
     def __init__(
         self, future: asyncio.Future[tuple[str, bytes]], to: str, asker: PingListener, timeout_s: float
@@ -46,20 +41,18 @@ class PingCall(RequestCall):
         self.uptime_s = 0.0
         self.accepts_resends = False
         self.receipts: Pace.Receipts | None = None
-        self.returns_requests = False
         self.split_types: list[str] = []
 
     def answer(self, kind: str, source: str, payload: bytes) -> None:
         if kind == FAILURE_TYPE:
-            self._asker.check_no_more()
-        else:
-            with suppress(DecodeError, UnicodeDecodeError):
-                reply = Pace.FromString(payload)
-                self.uptime_s = reply.uptime_s
-                self.accepts_resends = reply.accepts_resends
-                self.receipts = reply.receipts if reply.HasField("receipts") else None
-                self.returns_requests = reply.returns_requests
-                self.split_types = reply.split_types[:]
+            self._end(as_error(payload))
+            return
+        with suppress(DecodeError, UnicodeDecodeError):
+            reply = Pace.FromString(payload)
+            self.uptime_s = reply.uptime_s
+            self.accepts_resends = reply.accepts_resends
+            self.receipts = reply.receipts if reply.HasField("receipts") else None
+            self.split_types = reply.split_types[:]
         self._end(None)
 
     def fail(self, error: AgentBusError) -> None:

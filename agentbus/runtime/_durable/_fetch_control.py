@@ -161,7 +161,7 @@ class FetchControl:
             return False
         try:
             # Even a busy worker has one open request for dead letters, unless it holds a letter. So these requests
-            # count the workers, including those of earlier releases.
+            # count the workers.
             letters = await transport.consumer_position(stream, self._letters)
             own = 0 if any(map(_is_letter, self._held.open.values())) else 1
             if not isinstance(letters, DetailedPosition) or letters.pulls <= own:

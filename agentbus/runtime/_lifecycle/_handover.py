@@ -16,7 +16,7 @@ from google.protobuf.message import DecodeError
 
 from ... import _upward as upward
 from ...agents._agent_and_node_views import AgentView
-from ...errors import AgentBusError, DeadlineExceeded, NoResponders, SchemaMismatch
+from ...errors import AgentBusError, DeadlineExceeded, NoResponders
 from ...messaging._encoding._inbound_message import Inbound
 from ...messaging._encoding._serialization import HANDOVER_TYPE, HandoverQuery, HandoverStatus, full_name
 from ...messaging._requests._pending_calls import RequestCall, parse_reply
@@ -41,7 +41,6 @@ class OtherCopy(Enum):
 
     ABSENT = auto()
     SILENT = auto()
-    OUTDATED = auto()  # Its version of agentbus does not know the query.
     STARTING = auto()
     RUNNING = auto()
     SAVING = auto()
@@ -101,14 +100,14 @@ class CheckpointHandover:
             if other is not OtherCopy.SAVING:
                 await self.release.check_beside_running_copy()
             on_found()
-            while other not in (OtherCopy.ABSENT, OtherCopy.OUTDATED) and now() < began_s + limit_s:
+            while other is not OtherCopy.ABSENT and now() < began_s + limit_s:
                 await asyncio.sleep(POLL_S)
                 other = await self._ask(take_over=True)
         if other is not OtherCopy.ABSENT:
             self._host.log.warning(
                 "another copy of this agent has not handed over, so its unsaved changes are lost",
                 other_copy=other.name.lower(),
-                remedy="stop a copy that hangs or runs an earlier version of agentbus before you start the next one",
+                remedy="stop a copy that hangs before you start the next one",
             )
 
     async def _runs_with(self, bucket: str) -> bool:
@@ -130,7 +129,7 @@ class CheckpointHandover:
             except AgentBusError:
                 until_s = now() + RECONNECT_S
                 continue
-            if other in (OtherCopy.RUNNING, OtherCopy.OUTDATED):
+            if other is OtherCopy.RUNNING:
                 return True
             if connections != self._host.connections:
                 connections = self._host.connections
@@ -167,8 +166,6 @@ class CheckpointHandover:
             state = parse_reply(HandoverStatus, full_name(HandoverStatus), *await call.future).state
         except NoResponders:
             return OtherCopy.ABSENT
-        except SchemaMismatch:
-            return OtherCopy.OUTDATED
         except DeadlineExceeded:
             return OtherCopy.SILENT
         finally:

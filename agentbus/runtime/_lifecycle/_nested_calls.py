@@ -105,9 +105,6 @@ class _NestedCalls:
             for _, handled, index in worker.runs()
         )
 
-    def check_no_more(self) -> None:
-        """See `PingListener`."""
-
     def answered(self, call: PingCall, error: AgentBusError | None) -> None:
         """See `PingListener`. The result applies when the sender repeats its request."""
         self._bus.calls.remove(call)

@@ -23,7 +23,7 @@ class ReplicaProbe:
     """Warns once when an agent whose `key=` has no `key_scope` starts on a second node.
 
     The new agent sends an empty request to its own name just before it subscribes to that name. A reply proves that
-    another node hosts the agent. Every role that may host agents may send this request, and older nodes answer it too.
+    another node hosts the agent. Every role that may host agents may send this request.
 
     Args:
         host: the agent that is starting.
@@ -55,11 +55,8 @@ class ReplicaProbe:
         if (inbound.frame.source, inbound.frame.epoch) == (self._host.name, self._host.epoch):
             self._answered_itself = True
 
-    def check_no_more(self) -> None:
-        """See `Asker`. The error of an older node is an answer like any other."""
-
     def answered(self, call: RequestCall, error: AgentBusError | None) -> None:
-        """See `Asker`."""
+        """See `PingListener`."""
         call.end()
         self._host.port.bus.calls.remove(call)
         if error is not None:

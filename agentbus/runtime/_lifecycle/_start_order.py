@@ -77,7 +77,8 @@ class StartOrder:
         later = self._asked_early
         if later in ("", agent) or agent not in self._waiting or not _may_be_failed_call(error):
             return text
-        text = text.replace(self._bus.calls.elsewhere(), "")  # The general remedy for a missing agent would mislead.
+        # The general remedy for a missing agent would mislead.
+        text = text.replace(self._bus.calls.missing_agent_hint(), "")
         return (
             f"{text}{'' if text.endswith(('.', '?')) else '.'} The agent {later!r} has missed a request, because it "
             f"has not started yet. Agents start in the order of agents=, so list {later!r} before {agent!r}."

@@ -366,9 +366,8 @@ def writer_for(
         kind = JoiningStreamWriter
     else:
         name = f"{host.name}.{spec.name}"
-        # Older callers recognize this error by the words "ask it by `stream`".
         error = SchemaMismatch(
-            f"{name} sends a streaming reply, so ask it by `stream` instead of `request` (in a current agentbus), "
+            f"{name} sends a streaming reply, so ask it by `stream` instead of `request`, "
             "or give its @rpc a join= function that combines the chunks"
         )
         error.needs_stream = True

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 TIME_TOLERANCE_S = 1e-5
-"""Released versions round a storage time in different ways."""
+"""Checkpoints that earlier versions of agentbus have stored round a storage time in different ways."""
 MAX_REFUSED = 1024
 
 

@@ -190,8 +190,6 @@ class LeaderElection(Leases):
         self.leadership.want()
         return await race(self.watch(changed), elected(), name=f"{self._key}: stand by")
 
-    come = stand_by  # the name under the released path `agentbus.learning.standby.turn`
-
     async def find_rival(self, *, confirmed: bool = False) -> Holder | None:
         """Read the lease, and return another holder that has written it since `revision`, which proves it alive."""
         with suppress(StorageFailed, NotConnected):

@@ -200,7 +200,7 @@ class Credit(_message.Message):
     def __init__(self, agent: _Optional[str] = ..., request: _Optional[int] = ..., until: _Optional[int] = ...) -> None: ...
 
 class Pace(_message.Message):
-    __slots__ = ("uptime_s", "accepts_resends", "returns_requests", "split_types", "receipts")
+    __slots__ = ("uptime_s", "accepts_resends", "split_types", "receipts")
     class Receipts(_message.Message):
         __slots__ = ("turn_types", "entity_types", "entity_s")
         TURN_TYPES_FIELD_NUMBER: _ClassVar[int]
@@ -212,15 +212,13 @@ class Pace(_message.Message):
         def __init__(self, turn_types: _Optional[_Iterable[str]] = ..., entity_types: _Optional[_Iterable[str]] = ..., entity_s: _Optional[float] = ...) -> None: ...
     UPTIME_S_FIELD_NUMBER: _ClassVar[int]
     ACCEPTS_RESENDS_FIELD_NUMBER: _ClassVar[int]
-    RETURNS_REQUESTS_FIELD_NUMBER: _ClassVar[int]
     SPLIT_TYPES_FIELD_NUMBER: _ClassVar[int]
     RECEIPTS_FIELD_NUMBER: _ClassVar[int]
     uptime_s: float
     accepts_resends: bool
-    returns_requests: bool
     split_types: _containers.RepeatedScalarFieldContainer[str]
     receipts: Pace.Receipts
-    def __init__(self, uptime_s: _Optional[float] = ..., accepts_resends: bool = ..., returns_requests: bool = ..., split_types: _Optional[_Iterable[str]] = ..., receipts: _Optional[_Union[Pace.Receipts, _Mapping]] = ...) -> None: ...
+    def __init__(self, uptime_s: _Optional[float] = ..., accepts_resends: bool = ..., split_types: _Optional[_Iterable[str]] = ..., receipts: _Optional[_Union[Pace.Receipts, _Mapping]] = ...) -> None: ...
 
 class StandbyQuery(_message.Message):
     __slots__ = ()

@@ -11,7 +11,7 @@ from ._model import Cause
 _OUTBOX = "outbox"
 _RETRY = "retry "
 _CHOOSING_KEY = f"{_RETRY}key "
-"""It extends `_RETRY`, because entities that run 0.4.0 include only strings with that prefix in their receipts."""
+"""It starts with `_RETRY`, so `decode_tab` must check it first."""
 _AUTOMATIC = "automatic "
 _CONSTANTS = {
     _OUTBOX: Cause(from_outbox=True),

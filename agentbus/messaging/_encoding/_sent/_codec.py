@@ -56,7 +56,7 @@ def sent_header(record: SentRecord, max_payload: int) -> dict[str, str]:
 
 
 def sent_in(headers: Mapping[str, str] | None) -> SentRecord:
-    """Parse the result of `sent_header`. The letters of earlier releases have no such header."""
+    """Parse the result of `sent_header`. Letters that an earlier agentbus has stored have no such header."""
     try:
         return decode_sent(b64decode((headers or {}).get(SENT_HEADER, "")))
     except ValueError:
