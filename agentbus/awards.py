@@ -3,4 +3,4 @@
 # ruff: noqa: F405
 from .bidding._award_rules import *  # noqa: F403
 
-__all__ = ["AwardRule", "Bid", "Ranked", "best", "every", "lowest_bid", "lowest_bids", "second_price"]
+__all__ = ["AwardRule", "Bid", "Ranked", "best", "lowest_bid", "lowest_bids", "second_price"]

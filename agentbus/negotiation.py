@@ -8,8 +8,6 @@ __all__ = [
     "Cancel",
     "Declined",
     "Ended",
-    "Fell",
-    "Heard",
     "Lost",
     "Negotiation",
     "Nobody",

@@ -50,7 +50,7 @@ from agentbus import Agent, Context, competitive, cooperative, hybrid, lowest_bi
 from agentbus.agents._behavior_specs import PolicySpec
 from agentbus.agents._bidding_policies import Past, PolicyState
 from agentbus.bidding._award_rules import Bid
-from agentbus.bidding._contract_net import Accept, Declined, Fell, Negotiation, Performed, Proposed, Terms
+from agentbus.bidding._contract_net import Accept, Declined, Negotiation, Performed, Proposed, Terms, WinnerFailed
 from agentbus.errors import Refused
 from agentbus.observability import Canvas
 from agentbus.policies import adaptive
@@ -207,7 +207,7 @@ def at_once(values: Values) -> float:
         if has.setdefault(agent, job) == job:
             nets[job].handle(Performed(str(agent)), 0.0)
             continue
-        effects = nets[job].handle(Fell(str(agent), Refused("it has a job by now")), 0.0)
+        effects = nets[job].handle(WinnerFailed(str(agent), Refused("it has a job by now")), 0.0)
         awards.extend((job, int(effect.ranked.bid.bidder)) for effect in effects if isinstance(effect, Accept))
     return sum(values[agent][job] for agent, job in has.items())
 

@@ -17,7 +17,7 @@ from ._weighted_negotiation import name_of
 class Buyer(Protocol):
     """The methods of `Delegation` that handle the replies of winners."""
 
-    def replied(self, bidder: str, *, arriving: bool) -> None: ...
+    def replied(self, bidder: str) -> None: ...
 
     def performed(self, bidder: str, kind: str, payload: bytes) -> None: ...
 
@@ -48,7 +48,7 @@ class AwardCall(RequestCall):
         if kind == FAILURE_TYPE:
             self.not_started = isinstance(as_error(payload), Busy) and is_rejected(payload)
         self._buyer.winner_is_alive(self._bidder)
-        self._buyer.replied(self._bidder, arriving=self.arriving)
+        self._buyer.replied(self._bidder)
         self._buyer.performed(self._bidder, kind, payload)
 
     def signed(self, responder: Responder, parts: int, *, begun: bool) -> None:
@@ -131,5 +131,5 @@ class ResultStream(ChunkQueue):
         buyer = self._buyer
         self._buyer = None
         if buyer is not None:
-            buyer.replied(self._bidder, arriving=False)
+            buyer.replied(self._bidder)
             buyer.first_chunk(self._bidder, item[1], item[2])

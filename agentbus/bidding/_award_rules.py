@@ -155,7 +155,3 @@ def lowest_bids(count: int) -> AwardRule:
     if winners is None or winners < 1:
         raise ConfigurationError(f"lowest_bids({shown(count)}): use a whole number from 1")
     return AwardRule(score=_cheapness, winners=winners)
-
-
-every = lowest_bids
-"""An alias of `lowest_bids`, which is unrelated to `agentbus.every`."""

@@ -1,7 +1,7 @@
 """Sends the awards of one job, and monitors its winners. It is the lowest layer of `Delegation`.
 
 A bidder is identified by its key (see `_weighted_negotiation`). Its award, its cancellation and the checks whether it
-is alive go to the inbox of its node. Bidders of earlier releases do not name their node, and are addressed by name.
+is alive go to the inbox of its node.
 
 If the heartbeats for an award are missing, the award or the reply may be lost, so the award is sent again. A winner
 recognizes the copy, and resends its reply without running the job again.
@@ -22,6 +22,7 @@ from google.protobuf.message import Message
 from .._support._subjects import check_length
 from ..errors import (
     AgentBusError,
+    Unauthorized,
 )
 from ..messaging._encoding._serialization import (
     NO_CAUSE,
@@ -40,7 +41,6 @@ from ..messaging._requests._quarantine import is_quarantined, quarantine_error
 from ._award_replies import AwardCall, RepeatedAwardCall, ResultStream, StreamingAwardCall
 from ._buyer_decisions import BuyerDecisions
 from ._codec import (
-    CANCELLATION,
     Award,
     Cancellation,
     Proposal,
@@ -71,8 +71,9 @@ class SentAward:
     """An award that was sent.
 
     Attributes:
-        inbox: The inbox of the winner's node. It is empty if the winner is addressed by name.
+        inbox: The inbox of the winner's node.
         started: Whether the winner has reported the start of the job.
+        pinned: Whether the job cannot move, because the winner has asked for its approval.
         waiting: The job's entry in the queue, while the job is known to wait.
         blind_s: The last time at which the buyer was disconnected or blocked.
         resend_s: The earliest time for the next copy.
@@ -83,9 +84,9 @@ class SentAward:
     call: AwardCall | StreamingAwardCall
     inbox: str
     sent_s: float
-    accepted: Accept
     message: Award
     started: bool = False
+    pinned: bool = False
     waiting: WaitingJob | None = None
     blind_s: float = -inf
     resend_s: float = 0.0
@@ -107,7 +108,7 @@ class SentAward:
         """Whether the job was running when its winner became silent, and the buyer was able to notice."""
         if self.call.not_started or self.blind_s > self.heartbeat_s:
             return False
-        return self.started or not (self.message.report_start or self.waiting or self.is_queued)
+        return self.started or not (self.message.report_start or self.waiting or self.pinned or self.is_queued)
 
 
 class AwardSender(RequestCall, ABC):
@@ -125,15 +126,12 @@ class AwardSender(RequestCall, ABC):
     _terms: Terms
     _cause: tuple[int, Cause | str]
     _work_id: str
-    _seat: int
     _patient: bool
     _stream_timeouts: tuple[float, float] | None
     _began_s: float
     _started_s: float
     _checked_s: float
     _proposals: dict[str, Proposal]
-    # Bidders of earlier releases take a later call for another job. The key is a bidder, and whether it made a quote.
-    _call_numbers: dict[tuple[str, bool], int]
     _awards: dict[str, SentAward]
     _streams: dict[str, StreamingAwardCall]
     _last_message_s: dict[str, float]  # the last message of each winner since the last wake-up
@@ -142,7 +140,7 @@ class AwardSender(RequestCall, ABC):
     def handle(self, event: Event) -> None: ...
 
     @abstractmethod
-    def replied(self, bidder: str, *, arriving: bool) -> None: ...
+    def replied(self, bidder: str) -> None: ...
 
     @abstractmethod
     def performed(self, bidder: str, kind: str, payload: bytes) -> None: ...
@@ -203,8 +201,8 @@ class AwardSender(RequestCall, ABC):
             self._streams[bidder] = award_call
         award_call.port = port
         self._started_s = self._time()
-        message = self._encode(effect, inbox)
-        sent = SentAward(award_call, inbox, self._started_s, effect, message)
+        message = self._encode(effect)
+        sent = SentAward(award_call, inbox, self._started_s, message)
         self._awards[bidder] = sent
         self._records.begin(bidder, self)
         self._queue.award_sent(bidder, suspect=message.report_start)
@@ -214,11 +212,10 @@ class AwardSender(RequestCall, ABC):
             award_call.not_started = True
             self.failed(bidder, error)
 
-    def _encode(self, effect: Accept, inbox: str) -> Award:
+    def _encode(self, effect: Accept) -> Award:
         machine, bidder = self._machine, effect.ranked.bid.bidder
-        number = self._call_numbers.get((bidder, isinstance(effect, Move)), self.sequence)
-        message = award(number, effect.ranked, name_of(bidder), patient=self._patient)
-        message.seat = self._seat or machine.seats[bidder]
+        message = award(self.sequence, effect.ranked, name_of(bidder))
+        message.seat = machine.seats[bidder]
         if self._work_id:
             message.work_id = self._work_id
         if isinstance(effect, Move):
@@ -226,12 +223,10 @@ class AwardSender(RequestCall, ABC):
             message.referred = True
         elif bidder in machine.referred:
             message.referred = True
-        elif not self._terms.again:
+        else:
             message.referable = machine.may_refer(bidder)
-        if inbox and self._proposals[bidder].movable:
-            message.movable = True
-            if machine.deaths or machine.unresponsive:
-                message.report_start = True
+        if machine.deaths or machine.unresponsive:
+            message.report_start = True
         return message
 
     def _transmit(self, bidder: str, sent: SentAward, request: RequestCall) -> None:
@@ -248,8 +243,6 @@ class AwardSender(RequestCall, ABC):
         """Return the cached route of the awards to a bidder."""
         port, hops = self._port, self._cause[0]
         reply = self._result_type
-        if not inbox:
-            return port.route_to(message, reply, name, hops, asking)
         key = (Award, reply, f"{name} {inbox}", hops, asking)
         route = port.routes.get(key)
         if route is None:
@@ -259,25 +252,17 @@ class AwardSender(RequestCall, ABC):
         return route
 
     def _inbox_of(self, bidder: str) -> str:
-        """Return the inbox for a bidder's award, or an empty string if the award must go to the bidder's name.
+        """Return the inbox for a bidder's award.
 
         Raises an `AgentBusError` if the node's name is invalid, or the bidder was quarantined after bidding closed.
         """
         if self._is_quarantined(bidder):
             raise quarantine_refusal()
-        node = "" if self._records.awards_by_name else self._proposals[bidder].node
-        return node and check_length(self._port.bus.heartbeats.where(node, peer_of(bidder).epoch))
+        return check_length(self._port.bus.heartbeats.where(self._proposals[bidder].node, peer_of(bidder).epoch))
 
     def _cancel(self, bidder: str) -> None:
-        name, sent = name_of(bidder), self._awards.get(bidder)
-        if sent is None:
-            return
-        message = Cancellation(call=self.sequence, agent=name)
-        if sent.inbox:
-            self._send(sent.inbox, message)
-        elif not any(name_of(other) == name for other in self._awards if other != bidder):
-            # Otherwise the message could reach the wrong copy, and `_let_go` cancels the handler instead.
-            self._send(self._port.bus.subjects.agent(name, CANCELLATION), message)
+        if (sent := self._awards.get(bidder)) is not None:
+            self._send(sent.inbox, Cancellation(call=self.sequence, agent=name_of(bidder)))
 
     def _send(self, subject: str, message: Message) -> None:
         hops, cause = self._cause
@@ -299,7 +284,7 @@ class AwardSender(RequestCall, ABC):
     def _uncount(self, bidder: str, sent: SentAward) -> None:
         self._records.end(bidder, self)
         self._dequeue(sent)
-        self._queue.award_ended(bidder, suspect=sent.message.report_start, reports=sent.message.movable)
+        self._queue.award_ended(bidder, suspect=sent.message.report_start)
 
     def _dequeue(self, sent: SentAward, *, moved: bool = False) -> None:
         if sent.waiting is not None:
@@ -352,8 +337,9 @@ class AwardSender(RequestCall, ABC):
             award_call.fail(quarantine_error(name_of(bidder)))
             return
         was_denied: Callable[[str], bool] | None = getattr(bus.transport, "was_denied", None)
-        if inbox and award_call.responders is None and was_denied is not None and was_denied(inbox):
-            self._award_by_name(bidder)
+        if award_call.responders is None and was_denied is not None and was_denied(inbox):
+            remedy = f"Allow this node to publish to {bus.subjects.realm}.in.>"
+            award_call.fail(Unauthorized(f"the broker has denied the award to {name_of(bidder)!r}. {remedy}"))
             return
         if not bus.transport.connected or now - max(self._checked_s, sent_s) > 2 * LOOK_S:
             sent.blind_s = now
@@ -370,25 +356,12 @@ class AwardSender(RequestCall, ABC):
             if self._patient:
                 self.record_activity(bidder)
         is_due = now >= max(sent.heartbeat_s + RESEND_S, sent.resend_s)
-        if is_due and sent.message.movable and not award_call.arriving:
+        if is_due and not award_call.arriving:
             self._resend(bidder, sent, now)
-        if inbox and award_call.responders is None and not award_call.arriving and now - sent_s >= SILENCE_S:
+        if award_call.responders is None and not award_call.arriving and now - sent_s >= SILENCE_S:
             # The winner has sent no heartbeat yet. Monitor its node, because a ping to its name may reach another copy.
             peer = peer_of(bidder)
             bus.heartbeats.meet(award_call, peer.name, peer.epoch, inbox, sent_s)
-
-    def _award_by_name(self, bidder: str) -> None:
-        """Repeat an award that the broker has rejected. Permissions for earlier releases allow only names."""
-        bus, sent = self._port.bus, self._awards[bidder]
-        records = self._records
-        if not records.awards_by_name:
-            records.awards_by_name = True
-            self._log.warning(
-                "this node may not send awards to the bidders' nodes, so an award can reach another copy of a bidder",
-                remedy=f"allow this node to publish to {bus.subjects.realm}.in.>",
-            )
-        self._void(bidder)
-        self._award(sent.accepted)
 
     def reply_lost(self, winner: str) -> None:
         """Handle a winner's report that the job has ended. The reply would have arrived before that report."""

@@ -67,9 +67,8 @@ class BuyerDecisions:
 
     def _done(self, winner: Winner[Any]) -> None:
         self._rate(winner.agent, None)
-        subcontractor = winner.by if winner.by != winner.agent else None
-        facts = (self.type_name, self.value, winner.agent, subcontractor, winner.price, winner.payment)
-        names = ("type", "value", "winner", "by", "price", "payment", "waited_s")
+        facts = (self.type_name, self.value, winner.agent, winner.price, winner.payment)
+        names = ("type", "value", "winner", "price", "payment", "waited_s")
         self._record("done", names, (*facts, round(self.waited_s, 4)))
 
     def _not_done(self, reason: object, failed_streams: int = 0) -> None:

@@ -31,14 +31,12 @@ from ..wire.v1.negotiation_pb2 import (
     Proposal,
     Referral,
     Rejection,
-    Subcontracted,
     WorkerReport,
 )
-from ._award_rules import Bid, Ranked, from_fields
+from ._award_rules import Ranked, from_fields
 from ._contract_net import Terms
 
 __all__ = [
-    "ANY_BIDDER",
     "AWARD",
     "INQUIRY",
     "JOB_RETURNED",
@@ -55,7 +53,6 @@ __all__ = [
     "PROPOSAL",
     "REFERRAL",
     "REJECTION",
-    "SUBCONTRACTED",
     "Award",
     "CallForProposals",
     "Cancellation",
@@ -64,15 +61,12 @@ __all__ = [
     "Proposal",
     "Referral",
     "Rejection",
-    "Subcontracted",
     "award",
-    "bid_of",
     "call",
     "call_of",
     "proposal",
     "rejection",
     "rejection_of",
-    "subcontracted",
 ]
 
 CALL: str = full_name(CallForProposals)
@@ -81,29 +75,23 @@ AWARD: str = full_name(Award)
 REFERRAL: str = full_name(Referral)
 REJECTION: str = full_name(Rejection)
 CANCELLATION: str = full_name(Cancellation)
-SUBCONTRACTED: str = full_name(Subcontracted)
 INQUIRY: str = full_name(JobInquiry)
 RECALL: str = full_name(JobRecall)
 JOB_RETURNED: str = full_name(JobReturned)
 WORKER_REPORT: str = full_name(WorkerReport)
 
-ANY_BIDDER = "*"
-"""A wildcard that matches all candidates in a referral."""
-
 
 class DecodedCall(NamedTuple):
     """A decoded call for proposals.
 
-    `result` is the name of the result type, and `broken` is the parse error, if any. `copies` is whether agents on
-    other nodes that have the buyer's name may bid. `CallForProposals` describes the other fields.
+    `result` is the name of the result type, and `broken` is the parse error, if any. `CallForProposals` describes the
+    other fields.
     """
 
     job: bytes
     terms: Terms
     result: str = ""
     broken: str = ""
-    copies: bool = False
-    movable: bool = False
     waited: bool = False
     repeats: int = 0
     only: tuple[str, ...] = ()
@@ -119,7 +107,7 @@ class ClosedCall(NamedTuple):
 
 def call(job: bytes, terms: Terms, result: str) -> CallForProposals:
     """Encode a call for proposals."""
-    value, team, second_price, again = terms
+    value, team, second_price, _ = terms
     message = CallForProposals(job=job, result=result)  # fields that are left out have the default values
     if value is not None:
         message.value = value
@@ -127,8 +115,6 @@ def call(job: bytes, terms: Terms, result: str) -> CallForProposals:
         message.team = team
     if second_price:
         message.second_price = True
-    if again:
-        message.again = message.copies = True
     return message
 
 
@@ -137,20 +123,19 @@ def call_of(payload: bytes) -> DecodedCall:
     try:
         message = CallForProposals.FromString(payload)
         value = message.value if message.HasField("value") else None
-        terms = _checked_terms(value, message.team, message.second_price, message.again)
+        terms = _checked_terms(value, message.team, message.second_price)
     except (DecodeError, SubjectError) as error:
         return DecodedCall(b"", Terms(), broken=str(error))
     repetition = (message.repeats, tuple(message.only), message.price) if message.repeats else (0, (), 0.0)
-    flags = (message.copies, message.movable, message.waited)
-    return from_fields(DecodedCall, (message.job, terms, message.result, "", *flags, *repetition))
+    return from_fields(DecodedCall, (message.job, terms, message.result, "", message.waited, *repetition))
 
 
 @lru_cache(maxsize=256)  # a buyer offers most jobs on the same terms
-def _checked_terms(value: float | None, team: str, second_price: bool, again: bool) -> Terms:
+def _checked_terms(value: float | None, team: str, second_price: bool) -> Terms:
     """Return the terms of a call. Raises `SubjectError` if the team's name is invalid."""
     if team:
         check_name(check_length(team, "the team's name"), "the team's name")
-    return Terms(value, team, second_price, again)
+    return Terms(value, team, second_price)
 
 
 def rejection_of(payload: bytes) -> ClosedCall:
@@ -164,13 +149,7 @@ def rejection_of(payload: bytes) -> ClosedCall:
     return from_fields(ClosedCall, (message.call, price if has_valid_price else None))
 
 
-def bid_of(bidder: str, payload: bytes) -> tuple[Bid, str]:
-    """Decode a bid and the bidder's node, which earlier releases leave empty. Raises `DecodeError`."""
-    message = Proposal.FromString(payload)
-    return from_fields(Bid, (bidder, message.bid, message.weight)), message.node
-
-
-def proposal(bid: float, weight: float, node: str = "") -> Proposal:
+def proposal(bid: float, weight: float, node: str) -> Proposal:
     """Encode a bid."""
     message = Proposal()
     message.bid = bid
@@ -179,17 +158,11 @@ def proposal(bid: float, weight: float, node: str = "") -> Proposal:
     return message
 
 
-def award(number: int, ranked: Ranked, agent: str = "", *, patient: bool = False) -> Award:
+def award(number: int, ranked: Ranked, agent: str) -> Award:
     """Encode the award for the winner of call `number`."""
-    return Award(call=number, price=ranked.price, payment=ranked.payment, agent=agent, patient=patient)
+    return Award(call=number, price=ranked.price, payment=ranked.payment, agent=agent)
 
 
 def rejection(number: int, price: float | None) -> Message:
     """Encode the rejection for the losing bidders of call `number`."""
     return Rejection(call=number) if price is None else Rejection(call=number, price=price)
-
-
-def subcontracted(result: Message, payment: float, by: str, by_epoch: int = 0) -> Subcontracted:
-    """Encode a winner's reply for a job that a subcontractor has done."""
-    body = result.SerializeToString()
-    return Subcontracted(result=body, type=full_name(result), payment=payment, by=by, by_epoch=by_epoch)

@@ -26,13 +26,13 @@ TOLD = 1000
 LONGEST = 500
 """The maximum length of a reason in characters."""
 JOB_OVERVIEW = "Agentbus-Job-Overview"
-"""The header of a query for `DecisionHistory.overview`. Earlier releases ignore it, and send their newest decisions."""
+"""The header of a query for `DecisionHistory.overview`."""
 RECENT_JOBS = 200
 """The number of jobs of each type that an overview covers."""
 MAX_OVERVIEW = 4000
 """The maximum number of decisions in an overview."""
 
-_OUTCOMES = frozenset({"done", "not done", "took it", "gave it back", "passed on", "not passed on"})
+_OUTCOMES = frozenset({"done", "not done", "took it", "gave it back"})
 """The decisions in an overview. The first fact of each is the job's type or the bidder's behavior."""
 _PLAIN = frozenset({int, float, bool, type(None)})
 """Types that are stored without conversion, as short strings are."""
@@ -158,7 +158,6 @@ class DecisionHistory:
         """Yield the decisions that show who did the recent jobs of each type, newest first.
 
         The newest award is included too. It shows that this node's buyers are running, even if no job has ended yet.
-        A subcontract is marked by a decision that follows its outcome, so a truncated overview never lacks the mark.
         """
         found: list[_Kept] = []
         counts: Counter[object] = Counter()

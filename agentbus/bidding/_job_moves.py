@@ -23,8 +23,6 @@ from ._award_replies import AwardCall, StreamingAwardCall
 from ._awarding import RESEND_S, AwardSender
 from ._bid_probe import BidProbe
 from ._codec import (
-    ANY_BIDDER,
-    PROPOSAL,
     REFERRAL,
     Award,
     CallForProposals,
@@ -96,7 +94,7 @@ class JobMover(AwardSender):
     def job_waits(self, holder: str, *, late: bool = False) -> None:
         """Handle a winner's report that the job waits in its mailbox."""
         sent, machine, queue = self._awards.get(holder), self._machine, self._queue
-        if sent is None or sent.started or holder not in machine.doing or holder in machine.failures:
+        if sent is None or sent.started or sent.pinned or holder not in machine.doing or holder in machine.failures:
             return
         if sent.waiting is None:
             machine.waited = True
@@ -111,22 +109,30 @@ class JobMover(AwardSender):
             queue.rebalancer.late(sent.waiting)
 
     def job_started(self, holder: str) -> None:
-        """Handle a report or a heartbeat which shows that the job cannot move any more."""
+        """Handle a report or a heartbeat which shows that the job has started."""
         if (sent := self._awards.get(holder)) is not None:
-            if sent.waiting is not None:
+            if sent.waiting is not None or (sent.pinned and not sent.started):
                 self._started_s = self._time()
             sent.started = True
+            self._dequeue(sent)
+            self._leave_window()
+
+    def job_pinned(self, holder: str) -> None:
+        """Handle a report or a heartbeat which shows that the winner has asked for the job's approval."""
+        if (sent := self._awards.get(holder)) is not None:
+            sent.pinned = True
             self._dequeue(sent)
             self._leave_window()
 
     def job_quoted(self, worker: str, node: str, quote: JobQuote) -> None:
         """Handle the answer to an inquiry."""
         if worker in self._awards and not quote.HasField("bid"):
-            self.job_started(worker)
+            if not self._awards[worker].pinned:
+                self.job_started(worker)
             return
         if quote.HasField("bid") and not self._machine.has_bid(worker):
             self._machine.quoted(worker)
-            self._proposals.setdefault(worker, Proposal(node=node, movable=True))
+            self._proposals.setdefault(worker, Proposal(node=node))
             if worker not in self._audience.known:
                 self._audience.heard(worker)
         if worker not in self._awards and (self._is_quarantined(worker) or self._must_avoid(worker)):
@@ -136,7 +142,7 @@ class JobMover(AwardSender):
                 self._queue.rebalancer.quote(sent.waiting, worker, quote, self._time())
 
     def _follow_heartbeats(self, bidder: str) -> None:
-        """Make up for reports that were lost, or that a winner of an earlier release does not send."""
+        """Make up for reports that were lost."""
         sent = self._awards[bidder]
         if sent.started or not sent.call.responders:
             return
@@ -144,10 +150,10 @@ class JobMover(AwardSender):
             return  # The buyer monitors a winner that has sent no heartbeat.
         if not sent.is_queued:
             self.job_started(bidder)
-        elif sent.message.movable and all(each.queued for each in sent.call.responders.values()):
+        elif any(each.needs_approval for each in sent.call.responders.values()):
+            self.job_pinned(bidder)
+        elif all(each.queued for each in sent.call.responders.values()):
             self.job_waits(bidder)
-        else:
-            self._leave_window()
 
     # -- moves -----------------------------------------------------------------------------------------------------
 
@@ -160,7 +166,7 @@ class JobMover(AwardSender):
         price = 0.0 if self._terms.second_price else self._machine.bid_of(job.holder).bid
         without_job: list[str] = []
         for worker in workers:
-            if worker in job.forgotten_by or not (self._machine.has_bid(worker) and self._proposals[worker].movable):
+            if worker in job.forgotten_by or not self._machine.has_bid(worker):
                 without_job.append(worker)
                 continue
             node = self._port.bus.name
@@ -187,9 +193,8 @@ class JobMover(AwardSender):
         if bidder not in machine.doing:
             return
         if isinstance(reply, Referral):
-            cheaper = machine.available_candidates() if ANY_BIDDER in reply.bidders else reply.bidders
             self._void(bidder)
-            self._apply(machine.refer(bidder, cheaper, reply.price, self._time()))
+            self._apply(machine.refer(bidder, reply.price, self._time()))
             return
         if reply.stopping:
             self._queue.worker_left_s = self._time()
@@ -223,8 +228,8 @@ class JobMover(AwardSender):
             return
         if self._is_quarantined(bidder):
             self._set_aside("discarded", bidder, "it was quarantined before it finished the job")
-        elif sent is not None and self._call.movable and not self._port.bus.closed:
-            is_full = sent.call.not_started and sent.message.movable and isinstance(error, Busy)
+        elif sent is not None and not self._port.bus.closed:
+            is_full = sent.call.not_started and isinstance(error, Busy)
             if is_full and (machine.waited or self._queue.working[bidder] > 1 or self._queue.without_room):
                 self._void(bidder)
                 self._pass_over(bidder)
@@ -237,8 +242,7 @@ class JobMover(AwardSender):
                 self._gone(bidder)
             elif isinstance(error, HandlerFailed) and error.error_type == SystemExit.__name__:
                 machine.left(died_running=True)
-            elif _has_stopped(error) or (sent.call.not_started and not sent.message.movable):
-                # An earlier release reports a stop in the same way as a full mailbox.
+            elif _has_stopped(error):
                 machine.left(died_running=False)
         self.handle(WinnerFailed(bidder, error))
 
@@ -284,7 +288,7 @@ class JobMover(AwardSender):
         if self._machine.phase != "bidding":
             return
         sent = self._awards.get(winner)
-        if sent is None or not (sent.is_gone and sent.message.movable and isinstance(sent.call, AwardCall)):
+        if sent is None or not (sent.is_gone and isinstance(sent.call, AwardCall)):
             return
         now = self._time()
         if not self._machine.reinstate(winner, now, counted_as_death=sent.counts_as_death):
@@ -350,24 +354,16 @@ class JobMover(AwardSender):
         self._later_calls = ()
 
     def answered_again(self, request: LaterCall, kind: str, source: str, payload: bytes) -> None:
-        """Handle the answer to a later call. Only bidders of earlier releases answer an inquiry in this way."""
+        """Handle the answer to a later call. Quotes arrive in reports, so a reply to an inquiry is a refusal."""
         machine, key = self._machine, key_of(source, self._port.bus.calls.sender_epoch)
         if key in machine.accepted:
             self._resume_award(key)
             self.handle(Declined(key, Refused("it has already had this job")))
             return
-        proposal = None
-        if kind == PROPOSAL:
-            with suppress(DecodeError):
-                proposal = Proposal.FromString(payload)
-        if proposal is not None and not proposal.movable and (request.for_quotes or key not in machine.answered):
-            self._call_numbers[key, request.for_quotes] = request.sequence
-            self._proposals[key] = proposal
         if not request.for_quotes:
             self.answer(kind, source, payload)
             return
-        quote = JobQuote() if proposal is None else JobQuote(bid=proposal.bid, weight=proposal.weight, free=1)
-        self.job_quoted(key, "", quote)
+        self.job_quoted(key, "", JobQuote())
         self._queue.step_soon()
 
 

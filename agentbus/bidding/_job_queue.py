@@ -46,6 +46,8 @@ class QueuedJob(Protocol):
 
     def job_started(self, holder: str) -> None: ...
 
+    def job_pinned(self, holder: str) -> None: ...
+
     def reply_lost(self, winner: str) -> None: ...
 
     def job_quoted(self, worker: str, node: str, quote: JobQuote) -> None: ...
@@ -127,17 +129,13 @@ class JobQueue:
         if suspect:
             self.suspects[worker] += 1
 
-    def award_ended(self, worker: str, *, suspect: bool, reports: bool) -> None:
-        """`reports` is False for a worker of an earlier release, which does not report that it is idle."""
+    def award_ended(self, worker: str, *, suspect: bool) -> None:
         if suspect:
             self.suspects -= Counter([worker])
         self.working[worker] -= 1
         if not self.working[worker]:
             del self.working[worker]
             self.last_replies.pop(worker, None)
-            if not reports and self.rebalancer.jobs:
-                self.rebalancer.presume_idle(worker)
-                self.step_soon()
 
     def offer_room(self) -> None:
         """Give the place of a job that has ended to the oldest job that has found none."""
@@ -157,6 +155,8 @@ class JobQueue:
         for calls, late in ((report.waiting, False), (report.late, True)):
             for job in filter(None, map(self.awarded.get, calls)):
                 job.job_waits(worker, late=late)
+        for job in filter(None, map(self.awarded.get, report.pinned)):
+            job.job_pinned(worker)
         for job in filter(None, map(self.awarded.get, report.started)):
             job.job_started(worker)
         for job in filter(None, map(self.awarded.get, report.ended)):

@@ -125,7 +125,9 @@ class MovePlan:
         return 0.0 if self._is_free(worker, quote) else quote.wait_s + self._planned[worker].wait_s
 
     def _backlog(self, worker: str, quote: JobQuote) -> float:
-        return 0.0 if self._is_free(worker, quote) else max(0.0, quote.backlog + self._planned[worker].backlog)
+        if self._is_free(worker, quote) and not quote.needs_approval:
+            return 0.0
+        return max(0.0, quote.backlog + self._planned[worker].backlog)
 
     def _shared_backlog(self, job: WaitingJob, held: JobQuote, rival_bid: float) -> float:
         """Return the holder's part of its backlog. Workers that are cheaper than the rival will take the rest."""

@@ -54,14 +54,11 @@ class SampledDelegation(Delegation[R]):
         else:
             self._size = copies_size
 
-    def _may_sample(self) -> bool:
-        return self._sample > 0 and not self._records.awards_by_name
-
     # -- calls -----------------------------------------------------------------------------------------------------
 
     def _send_call(self) -> None:
         sample: list[str] = []
-        if self._may_sample():
+        if self._sample:
             sample = self._queue.pool.choose(self._sample, self._expected, self._records.rng.sample, self._time())
         if not sample:
             self._has_called_all = True
@@ -96,7 +93,7 @@ class SampledDelegation(Delegation[R]):
             self._call_one(bidder, message, request)
 
     def _call_later(self, message: CallForProposals) -> None:
-        if message.only and self._may_sample() and all(map(self._queue.pool.nodes.get, message.only)):
+        if message.only and self._sample and all(map(self._queue.pool.nodes.get, message.only)):
             for worker in message.only:
                 self._call_another(worker, CallForProposals(only=[worker], price=message.price, waited=True))
         else:
@@ -112,7 +109,7 @@ class SampledDelegation(Delegation[R]):
         self._call_later(CallForProposals())
 
     def draw_helpers(self) -> list[str]:
-        if not self._may_sample():
+        if not self._sample:
             return []
         without_jobs = self._awaited().difference(self._queue.working)
         return self._queue.pool.draw(self._sample, without_jobs, self._records.rng.sample)
@@ -126,7 +123,7 @@ class SampledDelegation(Delegation[R]):
         elif bidder not in self._machine.answered:  # A sample also receives the call to all bidders.
             super().answer(kind, source, payload)
             if (proposal := self._proposals.get(bidder)) is not None:
-                self._queue.pool.add(bidder, proposal.node if proposal.movable else "")
+                self._queue.pool.add(bidder, proposal.node)
 
     def nobody(self, note: str = "") -> None:
         if self._first_bidder:

@@ -37,7 +37,7 @@ class BidderPool:
     """The bidders of one job type from which a node draws its samples.
 
     Attributes:
-        nodes: The node of each bidder, by key. It is empty for a bidder that does not accept calls in its inbox.
+        nodes: The node of each bidder, by key.
     """
 
     def __init__(self) -> None:
@@ -48,7 +48,7 @@ class BidderPool:
 
     def add(self, bidder: str, node: str) -> None:
         """Record a bidder's node. An invalid name is ignored, and the oldest bidder is dropped if the pool is full."""
-        if node and not _is_valid_node(node):
+        if not _is_valid_node(node):
             return
         self.nodes[bidder] = node
         if len(self.nodes) > REMEMBER:
@@ -68,9 +68,9 @@ class BidderPool:
         return self.draw(size, known, pick)
 
     def draw(self, size: int, among: frozenset[str], pick: Picker) -> list[str]:
-        """Return random bidders, or an empty list if there are too few, or if any of them does not support samples."""
+        """Return random bidders, or an empty list if there are too few."""
         bidders = [bidder for bidder in self.nodes if bidder in among]
-        if len(bidders) <= size or not all(map(self.nodes.get, bidders)):
+        if len(bidders) <= size:
             return []
         return pick(bidders, size)
 

@@ -1,9 +1,10 @@
 """A negotiation in which the job stays on offer until it starts. No I/O.
 
-`Negotiation` has one call for proposals, and its awards are final. This subclass adds three rules:
+`Negotiation` has one call for proposals, and its awards are final. This subclass adds four rules:
 
 * A winner can return a job that it has not started. The award is then void, and the job goes to the agent that the
   buyer has chosen for the move, or else to a new call for proposals.
+* A winner that has become blocked or more expensive can refer the job once to a bidder that asks for less.
 * The buyer also calls for bids again while bidders are unresponsive or busy, and after its last candidate has left.
 * A job is not awarded again after `MAX_DEATHS` workers have died while running it.
 
@@ -21,7 +22,7 @@ from types import MappingProxyType
 
 from .._support._failure_classification import FATAL
 from ..errors import AgentBusError, AllFailed, Busy, Refused
-from ._award_rules import Bid
+from ._award_rules import Bid, ranks_by_price
 from ._contract_net import Accept, CallAgain, Candidate, Effect, invalid
 from ._weighted_negotiation import WeightedNegotiation
 
@@ -51,8 +52,8 @@ class StandingOffer(WeightedNegotiation):
         waits_s: For each busy bidder, the estimated time until it could start the job.
         deaths: The number of workers that have died while running the job.
         unresponsive: The number of winners that may have died while running the job.
-        silence_s: The time for which the job waits for silent bidders.
         former_holders: The agents that have returned the job.
+        referred: The bidders that have made or received a referral. They may not make another one.
         worker_left_s: See `JobQueue`. The buyer sets it for a job that has waited.
         incomplete_until_s: See `KnownBidders`. The buyer sets it when it sends the first call.
         bidders_have_work: Whether other jobs of the node had winners during the current call. The buyer sets it.
@@ -65,8 +66,8 @@ class StandingOffer(WeightedNegotiation):
     bidders_have_work = False
     deaths = 0
     unresponsive = 0
-    silence_s = SILENT_BIDDERS_S
     former_holders: frozenset[str] = frozenset()
+    referred: frozenset[str] = frozenset()
     _trusted: Mapping[str, bool] = MappingProxyType({})
     _winner_has_left = False
     _silent_since_s: float | None = None
@@ -113,7 +114,7 @@ class StandingOffer(WeightedNegotiation):
         self._repeat_s = now
 
     def _expects_successor(self, now: float) -> bool:
-        return now < min(self.worker_left_s + self.silence_s, (self.worker_left_s + self._ends_s) / 2)
+        return now < min(self.worker_left_s + SILENT_BIDDERS_S, (self.worker_left_s + self._ends_s) / 2)
 
     def await_successor(self, now: float) -> bool:
         """Return whether a call without subscribers will be repeated, because a worker may be restarting."""
@@ -146,7 +147,7 @@ class StandingOffer(WeightedNegotiation):
             if self._silent_since_s is None:
                 self._silent_since_s = now
                 self._repeat_s = now
-            until_s = min(self._silent_since_s + self.silence_s, self._latest_close_s)
+            until_s = min(self._silent_since_s + SILENT_BIDDERS_S, self._latest_close_s)
             if now < until_s:
                 self._closes_s = min(now + self.window_s, until_s)
                 if now < self._repeat_s:
@@ -252,11 +253,6 @@ class StandingOffer(WeightedNegotiation):
             self._trusted = {**self._trusted, worker: bool(self.competes(worker))}
         return self._trusted[worker]
 
-    def available_candidates(self) -> list[str]:
-        """Return the candidates that were not stuck when they bid, best first."""
-        waits_s = self.waits_s or {}
-        return [bidder for bidder, _, _ in self._next if waits_s.get(bidder, 0.0) < inf]
-
     def refusers(self) -> set[str]:
         """Return the agents that have refused the job for another reason than their backlog."""
         return {key for key, why in self.refusals.items() if not why.retryable and key not in self._proposers}
@@ -312,6 +308,32 @@ class StandingOffer(WeightedNegotiation):
         self.refusals.pop(chosen[0], None)
         accept = self._accept(chosen, now)
         return [Move(accept.ranked, accept.timeout_s)]
+
+    def may_refer(self, winner: str) -> bool:
+        """Return whether a winner may answer its award with a referral."""
+        return bool(self._next) and winner not in self.referred and ranks_by_price(self._rule)
+
+    def refer(self, winner: str, below: float, now: float) -> list[Effect]:
+        """Award the job to the best candidate that bid less than `below` and was not stuck, or else to its winner."""
+        if winner not in self._until:
+            return []
+        if winner in self.failures or winner in self.referred or now >= self._ends_s:
+            return self._failed(winner, Busy("it is busy, and did not start the job"), now)
+        del self._until[winner]
+        void = self._accepted.pop(winner)
+        waits_s = self.waits_s or {}
+        places = (
+            place
+            for place, (bidder, bid, _) in enumerate(self._next, start=1)
+            if bid.bid < below and bidder not in self._ranked_last and waits_s.get(bidder, 0.0) < inf
+        )
+        place = next(places, 0)
+        self._next.insert(0, (winner, void.bid, void.price))
+        bidder, bid, _ = self._next.pop(place)
+        self.referred |= {winner, bidder}
+        # The candidate's own second price could be the job's whole value, although a cheaper bid is still open.
+        price = max(bid.bid, void.price) if self._rule.second_price else bid.bid
+        return [self._accept((bidder, bid, price), now)]
 
     def pass_over(self, winner: str, now: float) -> list[Effect]:
         """Void the award of a winner that has no room for the job now. Try the next candidate, or call again."""

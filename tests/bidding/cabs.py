@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import AsyncIterator
 
 from agentbus import Agent, Context, Message, cooperative, rpc
-from agentbus.bidding._buyer import Delegation
 
 
 class Ride(Message, package="cabs"):
@@ -67,14 +66,3 @@ class Sleeper(Agent):
     async def drive(self, ride: Ride, ctx: Context) -> Trip:
         await asyncio.sleep(self._takes_s)
         return Trip(node=ctx.node)
-
-
-def buy_as_version_0_4(monkeypatch) -> None:
-    """Make buyers send the calls of 0.4.0, whose jobs the winners subcontract or refer."""
-    prepare = Delegation._prepare_call
-
-    def prepare_immovable_call(delegation) -> None:
-        prepare(delegation)
-        delegation._call.movable = False
-
-    monkeypatch.setattr(Delegation, "_prepare_call", prepare_immovable_call)

@@ -8,17 +8,10 @@ from collections.abc import Sequence
 import pytest
 
 from agentbus import Agent, Context, Node, cooperative
-from agentbus.runtime._jobs._subcontracting import WAITING
+from agentbus.bidding._offer_window import MAX_JOBS
 from agentbus.testing import Simulation
 
-from .cabs import Cab, Ride, Trip, buy_as_version_0_4
-
-
-@pytest.fixture(autouse=True, params=["movable", pytest.param("0.4.0", marks=pytest.mark.slow)])
-def protocol(request, monkeypatch):
-    if request.param == "0.4.0":
-        buy_as_version_0_4(monkeypatch)
-    return request.param
+from .cabs import Cab, Ride, Trip
 
 
 class Shuttle(Agent):
@@ -92,7 +85,7 @@ def test_long_jobs_after_short_ones_are_spread(short: int) -> None:
 
 
 @pytest.mark.parametrize("later_cost", [None, 100.0])
-def test_cost_of_a_deferred_job_is_calculated_again(later_cost: float | None) -> None:
+def test_cost_of_a_waiting_job_is_calculated_again(later_cost: float | None) -> None:
     async def scenario(sim: Simulation) -> None:
         buyer, _ = await town(sim, Shuttle(cheap_rides=4, later_cost=later_cost))
         assert sorted(await burst(buyer, [0.001] * 8)) == ["far"] * 5 + ["near"] * 3
@@ -113,19 +106,19 @@ def test_cancelled_burst_starts_no_more_jobs() -> None:
 
 
 @pytest.mark.parametrize("takes_s", [0.001, 0.005, 0.1])
-def test_deferred_jobs_of_a_removed_agent_are_not_lost(takes_s: float, protocol: str) -> None:
+def test_waiting_jobs_of_a_removed_agent_are_not_lost(takes_s: float) -> None:
     async def scenario(sim: Simulation) -> None:
         buyer, near = await town(sim, Shuttle(), others=3)
         jobs = asyncio.create_task(burst(buyer, [takes_s] * 16))
         await sim.sleep(0.003)
         await near.remove("cheapest")
         nodes = await asyncio.wait_for(jobs, 2.0)
-        assert set(nodes) == ({"near"} if (takes_s, protocol) == (0.001, "0.4.0") else {"near", "far"})
+        assert set(nodes) == {"near", "far"}
 
     Simulation(1).run(scenario)
 
 
-def test_deferred_jobs_are_done_after_a_handler_has_failed() -> None:
+def test_waiting_jobs_are_done_after_a_handler_has_failed() -> None:
     async def scenario(sim: Simulation) -> None:
         buyer, _ = await town(sim, Shuttle())
         nodes = await asyncio.wait_for(burst(buyer, [0.001, -1.0, *[0.001] * 8]), 2.0)
@@ -138,8 +131,8 @@ def test_deferred_jobs_are_done_after_a_handler_has_failed() -> None:
 def test_burst_beyond_the_limit_of_waiting_jobs_is_done_once() -> None:
     async def scenario(sim: Simulation) -> None:
         buyer, _ = await town(sim, shuttle := Shuttle())
-        assert set(await burst(buyer, [0.0] * (WAITING + 100))) == {"near"}
-        assert shuttle.rides == WAITING + 101
+        assert set(await burst(buyer, [0.0] * (MAX_JOBS + 100))) == {"near"}
+        assert shuttle.rides == MAX_JOBS + 101
 
     Simulation(1).run(scenario)
 

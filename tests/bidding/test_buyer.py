@@ -20,7 +20,7 @@ from agentbus.agents._bidding_policies import Past
 from agentbus.bidding._award_rules import best, lowest_bids
 from agentbus.bidding._awarded_jobs import Contract
 from agentbus.bidding._buyer import CALLS_PER_FRAME
-from agentbus.bidding._codec import AWARD, CALL, REJECTION, Award, CallForProposals, Proposal, Rejection
+from agentbus.bidding._codec import AWARD, CALL, JOB_RETURNED, REJECTION, Award, CallForProposals, Proposal, Rejection
 from agentbus.bidding._contract_net import Negotiation, Terms
 from agentbus.bidding._job_records import JobRecords
 from agentbus.errors import (
@@ -35,7 +35,7 @@ from agentbus.errors import (
     SchemaMismatch,
 )
 from agentbus.messaging._encoding._serialization import PLAIN, Failure, Frame, decode_frame, encode_frame
-from agentbus.runtime._jobs._bidder import HELD, OPEN
+from agentbus.runtime._jobs._open_bids import HELD, OPEN
 from agentbus.testing import Simulation
 from agentbus.transports._interface import Headers
 from agentbus.transports.memory._transport import MemoryTransport
@@ -452,12 +452,17 @@ async def reply_to(there: Wire, subject: str, body: bytes, sequence: int) -> Any
     return Failure.FromString(frame.payloads[0]) if frame.type.endswith("Failure") else frame
 
 
-async def awarded(there: Wire, call: int) -> bool:
-    """Awards a job to `near`, and says whether it was done; else there was no open bid for it."""
-    award = framed(AWARD, Award(call=call, price=2.0, payment=2.0).SerializeToString(), 10_000 + call)
-    answer = await reply_to(there, DEFAULT.agent("near", AWARD), award, 10_000 + call)
-    assert isinstance(answer, Frame) or "no open bid" in answer.text
-    return isinstance(answer, Frame)
+async def award_to_near(there: Wire, bidder: Node, award: Award, sequence: int) -> Any:
+    """Sends an award to the agent `near` on the node `bidder`, and returns the reply."""
+    award.agent, award.seat = "near", 1
+    inbox = f"default.in.{bidder.name}.{bidder.epoch:x}"
+    return await reply_to(there, inbox, framed(AWARD, award.SerializeToString(), sequence), sequence)
+
+
+async def awarded(there: Wire, bidder: Node, call: int) -> bool:
+    """Awards a job to `near`, and returns whether it was done. A job without an open bid is returned."""
+    reply = await award_to_near(there, bidder, Award(call=call, price=2.0, payment=2.0), 10_000 + call)
+    return reply.type != JOB_RETURNED
 
 
 async def test_two_awards_of_one_job_begin_it_once_and_a_repeated_one_is_no_second(url: str) -> None:
@@ -466,32 +471,28 @@ async def test_two_awards_of_one_job_begin_it_once_and_a_repeated_one_is_no_seco
         call = framed(CALL, CallForProposals(job=Delivery(number=5).SerializeToString()).SerializeToString(), 1)
         offer = await reply_to(stranger, DEFAULT.call("examples.couriers.v1.Delivery"), call, 1)
         assert Proposal.FromString(offer.payloads[0]) == Proposal(bid=2.0, weight=0.0, node=there.name)
-        to_near = DEFAULT.agent("near", AWARD)
-        award = framed(AWARD, Award(call=1, price=3.0, payment=2.0).SerializeToString(), 2)
-        done = await reply_to(stranger, to_near, award, 2)
+        award = Award(call=1, price=3.0, payment=2.0)
+        done = await award_to_near(stranger, there, award, 2)
         assert Receipt.FromString(done.payloads[0]) == Receipt(number=5, courier="near")
-        stranger.transport.send(to_near, award, "default.in.stranger.1_2_1")
-        other = framed(AWARD, Award(call=1, price=3.0, payment=2.0).SerializeToString(), 3)
-        refusal = await reply_to(stranger, to_near, other, 3)
-        assert (refusal.kind, refusal.text) == ("Refused", "this job was awarded to it before")
+        copy = framed(AWARD, award.SerializeToString(), 2)
+        stranger.transport.send(f"default.in.{there.name}.{there.epoch:x}", copy, "default.in.stranger.1_2_1")
+        assert (await award_to_near(stranger, there, award, 3)).type == JOB_RETURNED
         assert notes["done"] == [("near", 5)]
 
 
 @pytest.mark.parametrize(
     ("award", "says"),
     [
-        (Award(call=9, price=3.0, payment=3.0), "no open bid"),
         (Award(call=1, price=1.0, payment=1.0), "it bid 2, and would be paid 1"),
         (Award(call=1, price=math.nan, payment=2.0), "the price is nan"),
     ],
 )
-async def test_an_award_of_no_bid_or_below_the_bid_is_refused(award: Award, says: str) -> None:
+async def test_an_invalid_award_is_refused(award: Award, says: str) -> None:
     notes: dict[str, Any] = {}
-    async with town("memory://hall", near=Courier(2.0, notes)), wire("memory://hall") as stranger:
+    async with town("memory://hall", near=Courier(2.0, notes)) as (_, there), wire("memory://hall") as stranger:
         call = framed(CALL, CallForProposals(job=b"").SerializeToString(), 1)
         await reply_to(stranger, DEFAULT.call("examples.couriers.v1.Delivery"), call, 1)
-        body = framed(AWARD, award.SerializeToString(), 2)
-        assert says in (await reply_to(stranger, DEFAULT.agent("near", AWARD), body, 2)).text
+        assert says in (await award_to_near(stranger, there, award, 2)).text
         assert notes == {}
 
 
@@ -499,34 +500,34 @@ async def test_the_jobs_of_open_bids_have_a_limit_in_bytes_and_the_oldest_bids_g
     notes: dict[str, Any] = {}
     large = b"\x7a\xc0\x84\x3d" + bytes(1_000_000)  # field 15, which a Delivery does not know
     count = HELD // len(large) + 2
-    async with town("memory://hall", near=Courier(2.0, notes)), wire("memory://hall") as stranger:
+    async with town("memory://hall", near=Courier(2.0, notes)) as (_, there), wire("memory://hall") as stranger:
         subject = DEFAULT.call("examples.couriers.v1.Delivery")
         for number in range(1, count + 1):
             body = framed(CALL, CallForProposals(job=large).SerializeToString(), number, 7 * 86_400_000)
             await reply_to(stranger, subject, body, number)
-        assert [await awarded(stranger, number) for number in (1, count)] == [False, True]
+        assert [await awarded(stranger, there, number) for number in (1, count)] == [False, True]
 
 
 async def test_open_bids_have_a_limit_in_number_too() -> None:
     notes: dict[str, Any] = {}
     call, count = CallForProposals(job=b"").SerializeToString(), OPEN + 1
-    async with town("memory://hall", near=Courier(2.0, notes)), wire("memory://hall") as stranger:
+    async with town("memory://hall", near=Courier(2.0, notes)) as (_, there), wire("memory://hall") as stranger:
         calls = PLAIN + encode_frame(Frame(CALL, "stranger", 1, 0, 1, 0, [call] * count, [60_000] * count, [], []))
         await reply_to(stranger, DEFAULT.call("examples.couriers.v1.Delivery"), calls, 1)
-        assert [await awarded(stranger, number) for number in (1, 2, count)] == [False, True, True]
+        assert [await awarded(stranger, there, number) for number in (1, 2, count)] == [False, True, True]
         assert len(notes["done"]) == 2
 
 
 def test_open_bids_that_have_expired_are_dropped_when_others_come() -> None:
     async def scenario(sim: Simulation) -> list[bool]:
-        await sim.node("town", agents={"near": Courier(2.0)})
+        there = await sim.node("town", agents={"near": Courier(2.0)})
         stranger = Wire(MemoryTransport(sim.broker, name="stranger"))
         await stranger.transport.connect()
         for number, deadline_ms in ((1, 500), (2, 5000), (3, 5000)):
             body = framed(CALL, CallForProposals(job=b"").SerializeToString(), number, deadline_ms)
             await reply_to(stranger, DEFAULT.call("examples.couriers.v1.Delivery"), body, number)
             await sim.sleep(1.0)
-        found = [await awarded(stranger, number) for number in (1, 2, 3)]
+        found = [await awarded(stranger, there, number) for number in (1, 2, 3)]
         await stranger.transport.close()
         return found
 

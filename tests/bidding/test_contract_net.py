@@ -11,7 +11,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from agentbus.bidding._award_rules import AwardRule, Bid, every, lowest_bid, second_price
+from agentbus.bidding._award_rules import AwardRule, Bid, lowest_bid, lowest_bids, second_price
 from agentbus.bidding._contract_net import (
     Accept,
     Cancel,
@@ -235,7 +235,7 @@ def test_who_was_believed_dead_is_told_when_the_job_is_done_that_it_is_not_wante
 
 
 def test_when_too_few_are_left_it_says_how_many_were_wanted() -> None:
-    job = negotiation("a", "b", rule=every(2))
+    job = negotiation("a", "b", rule=lowest_bids(2))
     offer(job, a=1.0, b=2.0)
     effects = job.handle(WinnerFailed("b", Refused("a flat tyre")), 100.1)
     assert Cancel("a") in effects
@@ -289,14 +289,14 @@ def test_a_buyer_that_withdraws_cancels_the_winner_and_releases_the_rest() -> No
 
 
 def test_every_waits_for_so_many_and_replaces_each() -> None:
-    job = negotiation("a", "b", "c", "d", rule=every(2))
+    job = negotiation("a", "b", "c", "d", rule=lowest_bids(2))
     assert accepted(offer(job, a=1.0, b=2.0, c=3.0, d=4.0)) == ["a", "b"]
     assert job.handle(Performed("b"), 101.0) == []
     assert accepted(job.handle(WinnerFailed("a", Busy("")), 101.0)) == ["c"]
     *told, end = job.handle(Performed("c"), 102.0)
     assert told == [Reject(("d",), 3.0)]
     assert [winner.bid.bidder for winner in end.winners] == ["b", "c"]  # type: ignore[union-attr]
-    few = negotiation("a", rule=every(2))
+    few = negotiation("a", rule=lowest_bids(2))
     effects = offer(few, a=1.0)
     assert effects[0] == Reject(("a",), None)
     assert "1 bids of at least 2: no other agent answered" in str(ended(effects))
@@ -325,7 +325,7 @@ def test_a_buyer_that_stood_still_past_the_deadline_awards_nothing() -> None:
 
 
 def test_when_more_are_silent_at_once_than_can_be_replaced_all_are_waited_for() -> None:
-    job = negotiation("a", "b", "c", "d", rule=every(3))
+    job = negotiation("a", "b", "c", "d", rule=lowest_bids(3))
     offer(job, a=1.0, b=2.0, c=3.0, d=4.0)
     assert accepted(job.handle(Tick(), 105.0)) == ["d"]
     assert job.handle(Performed("b"), 106.0) == job.handle(Performed("c"), 106.0) == []
@@ -333,7 +333,7 @@ def test_when_more_are_silent_at_once_than_can_be_replaced_all_are_waited_for() 
 
 
 def job_with_two_seats() -> Negotiation:
-    job = negotiation("a", "b", "c", rule=every(2))
+    job = negotiation("a", "b", "c", rule=lowest_bids(2))
     job.one_result_per_seat = True
     offer(job, a=1.0, b=2.0, c=3.0)
     return job
@@ -426,7 +426,7 @@ class World(RuleBasedStateMachine):
         self.now = 50.0
         self.value = value
         self.winners = winners
-        rule = every(winners) if winners > 1 else lowest_bid()
+        rule = lowest_bids(winners) if winners > 1 else lowest_bid()
         self.job = Negotiation(
             rule, value=value, expected=known, now=self.now, window_s=window_s, deadline_s=8.0, patience_s=patience_s
         )

@@ -11,7 +11,7 @@ import pytest
 
 from agentbus import Node, PeerId, lowest_bid, second_price
 from agentbus.awards import AwardRule, Bid, best, lowest_bids
-from agentbus.bidding._codec import AWARD, PROPOSAL, Proposal
+from agentbus.bidding._codec import PROPOSAL, Proposal
 from agentbus.bidding._job_records import WINDOW_S, JobRecords
 from agentbus.deals import Winner
 from agentbus.errors import DeadlineExceeded, NoBids, NoResponders, SchemaMismatch
@@ -127,7 +127,7 @@ def test_an_award_to_an_agent_that_was_removed_is_refused_at_once() -> None:
     Simulation(1).run(scenario)
 
 
-def test_a_busy_copy_subcontracts_to_another_copy_and_each_long_job_starts_once() -> None:
+def test_a_job_moves_from_a_busy_copy_to_another_copy_and_each_long_job_starts_once() -> None:
     async def scenario(sim: Simulation) -> None:
         log: list[str] = []
         epochs = {node.name: node.epoch for node in await taxis(sim, [1.0, 1.2, 1.4], log)}
@@ -199,27 +199,29 @@ def test_endless_patience_does_not_count_the_time_in_which_the_buyer_is_disconne
 
 
 @pytest.mark.slow
-async def test_a_bid_without_a_node_is_awarded_by_name_and_an_invalid_node_fails(tmp_path: Path) -> None:
+async def test_a_foreign_bidder_gets_its_award_only_if_it_names_a_valid_node(tmp_path: Path) -> None:
     server = NatsServer(tmp_path, jetstream=False).start()
     try:
-        async with Node(server.url) as buyer, wire(server.url) as old:
+        async with Node(server.url) as buyer, wire(server.url) as foreign:
 
             def send(source: str, epoch: int, kind: str, payload: bytes, body: bytes, reply: str) -> None:
                 frame = Frame(kind, source, epoch, 1, 1, 0, [payload], [], [], [decode_frame(body[2:]).sequence])
-                old.transport.send(reply.rsplit("_", 2)[0], PLAIN + encode_frame(frame))
+                foreign.transport.send(reply.rsplit("_", 2)[0], PLAIN + encode_frame(frame))
 
             def bid(_subject: str, body: bytes, reply: str, _headers: object) -> None:
                 send("odd", 5, PROPOSAL, Proposal(bid=0.5, node="a.>").SerializeToString(), body, reply)
-                send("taxi", 7, PROPOSAL, Proposal(bid=1.0).SerializeToString(), body, reply)
+                send("vague", 6, PROPOSAL, Proposal(bid=0.7).SerializeToString(), body, reply)
+                send("taxi", 7, PROPOSAL, Proposal(bid=1.0, node="rank").SerializeToString(), body, reply)
 
             def drive(_subject: str, body: bytes, reply: str, _headers: object) -> None:
-                send("taxi", 8, "cabs.Trip", Trip(node="old").SerializeToString(), body, reply)
+                send("taxi", 7, "cabs.Trip", Trip(node="rank").SerializeToString(), body, reply)
 
-            old.transport.subscribe(DEFAULT.call("cabs.Ride"), bid)
-            old.transport.subscribe(DEFAULT.agent("taxi", AWARD), drive)
-            await old.flush()
+            foreign.transport.subscribe(DEFAULT.call("cabs.Ride"), bid)
+            foreign.transport.subscribe("default.in.rank.7", drive)
+            await foreign.flush()
             deal = await buyer.negotiate(Ride(), Trip)
-            assert deal.winners[0].peer == PeerId("taxi", 8), "the copy that replied is the winner"
+            assert deal.winners[0].peer == PeerId("taxi", 7)
             assert isinstance(deal.failures["odd"], SchemaMismatch)
+            assert isinstance(deal.failures["vague"], SchemaMismatch)
     finally:
         server.stop(kill=True)

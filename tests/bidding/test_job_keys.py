@@ -7,10 +7,8 @@ import pytest
 
 from agentbus import Agent, AgentBusError, cooperative, on
 from agentbus.awards import lowest_bid, lowest_bids
-from agentbus.bidding._buyer import Delegation
 from tests.entities.journal import simulated
 
-from .cabs import buy_as_version_0_4
 from .farm import Chore
 
 
@@ -70,22 +68,6 @@ async def test_equal_jobs_have_different_keys(sim):
     assert len({key for _, _, key in runs}) == 2
 
 
-@simulated
-async def test_winners_have_different_keys_if_their_buyer_assigns_no_seats(sim, monkeypatch):
-    encode = Delegation._encode
-
-    def encode_as_version_0_4(*arguments):
-        award = encode(*arguments)
-        award.ClearField("seat")
-        return award
-
-    monkeypatch.setattr(Delegation, "_encode", encode_as_version_0_4)
-    runs = []
-    await add_workers(sim, "ab", runs)
-    await (await sim.node("buyer")).negotiate(Chore(), Chore, award=lowest_bids(2))
-    assert len({key for _, _, key in runs}) == 2
-
-
 async def dispatch(sim, act, strict=True):
     class Dispatcher(Agent):
         strict_idempotency = strict
@@ -119,9 +101,8 @@ async def test_slow_winner_and_its_replacement_supply_one_result_to_a_strict_buy
     assert winners == finished == expected
 
 
-@pytest.mark.parametrize("way", ["move", "subcontract"])
 @simulated
-async def test_job_keeps_its_key_when_a_busy_winner_passes_it_on(sim, way, monkeypatch):
+async def test_job_keeps_its_key_when_it_moves(sim):
     async def act(ctx):
         jobs = [ctx.delegate(Chore(number=number), Chore, deadline_s=60) for number in range(4)]
         if ctx.delivery.attempt == 1:
@@ -130,8 +111,6 @@ async def test_job_keeps_its_key_when_a_busy_winner_passes_it_on(sim, way, monke
         for job in jobs:
             await job
 
-    if way == "subcontract":
-        buy_as_version_0_4(monkeypatch)
     runs = []
     await add_workers(sim, "ab", runs)
     await dispatch(sim, act)

@@ -249,8 +249,8 @@ async def test_bid_stays_valid_when_a_stalled_buyer_repeats_its_call(farm, weigh
 async def test_quick_jobs_with_free_handlers_are_not_reported_on_a_busy_loop(farm, monkeypatch):
     hold, held = JobHolder.hold, []
 
-    def hold_and_check(self, job):
-        hold(self, job)
+    def hold_and_check(self, job, **options):
+        hold(self, job, **options)
         held.append(job)
         self._starts = 0
         self._report_waiting(farm.sim.now())  # Unlike the simulation, uvloop can run a due timer before new tasks.

@@ -1,4 +1,4 @@
-"""A burst is shared among agents that cannot subcontract to one another."""
+"""A burst is shared among agents that work for a profit, by moves and referrals."""
 
 import asyncio
 from math import inf
@@ -8,18 +8,11 @@ import pytest
 from agentbus import NoBids, lowest_bid, second_price
 from agentbus.awards import Bid, best
 from agentbus.bidding._contract_net import Tick
-from agentbus.bidding._weighted_negotiation import WeightedNegotiation
+from agentbus.bidding._standing_offer import StandingOffer
 from agentbus.testing import Simulation
 
-from .cabs import Ride, Tour, Trip, buy_as_version_0_4
+from .cabs import Ride, Tour, Trip
 from .traders import Trader, market
-
-
-@pytest.fixture(autouse=True, params=["movable", pytest.param("0.4.0", marks=pytest.mark.slow)])
-def protocol(request, monkeypatch):
-    if request.param == "0.4.0":
-        buy_as_version_0_4(monkeypatch)
-    return request.param
 
 
 async def burst(buyers, count=30, takes_s=1.0, **options):
@@ -143,7 +136,7 @@ def test_late_duplicate_of_an_award_does_not_win_a_referred_job_again(monkeypatc
 
 def awarded_to_anna(competes=None):
     names = ["anna@1", "bert@1", "cleo@1"]
-    machine = WeightedNegotiation(lowest_bid(), value=None, expected=names, now=0, window_s=1, deadline_s=10)
+    machine = StandingOffer(lowest_bid(), value=None, expected=names, now=0, window_s=1, deadline_s=10)
     machine.competes = competes
     for amount, name in enumerate(names):
         machine.propose(name, Bid(name[:4], float(amount)), 0)
@@ -151,27 +144,28 @@ def awarded_to_anna(competes=None):
 
 
 @pytest.mark.parametrize(
-    ("cheaper", "winner"),
-    [(["cleo@1"], "cleo@1"), (["bert@1", "cleo@1"], "cleo@1"), (["stranger@1"], "anna@1"), ([], "anna@1")],
+    ("distrusted", "stuck", "below", "winner"),
+    [("", "", inf, "bert@1"), ("bert@1", "", inf, "cleo@1"), ("", "bert@1", inf, "cleo@1"), ("", "", 1.0, "anna@1")],
 )
-def test_referral_reaches_only_a_trusted_candidate(cheaper, winner):
-    machine = awarded_to_anna(competes=lambda bidder: bidder != "bert@1")
-    machine.refer("anna@1", cheaper, inf, 0)
+def test_referral_reaches_only_a_cheaper_candidate_that_is_trusted_and_not_stuck(distrusted, stuck, below, winner):
+    machine = awarded_to_anna(competes=lambda bidder: bidder != distrusted)
+    machine.waits_s = {stuck: inf}
+    machine.refer("anna@1", below, 0)
     assert list(machine.doing) == [winner]
     assert not machine.may_refer(winner)
 
 
 def test_second_referral_is_a_failure():
     machine = awarded_to_anna()
-    machine.refer("anna@1", [], inf, 0)
-    machine.refer("anna@1", [], inf, 0)
+    machine.refer("anna@1", 0.0, 0)
+    machine.refer("anna@1", 0.0, 0)
     assert (list(machine.doing), list(machine.failures)) == (["bert@1"], ["anna@1"])
 
 
 def test_referral_of_a_replaced_winner_starts_no_further_copy():
     machine = awarded_to_anna()
     machine.handle(Tick(), 5)
-    assert machine.refer("anna@1", ["cleo@1"], inf, 6) == []
+    assert machine.refer("anna@1", inf, 6) == []
     assert list(machine.doing) == ["bert@1"]
 
 

@@ -7,19 +7,16 @@ import pytest
 from google.protobuf.wrappers_pb2 import BytesValue, StringValue
 
 from agentbus import Agent, Node, rpc
-from agentbus.errors import AgentBusError, Busy, Closed, DeadlineExceeded, RequestFailed, StorageFailed
+from agentbus.errors import Busy, Closed, DeadlineExceeded, RequestFailed, StorageFailed
 from agentbus.messaging._pipeline._large_message_receiver import LargeMessageReceiver
-from agentbus.runtime._jobs._subcontracting import Subcontractor
 from agentbus.runtime._lifecycle._singleton_runner import SingletonRunner
 from agentbus.runtime._singletons._ownership_check import OwnershipCheck
 from agentbus.security._replay_claim_store import ClaimStore
 from agentbus.storage.leases import Holder, Leases
 from agentbus.storage.leases._leader_election import LeaderElection, open_election_bucket
 from agentbus.testing import BackgroundFailed, Simulation
-from tests.bidding.cabs import buy_as_version_0_4
 from tests.runtime.singletons.journal import start
 from tests.runtime.singletons.till import Till, state_of
-from tests.runtime.test_subcontracting import Courier, a_town, at_once
 
 
 async def defect(*_):
@@ -138,17 +135,6 @@ def test_key_works_again_after_the_task_of_its_lock_has_failed(monkeypatch):
                 await node.request(request, StringValue)
         assert await node.request(request, StringValue) == request
 
-    run_with_defect(scenario)
-
-
-def test_buyer_receives_an_error_when_subcontracting_fails(monkeypatch):
-    async def scenario(sim):
-        deals = await at_once(await a_town(sim, a=Courier(1.0)), 2)
-        (error,) = [deal for deal in deals if isinstance(deal, AgentBusError)]
-        assert "subcontracting failed" in str(error)
-
-    buy_as_version_0_4(monkeypatch)
-    monkeypatch.setattr(Subcontractor, "_offered", defect)
     run_with_defect(scenario)
 
 

@@ -13,7 +13,19 @@ import nats
 import pytest
 from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
-from agentbus import Agent, Backoff, Context, DeadlineExceeded, Node, StreamLimits, cooperative, every, on, rpc
+from agentbus import (
+    Agent,
+    AllFailed,
+    Backoff,
+    Context,
+    DeadlineExceeded,
+    Node,
+    StreamLimits,
+    cooperative,
+    every,
+    on,
+    rpc,
+)
 from agentbus._support._subjects import matches
 from agentbus.runtime._lifecycle import _duplicate_agent_detection
 from agentbus.storage import Bucket, Put
@@ -243,8 +255,8 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NatsServer]:
         publish, subscribe = ([pattern for row in rows for pattern in row[half]] for half in (0, 1))
         permissions = {"publish": publish, "subscribe": subscribe}
         users.append({"user": f"feature-{number}", "password": "x", "permissions": permissions})
-    released = {"publish": ["city.call.*", "city.closed.*", "city.to.*.*"]}
-    users.append({"user": "released-buyer", "password": "x", "permissions": released})
+    without_inboxes = {"publish": ["city.call.*", "city.closed.*", "city.to.*.*"]}
+    users.append({"user": "buyer-without-inboxes", "password": "x", "permissions": without_inboxes})
     extra = f"trace: true\nauthorization: {json.dumps({'users': users})}"
     running = NatsServer(tmp_path_factory.mktemp("permissions"), extra=extra).start()
     yield running
@@ -284,14 +296,11 @@ async def test_an_entity_works_with_its_permissions(tmp_path: Path) -> None:
     assert "Violation" not in (tmp_path / "nats.log").read_text()
 
 
-async def test_a_buyer_with_the_released_permissions_still_gets_its_results(
-    server: NatsServer, caplog: pytest.LogCaptureFixture
-) -> None:
-    mine, theirs = (f"nats://{user}:x@{server.where}" for user in ("released-buyer", "anybody"))
+async def test_a_job_fails_with_the_remedy_if_its_buyer_may_not_send_awards(server: NatsServer) -> None:
+    mine, theirs = (f"nats://{user}:x@{server.where}" for user in ("buyer-without-inboxes", "anybody"))
     async with other(theirs, Bidding()), worker(mine) as node:
-        for _ in range(3):
+        with pytest.raises(AllFailed, match=r"Allow this node to publish to city\.in\.>"):
             await node.delegate(Int64Value(value=1), StringValue, deadline_s=WITHIN_S)
-    assert caplog.text.count("allow this node to publish to city.in.>") == 1
 
 
 async def test_what_is_not_permitted_is_logged_and_the_request_ends_with_its_deadline(

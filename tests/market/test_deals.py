@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from agentbus.bidding._award_rules import Bid, best, lowest_bid, lowest_bids
-from agentbus.bidding._contract_net import Ended, Fell, Negotiation, Proposed
+from agentbus.bidding._contract_net import Ended, Negotiation, Proposed, WinnerFailed
 from agentbus.errors import AllFailed, InvalidBid, Refused
 from agentbus.market import EscrowClient, EscrowLedger, Reputation, ReputationConfig, expected_gain
 from agentbus.testing import Simulation
@@ -33,7 +33,7 @@ def test_a_winner_that_did_not_make_its_bid_may_share_its_name(doubled: bool) ->
     job = Negotiation(lowest_bid(), value=None, expected=["anna"], now=0.0, window_s=1.0, deadline_s=10.0)
     for bid in (1.0, 9.0)[: 1 + doubled]:
         job.handle(Proposed(Bid(bidder="anna", bid=bid)), 0.0)
-    (*_, ended) = job.handle(Fell("anna", Refused("it bid 9, and would be paid 1")), 0.0)
+    (*_, ended) = job.handle(WinnerFailed("anna", Refused("it bid 9, and would be paid 1")), 0.0)
     assert isinstance(ended, Ended)
     assert isinstance(ended.error, AllFailed)
     hint = "two bids came from 'anna': is there another agent with this name?"

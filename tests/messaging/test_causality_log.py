@@ -34,7 +34,6 @@ from agentbus.messaging._pipeline._causality_log import (
     place_of,
 )
 from agentbus.testing import Simulation
-from tests.bidding.cabs import buy_as_version_0_4
 
 TRACE = f"00-{'a' * 32}-{'b' * 16}-01"
 EPOCH = 1_870_000_000_000_000_000
@@ -153,11 +152,8 @@ async def a_town(sim: Simulation, seen: Seen) -> Node:
     return await sim.node("desk")
 
 
-@pytest.mark.parametrize("offered_by", ["clerk", "anna"])
-def test_origin_cause_budget_and_trace_are_right_at_every_hop(monkeypatch, offered_by) -> None:
-    """Both jobs go to anna, which is then busy. The clerk moves the second job, or anna subcontracts it."""
-    if offered_by == "anna":
-        buy_as_version_0_4(monkeypatch)
+def test_origin_cause_budget_and_trace_are_right_at_every_hop() -> None:
+    """Both jobs go to anna, which is then busy. The clerk moves the second job."""
     seen: list[Seen] = []
 
     async def scenario(sim: Simulation) -> None:
@@ -179,7 +175,7 @@ def test_origin_cause_budget_and_trace_are_right_at_every_hop(monkeypatch, offer
         above = message_id
     (anna,), (bert,) = by["anna"], by["bert"]
     assert anna[1].startswith("clerk:"), "the call for bids for the job"
-    assert bert[1].startswith(f"{offered_by}:"), "the call for bids for the other job"
+    assert bert[1].startswith("clerk:"), "the call for bids for the other job"
     assert bert[1] != anna[0]
     assert {cause for _, cause, *_ in by["last"]} == {anna[0], bert[0]}
 

@@ -24,7 +24,7 @@ class OpenBid(NamedTuple):
     """A bid that is waiting for a decision.
 
     `awards` is the number of jobs that the agent had won when it bid. `quote` is the bid that applies if the job moves
-    here from another agent. `inbox` belongs to the buyer's node, and is empty unless that node reads reports.
+    here from another agent. `inbox` belongs to the buyer's node, and is empty in a quote.
     """
 
     job: bytes

@@ -36,7 +36,7 @@ LOOKAHEAD = 8
 
 @dataclass(eq=False, slots=True)
 class HeldJob:
-    """A job that this agent has won, and that its buyer can recall until it starts.
+    """A job that this agent has won, and that its buyer can recall until it starts or is pinned.
 
     Attributes:
         order: The job as a message for the mailbox.
@@ -44,6 +44,7 @@ class HeldJob:
         referable: Whether the buyer holds other bids, and accepts a referral.
         reported: Whether the buyer expects a report when the job starts.
         stale: Whether the agent has won other jobs since its bid, and has not calculated the cost again.
+        pinned: Whether the job must stay here, because the agent has asked for its approval.
     """
 
     key: JobKey
@@ -53,6 +54,7 @@ class HeldJob:
     referable: bool
     reported: bool
     stale: bool
+    pinned: bool = False
     began_s: float = 0.0
 
 

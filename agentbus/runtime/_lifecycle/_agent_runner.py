@@ -471,7 +471,6 @@ class AgentRunner(AgentHost):
         cancel(*(task for task in self._others() if task is not current))
         for worker in self.workers.values():
             worker.cancel(but=current)
-        cancel(*self._intake.tasks)
 
     # -- healing ---------------------------------------------------------------------------------------------------
 
@@ -564,7 +563,7 @@ class AgentRunner(AgentHost):
         """Returns the tasks that are handling a message or a tick."""
         ticks = [ticker.task for ticker in self._tickers if ticker.busy]
         handlers = [task for worker in self.workers.values() for task in worker.tasks]
-        return [*handlers, *self._intake.tasks, *ticks, *(task for task in self.drained if not task.done())]
+        return [*handlers, *ticks, *(task for task in self.drained if not task.done())]
 
     def runs(self, task: asyncio.Task[object] | None) -> bool:
         """Whether a behavior of this agent, or its restart, runs in that task."""
@@ -581,7 +580,7 @@ class AgentRunner(AgentHost):
             worker.reject_waiting("its node is gone")
             worker.cancel()
         others = self._others()
-        cancel(*self._intake.tasks, *others)
+        cancel(*others)
         # Step 2: wait a limited time for them to end.
         for task in await settle([*self.tasks(), *others, *([self._lifecycle] if self._lifecycle else [])], HOOK_S):
             self.log.error("a behavior ignores its cancellation and is left behind", behavior=task.get_name())
