@@ -66,6 +66,7 @@ class CommandConnection:
 
     def __init__(self, transport: Transport, name: str, realm: str) -> None:
         self.transport = transport
+        self.name = name
         self.election_deadline = -inf
         self._inbox = f"{Subjects(realm).realm}.in.{name}"
         self._requests = 0

@@ -198,6 +198,10 @@ class Identity:
     def _reads_streams(self) -> bool:
         return self.credentials.enrolled.role in ("agent", *MAKERS)
 
+    @property
+    def _is_enroller(self) -> bool:
+        return self.credentials.enrolled.role == "enroller"
+
     def issuers(self) -> Issuers:
         """Return the realm's current issuers."""
         return self._keys.issuers

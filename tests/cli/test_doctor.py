@@ -10,16 +10,13 @@ from pathlib import Path
 import nats
 import pytest
 from google.protobuf.wrappers_pb2 import BytesValue
-from structlog.testing import capture_logs
 
-from agentbus import Agent, Node, StreamLimits
-from agentbus.messaging._durable import _durable_stream_monitor as stream_watch
+from agentbus import Agent, Node, __version__
 from agentbus.security.realm import _account_jwts as account_jwts
 from agentbus.security.realm import _permissions as separation
 from bench._harness.folders import map_files
 from bench._harness.nats_server import NatsServer
 from bench._harness.realm_servers import World
-from bench._harness.waiting import until
 from tests.cli import forked
 from tests.cli.commands import ROOT
 
@@ -67,38 +64,20 @@ async def publisher(server, **options):
         yield
 
 
-def logged(logs, event):
-    return [entry for entry in logs if entry["event"] == event]
-
-
 async def test_doctor_names_outdated_streams_and_a_new_node_updates_them(server):
     async with publisher(server):
         pass
-    before = await stream(server, DEAD, max_age=7 * DAY_NS), await stream(server, LOG, allow_batched=False)
+    unmigrated = {"metadata": {}, "allow_batched": False}
+    before = await stream(server, DEAD, max_age=7 * DAY_NS), await stream(server, LOG, **unmigrated)
     assert [finding["problem"] for finding in await doctor("--url", server.url)] == [
         f"Stream {LOG} has outdated settings: allow_batched.",
+        f"The realm has not been migrated to {__version__}.",
         f"Dead letters in stream {DEAD} expire after 7 days.",
     ]
     assert (await stream(server, DEAD), await stream(server, LOG)) == before
-    with capture_logs() as logs:
-        async with publisher(server):
-            await until(lambda: logged(logs, "an older node's age limit for dead letters was removed"))
+    async with publisher(server):
+        pass
     assert await doctor("--url", server.url) == []
-
-
-@pytest.mark.extended
-async def test_a_running_node_removes_the_age_limit_of_an_older_node_and_keeps_any_other(server, monkeypatch):
-    monkeypatch.setattr(stream_watch, "LOOK_S", 0.01)
-    with capture_logs() as logs:
-        async with publisher(server, durable=StreamLimits(max_age_s=86400.0)):
-            await stream(server, DEAD, max_age=DAY_NS)
-            await until(lambda: logged(logs, "an older node's age limit for dead letters was removed"))
-            assert (await stream(server, DEAD))["max_age"] == 0
-            await stream(server, DEAD, max_age=30 * DAY_NS)
-            await until(lambda: logged(logs, "dead letters expire"))
-            (finding,) = await doctor("--url", server.url)
-    assert finding["remedy"] == f"Run: nats stream edit {DEAD} --max-age 0"
-    assert [entry["days"] for entry in logged(logs, "dead letters expire")] == [30]
 
 
 async def test_doctor_names_a_server_without_jetstream(tmp_path):

@@ -4,7 +4,7 @@ Stop all nodes first, and follow the steps in docs/guides/backup.md. Everything 
 lost, including payments and charges to budgets.
 
 The command refuses a damaged file, another realm's backup, and servers that already hold the realm's streams. If the
-restore is interrupted, run the command again.
+restore is interrupted, run the command again. The backup of an earlier agentbus is migrated to this version.
 
 A repeated restore deletes only the incomplete streams that it created. With identities, sites cannot copy events until
 the restore has ended or you have run 'agentbus realm push'. One-time tokens that the backup records as used stay used.
@@ -37,6 +37,7 @@ from typing import TYPE_CHECKING
 
 from agentbus._support._file_operations import WINDOWS, lock
 from agentbus.errors import ConfigurationError
+from agentbus.runtime._migration import migrate
 from agentbus.storage._backup._file import BackupReader, open_backup
 from agentbus.storage._backup._restoring import fill, finish, plan
 from agentbus.transports.nats._replica_comparison import UNDECLARED_REMEDY
@@ -111,6 +112,7 @@ async def _restore(arguments: Namespace, backup: BackupReader) -> None:
         async with linked(arguments.url, origin.realm) as link:
             transport = nats_transport(link.transport)
             warnings = await fill(transport, backup, arguments.replicas, show_progress)
+            await migrate(transport, origin.realm, link.name)
             await finish(transport, backup)
     for warning in warnings:
         note(warning)
@@ -142,6 +144,7 @@ def _matching_folder(arguments: Namespace, backup: BackupReader) -> RealmFolder:
 
 
 async def _restore_with_identities(arguments: Namespace, backup: BackupReader, realm: RealmFolder) -> list[str]:
+    from agentbus.security.realm._data_migration import migrate_data
     from agentbus.security.realm._operator_records import share
     from agentbus.security.realm._permissions import register_stream
     from agentbus.security.realm._restore_access import operator_connection, streams_connection
@@ -155,6 +158,7 @@ async def _restore_with_identities(arguments: Namespace, backup: BackupReader, r
         )
     if any(stream.name == register_stream(origin.realm) for stream in backup.streams):
         await share(realm, int(time()))  # The enrollers read the folder's revocations from the register.
+    await migrate_data(realm)
     async with operator_connection(realm) as transport:
         await finish(transport, backup)
     removable = (f"KV_{origin.realm}_", f"agentbus_{origin.realm}_shard_")

@@ -1,7 +1,7 @@
 """Monitors the realm's streams for durable events.
 
 The monitor warns of readers whose waiting events approach a limit, reports events that were dropped before they were
-handled, and removes payloads and age limits that are not needed.
+handled, and removes payloads that are not needed.
 """
 
 from __future__ import annotations
@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 from math import inf
 
@@ -20,9 +19,8 @@ from ..._concurrency._tasks import cancel, restarting, spawn
 from ...errors import AgentBusError, Unauthorized
 from ...transports._domains import DomainTransport
 from ...transports._interface import ConsumerSpec, Inspecting, RestrictedTransport, StreamState, Transport
-from ...transports._stream_specs import StreamLimits
 from ._cleared_positions import ClearedPositions, cleared_position
-from ._durable_streams import DurableStreams, dead_spec, log_spec
+from ._durable_streams import DurableStreams
 from ._loss_detection import Loss, LossDetector
 from ._reader_records import ReaderRecords
 from ._retention import EndangeredReader, Reader, RetentionEstimator, RetentionWarnings
@@ -38,7 +36,6 @@ NEARLY_FULL, CALM = 0.8, 0.7
 SURVEY_S, SURVEY_SHARE = 300.0, 0.02
 """A log that is full of handled events is normal. Its readers are therefore checked again only after these seconds, or
 after this fraction of the log's events or of its age limit."""
-_DAY_S = 86400
 
 
 class StreamMonitor:
@@ -49,7 +46,7 @@ class StreamMonitor:
         streams: The realm's streams.
         log: Receives the warnings.
         dead: Whether this node may read the state of the dead-letter stream.
-        grow: Enlarges the streams, which older nodes and other clients may be filling.
+        grow: Enlarges the streams, which other clients may be filling.
         records: The node's records of readers. Without them, only the node's own consumers are checked.
         cleared: Stores the positions of the node's quiet consumers.
 
@@ -79,7 +76,6 @@ class StreamMonitor:
             cleared.before_close = self._check_stopped
         looks = (self._look_at_log, self._look_at_content)
         self._looks = (*looks, self._look_at_dead) if dead else looks
-        self._expiry = DeadLetterExpiry(transport, streams.subjects.realm, log)
         self._retention = RetentionEstimator(transport, streams.subjects.realm, streams.log)
         self._warnings = RetentionWarnings()
         self._survey: upward.ReaderSurvey | None = None
@@ -145,7 +141,7 @@ class StreamMonitor:
             for look in self._looks:
                 try:
                     await look(transport)
-                except AgentBusError as error:  # disconnected, or the realm has older permissions
+                except AgentBusError as error:  # disconnected, or a permission is missing
                     self._log.debug("a stream could not be checked", error=str(error))
             await asyncio.sleep(LOOK_S)
 
@@ -216,7 +212,6 @@ class StreamMonitor:
         if state.fullest[0] == "max_bytes":
             remedy += f", or enlarge the stream: {self._streams.subjects.command('cluster --max-bytes dead=SIZE')}"
         self._warn(self._streams.dead, *state.fullest, remedy)
-        await self._expiry.check(transport, state.limits.max_age_s)
 
     def _warn(self, stream: str, setting: str, share: float, remedy: str) -> None:
         if share >= NEARLY_FULL and stream not in self._full:
@@ -239,48 +234,3 @@ class StreamMonitor:
             by=setting,
             remedy=f"raise it by Node(durable=StreamLimits({setting}=...)), or add nodes that handle them",
         )
-
-
-class DeadLetterExpiry:
-    """Removes the age limit that an older node has put on the dead-letter stream.
-
-    A node of the first release gives that stream the age limit of the event log whenever it starts, which can also
-    happen in the middle of a rolling upgrade. Only the stream's actual settings reveal this. Any other age limit was
-    chosen by an administrator, so it stays, with one warning.
-    """
-
-    def __init__(self, transport: Transport, realm: str, log: FilteringBoundLogger) -> None:
-        self._transport = transport
-        self._events = log_spec(realm, StreamLimits()).name
-        self._dead = dead_spec(realm, StreamLimits())
-        self._log = log
-        self._left_alone_s = 0.0
-
-    async def check(self, inspector: Inspecting, age_s: float) -> None:
-        """Remove the age limit `age_s` that the stream has now, or warn about it once."""
-        if age_s in (0, self._left_alone_s):
-            return
-        stream, days = self._dead.name, round(age_s / _DAY_S, 2)
-        if set_by_older_node(age_s, (await inspector.stream_state(self._events)).limits.max_age_s):
-            try:
-                await self._transport.ensure_stream(replace(self._dead, limits=StreamLimits(max_age_s=0.0)))
-            except AgentBusError as error:
-                if not self._transport.connected:
-                    raise  # The next check tries again.
-                self._log.debug("the age limit of dead letters could not be removed", error=str(error))
-            if not (await inspector.stream_state(stream)).limits.max_age_s:
-                self._log.warning("an older node's age limit for dead letters was removed", stream=stream, days=days)
-                return
-        self._left_alone_s = age_s
-        remedy = f"if this is not intended, run: {removal_command(stream)}"
-        self._log.warning("dead letters expire", stream=stream, days=days, remedy=remedy)
-
-
-def set_by_older_node(dead_age_s: float, log_age_s: float) -> bool:
-    """Whether an age limit of the dead letters is one that the first release sets."""
-    return dead_age_s > 0 and dead_age_s in (log_age_s, StreamLimits().max_age_s)
-
-
-def removal_command(stream: str) -> str:
-    """Return the NATS CLI command that removes a stream's age limit."""
-    return f"nats stream edit {stream} --max-age 0"

@@ -263,8 +263,8 @@ class Enroller(Agent):
     async def provision_sites(self, ctx: Context) -> None:
         """Create the streams of each site that has lost them, or that has new buckets."""
         if is_hub(ctx, self._storage.state):
-            for site, error in (await self._sites.check(ctx.transport, self._storage.state)).items():
-                ctx.log.warning("the streams of a site could not be created", site=site, error=str(error))
+            for site, error in (await self._sites.check(ctx.transport, self._storage.state, ctx.node)).items():
+                ctx.log.warning("the streams of a site could not be created or migrated", site=site, error=str(error))
 
     @every(GROWTH_CHECK_S)
     async def grow_replay_records(self, ctx: Context) -> None:

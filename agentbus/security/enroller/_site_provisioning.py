@@ -17,9 +17,11 @@ from ...messaging._durable._site_setup import set_up_streams
 from ...messaging._durable._stream_growth import StreamGrowth
 from ...messaging._sites._site_placement import Placement, in_domain, locate
 from ...messaging._sites._site_server_config import site_limits
+from ...runtime._migration import migrate, outdated_streams
 from ...transports._domains import DomainTransport
 from ...transports._interface import StreamState, Transport
 from ...transports._stream_specs import StreamLimits, StreamSource, StreamSpec
+from ...transports.nats._transport import NatsTransport
 from ..electorate._voter_set_follower import epochs_stream, epochs_subject
 from ..realm._state_file import RealmState
 from ._stream_rollups import forbid_rollups
@@ -78,12 +80,13 @@ async def _overtake_mirror(transport: Transport, realm: str, mirror: StreamState
 
 
 class SiteProvisioner:
-    """Checks that each reachable site has its streams."""
+    """Checks that each reachable site has its streams, and migrates the site once the hub has been migrated."""
 
     def __init__(self) -> None:
         self._made: dict[str, object] = {}
+        self._migrated: set[str] = set()
 
-    async def check(self, transport: Transport, state: RealmState) -> dict[str, AgentBusError]:
+    async def check(self, transport: Transport, state: RealmState, node: str) -> dict[str, AgentBusError]:
         """Create what is missing, and return the error of each reachable site at which that failed."""
         errors: dict[str, AgentBusError] = {}
 
@@ -92,14 +95,20 @@ class SiteProvisioner:
             assert isinstance(there, DomainTransport)
             with suppress(AgentBusError):  # The site is offline.
                 mirror = await there.stream_layout(epochs_stream(state.public.realm), timeout_s=_ASK_S)
-                if mirror is None or self._made.get(site) != wanted:
-                    try:
+                try:
+                    if mirror is None or self._made.get(site) != wanted:
                         await set_up_site(transport, state, site)
                         self._made[site] = wanted
-                    except AgentBusError as error:
-                        errors[site] = error
+                    await self._migrate(transport, state.public.realm, site, node)
+                except AgentBusError as error:
+                    errors[site] = error
                 if mirror is not None:
                     await _overtake_mirror(transport, state.public.realm, mirror.state)
 
         await asyncio.gather(*map(check_site, state.sites))
         return errors
+
+    async def _migrate(self, hub: Transport, realm: str, site: str, node: str) -> None:
+        if site not in self._migrated and isinstance(hub, NatsTransport) and not await outdated_streams(hub, realm):
+            await migrate(hub.in_domain(site), realm, node)
+            self._migrated.add(site)

@@ -273,6 +273,7 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
                 *event_subjects,
                 *answers,
                 enrol,
+                "$SRV.PING",  # The migration of a site checks the versions of the nodes.
                 f"{realm}.epochs.set",
                 own_history,
                 *_streams(every, ("STREAM.INFO.{s}",), _MAKE),

@@ -25,6 +25,7 @@ from ...errors import ConfigurationError, StorageFailed
 from ...messaging._durable._realm_streams import realm_streams
 from ...messaging._durable._restore_marks import with_mark
 from ...messaging._sites._site_streams import first_outbox_sequence
+from ...transports._format_version import refuse_newer_format
 from ...transports._restore_check import RESTORING, sentinels
 from ...transports._stream_specs import TTL, own_headers
 from ...transports.nats._jetstream import STREAM_MISSING, ApiError
@@ -70,6 +71,8 @@ async def plan(transport: NatsTransport, backup: BackupReader) -> Plan:
             f"nats-server {transport.server_version} cannot restore a backup of nats-server {origin.server_version}. "
             "Upgrade the servers first."
         )
+    for stream in backup.streams:
+        refuse_newer_format(stream.config, "the backup")
     if transport.domain != origin.domain:
         raise ConfigurationError(
             f"the backup is from the JetStream domain {origin.domain!r}, but the servers use {transport.domain!r}. "

@@ -22,7 +22,7 @@ from ._lost_messages import LostMessageFinder
 from ._reconnect import ConnectionSupervisor
 from ._replica_probes import ReplicaProbes
 from ._restore_detection import RestoreDetector
-from ._stream_configuration import state_of
+from ._stream_configuration import state_of, without_rollups
 from ._stream_get_and_delete import StreamMessageApi
 from ._stream_publisher import StreamPublisher
 from ._stream_sizing import JetStreamSizing
@@ -146,7 +146,7 @@ class DomainAccess:
 
     async def forbid_rollups(self, stream: str, *, timeout_s: float = 2.0) -> None:
         """Make a stream refuse the header ``Nats-Rollup``, if it exists. Raises `StorageFailed`, `Unauthorized`."""
-        await self._stream.forbid_rollups(stream, asyncio.get_running_loop().time() + timeout_s)
+        await self._stream.change(stream, without_rollups, timeout_s)
 
     async def probe(self, subject: str, answered: Callable[[str], None], *, wait_s: float) -> None:
         """Call `answered` with the name of each stream that captures a subject, for `wait_s`. Nothing is stored."""
@@ -169,3 +169,8 @@ class DomainAccess:
 
 def _domain_of(source: dict[str, Any]) -> str:
     return str(source.get("external", {}).get("api", "")).removeprefix("$JS.").removesuffix(".API")
+
+
+def jetstream_of(transport: DomainAccess) -> JetStream:
+    """Return the JetStream client of a transport, for the calls that `Transport` does not offer."""
+    return transport._stream  # pyright: ignore[reportPrivateUsage]

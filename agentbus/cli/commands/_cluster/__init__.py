@@ -30,7 +30,7 @@ from agentbus._inspection._cluster_state import ClusterState, StreamStatus, inco
 from agentbus._inspection._problem_collector import current_problems, read_once
 from agentbus._inspection._problem_tracking import Problem
 from agentbus.errors import StorageFailed, Unauthorized
-from agentbus.transports._restore_check import refuse_partial_restore
+from agentbus.runtime._storage_check import refuse_unusable_storage
 from agentbus.transports.nats._api_calls import allow_for_election
 
 from ..._common_options import add_link, seconds
@@ -136,7 +136,7 @@ async def _change_and_read(arguments: Namespace) -> tuple[str, BrokerObserver, l
     timeout_s = arguments.timeout
     async with operator_link(arguments, arguments.wait if arguments.replicas else 0.0) as (link, realm, urls):
         allow_for_election(link)
-        await refuse_partial_restore(link.transport, realm)
+        await refuse_unusable_storage(link.transport, realm)
         read_state = partial(read_cluster, link, realm, timeout_s, urls)
         state = await read_state()
         if arguments.replicas or arguments.max_bytes or arguments.keep_days:

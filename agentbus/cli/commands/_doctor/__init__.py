@@ -38,19 +38,13 @@ from agentbus._inspection._discovery import Census, Service, read_services
 from agentbus._inspection._problem_collector import current_problems, read_once
 from agentbus._inspection._problem_tracking import Problem, setup_problem
 from agentbus._inspection._queries import CommandConnection
-from agentbus.errors import (
-    ConfigurationError,
-    ConnectionFailed,
-    DeadlineExceeded,
-    NoResponders,
-    StorageFailed,
-    Unauthorized,
-)
-from agentbus.messaging._durable._durable_stream_monitor import removal_command, set_by_older_node
+from agentbus.errors import ConnectionFailed, DeadlineExceeded, NoResponders, StorageFailed, Unauthorized
 from agentbus.messaging._durable._durable_streams import content_spec, dead_spec, log_spec
 from agentbus.messaging._durable._realm_event_history import history_spec
 from agentbus.observability._log_setup import configure as configure_logs
-from agentbus.transports._restore_check import RESTORING, refuse_partial_restore
+from agentbus.runtime._migration import outdated_among
+from agentbus.runtime._storage_check import refuse_unusable_storage
+from agentbus.transports._restore_check import RESTORING, PartialRestore
 from agentbus.transports._stream_specs import StreamLimits, StreamSpec
 from agentbus.transports.nats._jetstream import STREAM_MISSING
 from agentbus.transports.nats._stream_configuration import needed_changes
@@ -245,8 +239,8 @@ async def _findings_of(*checks: AsyncIterator[Problem]) -> list[Problem]:
 async def _is_being_restored(link: CommandConnection, realm: str, timeout_s: float) -> bool:
     """The usual remedies would create the missing streams, and the restore could then not be continued."""
     try:
-        await refuse_partial_restore(link.transport, realm, timeout_s)  # This needs no permission to list the streams.
-    except ConfigurationError:
+        await refuse_unusable_storage(link.transport, realm, timeout_s)  # This needs no permission to list the streams.
+    except PartialRestore:
         return True
     with suppress(StorageFailed, Unauthorized):  # The other checks report these.
         return any(
@@ -334,10 +328,12 @@ async def _check_streams(
         elif required:
             remedy = f"{start} If the stream is still missing, check that program's log for out-of-storage errors."
             yield setup_problem("stream", f"Stream {spec.name} does not exist.", remedy)
-    log, dead = log_spec(realm, StreamLimits()).name, dead_spec(realm, StreamLimits()).name
-    log_s, dead_s = (configs.get(stream, {}).get("max_age", 0) / 1e9 for stream in (log, dead))
-    if dead_s:
-        remedy = start if set_by_older_node(dead_s, log_s) else f"Run: {removal_command(dead)}"
+    if isinstance(link.transport, NatsTransport) and outdated_among(link.transport, realm, configs):
+        remedy = f"Stop the nodes of the previous version. {push or 'Then start a node of this version.'}"
+        yield setup_problem("stream", f"The realm has not been migrated to {__version__}.", remedy)
+    dead = dead_spec(realm, StreamLimits()).name
+    if dead_s := configs.get(dead, {}).get("max_age", 0) / 1e9:
+        remedy = f"Run: nats stream edit {dead} --max-age 0"
         yield setup_problem("stream", f"Dead letters in stream {dead} expire after {dead_s / 86400:g} days.", remedy)
 
 

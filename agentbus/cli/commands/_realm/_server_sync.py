@@ -25,15 +25,20 @@ CONNECT_S = 1.0
 
 def push_realm(realm: MigratingFolder, *, register: Path | None = None, force: bool = False) -> list[str]:
     """Do the work of ``realm push``, and return the names of the updated servers. See `prepare` for the options."""
+    from agentbus.security.realm._data_migration import check_before_push, migrate_data
+
     from ._folder_migration import finish, prepare
 
     configure_logs("error")
+    run_async(check_before_push(realm, int(time())))
     run_async(prepare(realm, int(time()), register=register, force=force))
     there = take_over(realm, int(time()))
     now_s = int(time())
     updated = pushed(realm, realm.sign_anew(now_s), now_s, there=there, saved=False, share=False)
     run_async(finish(realm, now_s))
     shared(realm, "The enrollers have not received the change", timeout_s=5.0)
+    if run_async(migrate_data(realm)):
+        note("The realm's data was migrated to this version of agentbus. You can now start the nodes.")
     return updated
 
 

@@ -1,0 +1,171 @@
+"""Brings the data that an earlier version of agentbus has stored on a broker to the current format version.
+
+There is one migration for all earlier formats. It first checks that no node of another version runs, then changes the
+data, and records the new version last. Each step can be repeated, so the migration needs no lock: it may be interrupted
+at any point, and several nodes may run it at once. To change a stored form, add such a step to `_migrate_data`. If a
+small reader for the old form costs less than a step, keep the reader instead.
+
+The format version of a realm is the lowest version of its `versioned_streams`. A realm without any of them is new. The
+hub and each site have their own streams, and migrate separately.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Iterable
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from .._support._storage_defaults import STORAGE_S
+from .._version import __version__
+from ..errors import ConfigurationError, NotConnected, Unauthorized
+from ..messaging._durable._durable_streams import dead_spec, log_spec
+from ..messaging._durable._realm_event_history import history_spec
+from ..observability._loggers import get_logger
+from ..transports._format_version import FORMAT_VERSION, format_of, refuse_newer_format, with_current_format
+from ..transports._interface import Denial, Headers, has_role
+from ..transports._stream_specs import StreamLimits
+from ..transports.nats._domain_access import jetstream_of
+from ..transports.nats._stream_configuration import nanoseconds
+from ..transports.nats._transport import NatsTransport
+
+PING = "$SRV.PING"
+PING_S = 2.0
+"""Seconds for which the replies of running nodes are collected. A realm waits for them only once."""
+MAX_NAMES = 10
+"""The number of nodes that an error lists."""
+
+StreamConfig = dict[str, Any]
+
+
+def versioned_streams(transport: NatsTransport, realm: str) -> tuple[str, ...]:
+    """Return the streams that show the format version of a realm.
+
+    A realm with identities always has its log. Other realms create each stream on its first use, so their agents may
+    have used only the history or the bucket ``checkpoints``.
+    """
+    log = log_spec(realm, StreamLimits()).name
+    return (log,) if has_role(transport) else (history_spec(realm).name, f"KV_{realm}_checkpoints", log)
+
+
+async def read_configs(transport: NatsTransport, streams: Iterable[str], timeout_s: float) -> dict[str, StreamConfig]:
+    """Return the configuration of each of the streams that exists and may be read. Raises `StorageFailed`."""
+    names = list(dict.fromkeys(streams))
+    reads = (jetstream_of(transport).configuration(name, timeout_s) for name in names)
+    configs: dict[str, StreamConfig] = {}
+    for name, answer in zip(names, await asyncio.gather(*reads, return_exceptions=True), strict=True):
+        if isinstance(answer, BaseException):
+            raise answer
+        if answer is not None:
+            configs[name] = answer
+    return configs
+
+
+def outdated_among(transport: NatsTransport, realm: str, configs: dict[str, StreamConfig]) -> list[str]:
+    """Return the versioned streams with an older format. Raises `ConfigurationError` if a stream has a newer one."""
+    for config in configs.values():
+        refuse_newer_format(config, f"realm {realm!r}")
+    names = [name for name in versioned_streams(transport, realm) if name in configs]
+    return [name for name in names if format_of(configs[name]) < FORMAT_VERSION]
+
+
+async def outdated_streams(transport: NatsTransport, realm: str, timeout_s: float = STORAGE_S) -> list[str]:
+    """Read the versioned streams, and apply `outdated_among`. The list is empty if the realm needs no migration."""
+    configs = await read_configs(transport, versioned_streams(transport, realm), timeout_s)
+    return outdated_among(transport, realm, configs)
+
+
+async def migrate(transport: NatsTransport, realm: str, node: str) -> bool:
+    """Migrate the realm's data in the JetStream domain of `transport`, and return whether that was necessary.
+
+    Args:
+        node: The name under which the connection may receive replies.
+
+    Raises:
+        ConfigurationError: A node of another version runs, the data has a newer format, or a permission is missing.
+        StorageFailed, NotConnected: The migration was interrupted, and can be repeated.
+    """
+    outdated = await outdated_streams(transport, realm)
+    if not outdated:
+        return False
+    try:
+        await refuse_other_versions(transport, realm, node)
+        await _migrate_data(transport, realm)
+        for stream in outdated:
+            await jetstream_of(transport).change(stream, with_current_format, STORAGE_S)
+    except Unauthorized as error:
+        raise ConfigurationError(
+            f"realm {realm!r} must be migrated to format version {FORMAT_VERSION}, but a permission is missing "
+            f"({error}). Start the first node as a NATS user that may publish to {PING} and $JS.API.STREAM.UPDATE.*."
+        ) from error
+    get_logger("agentbus", realm=realm).info("realm migrated", format_version=FORMAT_VERSION)
+    return True
+
+
+async def refuse_other_versions(transport: NatsTransport, realm: str, node: str) -> None:
+    """Raise `ConfigurationError` if a node of another version of agentbus hosts an agent in the realm.
+
+    Raises:
+        Unauthorized: The connection may not ask the nodes.
+        NotConnected: The connection was interrupted, so replies may be missing.
+    """
+    versions = await _versions_of_nodes(transport, realm, node)
+    others = sorted(f"{name} ({version or '0.1.0'})" for name, version in versions if version != __version__)
+    if others:
+        more = f" and {len(others) - MAX_NAMES} more" if len(others) > MAX_NAMES else ""
+        servers = ", restart each `agentbus server` with this version" if has_role(transport) else ""
+        raise ConfigurationError(
+            f"realm {realm!r} cannot be migrated to agentbus {__version__}, because these nodes run another version: "
+            f"{', '.join(others[:MAX_NAMES])}{more}. Stop them{servers}, and then try again."
+        )
+
+
+async def _versions_of_nodes(transport: NatsTransport, realm: str, node: str) -> set[tuple[str, str]]:
+    """Return the name and the version of each node that answers. The version is empty if the node reports none."""
+    versions: set[tuple[str, str]] = set()
+    is_denied = False
+
+    def receive(_subject: str, body: bytes, _reply: str, headers: Headers | None) -> None:
+        nonlocal is_denied
+        is_denied |= isinstance(headers, Denial)
+        with suppress(ValueError, KeyError, TypeError):  # The services of other frameworks answer too.
+            metadata = json.loads(body)["metadata"]
+            if (metadata["framework"], metadata["realm"]) == ("agentbus", realm):
+                versions.add((str(metadata["node"]), str(metadata.get("framework_version", ""))))
+
+    inbox = f"{realm}.in.{node}.versions"
+    reconnects = transport.statistics().reconnects
+    subscription = transport.subscribe(inbox, receive)
+    try:
+        transport.expect_denial(PING, inbox)
+        transport.send(PING, b"", inbox)
+        await transport.flush(timeout_s=STORAGE_S)
+        await asyncio.sleep(PING_S)
+        await transport.flush(timeout_s=STORAGE_S)
+    finally:
+        subscription.unsubscribe()
+    if is_denied:
+        raise Unauthorized(f"this connection may not publish to {PING}")
+    if transport.statistics().reconnects != reconnects:
+        raise NotConnected(f"the connection was lost during the migration of realm {realm!r}. Try again.")
+    return versions
+
+
+async def _migrate_data(transport: NatsTransport, realm: str) -> None:
+    log = log_spec(realm, StreamLimits()).name
+    log_config = (await read_configs(transport, [log], STORAGE_S)).get(log, {})
+    dead = dead_spec(realm, StreamLimits()).name
+    keeping_letters = partial(_keeping_dead_letters, log_config.get("max_age", 0))
+    await jetstream_of(transport).change(dead, keeping_letters, STORAGE_S)
+
+
+def _keeping_dead_letters(log_age_ns: int, config: StreamConfig) -> StreamConfig:
+    """Return the configuration of a dead-letter stream that drops no letter.
+
+    Format 1 gave this stream the age limit of the log, and the formats up to 5 dropped the oldest letters when it was
+    full. Any other age limit is an administrator's choice, and stays.
+    """
+    is_inherited = config["max_age"] in (log_age_ns, nanoseconds(StreamLimits().max_age_s))
+    return {**config, "discard": "new", "max_age": 0 if is_inherited else config["max_age"]}
