@@ -1,7 +1,8 @@
 """Begin work, or finish it: ``python -m tests.released.begun_work begin|finish NATS_URL [OPTION ...]``.
 
-Both 0.4.0 and this version run this program for `check_begun_work`. It saves the ids and keys that its handlers have
-seen. The options are ``signed``, ``short_window``, and the names of class attributes to set.
+The releases 0.4.0 and 0.5.0 and this version run this program for `check_begun_work`. It saves the ids and keys that its
+handlers have seen. The options are ``signed``, ``short_window``, ``force`` for the retries of dead letters, and the
+names of class attributes to set.
 """
 
 import asyncio
@@ -31,9 +32,7 @@ from tests.runtime.repetitions.programs import PAYMENTS, TURN, Program, guard, m
 from .format5 import finish
 
 EVENT_ROUTES = ("event", "entity_event", "event_to_entity_event")
-ROUTES = ("bank", "step", *EVENT_ROUTES)
-STABLE_ROUTES = ("request", "entity_request", "step_to_entity_request")
-"""In 0.4.0, these routes keep their keys only if the sender is a turn or sets `stable_request_ids`."""
+ROUTES = ("bank", "request", "entity_request", "step", "step_to_entity_request", *EVENT_ROUTES)
 RECEIVERS = (REQUEST, ENTITY_REQUEST, EVENT, ENTITY_EVENT, STEP)
 
 seen = defaultdict(set)
@@ -95,12 +94,10 @@ class Order:
         return self.sender in (ENTITY_EVENT, ENTITY_REQUEST, REMINDER) and self.route in EVENT_ROUTES
 
 
-def all_orders(options):
+def all_orders():
     for state, senders in STATES.items():
         for sender in senders:
-            is_stable = sender in TURNS or "stable_request_ids" in options
-            routes = ROUTES + STABLE_ROUTES if is_stable else ROUTES
-            for route in EVENT_ROUTES if state in ("unreceived", "waiting") else routes:
+            for route in EVENT_ROUTES if state in ("unreceived", "waiting") else ROUTES:
                 yield Order(route, sender, state)
 
 
@@ -108,7 +105,7 @@ class Run:
     def __init__(self, url, options):
         self.url = url
         self.options = options
-        self.orders = {order.name: order for order in all_orders(options)}
+        self.orders = {order.name: order for order in all_orders()}
         attributes = {name: True for name in ("stable_request_ids", "strict_idempotency") if name in options}
         self.program = Program(attributes, timeout_s=120)
         self.program.after_effect = self.note_receiver
@@ -194,9 +191,10 @@ class Run:
 
     async def finish(self):
         self.program.after_sending = self.note_sender
+        forcing = {"force": True} if "force" in self.options else {}
         async with self.client, self.receivers, self.senders:
             for letter in await self.client.dead_letters.ls():
-                await self.client.dead_letters.retry(letter.number)
+                await self.client.dead_letters.retry(letter.number, **forcing)
             await asyncio.gather(
                 *(self.submit(order) for order in self.orders.values() if order.sender not in HANDLERS)
             )

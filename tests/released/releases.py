@@ -1,0 +1,89 @@
+"""Run programs and commands with an earlier release, which ``make released`` has installed.
+
+Each check follows the upgrade guide. A release writes its data and ends, and only then does this version start.
+"""
+
+import json
+import os
+import subprocess
+import sys
+from contextlib import asynccontextmanager, contextmanager
+from pathlib import Path
+from types import SimpleNamespace
+
+from agentbus.security.realm import RealmFolder
+from bench._harness.realm_servers import World
+from tests.cli.commands import ROOT, environment, line_with, python
+
+from .format5 import command
+
+
+def source_of(commit):
+    """Return the folder that contains a release's package. A version number can belong to two releases."""
+    return Path(os.environ["AGENTBUS_RELEASED"], commit)
+
+
+def environment_of(source):
+    """Return the environment of a process that imports agentbus from `source`, and the tests from this checkout."""
+    return environment(PYTHONPATH=f"{source}{os.pathsep}{ROOT}", AGENTBUS_HOME=os.environ["AGENTBUS_HOME"])
+
+
+def run(source, *arguments):
+    """Run Python in the working directory, and return its output."""
+    options = {"env": environment_of(source), "text": True, "timeout": 300}
+    return subprocess.check_output([sys.executable, *arguments], **options)
+
+
+def run_command(source, line):
+    """Run a command of agentbus, and return the JSON records that it prints."""
+    return [json.loads(record) for record in run(source, "-m", "agentbus", *line.split(), "--json").splitlines()]
+
+
+def run_writer(source, module, *arguments):
+    """Run a program that ends with `format5.finish`, and return the facts that it has saved."""
+    run(source, "-m", module.__name__, *arguments)
+    stored = SimpleNamespace(**json.loads(Path("stored.json").read_text()))
+    assert stored.source == str(source)
+    return stored
+
+
+@asynccontextmanager
+async def serving(source, *arguments):
+    """Run a program that prints "ready", and that stops when its input is closed. Yield its output."""
+    options = {"env": environment_of(source), "stdin": subprocess.PIPE, "stderr": None}
+    async with python(*arguments, cwd=Path.cwd(), **options) as process:
+        await line_with(process.stdout, "ready")
+        yield process.stdout
+        process.stdin.close()
+        assert await process.wait() == 0
+
+
+class ReleasedRealm:
+    """The server of a realm with identities, which a release creates in the folder ``realm``."""
+
+    def __init__(self):
+        self.world = World(Path("unused").absolute())
+        self.port = self.world.port
+        self.url = f"nats://127.0.0.1:{self.port}"
+
+    @contextmanager
+    def server(self):
+        self.world.realm = RealmFolder(Path("realm").absolute())
+        self.world.start()
+        try:
+            yield
+        finally:
+            self.world.stop()
+
+    @asynccontextmanager
+    async def enroller(self):
+        self.world.realm = RealmFolder(self.world.realm.folder)
+        async with self.world.enroller():
+            yield
+
+    @asynccontextmanager
+    async def upgraded(self):
+        """Migrate the realm, and run this version's enroller. The release's nodes must have stopped."""
+        await command("realm push realm")
+        async with self.enroller():
+            yield
