@@ -95,7 +95,7 @@ venv: $(READY)  ## installs .venv with all extras and development tools, without
 release-check:  ## all of CI, and the tests that CI leaves out; it resumes, and ARGS selects stages (needs Debian, root, npm and micromamba)
 	MAKEFLAGS= bash .ci/run $(or $(ARGS),--release)
 
-released: $(READY) $(RELEASED)/.ready  ## compatibility with earlier releases and their stored data
+released: $(READY) $(RELEASED)/.ready  ## this version opens the data and finishes the work that earlier releases have stored
 	AGENTBUS_RELEASED=$(CURDIR)/$(RELEASED) AGENTBUS_LAST_RELEASE=$(LAST_RELEASE) \
 	    $(BIN)/python -m pytest $(wildcard tests/released/check_*.py) $(ARGS)
 

@@ -1,8 +1,8 @@
 """Begin work, or finish it: ``python -m tests.released.begun_work begin|finish NATS_URL [OPTION ...]``.
 
-The releases 0.4.0 and 0.5.0 and this version run this program for `check_begun_work`. It saves the ids and keys that its
-handlers have seen. The options are ``signed``, ``short_window``, ``force`` for the retries of dead letters, and the
-names of class attributes to set.
+The releases 0.4.0 and 0.5.0 and this version run this program for `check_begun_work`. It saves the ids and keys that
+its handlers have seen. The options are ``signed``, ``short_window``, ``force`` for the retries of dead letters, and
+the names of class attributes to set.
 """
 
 import asyncio
@@ -29,7 +29,7 @@ from tests.runtime.durable_conformance.kinds import (
 )
 from tests.runtime.repetitions.programs import PAYMENTS, TURN, Program, guard, message_type, route_of, sender_name
 
-from .format5 import finish
+from .facts import finish
 
 EVENT_ROUTES = ("event", "entity_event", "event_to_entity_event")
 ROUTES = ("bank", "request", "entity_request", "step", "step_to_entity_request", *EVENT_ROUTES)

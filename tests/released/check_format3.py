@@ -51,18 +51,6 @@ def written(tmp_path_factory):
         server.kill()
 
 
-@pytest.fixture
-def records_of(capsys):
-    """Return a function that runs a command, and returns the JSON records that the command prints."""
-
-    async def run(*words):
-        capsys.readouterr()
-        await command(*words, "--json")
-        return [json.loads(line) for line in capsys.readouterr().out.splitlines()]
-
-    return run
-
-
 async def test_a_hosted_graph_continues_with_its_state(written):
     async with Node(written.url, realm="hosting", agents=[format3.collecting_graph()]) as node:
         assert await format3.say(node, "second", "collector") == "first second"
@@ -150,8 +138,8 @@ async def test_the_tabs_in_a_released_contract_are_collected_and_reclaimed(writt
 
 async def test_a_released_anchor_contract_verifies_its_log_and_advances(written, records_of):
     async def verified():
-        chain = ("--rpc", written.evm.url, "--anchor", written.anchor)
-        [report] = await records_of("audit", "verify", "anchored", "--key", Key.of(format3.LOG), *chain)
+        chain = f"--rpc {written.evm.url} --anchor {written.anchor}"
+        [report] = await records_of(f"audit verify anchored --key {Key.of(format3.LOG)} {chain}")
         return report["anchored"], report["findings"]
 
     assert await verified() == (1, [])
@@ -188,7 +176,7 @@ async def test_owners_keep_their_answers_budgets_approvals_and_outputs(written, 
         with pytest.raises(BudgetExceeded):
             await overlap(node, ["bob", "eve"], to="list")
         assert await overlap(node, ["bob"], to="list") == {"bob"}
-    table, names = [await records_of("data", "log", folder) for folder in ("table", "list")]
+    table, names = [await records_of(f"data log {folder}") for folder in ("table", "list")]
     counted = [(record["kind"], record["count"]) for record in (*table[4:], *names[2:])]
     assert counted == [("repeat", 1), ("refusal", 1), ("refusal", 1)]
     del table[4:], names[2:]
@@ -199,7 +187,7 @@ async def test_owners_keep_their_answers_budgets_approvals_and_outputs(written, 
         ("statistic", 250_000),
     ]
     assert [(record["asker"], record["entries"]) for record in names] == [("institute", 2), ("institute", 1)]
-    [shown] = await records_of("data", "show", "table", table[2]["id"])
+    [shown] = await records_of(f"data show table {table[2]['id']}")
     assert (shown["asker"], shown["program"], shown["output"]) == ("institute", table[1]["program"], "result")
 
 
@@ -209,7 +197,7 @@ async def test_a_hub_and_a_site_exchange_their_waiting_events_and_get_another_si
     async with contextlib.AsyncExitStack() as stack:
         for place in ("hub", "north"):
             books[place] = format3.Books()
-            await stack.enter_async_context(shops.server(place))
+            await stack.enter_async_context(shops.server(place, migrate=True))
             node = await stack.enter_async_context(shops.node(place, books[place]))
             cash = await Bucket.open(node.transport, "cash", realm="default", site=place)
             assert (await cash.get("owner")).value == place.encode()

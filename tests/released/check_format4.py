@@ -8,6 +8,7 @@ import os
 import shutil
 import subprocess
 import sys
+from contextlib import AsyncExitStack
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -37,6 +38,7 @@ def written(tmp_path_factory):
             subprocess.run(program, env={**os.environ, "PYTHONPATH": str(RELEASE)}, check=True)
             stored = json.loads(Path("stored.json").read_text())
             assert stored["source"] == str(RELEASE)
+            shutil.copytree("realm", "restored-realm")  # Two tests each migrate their own copy of the folder.
             server.restart(kill=False)
             yield SimpleNamespace(url=server.url, tokens=stored["tokens"])
     finally:
@@ -50,17 +52,17 @@ def empty_server(tmp_path):
     server.kill()
 
 
-async def check_entries(node, source=SOURCE):
+async def check_entries(node):
     await format4.buy(node, "new")
     entries = await format4.handled(node, "open", "new")
-    assert entries.source == str(source)
+    assert entries.source == str(SOURCE)
     assert sorted(entries.texts[:5]) == sorted([*entries_of("first", "saved"), "checkpoint"])
     assert sorted(entries.texts[5:]) == sorted(entries_of("open", "unsaved", "waiting", "new"))
 
 
-async def check_shop(url, realm, source=SOURCE):
-    async with Node(url, realm=realm) as node, running(f"run format4:Shop --url {url} --realm {realm}", source=source):
-        await check_entries(node, source)
+async def check_shop(url, realm):
+    async with Node(url, realm=realm) as node, running(f"run format4:Shop --url {url} --realm {realm}"):
+        await check_entries(node)
 
 
 async def check_graph(url):
@@ -83,14 +85,6 @@ async def test_a_singleton_of_the_release_is_continued_exactly(written, realm):
     await check_shop(written.url, realm)
 
 
-@pytest.mark.sampled(1)
-@pytest.mark.parametrize("crash", [True, False])
-async def test_a_singleton_of_this_version_is_continued_exactly_by_the_release(empty_server, monkeypatch, crash):
-    monkeypatch.chdir(empty_server.folder)
-    await format4.store_shop(empty_server.url, "rollback", crash=crash)
-    await check_shop(empty_server.url, "rollback", RELEASE)
-
-
 async def test_a_paused_graph_continues_with_its_subgraph_its_finished_nodes_and_its_store(written):
     await check_graph(written.url)
 
@@ -103,7 +97,9 @@ async def test_a_backup_without_identities_is_restored(written, empty_server):
 
 async def test_machines_continue_with_their_files_their_data_and_their_tokens(written):
     tokens = written.tokens
-    async with machines("data"), joined(tokens["any"], "format4:Idle", "newcomer"):
+    async with machines("data"), AsyncExitStack() as stack:
+        await command("realm push realm")
+        await stack.enter_async_context(joined(tokens["any"], "format4:Idle", "newcomer"))
         # The token was replaced, so only the stored identity lets this node start.
         async with joined(tokens["replaced"], "format4:Shop", "old"), format4.customer() as node:
             await check_entries(node)
@@ -114,7 +110,6 @@ async def test_machines_continue_with_their_files_their_data_and_their_tokens(wr
 
 
 async def test_a_backup_with_identities_is_restored_on_empty_machines(written):
-    shutil.copytree("realm", "restored-realm")  # A restore changes the folder, which another test uses too.
     async with machines("restored", "--no-enroller"):
         await command("restore secure.backup --realm-dir restored-realm")
     async with machines("restored"), joined(written.tokens["shop"], "format4:Shop", "new"), format4.customer() as node:

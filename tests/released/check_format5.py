@@ -6,14 +6,9 @@ has its own server and only the data that it needs, so parallel test processes s
 
 import asyncio
 import json
-import os
-import subprocess
-import sys
 from collections import defaultdict
 from datetime import datetime
 from itertools import product
-from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -21,49 +16,17 @@ from agentbus import Agent, Node, on
 from agentbus.conversations import Part
 from agentbus.errors import ConfigurationError
 from agentbus.market import EscrowClient
-from agentbus.security.realm import RealmFolder
-from bench._harness.nats_server import NatsServer
-from bench._harness.realm_servers import World
 from bench._harness.waiting import until
 
 from . import format5
 from .format5 import CHUNKS, KEYS, PROVIDERS, Written, chat, command, gateway, note, read, respond, run_job
+from .releases import ReleasedRealm, run_writer, source_of
 
-RELEASE = Path(os.environ["AGENTBUS_RELEASED"], "f4ffef15")
-
-
-@pytest.fixture(autouse=True)
-def working_directory(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("AGENTBUS_HOME", str(tmp_path / "home"))
-    monkeypatch.setenv("LANGSMITH_TRACING", "false")
-
-
-@pytest.fixture
-def server(tmp_path):
-    server = NatsServer(tmp_path).start()
-    yield server
-    server.kill()
-
-
-@pytest.fixture
-def records_of(capsys):
-    """Return a function that runs a command, and returns the JSON records that the command prints."""
-
-    async def run(line):
-        capsys.readouterr()
-        await command(f"{line} --json")
-        return [json.loads(record) for record in capsys.readouterr().out.splitlines()]
-
-    return run
+pytestmark = pytest.mark.usefixtures("working_directory")
 
 
 def run_release(*arguments):
-    program = [sys.executable, format5.__file__, *arguments]
-    subprocess.run(program, env={**os.environ, "PYTHONPATH": str(RELEASE)}, check=True, timeout=120)
-    stored = SimpleNamespace(**json.loads(Path("stored.json").read_text()))
-    assert stored.source == str(RELEASE)
-    return stored
+    return run_writer(source_of("f4ffef15"), format5, *arguments)
 
 
 def store(server, kind, *arguments):
@@ -160,18 +123,13 @@ async def test_entities_continue_exactly_from_a_backup(server, records_of, tmp_p
     await check_entities(server.url, stored, records_of, f"--url {server.url}")
 
 
-async def test_entities_with_identities_continue_exactly_after_a_stop_and_skip_a_replayed_event(tmp_path, records_of):
-    world = World(tmp_path / "unused")
-    url = f"nats://127.0.0.1:{world.port}"
-    run_release("realm", url)
-    world.realm = RealmFolder(tmp_path / "realm")
-    world.start()
-    try:
-        stored = run_release("signed_entities", url)
-        async with world.enroller():
-            await check_entities(url, stored, records_of, "--identity admin.id")
-    finally:
-        world.stop()
+async def test_entities_with_identities_continue_exactly_after_a_stop_and_skip_a_replayed_event(records_of):
+    realm = ReleasedRealm()
+    run_release("realm", realm.url)
+    with realm.server():
+        stored = run_release("signed_entities", realm.url)
+        async with realm.upgraded():
+            await check_entities(realm.url, stored, records_of, "--identity admin.id")
 
 
 async def test_interrupted_handlers_continue_with_their_ids_and_their_completed_steps(server):

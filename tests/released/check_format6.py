@@ -3,50 +3,26 @@
 The release 9c994d1a writes the data in each run, because receipts, turns and identities expire.
 """
 
-import asyncio
-import json
-import os
-import subprocess
-import sys
-from contextlib import asynccontextmanager
-from pathlib import Path
-from types import SimpleNamespace
-
 import pytest
 
 from agentbus import Node
 from agentbus.errors import Refused
 from agentbus.security.approvals import Approvals
-from agentbus.security.realm import RealmFolder
 from bench._harness.machine_fleet import eventually
-from bench._harness.realm_servers import World
 from bench._harness.waiting import until
 from tests.security.approvals.refunds import outcome
 from tests.security.approvals.world import ANNA, say, waiting
 
 from . import format6
-from .check_format5 import server as server  # noqa: PLC0414
-from .check_format5 import working_directory as working_directory  # noqa: PLC0414
 from .format5 import WAIT_S, command, office
 from .format6 import Accounts, Riders, balances, bill, deposit, sell
+from .releases import ReleasedRealm, run_writer, source_of
 
-RELEASE = Path(os.environ["AGENTBUS_RELEASED"], "9c994d1a")
-PROGRAM = (sys.executable, "-m", format6.__name__)
-
-
-def release_environment():
-    return {**os.environ, "PYTHONPATH": f"{RELEASE}{os.pathsep}{Path(__file__).parents[2]}"}
-
-
-def stored_facts():
-    stored = SimpleNamespace(**json.loads(Path("stored.json").read_text()))
-    assert stored.source == str(RELEASE)
-    return stored
+pytestmark = pytest.mark.usefixtures("working_directory")
 
 
 def run_release(*arguments):
-    subprocess.run([*PROGRAM, *arguments], env=release_environment(), check=True, timeout=120)
-    return stored_facts()
+    return run_writer(source_of("9c994d1a"), format6, *arguments)
 
 
 def store(server, kind, *arguments):
@@ -54,21 +30,6 @@ def store(server, kind, *arguments):
     stored = run_release(kind, server.url, *arguments)
     server.restart(kill=False)
     return stored
-
-
-@asynccontextmanager
-async def released_entity(url, name):
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
-    process = await asyncio.create_subprocess_exec(
-        *PROGRAM, "while_serving", url, name, env=release_environment(), **pipes
-    )
-    try:
-        await process.stdout.readuntil(b"ready\n")
-        yield
-    finally:
-        process.stdin.close()
-        await process.communicate()
-    stored_facts()
 
 
 async def check_request_receipts(node):
@@ -115,18 +76,13 @@ async def test_receipts_outboxes_and_dead_letters_continue_exactly_from_a_backup
     await check_fees(server.url, stored)
 
 
-async def test_receipts_outboxes_and_dead_letters_continue_exactly_after_a_crash_with_identities(tmp_path):
-    world = World(tmp_path / "unused")
-    url = f"nats://127.0.0.1:{world.port}"
-    run_release("realm", url)
-    world.realm = RealmFolder(tmp_path / "realm")
-    world.start()
-    try:
-        stored = run_release("signed_fees", url)
-        async with world.enroller():
-            await check_fees(url, stored)
-    finally:
-        world.stop()
+async def test_receipts_outboxes_and_dead_letters_continue_exactly_after_a_crash_with_identities():
+    realm = ReleasedRealm()
+    run_release("realm", realm.url)
+    with realm.server():
+        stored = run_release("signed_fees", realm.url)
+        async with realm.upgraded():
+            await check_fees(realm.url, stored)
 
 
 async def city_balance_after(node, *riders):
@@ -135,36 +91,19 @@ async def city_balance_after(node, *riders):
     return await deposit(node, "city", 0)
 
 
-async def test_fees_of_upgraded_keys_count_once_at_a_released_receiver_and_after_its_upgrade(server):
-    async with Node(server.url, agents=[Riders()]) as node:
-        async with released_entity(server.url, "accounts"):
-            assert await city_balance_after(node, "ann", "bob") == 2
-        await node.add(Accounts())
+async def test_a_fee_that_the_release_has_handled_counts_once_if_the_log_holds_it_twice(server):
+    store(server, "city_fees")
+    async with Node(server.url, agents=[Riders(), Accounts()]) as node:
         # After a restore, the log can hold an event twice.
         event = await node.transport.last(node.streams.log, node.bus.subjects.durable("format6.Fee", ""))
         await node.transport.store(event.subject, event.body, message_id="repeated")
-        assert await city_balance_after(node, "ann", "cy") == 3
-
-
-@pytest.mark.extended
-async def test_fees_count_once_through_an_upgrade_and_a_rollback_of_their_publisher(server):
-    async with Node(server.url, agents=[Accounts()]) as node:
-        async with released_entity(server.url, "riders"):
-            assert await city_balance_after(node, "ann") == 1
-        async with Node(server.url, agents=[Riders()]):
-            assert await city_balance_after(node, "ann", "bob", "cy") == 3
-            await bill(node, "bob", "county")
-        async with released_entity(server.url, "riders"):
-            await bill(node, "bob", "county")
-            assert await balances(node, "county") == {"county": 1}
+        assert await city_balance_after(node, "ann", "cy") == 2
 
 
 async def test_dedupe_that_is_added_with_the_upgrade_merges_with_the_events_that_the_release_has_handled(server):
-    async with Node(server.url) as node:
-        async with released_entity(server.url, "accounts"), released_entity(server.url, "riders"):
-            assert await city_balance_after(node, "ann", "bob") == 1
-        async with Node(server.url, agents={"riders": Riders(), "accounts": format6.MergingAccounts()}):
-            assert await city_balance_after(node, "cy") == 1
+    store(server, "city_fees")
+    async with Node(server.url, agents={"riders": Riders(), "accounts": format6.MergingAccounts()}) as node:
+        assert await city_balance_after(node, "cy") == 1
 
 
 async def test_turns_keep_their_replies_steps_and_idempotency_keys(server):

@@ -86,7 +86,7 @@ class Upgrade:
             ("keyed.remember", 5),
             ("keyed.take", 5),
             ("ordinary.take", 5),
-            ("series.tick", 1),
+            ("series.tick", 5),
             ("singleton.take", 5),
         ]
         assert all("a bug" in letter.reason and "format7.py" in letter.traceback for letter in letters)

@@ -1,31 +1,30 @@
-"""A hosted turn continues across an upgrade and a rollback: ``make released``."""
+"""This version finishes a hosted turn that a release has begun: ``make released``."""
 
-import asyncio
-import os
+from pathlib import Path
 
 import pytest
 
-from agentbus import Node
-from agentbus.conversations import Ask, Part
-from bench._harness.nats_server import NatsServer
+from tests.cli.commands import ROOT
 
-from .check_users import SOURCES, python, ready
+from .releases import run, source_of
 
 PROGRAM = """
 import asyncio, sys
 from agentbus import Node
-from agentbus.conversations import Hosted
+from agentbus.conversations import Ask, Hosted, Part
 
-url, framework, role = sys.argv[1:]
+url, framework, turn = sys.argv[1:]
+halfway = asyncio.Event()
 
 async def pay(state: dict) -> dict:
     with open("payments", "a") as file:
-        file.write(role)
+        file.write("new" if turn else "old")
     return {}
 
 async def confirm():
-    print("ready", flush=True)
-    await asyncio.sleep(600 if role == "first" else 0)
+    halfway.set()
+    if not turn:
+        await asyncio.Event().wait()
     return "Done."
 
 if framework == "langgraph":
@@ -45,37 +44,23 @@ else:
     agent = Agent(FunctionModel(model), tools=[pay])
 
 async def main():
-    async with Node(url, agents=[Hosted(agent, name="support", durable=True)], drain_s=0.1):
-        print("ready", flush=True)
-        await asyncio.to_thread(sys.stdin.read)
+    async with Node(url, agents=[Hosted(agent, name="support", durable=True)], drain_s=0.1) as node:
+        if turn:
+            async with node.follow(turn, Part) as reply:
+                print("".join([part.text async for part in reply]))
+        else:
+            async with node.stream(Ask(text="Refund.", session="anna"), Part, to="support") as reply:
+                await halfway.wait()
+                print(reply.id)
 
 asyncio.run(main())
 """
 
 
-@pytest.fixture(
-    autouse=True, params=[pytest.param("f4ffef15", marks=pytest.mark.extended), os.environ["AGENTBUS_LAST_RELEASE"]]
-)
-def release(request, monkeypatch):
-    monkeypatch.setitem(SOURCES, "old", SOURCES["old"].with_name(request.param))
-
-
-@pytest.fixture
-def url(tmp_path):
-    server = NatsServer(tmp_path).start()
-    yield server.url
-    server.kill()
-
-
+@pytest.mark.sampled(2)
 @pytest.mark.parametrize("framework", ["pydantic-ai", "langgraph"])
-@pytest.mark.parametrize(("first", "second"), [("old", "new"), pytest.param("new", "old", marks=pytest.mark.extended)])
-async def test_turn_of_another_release_repeats_no_finished_call(url, tmp_path, framework, first, second):
-    async with Node(url) as node:
-        async with python(first, tmp_path, "-c", PROGRAM, url, framework, "first") as output:
-            await ready(output)
-            request = node.request(Ask(text="Refund.", session="anna"), Part, to="support", timeout_s=300)
-            asking = asyncio.create_task(request)
-            await ready(output)
-        async with python(second, tmp_path, "-c", PROGRAM, url, framework, "second"):
-            assert (await asking).text == "Done."
-    assert (tmp_path / "payments").read_text() == "first"
+@pytest.mark.parametrize("commit", ["e9b7e353", "9c994d1a", "f4ffef15"])
+def test_turn_of_a_release_repeats_no_finished_call(server, commit, framework):
+    turn = run(source_of(commit), "-c", PROGRAM, server.url, framework, "").strip()
+    assert run(ROOT, "-c", PROGRAM, server.url, framework, turn).strip() == "Done."
+    assert Path("payments").read_text() == "old"

@@ -1,32 +1,26 @@
-"""A durable turn waits for its approval through an upgrade from f4ffef15, and through a rollback: ``make released``."""
-
-import asyncio
-import os
-import sys
-from contextlib import asynccontextmanager
-from pathlib import Path
+"""A durable turn waits for its approval through an upgrade: ``make released``."""
 
 import pytest
 
-import agentbus
 from agentbus import Node
 from agentbus.conversations import Part
 from bench._harness.machine_fleet import eventually
-from bench._harness.nats_server import NatsServer
-from tests.security.approvals.refunds import leave_waiting, outcome
+from tests.cli.commands import ROOT
+from tests.security.approvals.refunds import outcome
 from tests.security.approvals.world import ANNA, say, waiting
 
-SOURCES = {"old": Path(os.environ["AGENTBUS_RELEASED"], "f4ffef15"), "new": Path(agentbus.__file__).parents[1]}
+from .releases import run, serving, source_of
+
 PROGRAM = """
 import asyncio, sys
 from agentbus import Agent, Node, rpc
 from agentbus.conversations import Ask, Hosted, Model, Part, tool
-from agentbus.security.approvals import Approvals
+from agentbus.security.approvals import Approvals, WaitingReply, WaitingRequest
 
 async def scripted(messages, tools):
     yield messages[-1]["content"] if messages[-1]["role"] == "tool" else {"name": "refund", "arguments": {}}
 
-form = sys.argv.pop()
+url, approver, form, session, version = sys.argv[1:]
 
 def pay():
     with open("payments", "a") as file:
@@ -76,32 +70,29 @@ def assistant():
         return Hosted(graph, name="assistant", durable=True, approval="refunds", approve_interrupts=True)
     return Assistant()
 
-async def main(url, approver):
-    async with Node(url, name="shop", agents=[Approvals([approver]), Bank(), assistant()], drain_s=0.1):
-        print("ready", flush=True)
-        await asyncio.to_thread(sys.stdin.read)
+async def leave_waiting(node):
+    async with node.stream(Ask(text="refund", session=session), Part, to="assistant") as parts:
+        async for part in parts:
+            if part.waits_for:
+                break
+    [desk] = await node.gather(WaitingRequest(), WaitingReply, at_most=1, timeout_s=60)
+    [call] = desk.message.calls
+    print(parts.id, call.id)
 
-asyncio.run(main(*sys.argv[1:]))
+async def main():
+    async with Node(url, name="shop", agents=[Approvals([approver]), Bank(), assistant()], drain_s=0.1) as node:
+        if version == "old":
+            await leave_waiting(node)
+        else:
+            print("ready", flush=True)
+            await asyncio.to_thread(sys.stdin.read)
+
+asyncio.run(main())
 """
 
 
-@asynccontextmanager
-async def shop(version, folder, url, form):
-    pipe = asyncio.subprocess.PIPE
-    environment = {**os.environ, "PYTHONPATH": str(SOURCES[version])}
-    process = await asyncio.create_subprocess_exec(
-        sys.executable, "-c", PROGRAM, url, ANNA.public, form, cwd=folder, env=environment, stdin=pipe, stdout=pipe
-    )
-    try:
-        await process.stdout.readuntil(b"ready\n")
-        yield
-    finally:
-        process.stdin.close()
-        await process.wait()
-
-
 @pytest.mark.sampled
-@pytest.mark.parametrize(("first", "second"), [("old", "new"), ("new", "old")])
+@pytest.mark.parametrize("commit", ["f4ffef15", "e9b7e353"])
 @pytest.mark.parametrize(
     ("form", "session"),
     [
@@ -113,21 +104,16 @@ async def shop(version, folder, url, form):
         pytest.param("langgraph", "bert", marks=pytest.mark.extended),
     ],
 )
-async def test_waiting_call_is_listed_once_after_a_change_of_version(tmp_path, first, second, form, session):
-    server = NatsServer(tmp_path).start()
-    try:
-        async with Node(server.url) as node:
-            async with shop(first, tmp_path, server.url, form):
-                turn = await leave_waiting(node, session=session)
-                ((_, asked),) = await waiting(node, desks=1)
-            async with shop(second, tmp_path, server.url, form):
-                await eventually(
-                    lambda: node.turn_state(turn, Part), lambda state: sum(bool(p.waits_for) for p in state.parts) > 1
-                )
-                (listed,) = await waiting(node, desks=1)
-                assert listed[1].id == asked.id
-                await say(node, *listed, desks=1)
-                assert (await outcome(node, turn, 60.0)).strip() == "done"
-        assert (tmp_path / "payments").read_text() == "paid"
-    finally:
-        server.kill()
+async def test_waiting_call_is_listed_once_and_runs_once_after_an_upgrade(tmp_path, server, commit, form, session):
+    program = "-c", PROGRAM, server.url, ANNA.public, form, session
+    turn, call = run(source_of(commit), *program, "old").split()
+    async with serving(ROOT, *program, "new"), Node(server.url) as node:
+        if commit == "f4ffef15":  # This release parks no turn, so the rerun reports its wait again.
+            await eventually(
+                lambda: node.turn_state(turn, Part), lambda state: sum(bool(p.waits_for) for p in state.parts) > 1
+            )
+        (listed,) = await eventually(lambda: waiting(node, desks=1))
+        assert listed[1].id == call
+        await say(node, *listed, desks=1)
+        assert (await outcome(node, turn, 60.0)).strip() == "done"
+    assert (tmp_path / "payments").read_text() == "paid"

@@ -1,20 +1,16 @@
-"""Hosts a voter, and optionally the clerk, with the agentbus on the path: ``council.py URL MEMBER [clerk]``.
-
-The program prints its package's folder, and then each decision that its voter enacts. Each line of its input is
-proposed. It ends when its input is closed.
-"""
+"""Store a decision log: ``python -m tests.released.council NATS_URL COUNT``. `check_votes` continues the log."""
 
 import asyncio
-import json
 import sys
 
-import agentbus
 from agentbus import Message, Node
 from agentbus.ledger import COSIGNATURE, Ed25519, Folder, Key, Witness
 from agentbus.security import KeyPair
 from agentbus.votes import Charter, Clerk, Voter, enacts, propose, votes
 
-KEYS = {name: KeyPair(name.encode().ljust(32)) for name in ("old", "new")}
+from .facts import finish
+
+KEYS = {name: KeyPair(name.encode().ljust(32)) for name in ("north", "south")}
 LOG, WITNESS = (Ed25519(f"council/{name}", name.encode().ljust(32)) for name in ("log", "witness"))
 CHARTER = Charter(
     "council",
@@ -44,22 +40,30 @@ class Member(Voter):
         self.report([decision.number, decision.id, decision.value.text])
 
 
-def office(folder):
-    witness = Witness(Folder(f"{folder}/witness"), WITNESS, logs=[CHARTER.log])
-    return {"witness": witness, "clerk": Clerk(CHARTER, Folder(f"{folder}/log"), LOG)}
+def agents(report):
+    """Return all agents of the council. `report` receives each decision that the voter north enacts."""
+    return {
+        "witness": Witness(Folder("witness"), WITNESS, logs=[CHARTER.log]),
+        "clerk": Clerk(CHARTER, Folder("log"), LOG),
+        "north": Member("north", report),
+        "south": Member("south", lambda _: None),
+    }
 
 
-def report(value):
-    print(json.dumps(value), flush=True)  # noqa: T201
+async def move(node, text):
+    """Propose a motion whose id is its text, and return the number of its decision."""
+    return (await propose(node, CHARTER, Motion(text=text), key=KEYS["north"], id=text)).number
 
 
-async def main(url, name, clerk=""):
-    report(agentbus.__path__[0])
-    member = Member(name, report)
-    async with Node(url, agents={name: member, **(office(".") if clerk else {})}) as node:
-        while line := await asyncio.to_thread(sys.stdin.readline):
-            await propose(node, member.charter, Motion(text=line.strip()), key=member.key)
+async def store(url, count):
+    enacted = asyncio.Queue()
+    decisions = []
+    async with Node(url, agents=agents(enacted.put_nowait)) as node:
+        for number in range(int(count)):
+            await move(node, str(number))
+            decisions.append(await enacted.get())
+    finish(decisions=decisions)
 
 
 if __name__ == "__main__":
-    asyncio.run(main(*sys.argv[1:]))
+    asyncio.run(store(*sys.argv[1:]))

@@ -381,7 +381,7 @@ class Shops:
         return f"{'tls' if self.secure else 'nats'}://127.0.0.1:{self.ports[place]}"
 
     @asynccontextmanager
-    async def server(self, place):
+    async def server(self, place, *, migrate=False):
         home = self.folder / ("sites/north" if place == "north" else "servers/1" if self.secure else "hub")
         log = home / "server.log"
         with log.open("wb") as output:
@@ -393,6 +393,8 @@ class Shops:
             assert process.returncode is None, log.read_text()
             async with AsyncExitStack() as stack:
                 if self.secure and place == "hub":
+                    if migrate:
+                        await command("realm", "push", self.folder)
                     identity = Identity.load(self.folder / "enroller/enroller.id")
                     enroller = {"enroller": Enroller(self.folder / "enroller")}
                     await stack.enter_async_context(Node(identity=identity, agents=enroller))

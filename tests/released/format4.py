@@ -23,9 +23,9 @@ SOURCE = Path(agentbus.__file__).parents[1]
 
 
 @contextlib.asynccontextmanager
-async def running(line, *, source=SOURCE, token=""):
-    """Run a command of the agentbus package in the folder `source`, and stop it gracefully at the end."""
-    environment = {**os.environ, "PYTHONPATH": f"{source}:{Path(__file__).parent}", "AGENTBUS_JOIN": token}
+async def running(line, *, token=""):
+    """Run a command of the agentbus that runs this program, and stop it gracefully at the end."""
+    environment = {**os.environ, "PYTHONPATH": f"{SOURCE}:{Path(__file__).parent}", "AGENTBUS_JOIN": token}
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-m", "agentbus", *line.split(), env=environment, stdout=asyncio.subprocess.PIPE
     )

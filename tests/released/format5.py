@@ -1,4 +1,4 @@
-"""Store one kind of data that format version 5 adds: ``format5.py KIND NATS_URL [ARGUMENT]``.
+"""Store one kind of data that format version 5 adds: ``python -m tests.released.format5 KIND NATS_URL [ARGUMENT]``.
 
 The release f4ffef15 runs this program, so the program may use only what that release has. It writes into the working
 directory, and ends like a crashed process. `check_format5` opens the data, and imports the agents from here. Only the
@@ -8,29 +8,22 @@ Each check runs this program once, so large libraries are imported only by the f
 """
 
 import asyncio
-import json
 import operator
-import os
 import sys
 from base64 import b64encode
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Annotated
 
-import agentbus
 from agentbus import Agent, Backoff, Message, Node, on, on_start, rpc
 from agentbus.conversations import Ask, Hosted, Model, Part
 from agentbus.entities import Entity, reminder
 
+from .facts import finish
+
 WAIT_S = 60.0
 NO_RETRY = Backoff(first_s=3600.0, max_s=3600.0)
 """With this backoff, only the next process repeats a failed attempt."""
-
-
-def finish(**facts):
-    """Save the facts that the check compares, and exit without any cleanup."""
-    Path("stored.json").write_text(json.dumps({"source": str(Path(agentbus.__file__).parents[1]), **facts}))
-    os._exit(0)
 
 
 async def command(line):

@@ -17,7 +17,8 @@ from agentbus.errors import HandlerFailed, Refused
 from agentbus.middleware import dedupe
 from bench._harness.waiting import poll_until
 
-from .format5 import WAIT_S, command, finish, office
+from .facts import finish
+from .format5 import WAIT_S, command, office
 
 # Receipts, outboxes and dead letters
 
@@ -197,11 +198,12 @@ async def store_signed_fees(url):
         await store_fees(url, "crash")
 
 
-async def store_while_serving(url, name):
-    """Run one of the entities until the standard input is closed."""
-    async with Node(url, agents=[{"riders": Riders, "accounts": Accounts}[name]()]):
-        print("ready", flush=True)  # noqa: T201
-        await asyncio.to_thread(sys.stdin.read)
+async def store_city_fees(url):
+    """Two riders publish equal fees with one id, which the release counts once."""
+    async with Node(url, agents=[Riders(), Accounts()]) as node:
+        for rider in ("ann", "bob"):
+            await bill(node, rider, "city")
+        assert await deposit(node, "city", 0) == 1
     finish()
 
 

@@ -23,10 +23,12 @@ from agentbus.detection import Alarms
 from agentbus.entities import Entity, reminder
 from agentbus.errors import HandlerFailed
 from agentbus.membership import Membership
+from agentbus.security import Identity
 from agentbus.storage import Bucket, CheckpointedAgent
 from bench._harness.waiting import poll_until
 
-from .format5 import WAIT_S, command, finish, office
+from .facts import finish
+from .format5 import WAIT_S, command, office
 from .format6 import admin
 
 QUICK = Backoff(first_s=0.05, max_s=1.0)
@@ -248,10 +250,10 @@ class Series(Working, Entity):
             ctx.remind("tick", Tick(), every_s=INTERVAL_S)
         return ctx.state
 
-    @reminder(Tick, max_deliver=1)
+    @reminder(Tick, backoff=QUICK)
     async def tick(self, tick, ctx):
         call = {"first_s": ctx.delivery.stored_s, "occurrences": ctx.occurrences, "key": ctx.idempotency_key}
-        if (self.work.version, ctx.key, self.failed_call) == ("old", "dead", None):
+        if (self.work.version, ctx.key) == ("old", "dead") and self.failed_call in (None, call):
             self.failed_call = call
             raise KeyError("a bug")
         ctx.state.calls.append(Call(**call))
@@ -382,10 +384,12 @@ def application(work):
     return {"accounts": Accounts(), **agents, "membership": Membership(), "alarms": watching_alarms()}
 
 
-def node_of(url, agents=()):
-    from agentbus.security import Identity
+def has_identities():
+    return Path("office.id").exists()
 
-    who = {"identity": Identity.load("office.id")} if Path("office.id").exists() else {"url": url, "name": "office"}
+
+def node_of(url, agents=()):
+    who = {"identity": Identity.load("office.id")} if has_identities() else {"url": url, "name": "office"}
     return Node(**who, agents=agents, drain_s=1)
 
 
@@ -399,14 +403,13 @@ async def store_realm(url):
 
 
 async def store_work(url, rule):
-    from agentbus.security import Identity
     from agentbus.security.enroller import Enroller
 
     work = Work("old", strict=rule == "strict")
     agents = application(work)
     feed(agents["alarms"], "disk", 0, 96)
     async with AsyncExitStack() as stack:
-        if Path("realm").exists():
+        if has_identities():
             identity = Identity.load("realm/enroller/enroller.id")
             await stack.enter_async_context(Node(identity=identity, agents=[Enroller("realm/enroller")]))
         node = await stack.enter_async_context(node_of(url, agents))

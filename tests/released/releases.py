@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 from types import SimpleNamespace
 
-from agentbus.security.realm import RealmFolder
+from agentbus.cli.commands._realm._folder_migration import MigratingFolder
 from bench._harness.realm_servers import World
 from tests.cli.commands import ROOT, environment, line_with, python
 
@@ -40,7 +40,7 @@ def run_command(source, line):
 
 
 def run_writer(source, module, *arguments):
-    """Run a program that ends with `format5.finish`, and return the facts that it has saved."""
+    """Run a program that ends with `facts.finish`, and return the facts that it has saved."""
     run(source, "-m", module.__name__, *arguments)
     stored = SimpleNamespace(**json.loads(Path("stored.json").read_text()))
     assert stored.source == str(source)
@@ -62,24 +62,21 @@ class ReleasedRealm:
     """The server of a realm with identities, which a release creates in the folder ``realm``."""
 
     def __init__(self):
-        self.world = World(Path("unused").absolute())
-        self.port = self.world.port
+        self._world = World(Path("unused").absolute())
+        self.port = self._world.port
         self.url = f"nats://127.0.0.1:{self.port}"
 
     @contextmanager
     def server(self):
-        self.world.realm = RealmFolder(Path("realm").absolute())
-        self.world.start()
+        self._world.realm = MigratingFolder(Path("realm").absolute())
+        self._world.start()
         try:
             yield
         finally:
-            self.world.stop()
+            self._world.stop()
 
-    @asynccontextmanager
-    async def enroller(self):
-        self.world.realm = RealmFolder(self.world.realm.folder)
-        async with self.world.enroller():
-            yield
+    def enroller(self):
+        return self._world.enroller()
 
     @asynccontextmanager
     async def upgraded(self):

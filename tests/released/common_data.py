@@ -1,21 +1,21 @@
-"""A program that runs unchanged on releases and on this version: ``peer.py ROLE URL [ARGUMENTS]``.
+"""Store or open the data that all releases since 423dd8fd have: ``python -m tests.released.common_data ROLE URL ...``.
 
-Each role prints one line of JSON, which includes the folder of agentbus. `check_last_release` runs the roles.
+`check_common_data` runs the role ``store`` with each release, and then the role ``reopen`` with this version.
 """
 
 import asyncio
-import json
 import sys
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 import numpy as np
 
-import agentbus
-from agentbus import Agent, Context, Message, Node, cooperative, on, rpc
+from agentbus import Agent, Context, Message, Node, on, rpc
 from agentbus.conversations import Ask, Budget, Model, Part
 from agentbus.errors import BudgetExceeded
 from agentbus.learning import Federation, Learner, Update
+
+from .facts import finish
 
 try:
     from agentbus.conversations import ScriptedServer
@@ -29,10 +29,6 @@ class Order(Message, package="shop"):
     tags: list[str]
 
 
-class Parcel(Message, package="shop"):
-    item: str
-
-
 class Receipt(Message, package="shop"):
     text: str
 
@@ -41,31 +37,14 @@ class Shop(Agent):
     def __init__(self):
         self.booked = asyncio.Queue()
 
-    @rpc(Order, Receipt)
-    async def sell(self, order: Order, ctx: Context) -> Receipt:
-        return Receipt(text=f"{order.item} for {order.cents}")
-
     @rpc(Receipt, Receipt, durable=True)
     async def spell(self, receipt: Receipt, ctx: Context) -> AsyncIterator[Receipt]:
         for letter in receipt.text:
             yield Receipt(text=letter)
 
-    @rpc(Ask, Receipt)
-    async def count(self, ask: Ask, ctx: Context) -> AsyncIterator[Receipt]:
-        for number in range(int(ask.text)):  # more chunks than the first credit allows
-            yield Receipt(text=str(number))
-
     @on(Order, durable="books")
     async def book(self, order: Order, ctx: Context) -> None:
         self.booked.put_nowait([order.item, order.cents, list(order.tags)])
-
-    @cooperative(Parcel, Receipt)
-    async def carry(self, parcel: Parcel, ctx: Context) -> Receipt:
-        return Receipt(text=f"delivered {parcel.item}")
-
-    @carry.cost
-    def cost(self, parcel: Parcel) -> float:
-        return 1.0
 
 
 class Assistant(Agent):
@@ -103,35 +82,6 @@ def assistant(server, **options):
     return Assistant(Model("small", url=server.url, budget=Budget("team", calls=2), **options))
 
 
-def report(**values):
-    sys.stdout.write(json.dumps({"package": agentbus.__path__[0], **values}) + "\n")
-    sys.stdout.flush()
-
-
-async def serve(url):
-    shop = Shop()
-    async with Node(url, name="server", agents=[shop]):
-        report()
-        report(booked=await shop.booked.get())
-        await asyncio.to_thread(sys.stdin.read)
-
-
-async def call(url):
-    async with Node(url) as node:
-        reply = await node.request(Order(item="tea", cents=3), Receipt, to="shop", timeout_s=60.0)
-        counted = await texts(node.stream(Ask(text="500"), Receipt, to="shop"))
-        spelled = await texts(node.stream(Receipt(text="tea"), Receipt, to="shop"))
-        await node.publish(Order(item="rum", cents=7, tags=["old"]), durable=True, timeout_s=60.0)
-        job = await node.delegate(Parcel(item="tea"), Receipt, deadline_s=60.0)
-        report(reply=reply.text, counted=counted, spelled=spelled, job=job.text)
-
-
-async def spell(url):
-    """Request so many turns that each of two hosts accepts some that the other host runs."""
-    async with Node(url) as node:
-        report(spelled=[await texts(node.stream(Receipt(text="tea"), Receipt, to="shop")) for _ in range(40)])
-
-
 async def store(url):
     async with ScriptedServer(questions_so_far) as server:
         agents = [Shop(), Counter(), assistant(server, record="talk.jsonl")]
@@ -145,8 +95,7 @@ async def store(url):
                 rounds = Federation(coordinator, [np.zeros(1)], name="counting").rounds(5)
                 async for done in rounds:
                     if done.number == 2:
-                        report(said=await chat(node, "one"), **kept)
-                        await asyncio.Event().wait()  # The test kills this process in the middle of the run.
+                        finish(said=await chat(node, "one"), **kept)  # The run is not complete.
 
 
 async def reopen(url, turn, cid):
@@ -165,9 +114,9 @@ async def reopen(url, turn, cid):
             found["rounds"] = [done.number async for done in federation.rounds(5)]
             found["weight"] = float(federation.weights[0][0])
     async with Node("memory://replay", agents=[Assistant(Model("small", replay="talk.jsonl"))]) as node:
-        report(replayed=await chat(node, "one"), **found)
+        finish(found={**found, "replayed": await chat(node, "one")})
 
 
 if __name__ == "__main__":
-    roles = {"serve": serve, "call": call, "spell": spell, "store": store, "reopen": reopen}
+    roles = {"store": store, "reopen": reopen}
     asyncio.run(roles[sys.argv[1]](*sys.argv[2:]))
