@@ -46,8 +46,7 @@ WORKLOADS: dict[str, Callable[..., Awaitable[Measures]]] = {
     "requests, one at a time": partial(requested, width=1, full=2_000, to="echo"),
     "requests, 64 in flight": partial(requested, width=64, full=20_000, to="echo"),
     "requests that a handler forwards, 64 in flight": partial(requested, width=64, full=10_000, to="relay"),
-    "durable events with a signature each": partial(stored, signed=True),
-    "durable events with shared signatures": partial(stored, signed=True, batch_signatures=True),
+    "durable events with shared signatures": partial(stored, signed=True),
 }
 UNSIGNED: dict[str, Callable[..., Awaitable[Measures]]] = {
     "requests, one at a time": unsigned_single_requests,

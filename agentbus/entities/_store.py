@@ -251,7 +251,7 @@ def seal_events(port: Port, events: Iterable[tuple[str, bytes]]) -> list[bytes]:
         frames.append((body, subject, port.source))
     if guard is None or not frames:
         return [PLAIN + body for body, _, _ in frames]
-    if isinstance(guard, SignatureSharing) and guard.batch_signatures:
+    if isinstance(guard, SignatureSharing):
         return [SEALED + sealed for sealed in guard.seal_all(frames, epoch=bus.epoch)]
     return [
         SEALED + guard.seal(body, subject=subject, reply="", source=source, epoch=bus.epoch, durable=True)

@@ -60,7 +60,6 @@ class RealmFile:
             versions.
         former: See `former_issuers`.
         sites: The seconds for which each site must work offline, which extend its enrolments.
-        batch_signatures: See `Guard`.
         cut: The signing keys that were declared leaked in the last 31 days, each with the time of its cut.
 
     Raises:
@@ -78,7 +77,6 @@ class RealmFile:
     issued_s: int = 0
     former: Sequence[FormerIssuer] = ()
     sites: Mapping[str, int] = field(default_factory=dict[str, int])
-    batch_signatures: bool = False
     cut: Sequence[FormerIssuer] = ()
 
     def __post_init__(self) -> None:
@@ -122,7 +120,6 @@ class RealmFile:
             "tls_first": self.tls_first,
             "issued_s": self.issued_s,
             "former": [[former.key, former.role, former.until_s] for former in self.former],
-            "batch_signatures": self.batch_signatures,
             **({"sites": dict(self.sites)} if self.sites else {}),
             **({"cut": [[each.key, each.role, each.until_s] for each in self.cut]} if self.cut else {}),
         }
@@ -143,7 +140,6 @@ class RealmFile:
                 issued_s=int(told.get("issued_s", 0)),
                 former=former_of(told.get("former", ())),
                 cut=former_of(told.get("cut", ())),
-                batch_signatures=told.get("batch_signatures") is True,
                 sites={str(name): int(alone_s) for name, alone_s in told.get("sites", {}).items()},
             )
         except (KeyError, TypeError, ValueError, AttributeError) as error:
@@ -282,8 +278,6 @@ def read_secret(path: Path | str, remedy: str) -> str:
         return read_private(path)
     except OSError as error:
         raise ConfigurationError(f"can't read {path}: {error.strerror}; {remedy}") from None
-    except UnicodeDecodeError:
-        raise ConfigurationError(f"{path} is not text: {remedy}") from None
 
 
 def trusting(realm: RealmFile) -> ssl.SSLContext:

@@ -10,8 +10,8 @@ from ..errors import ConfigurationError
 GATEWAY_MARK = "agentbus-gateway-mark"
 """The reserved job name that represents the gateway mark in messages and files.
 
-An older enroller would drop a new field at the first renewal. Every enroller preserves a node's jobs when it renews an
-enrolment, and refuses a job that the operator has not granted.
+Stored enrolments and tokens have this form. An enroller preserves a node's jobs when it renews an enrolment, and
+refuses a job that the operator has not granted.
 """
 
 

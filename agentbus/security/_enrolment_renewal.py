@@ -48,7 +48,7 @@ from .enroller._enrolment_decisions import TOKEN
 from .enroller._model import NEWCOMER, NONCE_BYTES, RENEWAL, Proofs, Wish
 from .realm._identity_issuer import Wanted, wanted_for
 from .realm._join_token import JoinToken
-from .realm._jwt import BATCH_SIGNATURES, CUT, decode, former_issuers, revocation_times, signing_keys
+from .realm._jwt import CUT, decode, former_issuers, revocation_times, signing_keys
 
 MAX_BITS = 24
 """The hardest proof of work that a newcomer solves. It takes about 20 s."""
@@ -258,7 +258,6 @@ def _granted(
         issued_s=account["iat"],
         former=former_issuers(account),
         cut=former_of(account.get(CUT, ())),
-        batch_signatures=account.get(BATCH_SIGNATURES) is True,
     )
     return Credentials(
         pair=pair,

@@ -167,11 +167,8 @@ class Guard:
         capacity: The number of remembered live frame sequences.
         replicas: The replicas of the claims' stream.
         clock: Returns seconds since 1970. The default is the node's clock.
-        batch_signatures: Whether durable events that are published together share a signature. A guard accepts such
-            events regardless of this setting.
 
     Attributes:
-        batch_signatures: The current setting.
         counters: The `GuardCounters`.
         user_signatures: Signs and verifies the statements from which `Context.user` comes.
         watcher: The agent that decides which senders to ignore, such as a `Scorekeeper`, or None.
@@ -195,12 +192,10 @@ class Guard:
         capacity: int = CAPACITY,
         replicas: int = REPLICAS,
         clock: Callable[[], float] | None = None,
-        batch_signatures: bool = False,
     ) -> None:
         for name, seconds in (("window_s", window_s), ("skew_s", skew_s), ("durable_s", durable_s)):
             if not 0 < seconds < 1e9:
                 raise ConfigurationError(f"{name}={seconds!r}: use a number of seconds above 0")
-        self.batch_signatures = batch_signatures
         self.counters = GuardCounters()
         self.watcher: Watcher | None = None
         self._issuers = dict(issuers)
@@ -364,7 +359,7 @@ class Guard:
 
         See `SignatureSharing.seal_all`.
         """
-        # With `batch_signatures`, up to 64 durable events of one loop iteration share a signature and an
+        # Up to 64 durable events of one loop iteration share a signature and an
         # acknowledgement. A single event does not wait for others. Each event carries a Merkle proof of at most 193
         # bytes, so it can be verified alone, even as a dead letter. If another node writes to the stream at the same
         # moment, the sender falls back to one acknowledgement for each event for up to about a minute, but still shares

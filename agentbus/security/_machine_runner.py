@@ -156,7 +156,7 @@ class Machine:
         self.file, new = changed, changed.files
         stops_enroller = any(old.get(name) != new.get(name) for name in _READ_AT_START)
         if any(old.get(name) != text for name, text in new.items() if "/" not in name):
-            if needs_restart(old["server.conf"], new["server.conf"]):
+            if needs_restart(running.settings, changed.settings):
                 stops_enroller = True  # It uses only this server, which would wait for it to leave.
                 await cancel_and_wait(self._enrolling)
                 await self._server.stop(running, restart=True)

@@ -2,7 +2,7 @@
 
 The register does not know the agents of such a node, so the node reports each name before it starts the agent. A node
 must also start without an enroller, and then reports its names in the background. It repeats them regularly, because
-a restore or an older enroller can drop them from the register.
+a restore can drop them from the register.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class NameReservations:
                 get_logger("agentbus.identity").warning(
                     "the agents' names are not reserved, so another node could take them",
                     why=str(error),
-                    remedy="Upgrade the enrollers, and run agentbus realm push DIR.",
+                    remedy="Run agentbus doctor DIR, and read the enrollers' logs.",
                 )
         self._names.update(new)
         if len(self._names) >= MAX_HOSTED:
@@ -92,7 +92,7 @@ class NameReservations:
                     sent.update(unsent)
             except AgentBusError as error:
                 self._failures += 1
-                # An older enroller refuses and logs each request.
+                # An enroller logs each refusal, and would refuse a quick repetition too.
                 longest_s = REPEAT_S if isinstance(error, Refused) else RETRY_S[1]
             else:
                 self._failures = 0

@@ -110,10 +110,6 @@ class KeyPair:
             raise ConfigurationError(
                 f"no key in {path}: {error.strerror}; create one with agentbus identity new"
             ) from None
-        except UnicodeDecodeError:
-            raise ConfigurationError(
-                f"no key in {path}: it is not text; create one with agentbus identity new"
-            ) from None
         if text.lstrip().startswith("{"):  # The file of an enrolled identity also contains its key.
             try:
                 text = str(json.loads(text)["seed"])
@@ -188,19 +184,22 @@ def read_private(path: Path) -> str:
     the path meanwhile does no harm.
 
     Raises:
-        ConfigurationError: Everybody may read the file, or somebody other than its owner may change it.
-        OSError, UnicodeDecodeError: The file cannot be read as text.
+        ConfigurationError: Everybody may read the file, others may change it, or it is not UTF-8.
+        OSError: The file cannot be read.
     """
     register_if_secret(path)
-    with path.open("rb") as file:
+    with path.open(encoding="utf-8-sig") as file:
         if permissions(file.fileno()) & 0o020:
             remove_group_access(path)
         if (mode := permissions(file.fileno())) & 0o027:
             access = "changed" if mode & 0o022 else "read"
             raise ConfigurationError(f"{path} can be {access} by others. Run: {restrict_command(path)}")
-        content = file.read()
-    is_utf16 = content.startswith(b"\xff\xfe") and content[3:4] == b"\0"  # as written by PowerShell 5
-    return content.decode("utf-16" if is_utf16 else "utf-8-sig").replace("\r\n", "\n").replace("\r", "\n")
+        try:
+            return file.read()
+        except UnicodeDecodeError:
+            raise ConfigurationError(
+                f"{path} is not UTF-8 text. Check that it is the right file, and save it as UTF-8."
+            ) from None
 
 
 def public_nkey(key: bytes, kind: Kind = Kind.USER) -> str:

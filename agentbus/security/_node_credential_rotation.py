@@ -123,7 +123,6 @@ class Identity:
             former=realm.former_issuers,
             clock=clock,
         )
-        self.guard.batch_signatures = realm.batch_signatures
         self._file = IdentityFile(path, credentials) if path is not None else None
         keys = CurrentKeys.of_credentials(credentials)
         self._trust(self._file.with_stored_keys(keys) if self._file is not None else keys)
@@ -313,7 +312,6 @@ class Identity:
         """Sign and connect with these credentials from now on. If this raises `Unauthorized`, nothing has changed."""
         keys = CurrentKeys.of_credentials(credentials).merged(self._keys)
         self.guard.renew(credentials.enrolment, credentials.pair, keys.issuers)
-        self.guard.batch_signatures = credentials.realm.batch_signatures
         self.credentials = credentials
         self._trust(keys)
         self._following.take(credentials.epoch_set)

@@ -2,7 +2,7 @@
 
 Identities are stored in a folder for each realm, and only the token names the realm. A node must not start in another
 realm because of a mistyped path. Each use of a token therefore leaves an empty marker in the realm's folder, which is
-named after the token's path. Earlier releases left no marker, so their folder is used if it is the only candidate.
+named after the token's path. A stored folder may lack the marker, and is then used if it is the only candidate.
 """
 
 from __future__ import annotations

@@ -12,8 +12,6 @@ found by its write.
 
 * It cannot rely on another node's summary of the records, because any member may write one, and omit a completed event.
 * It cannot rely on the log's deduplication, because a member can make the broker deliver the same position again.
-* It cannot claim events in another place. A reader of version 0.4.0 may start at any time and under any name, and these
-  records are all that it reads and writes before it handles an event.
 * It cannot read them with one batched direct get. That permission would let a member publish on any subject, because
   the reply repeats a stored body under a reply subject that the broker does not check.
 """

@@ -15,7 +15,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from ..errors import AgentBusError, ConfigurationError
-from ..messaging._sites._site_server_config import config_text
+from ..messaging._sites._config_syntax import config_text
 from ..security._nkeys import KeyPair
 from ..security._node_credential_rotation import Identity
 from ..security.realm._identity_issuer import Wanted

@@ -50,7 +50,7 @@ class SimulatedEnroller:
             gateway=not hosts_agents,
         )
         roles = {each.key: each_role for each_role, each in self._issuers.items()}
-        return Guard(pair, signed_enrolment(enrolment, issuer), roles, realm, batch_signatures=True)
+        return Guard(pair, signed_enrolment(enrolment, issuer), roles, realm)
 
     def _key_pair(self, owner: str, kind: Kind) -> KeyPair:
         return KeyPair(self._derive(f"key of {owner}").randbytes(SEED_BYTES), kind)

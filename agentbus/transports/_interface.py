@@ -553,13 +553,7 @@ class FrameGuard(Protocol):
 
 @runtime_checkable
 class SignatureSharing(Protocol):
-    """An optional interface of guards that can cover several durable frames with one signature.
-
-    Attributes:
-        batch_signatures: Whether `seal_all` may be used, because all nodes of the realm can read its frames.
-    """
-
-    batch_signatures: bool
+    """An optional interface of guards that can cover several durable frames with one signature."""
 
     def seal_all(self, frames: Sequence[tuple[bytes, str, str]], *, epoch: int) -> list[bytes]:
         """Like `FrameGuard.seal`, for durable frames, each given as its body, subject and sender."""

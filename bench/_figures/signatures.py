@@ -1,4 +1,4 @@
-"""Signed durable events with shared signatures, against unsigned events and against a signature for each event.
+"""Signed durable events with shared signatures, against unsigned events.
 
 The ratio for batch signatures varies widely between runs. The receiver limits the rate, although Ed25519 takes little
 of its CPU time. Most goes to hashing each event, checking its Merkle proof, and recording it against replays.
@@ -17,11 +17,11 @@ from .._sides.samples import SAMPLE_BYTES
 SIDES = "bench._sides.signed"
 
 
-async def stored(ground: Ground, *, signed: bool, batch_signatures: bool = False, packages: Path = ROOT) -> Measures:
+async def stored(ground: Ground, *, signed: bool, packages: Path = ROOT) -> Measures:
     """Durable events from one process to another."""
-    count = ground.count(20_000 if batch_signatures or not signed else 5_000, 300)
+    count = ground.count(20_000, 300)
     common = {"url": ground.url, "realm": ground.fresh("signatures"), "count": count, "signed": signed, "durable": True}
-    sending = {**common, "alone": False, "batch_signatures": batch_signatures}
+    sending = {**common, "alone": False}
     return await delivered(f"{SIDES}:hear_events", common, f"{SIDES}:publish_events", sending, packages=packages)
 
 
@@ -29,14 +29,13 @@ FIGURE = Figure(
     name="signatures",
     title="Signed durable events, 64 in flight, against unsigned ones",
     method=(
-        f"20,000 events of {SAMPLE_BYTES} bytes by 64 coroutines; 5,000 if each has its own signature. Another process "
+        f"20,000 events of {SAMPLE_BYTES} bytes by 64 coroutines. Another process "
         "verifies each event, stores its claim against replays, handles it and acknowledges it. All sides use the same "
         "server, without TLS."
     ),
     sides=(
-        Side("shared signatures", partial(stored, signed=True, batch_signatures=True)),
+        Side("shared signatures", partial(stored, signed=True)),
         Side("unsigned", partial(stored, signed=False)),
-        Side("own signatures", partial(stored, signed=True)),
     ),
     comparisons=(
         Comparison(
@@ -46,13 +45,6 @@ FIGURE = Figure(
             ours="shared signatures",
             theirs="unsigned",
             bar=0.6,
-        ),
-        Comparison(
-            title="durable events with a signature each, against unsigned",
-            measure="rate",
-            unit="events/s",
-            ours="own signatures",
-            theirs="unsigned",
         ),
     ),
 )

@@ -28,7 +28,6 @@ def guard_of(
     clock: Callable[[], float] = time.time,
     valid_s: int = HOUR_S,
     window_s: float = 30.0,
-    batch_signatures: bool = False,
 ) -> Guard:
     """The guard of a node, enrolled from now on."""
     pair = KeyPair(node.encode().ljust(32, b"."))
@@ -44,7 +43,10 @@ def guard_of(
         issuer=ISSUER.key,
     )
     signed = signed_enrolment(enrolment, ISSUER)
-    return Guard(pair, signed, ISSUERS, realm, window_s=window_s, clock=clock, batch_signatures=batch_signatures)
+    guard = Guard(pair, signed, ISSUERS, realm, window_s=window_s, clock=clock)
+    if hasattr(guard, "batch_signatures"):  # A compared revision may share signatures only on request.
+        setattr(guard, "batch_signatures", True)  # noqa: B010
+    return guard
 
 
 class Relay(Agent):
@@ -101,12 +103,11 @@ async def publish_events(
     signed: bool,
     alone: bool,
     durable: bool = False,
-    batch_signatures: bool = False,
 ) -> dict[str, Any]:
     """Publishes a `Sample` in a loop. `alone`: each in a frame of its own; `durable`: each is stored, 64 at once."""
     message = Sample(**sample_fields())
     assert message.ByteSize() == SAMPLE_BYTES, f"the sample has {message.ByteSize()} bytes"
-    guard = guard_of(realm, "speaking", batch_signatures=batch_signatures) if signed else None
+    guard = guard_of(realm, "speaking") if signed else None
     async with Node(url, realm=realm, name="speaking", guard=guard) as node:
         channel.ready()
         await channel.told()

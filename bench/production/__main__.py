@@ -10,12 +10,13 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import json
 import sys
 import tempfile
 import time
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from statistics import median
@@ -40,7 +41,6 @@ from .agents import bidder_names
 
 OURS = "agentbus"
 PLAIN = "nats-py"
-SINGLE = "single-signatures"
 VERSION = "0.2.0"
 RELEASE = "v" + VERSION.replace(".", "-")
 """The side that runs `VERSION`. Its name becomes part of node names, which cannot contain dots."""
@@ -64,7 +64,7 @@ WORKLOADS = {
     "one-request": Workload("requests", "requests", 1, 1000, (RELEASE,)),
     "requests": Workload("requests", "requests", 64, 12_800, (RELEASE,)),
     "live": Workload("live", "live", 1, 50_000, (RELEASE,)),
-    "durable": Workload("durable", "durable", 64, 5000, (RELEASE, SINGLE)),
+    "durable": Workload("durable", "durable", 64, 5000, (RELEASE,)),
     "jobs": Workload("jobs", "requests", 64, 2000),
     "singleton": Workload("singleton", "durable", 64, 5000, (RELEASE,)),
     "entities": Workload("entities", "durable", 64, 5000),
@@ -75,9 +75,10 @@ def identity_file(realm: RealmFolder, side: str, node: str, agents: Sequence[str
     pair, file = KeyPair.create(), realm.folder.parent / f"{node}.id"
     wanted = Wanted(key=pair.key, node=node, role="agent", names=tuple(agents))
     credentials = realm.enroll(pair, wanted, int(time.time()), 86400)
-    if side in (SINGLE, RELEASE):  # A new realm of that release has no batch signatures.
-        credentials = replace(credentials, realm=replace(credentials.realm, batch_signatures=False))
     credentials.save(file)
+    if side == CHOSEN:  # A compared revision may share signatures only if its identity file says so.
+        stored = json.loads(file.read_text())
+        file.write_text(json.dumps({**stored, "realm": {**stored["realm"], "batch_signatures": True}}))
     return str(file)
 
 

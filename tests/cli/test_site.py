@@ -13,6 +13,7 @@ from agentbus.cli.commands._doctor._server_checks import ping_findings
 from agentbus.cli.commands._site import _changes
 from agentbus.cli.commands._site._plain_folder import PlainSiteFolder
 from agentbus.errors import AgentBusError, NotConnected
+from agentbus.messaging._sites._config_syntax import parse_config
 from agentbus.messaging._sites._site_server_config import with_ping_max
 from agentbus.security import Credentials
 from agentbus.security.realm import Layout, RealmFolder, create
@@ -118,19 +119,18 @@ def test_ping_max_reaches_both_ends_of_one_uplink_and_survives_updates(tmp_path,
     assert update("north", "--ping-max", 3) == [10, 3, 10]
     assert [settings(config)["write_deadline"] for config in configs] == ["22s", "10s", "22s"]
     if identities:
-        assert "ping_max: 10\n" in as_hub(configs[0].read_text(), "second.example", 7422)
+        assert as_hub(parse_config(configs[0].read_text()), "second.example", 7422)["ping_max"] == 10
 
 
 @pytest.mark.parametrize("line", ['write_deadline: "90s"', "write_deadline = 2m"])
 def test_ping_max_keeps_a_longer_write_deadline(line):
-    assert with_ping_max(line, 30) == f"{line}\nping_max: 30\n"
+    assert with_ping_max(parse_config(line), 30) == {**parse_config(line), "ping_max": 30}
 
 
 def test_doctor_accepts_a_large_ping_max_only_in_a_realm_with_sites(tmp_path):
     pings = {"ping_interval": 2e9, "ping_max": 30}
-    for machines in (False, True):
-        (finding,) = ping_findings({"a": pings}, tmp_path, machines=machines)
-        assert ("--machines" in finding.remedy) != machines
+    (finding,) = ping_findings({"a": pings}, tmp_path)
+    assert "realm push" in finding.remedy
     assert not list(ping_findings({"a": {**pings, "jetstream": {"config": {"domain": "hub"}}}}, tmp_path))
 
 

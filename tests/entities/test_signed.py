@@ -33,7 +33,7 @@ START_S = 946_684_800
 
 
 async def member(sim, name, *agents, ahead_s=0):
-    signer = guard(name, "journal", clock=lambda: START_S + sim.now() + ahead_s, batch_signatures=True)
+    signer = guard(name, "journal", clock=lambda: START_S + sim.now() + ahead_s)
     return await sim.node(name, agents=agents, realm="city", guard=signer)
 
 

@@ -164,8 +164,6 @@ async def test_only_the_parent_renews_and_the_workers_outlive_the_first_enrolmen
 
 
 async def test_workers_publish_and_handle_events_with_shared_signatures(world, tmp_path):
-    changed = await agentbus("realm", "change", str(world.realm.folder), "--batch-signatures")
-    assert changed.status == 0, changed.err
     enrol = ("identity", "enroll", str(tmp_path / "shop.id"), "--realm-dir", str(world.realm.folder))
     enrolled = await agentbus(*enrol, "--node", "shop", "--agent", "mill")
     assert enrolled.status == 0, enrolled.err

@@ -92,18 +92,17 @@ def test_a_header_that_was_checked_does_not_admit_an_altered_expired_or_live_fra
 
 @pytest.mark.slow
 @pytest.mark.sampled
-@pytest.mark.parametrize("batch_signatures", [False, True])
 @pytest.mark.parametrize("options", [{}, {"timeout_s": 30.0}], ids=["plain", "with options"])
-async def test_events_keep_their_order_and_are_handled_once_despite_retries_and_copies(url, batch_signatures, options):
+async def test_events_keep_their_order_and_are_handled_once_despite_retries_and_copies(url, options):
     keeper, by = Keeper("50"), guard("b", "keeper")
-    async with node(url, "a", by=guard("a", batch_signatures=batch_signatures)) as a, wire(url) as bare:
+    async with node(url, "a", by=guard("a")) as a, wire(url) as bare:
         async with node(url, "b", agents={"keeper": keeper}, by=by):
             places = [*await publish_all(a, [0], **options), *await publish_all(a, range(1, 100), **options)]
             assert [(place.sequence, place.duplicate) for place in places] == [(n + 1, False) for n in range(100)]
             await until(lambda: len(keeper.kept) == 100)
             assert sorted(keeper.kept, key=lambda kept: kept[2]) == [("a", str(n), n + 1) for n in range(100)]
         copies = [await stored(bare.transport, sequence) for sequence in range(1, 101)]
-        assert len({copy.body[2:66] for copy in copies}) == (3 if batch_signatures else 100)
+        assert len({copy.body[2:66] for copy in copies}) == 3
         again, by = Keeper(), guard("b", "keeper")
         async with node(url, "b", agents={"keeper": again}, by=by):
             for place, copy in enumerate(copies[40:60]):
@@ -127,7 +126,7 @@ async def test_a_repeated_event_is_not_logged_as_malformed(url):
 @pytest.mark.parametrize("options", [{}, {"timeout_s": 30.0}], ids=["plain", "with options"])
 async def test_events_of_a_burst_with_a_late_acknowledgement_are_no_duplicates(url, monkeypatch, signed, options):
     monkeypatch.setattr(_batch_publisher, "TOGETHER_S", 0.0)
-    async with node(url, "a", by=guard("a", batch_signatures=True)) if signed else Node(url) as a:
+    async with node(url, "a", by=guard("a")) if signed else Node(url) as a:
         places = [*await publish_all(a, [0])]
         for _ in range(3):
             places += await publish_all(a, range(20), **options)
@@ -137,8 +136,8 @@ async def test_events_of_a_burst_with_a_late_acknowledgement_are_no_duplicates(u
 async def test_no_event_is_lost_if_its_predictable_id_is_taken_or_other_nodes_write(url):
     keeper = Keeper()
     async with (
-        node(url, "a", by=guard("a", batch_signatures=True)) as a,
-        node(url, "c", by=guard("c", batch_signatures=True)) as c,
+        node(url, "a", by=guard("a")) as a,
+        node(url, "c", by=guard("c")) as c,
         node(url, "b", "keeper", agents={"keeper": keeper}),
         wire(url) as bare,
     ):
@@ -156,7 +155,7 @@ async def test_no_event_is_lost_if_its_predictable_id_is_taken_or_other_nodes_wr
 async def test_a_cancelled_event_does_not_disturb_its_batch_and_an_expired_identity_fails_all():
     keeper, clock, url = Keeper(), Clock(), "memory://shared-signatures"
     async with (
-        node(url, "a", by=guard("a", clock=clock, batch_signatures=True)) as a,
+        node(url, "a", by=guard("a", clock=clock)) as a,
         node(url, "b", agents={"keeper": keeper}, by=guard("b", "keeper", clock=clock)),
     ):
         await publish_all(a, "0")
@@ -173,7 +172,7 @@ async def test_a_cancelled_event_does_not_disturb_its_batch_and_an_expired_ident
 async def test_an_agent_that_may_not_sign_does_not_fail_the_events_of_other_agents():
     keeper, url = Keeper(), "memory://shared-signatures-refused"
     async with (
-        node(url, "a", by=guard("a", batch_signatures=True)) as a,
+        node(url, "a", by=guard("a")) as a,
         node(url, "b", "keeper", agents={"keeper": keeper}),
     ):
 

@@ -381,6 +381,7 @@ def _warn(realm: RealmFolder) -> None:
 
 def _warn_of_ignored_options(arguments: Namespace, config: Path) -> None:
     """Warn about each option that a secure server ignores because its configuration file takes precedence."""
+    from agentbus.messaging._sites._config_syntax import parse_config
     from agentbus.security.realm._server_config import has_setting
 
     requested = (
@@ -390,9 +391,9 @@ def _warn_of_ignored_options(arguments: Namespace, config: Path) -> None:
         ("--monitor-port", "http", arguments.monitor_port and f"127.0.0.1:{arguments.monitor_port}"),
         ("--sync-interval", "sync_interval", arguments.sync_interval),
     )
-    text = config.read_text("utf-8", "replace")
+    settings = parse_config(config.read_text("utf-8", "replace"), config)
     for option, name, value in requested:
-        if value and not has_setting(text, name, value):
+        if value and not has_setting(settings, name, value):
             note(f"warning: {option} is ignored, because a secure server reads the setting {name} from {config}")
 
 

@@ -45,8 +45,8 @@ class BatchSigner:
 
     @property
     def enabled(self) -> bool:
-        """Whether the realm allows shared signatures. This can change when the node's identity is renewed."""
-        return self._guard is not None and self._guard.batch_signatures
+        """Whether the node has a guard that can share signatures. A user's own `FrameGuard` may lack that ability."""
+        return self._guard is not None
 
     def add(
         self, frame: bytes, subject: str, source: str, number: int, *, hurried: bool = False

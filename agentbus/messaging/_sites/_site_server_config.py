@@ -9,15 +9,15 @@ Reference: NATS documentation, "JetStream on leaf nodes".
 
 from __future__ import annotations
 
-import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Any
 
 from ..._support._storage_defaults import HUB
 from ..._support._subjects import check_name
 from ...errors import ConfigurationError
 from ...transports._stream_specs import StreamLimits
+from ._config_syntax import Settings, overridden
 from ._site_placement import uplink_denies
 
 ALONE_S = 86400
@@ -31,10 +31,8 @@ _GREETING = "5s"
 _RESERVED = (HUB, "api", "ack", "fc", "copy", "event", "snapshot")
 """Other subjects below ``$JS.`` use these tokens."""
 _MAX_NAME = 64
-_PING_MAX_LINE = re.compile(r"^ping_max\b[ :=]*([0-9]+).*\n?", re.MULTILINE)
 _WRITE_DEADLINE_S = 10
 """The default of nats-server."""
-_WRITE_DEADLINE_LINE = re.compile(r'^write_deadline\b(?:[ :=]*"?([0-9]+)s\b)?.*\n?', re.MULTILINE)
 _ADDRESS = re.compile(r"(?:\[([0-9A-Fa-f:.]+)\]|([A-Za-z0-9][A-Za-z0-9.-]*)):([0-9]{1,5})")
 
 
@@ -102,33 +100,29 @@ def remote_settings(realm: str) -> dict[str, Any]:
     return {"deny_exports": denied, "deny_imports": denied, "first_info_timeout": _GREETING}
 
 
-def ping_max_of(text: str) -> int:
+def ping_max_of(settings: Settings) -> int:
     """Return the number of unanswered pings that a hub's or a site's configuration allows."""
-    found = _PING_MAX_LINE.search(text)
-    return int(found[1]) if found else PING_MAX
+    ping_max = settings.get("ping_max")
+    return ping_max if isinstance(ping_max, int) else PING_MAX
 
 
-def with_ping_max(text: str, ping_max: int) -> str:
+def with_ping_max(settings: Settings, ping_max: int) -> Settings:
     """Return a configuration that allows this many unanswered pings, and a write that takes equally long.
 
     A server writes megabytes of an outbox at once, and closes a TLS connection if that exceeds its ``write_deadline``.
     A deadline that does not match the previous ``ping_max`` is the operator's, and is never lowered.
     """
-    if ping_max == ping_max_of(text):
-        return text
+    if ping_max == ping_max_of(settings):
+        return settings
     allowed_s = _write_deadline_s(ping_max)
-    previous_s = _write_deadline_s(ping_max_of(text))
-    found = _WRITE_DEADLINE_LINE.search(text)
-    deadline_s = found[1] if found else _WRITE_DEADLINE_S  # None if the operator has set it in another unit
-    if deadline_s is not None and (int(deadline_s) < allowed_s or int(deadline_s) == previous_s):
-        text = f'{_WRITE_DEADLINE_LINE.sub("", text).rstrip()}\nwrite_deadline: "{allowed_s}s"\n'
-    return f"{_PING_MAX_LINE.sub('', text).rstrip()}\nping_max: {ping_max}\n"
+    previous_s = _write_deadline_s(ping_max_of(settings))
+    changed: Settings = {"ping_max": ping_max}
+    deadline_s = str(settings.get("write_deadline", _WRITE_DEADLINE_S)).removesuffix("s")
+    # A deadline in another unit is the operator's too.
+    if deadline_s.isdecimal() and (int(deadline_s) < allowed_s or int(deadline_s) == previous_s):
+        changed["write_deadline"] = f"{allowed_s}s"
+    return overridden(settings, changed)
 
 
 def _write_deadline_s(ping_max: int) -> int:
     return max(_WRITE_DEADLINE_S, PING_INTERVAL_S * (ping_max + 1))
-
-
-def config_text(settings: Mapping[str, Any]) -> str:
-    """Format settings as JSON values, which are valid in nats-server's configuration language."""
-    return "".join(f"{key}: {json.dumps(value)}\n" for key, value in settings.items())

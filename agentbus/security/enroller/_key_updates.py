@@ -5,7 +5,7 @@ changed statement at once to the nodes that have polled recently. Polling covers
 uplinks alike, and needs no storage, which may be down or restored from a backup.
 
 The messages are not signed frames, because a node that is behind may not know the enroller's issuer. They travel
-between inboxes, which the permissions and uplinks of older realms already allow, and where older nodes ignore them.
+between inboxes, which the permissions and the uplinks allow.
 """
 
 from __future__ import annotations
@@ -24,17 +24,15 @@ from typing import Any, NamedTuple
 
 from ..._concurrency._tasks import cancel_and_wait, restarting, spawn, wait_for_event
 from ...errors import AgentBusError, Unauthorized
-from ...transports._interface import Denial, Headers, Subscription, Transport
+from ...transports._interface import Headers, Subscription, Transport
 from .._credentials import Credentials, RealmFile
 from .._nkeys import Kind, public_nkey
 from .._realm_keys import SELF_ISSUED, CurrentKeys
 from ._enrolment_decisions import machine_node
 
 POLL_S = 3.0
-DENIED_S = 60.0
-"""Seconds between two polls of an approver in a realm whose permissions are outdated."""
 START_S = 1.0
-"""Seconds for which a starting node waits for the first reply. An older enroller never replies."""
+"""Seconds for which a starting node waits for the first reply."""
 MAX_POLLERS = 65536
 MAX_STATEMENT = 1 << 20
 
@@ -160,7 +158,6 @@ class KeyFollower:
         self._digest = b"none"
         self._available = b""  # the first line of the last reply
         self._unanswered = 0
-        self._denied = False
         self._answered = asyncio.Event()
         self._subscriptions: list[Subscription] = []
         self._task: asyncio.Task[None] | None = None
@@ -186,17 +183,13 @@ class KeyFollower:
             realm = self._credentials().realm
             enrollers = _enroller_nodes(realm)
             self._unanswered = len(enrollers)
-            self._denied = False
             with suppress(AgentBusError):  # The transport reports a lost connection.
                 for node in enrollers:
                     self._transport.send(_poll_subject(realm.realm, node), self._digest, inbox)
             await asyncio.sleep(POLL_S)
-            if self._denied:
-                await asyncio.sleep(DENIED_S)
 
     def _receive(self, subject: str, body: bytes, reply: str, headers: Headers | None) -> None:
         self._unanswered -= 1
-        self._denied |= isinstance(headers, Denial)
         if body:  # Otherwise, the broker reports that this enroller is not running.
             with suppress(Unauthorized, ValueError, zlib.error):
                 self._read(body)

@@ -11,7 +11,6 @@ from collections.abc import Callable
 from .._nkeys import KeyPair, Kind
 from . import _server_config as server_files
 from ._jwt import (
-    BATCH_SIGNATURES,
     CUT,
     REVOKED_AT,
     AccountLimits,
@@ -53,8 +52,6 @@ def users_account_jwt(state: RealmState, offline: OfflineKeys, now_s: int) -> st
         claims[CUT] = [[each.key, each.role, each.until_s] for each in public.cut]
     if state.revoked_at:
         claims[REVOKED_AT] = dict(state.revoked_at)
-    if public.batch_signatures:
-        claims[BATCH_SIGNATURES] = True
     return encode(claims, offline("operator", Kind.OPERATOR), now_s)
 
 

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from ..._support._file_operations import create_private_folder
 from ...errors import ConfigurationError
+from ...messaging._sites._config_syntax import config_text
 from ...messaging._sites._site_server_config import join_address
 from .._credentials import RealmFile, write_secret
 from .._nkeys import KeyPair, Kind
@@ -100,13 +101,12 @@ def create(
         roles={role: (signing_key(folder / "enroller", role).public,) for role in ROLES},
         urls=tuple(f"tls://{join_address(host, at)}" for host, at in zip(each, numbers, strict=False)),
         ca=ca,
-        batch_signatures=True,
     )
     limits = limits or ServerLimits(disk_bytes=NEW_REALM_DISK_BYTES)
     for number in range(servers):
         where = folder / "servers" / str(number + 1)
         where.mkdir(mode=0o700, exist_ok=True)
-        text = server_files.server(
+        settings = server_files.server(
             name=f"{layout.realm}-{number + 1}",
             host=listen_addresses(each, listen)[number],
             port=numbers[number],
@@ -117,7 +117,7 @@ def create(
             log=log,
             sync=servers > 1,
         )
-        write_secret(where / "server.conf", text)
+        write_secret(where / "server.conf", config_text(settings))
     state = RealmState(public=public, layout=layout, servers=servers, disk_bytes=limits.disk_bytes, made_s=now_s)
     state = replace(state, machines=machine_names(public.urls), machine_roles=MACHINE_ROLES)
     write_secret(folder / REALM, json.dumps(state.as_json(), indent=1) + "\n")

@@ -64,7 +64,7 @@ def _replace_identity(member: Member, folder: Path | str) -> str:
         options.append("--gateway")
     command = shell_command("agentbus", "identity", "enroll", "FILE", *options)
     advice = "If a charter or a list of approvers contains its key, add --key FILE to keep that key."
-    if member.names is None:  # Earlier releases did not record the names.
+    if member.names is None:  # A stored register may lack the names.
         advice += " Add the --agent options of its first enrolment."
     return f"replace its file. {advice} The command is: {command}"
 

@@ -5,8 +5,7 @@ joiner's key to admit nodes, optionally only for certain agents. The grant is si
 realm's join key. Enrollers need only the public half of that key, so the operator can replace all tokens over the bus
 without sending a secret. The joiner's key identifies the token, and revoking that key revokes the token.
 
-A grant with an expiry or the gateway mark is signed in a second format, so an older enroller refuses such a token
-instead of ignoring its terms.
+A grant with an expiry or the gateway mark is signed in a second format, which covers these terms.
 
 A node's key is random, and is not derived from the token. Otherwise a stolen token would reveal the keys of all nodes
 that have joined with it, and replacing the token would not help.

@@ -33,8 +33,6 @@ CUT = "agentbus_cut"
 """A custom claim of accounts, which lists leaked signing keys."""
 REVOKED_AT = "agentbus_revoked_at"
 """A custom claim of accounts, which holds `RealmState.revoked_at`."""
-BATCH_SIGNATURES = "agentbus_batch_signatures"
-"""A custom claim of accounts, which is true if durable events may share signatures."""
 
 
 def encode(claims: Mapping[str, Any], issuer: KeyPair, now_s: int) -> str:
@@ -185,7 +183,7 @@ def revocations(claims: Mapping[str, Any]) -> dict[str, int]:
 
 
 def revocation_times(claims: Mapping[str, Any]) -> dict[str, int]:
-    """Return `Credentials.revoked` for an account. An earlier release's revocation refuses no durable events."""
+    """Return `Credentials.revoked` for an account. A stored revocation without a time refuses no durable events."""
     times = claims.get(REVOKED_AT, {})
     return {user: int(times.get(user, until_s)) for user, until_s in revocations(claims).items() if user != "*"}
 

@@ -79,7 +79,7 @@ async def _until_alone(machine: MachineFile) -> None:
 
 def _may_have_clients(machine: MachineFile) -> bool:
     try:
-        _, port = listens(machine.files["server.conf"])
+        _, port = listens(machine.settings)
         tables = [table.read_text() for table in _SOCKET_TABLES.glob("tcp*")]
     except (OSError, ValueError, KeyError):  # An administrator may have rewritten the file in another syntax.
         return True

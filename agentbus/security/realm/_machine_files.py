@@ -20,6 +20,7 @@ from hashlib import sha256
 from pathlib import Path
 
 from ...errors import ConfigurationError
+from ...messaging._sites._config_syntax import Settings, config_text, parse_config
 from ...messaging._sites._site_server_config import split_address
 from .._credentials import read_secret, write_secret
 from . import _server_config as server_files
@@ -56,6 +57,11 @@ class MachineFile:
     def state(self) -> RealmState:
         """The realm's state at the time when the file was written."""
         return RealmState.of_json(json.loads(self.files[f"enroller/{REALM}"]))
+
+    @property
+    def settings(self) -> Settings:
+        """The server's configuration. Raises `ConfigurationError`."""
+        return parse_config(self.files["server.conf"])
 
     @property
     def digest(self) -> str:
@@ -100,22 +106,11 @@ def write_machine_files(folder: Path, state: RealmState) -> None:
     common = {f"enroller/{name}": read_secret(folder / "enroller" / name, "restore it") for name in names}
     common[server_files.ACCOUNTS] = read_secret(servers.path / server_files.ACCOUNTS, "run agentbus realm push")
     for (number, url), name, (certificate, key) in zip(urls.items(), state.machines, keys, strict=True):
-        config = machine_config(servers.server(number) / "server.conf", url.removeprefix("tls://"), pins)
-        own = {"server.conf": config, "ca.pem": state.public.ca, CERTIFICATE: certificate, KEY: key}
-        files = {**common, **own}
-        files["server.conf"] = server_files.with_tag(config, _version_tag(files, servers.config(number), pins[1:]))
+        config = server_files.for_machine(servers.config(number), url.removeprefix("tls://"), pins)
+        files = {**common, "ca.pem": state.public.ca, CERTIFICATE: certificate, KEY: key}
+        written = read_secret(servers.server(number) / "server.conf", "restore it from a backup")
+        files["server.conf"] = config_text(server_files.with_tag(config, _version_tag(files, written, pins[1:])))
         MachineFile(number=number, files=files).save(folder / name)
-
-
-def machine_config(path: Path, address: str, pins: Sequence[str]) -> str:
-    """Read a server's configuration, and convert it with `for_machine`. Raises `ConfigurationError`."""
-    try:
-        return server_files.for_machine(read_secret(path, "restore it from a backup"), address, pins)
-    except (ValueError, KeyError):
-        raise ConfigurationError(
-            f"{path} cannot be converted for a machine file. Keep each setting "
-            "on one line of the form `name: JSON`, as agentbus realm init has written it."
-        ) from None
 
 
 def retired_pins(folder: Path, state: RealmState) -> frozenset[str]:

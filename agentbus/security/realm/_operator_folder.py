@@ -209,17 +209,10 @@ class RealmFolder:
             times = {**dict.fromkeys((user, *others), now_s + REVOCATION_S), **self.state.revoked_at}
             return self.write(replace(self.state, revoked=revoked, revoked_at=times), now_s)
 
-    def change(self, layout: Layout, now_s: int, *, batch_signatures: bool | None = None) -> str:
-        """Replace the realm's buckets, jobs and ledgers.
-
-        Args:
-            batch_signatures: See `Guard`. None keeps the setting.
-        """
+    def change(self, layout: Layout, now_s: int) -> str:
+        """Replace the realm's buckets, jobs and ledgers."""
         with self.exclusive():
-            public = self.public
-            if batch_signatures is not None:
-                public = replace(public, batch_signatures=batch_signatures)
-            return self.write(replace(self.state, layout=layout, public=public), now_s)
+            return self.write(replace(self.state, layout=layout), now_s)
 
     def take_over(self, claims: Mapping[str, Any], now_s: int) -> None:
         """Copy the servers' revocations, which may come from another copy of this folder.

@@ -176,8 +176,8 @@ def assembled(records: Iterable[NodeRecord]) -> RegistryFile:
     return register
 
 
-def completed(record: NodeRecord, earlier: NodeRecord) -> NodeRecord:
-    """Put back the agents and tokens that an older enroller has dropped when it rewrote a node's record."""
+def _completed(record: NodeRecord, earlier: NodeRecord) -> NodeRecord:
+    """Read a stored record that lacks a node's agents and token, by taking them from another record of the node."""
     known = {each.key: each for each in (*earlier.entries.former, *earlier.entries.members)}
     own, other = record.member, earlier.member
     if own and other and other.issued_s <= own.issued_s < other.until_s and own.by_hand_s == other.by_hand_s:
@@ -215,7 +215,7 @@ def with_late_renewal(record: NodeRecord, earlier: NodeRecord) -> NodeRecord:
 
 def combined(by_hand: NodeRecord, enrolled: NodeRecord) -> NodeRecord:
     """Combine the operator's record of a node with the enrollers' record. The key that got the name last counts."""
-    enrolled = completed(enrolled, by_hand)
+    enrolled = _completed(enrolled, by_hand)
     entries, own, other = enrolled.entries, enrolled.member, by_hand.member
     used = {key: token for key, token in entries.tokens.items() if token.used_by}
     entries = replace(entries, tokens={**entries.tokens, **by_hand.entries.tokens, **used})

@@ -24,7 +24,6 @@ from ._register_records import (
     NodeRecord,
     RealmRecord,
     combined,
-    completed,
     opened,
     verified_realm,
     with_late_renewal,
@@ -112,7 +111,7 @@ class RegisterReplica:
                 earlier = self._completed.pop(key, None) or self._parsed.get(key)
                 self._parsed[key] = parsed
                 if earlier and key.startswith(NODE):
-                    self._parsed[key] = with_late_renewal(completed(parsed, earlier), earlier)
+                    self._parsed[key] = with_late_renewal(parsed, earlier)
                 if self._parsed[key] != parsed:
                     self._completed[key] = self._parsed[key]
                 return True

@@ -1,19 +1,21 @@
 """Generate and edit the configuration of a realm's servers: JWT authentication, TLS 1.3 and limits.
 
-This module does no I/O. A configuration never holds a key, and its JWTs are public.
+This module does no I/O, and does not change the settings that it is given.
+A configuration never holds a key, and its JWTs are public.
 
 Reference: NATS documentation, "Decentralized JWT authentication", "TLS" and "Resolvers".
 """
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, cast
 
 from ..._support._storage_defaults import HUB
-from ...messaging._sites._site_server_config import PINGS, config_text, leaf_listener, server_name
+from ...messaging._sites._config_syntax import Settings, Verbatim, config_text, include, overridden
+from ...messaging._sites._site_server_config import PINGS, leaf_listener, server_name
+from ...transports.embedded._log_levels import ROUTE_ATTEMPTS
 from ...transports.embedded._websocket_config import websocket
 
 _PINGS = {"ping_interval": "2s", "ping_max": 2}
@@ -97,8 +99,8 @@ def server(
     routes: Sequence[str] = (),
     log: str = "",
     sync: bool = False,
-) -> str:
-    """Return the text of one server's configuration. Paths are relative to the folder in which the server starts.
+) -> Settings:
+    """Return one server's configuration. Paths are relative to the folder in which the server starts.
 
     Args:
         cluster: The cluster's name, or empty for a single server.
@@ -135,8 +137,8 @@ def server(
     }
     if cluster:
         settings["cluster"] = _cluster(cluster, host, cluster_port, tls, routes)
-    head = "# Written by agentbus realm init. Start it in this folder: nats-server -c server.conf\n"
-    return f"{head}include '../{ACCOUNTS}'\n{config_text(settings)}"
+    head = Verbatim("# Written by agentbus realm init. Start it in this folder: nats-server -c server.conf")
+    return {head: None, include(f"../{ACCOUNTS}"): None, **settings}
 
 
 def _cluster(name: str, host: str, port: int, tls: Mapping[str, Any], routes: Sequence[str]) -> dict[str, Any]:
@@ -150,118 +152,119 @@ def _cluster(name: str, host: str, port: int, tls: Mapping[str, Any], routes: Se
     }
 
 
-def with_websocket(text: str, port: int, origins: Sequence[str] = ()) -> str:
+def missing_setting(settings: Settings) -> str:
+    """Return a setting that `for_machine` needs and that a configuration lacks, or an empty string."""
+    if not isinstance(settings.get("tls"), dict):
+        return "tls"
+    return "cluster.port" if "cluster" in settings and "port" not in settings["cluster"] else ""
+
+
+def with_websocket(settings: Settings, port: int, origins: Sequence[str] = ()) -> Settings:
     """Return a configuration that includes ``server.conf`` and adds a WebSocket port for web pages.
 
-    `text` is the content of ``server.conf``. Write the result to the same folder. Raises `ConfigurationError`.
+    `settings` are those of ``server.conf``. Write the result to the same folder. Raises `ConfigurationError`.
     """
-    settings = websocket(port, origins, host=listens(text)[0], tls=_CERTIFICATE)
-    return f"include 'server.conf'\n{config_text({'websocket': settings})}"
+    return {
+        include("server.conf"): None,
+        "websocket": websocket(port, origins, host=listens(settings)[0], tls=_CERTIFICATE),
+    }
 
 
-def listens(text: str) -> tuple[str, int]:
+def listens(settings: Settings) -> tuple[str, int]:
     """Return the host and port on which a server with this configuration listens."""
-    settings = _settings(text)
     return str(settings["host"]), int(settings["port"])
 
 
-def differing_limits(text: str, running: Mapping[str, Any]) -> list[str]:
+def differing_limits(settings: Settings, running: Mapping[str, Any]) -> list[str]:
     """The limits in a configuration that a running server does not have. `running` is the server's ``VARZ`` report."""
-    try:
-        settings = _settings(text)
-    except ValueError:  # An administrator has rewritten the file in another syntax of nats-server.
-        return []
     storage = running.get("jetstream", {}).get("config", {}).get("max_storage")
     pairs = {name: (settings.get(name), running.get(name)) for name in ("max_connections", "max_payload")}
     pairs["max_file_store"] = (settings.get("jetstream", {}).get("max_file_store"), storage)
     return [name for name, (written, used) in pairs.items() if isinstance(written, int) and written != used]
 
 
-def has_setting(text: str, name: str, value: object) -> bool:
-    """Return whether a configuration is known to have this value, at the top level or in its ``jetstream`` block."""
-    try:
-        settings = _settings(text)
-    except ValueError:  # An administrator has rewritten the file in another syntax of nats-server.
-        return False
+def has_setting(settings: Settings, name: str, value: object) -> bool:
+    """Return whether a configuration has this value, at the top level or in its ``jetstream`` block."""
     return value in (settings.get(name), settings.get("jetstream", {}).get(name))
 
 
-def _settings(text: str) -> dict[str, Any]:
-    settings: dict[str, Any] = {}
-    for line in text.splitlines():
-        word, colon, value = line.partition(": ")
-        if colon and word.isidentifier():
-            settings[word] = json.loads(value)
-    return settings
-
-
-def in_cluster(text: str, *, name: str, port: int, cluster: str, routes: Sequence[str], listen: str = "") -> str:
+def in_cluster(
+    settings: Settings, *, name: str, port: int, cluster: str, routes: Sequence[str], listen: str = ""
+) -> Settings:
     """Derive the configuration of a cluster member from the configuration of a single server or another member.
 
     Args:
-        text: The existing server's configuration.
+        settings: The existing server's configuration.
         name, port: The name and port of the member.
         cluster, routes: As in `server`.
         listen: The address to listen on. The default is the existing server's address.
     """
-    settings = _settings(text)
-    tls = {word: value for word, value in settings["tls"].items() if word != "handshake_first"}
     host = listen or settings["host"]
-    more: dict[str, Any] = {
+    changed: Settings = {
         "server_name": name,
         "host": host,
         "port": port,
-        "cluster": _cluster(cluster, host, port + ROUTE_OFFSET, tls, routes),
+        "cluster": _cluster(cluster, host, port + ROUTE_OFFSET, _tls_between_servers(settings), routes),
         "jetstream": {**({} if "cluster" in settings else _SYNC), **settings["jetstream"]},
     }
     if leaves := settings.get("leafnodes"):
-        more["leafnodes"] = {**leaves, "port": leaves["port"] + port - settings["port"]}
-    return _replaced(text, more)
+        changed["leafnodes"] = {**leaves, "port": leaves["port"] + port - settings["port"]}
+    return overridden(settings, changed)
 
 
-def with_client_pings(text: str) -> str:
-    """Add the pings that drop a silent client, unless the configuration has its own. Raises `ValueError`."""
-    return text if "ping_interval" in _settings(text) else _replaced(text, _CLIENT_PINGS)
+def _tls_between_servers(settings: Settings) -> Settings:
+    return {word: value for word, value in settings["tls"].items() if word != "handshake_first"}
 
 
-def for_machine(text: str, address: str, pins: Sequence[str]) -> str:
+def with_client_pings(settings: Settings) -> Settings:
+    """Add the pings that drop a silent client, unless the configuration has its own."""
+    return settings if "ping_interval" in settings else {**_CLIENT_PINGS, **settings}
+
+
+def for_machine(settings: Settings, address: str, pins: Sequence[str]) -> Settings:
     """Derive the configuration in a machine file, which is unpacked into the subfolder ``machine`` of the data folder.
 
-    Raises `ValueError` or `KeyError` if the configuration was rewritten in another syntax.
-
     Args:
-        text: The server's configuration.
+        settings: The server's configuration.
         address: The ``HOST:PORT`` at which clients reach the server.
         pins: The hashes of the keys that the cluster's servers may have.
     """
-    settings = _settings(text)
     # A server would advertise its IP addresses, which its certificate does not name.
-    changed: dict[str, Any] = {"tls": {**settings["tls"], **_MACHINE_TLS}, "client_advertise": address}
+    changed: Settings = {"tls": {**settings["tls"], **_MACHINE_TLS}, "client_advertise": address}
     for name in ("cluster", "leafnodes", "websocket"):
         if "tls" in settings.get(name, ()):
             changed[name] = {**settings[name], "tls": {**settings[name]["tls"], **_MACHINE_TLS}}
     if cluster := changed.get("cluster"):
         cluster["tls"]["pinned_certs"] = list(pins)
         cluster["advertise"] = f"{address.rpartition(':')[0]}:{cluster['port']}"
-    return _replaced(text, changed).replace(f"include '../{ACCOUNTS}'", f"include '{ACCOUNTS}'")
+    moved = {include(f"../{ACCOUNTS}"): include(ACCOUNTS)}
+    return {moved.get(Verbatim(key), key): value for key, value in overridden(settings, changed).items()}
 
 
-def with_tag(text: str, tag: str) -> str:
+def for_start(settings: Settings, sync_interval: str | None) -> Settings:
+    """Return the configuration with which a machine starts its server. `sync_interval` replaces that setting."""
+    # Report a server that is missing since the start as early as a lost one. By default, that takes an hour.
+    settings = {"connect_error_reports": ROUTE_ATTEMPTS, **settings}
+    if sync_interval is not None:
+        settings["jetstream"] = {**settings["jetstream"], "sync_interval": sync_interval}
+    return settings
+
+
+def with_tag(settings: Settings, tag: str) -> Settings:
     """Add a tag, which the server reports in its status."""
-    return _replaced(text, {"server_tags": [*tags_of(text), tag]})
+    return overridden(settings, {"server_tags": [*tags_of(settings), tag]})
 
 
-def tags_of(text: str) -> list[str]:
+def tags_of(settings: Settings) -> list[str]:
     """Return the tags in a configuration."""
-    tags = _settings(text).get("server_tags", [])
+    tags = settings.get("server_tags", [])
     return [tags] if isinstance(tags, str) else tags
 
 
-def needs_restart(old: str, new: str) -> bool:
+def needs_restart(old: Settings, new: Settings) -> bool:
     """Return whether two configurations differ in settings that a running nats-server cannot reload."""
 
-    def fixed(text: str) -> list[object]:
-        settings = _settings(text)
+    def fixed(settings: Settings) -> list[object]:
         cluster = {name: settings.get("cluster", {}).get(name) for name in ("name", "host", "port")}
         names = ("server_name", "host", "port", "jetstream", "leafnodes", "websocket", "max_subscriptions", "http")
         return [cluster, *map(settings.get, names)]
@@ -269,26 +272,26 @@ def needs_restart(old: str, new: str) -> bool:
     return fixed(old) != fixed(new)
 
 
-def as_hub(text: str, host: str, port: int) -> str:
+def as_hub(settings: Settings, host: str, port: int) -> Settings:
     """Give a server's configuration the hub's JetStream domain, and a TLS port for sites that dial `host`."""
-    settings = _settings(text)
-    tls = {word: value for word, value in settings["tls"].items() if word != "handshake_first"}
-    more = {
+    access = {"tls": _tls_between_servers(settings), "authorization": settings["authorization"]}
+    changed = {
         "jetstream": {**settings["jetstream"], "domain": HUB},
-        "leafnodes": {**leaf_listener(host, port), "tls": tls, "authorization": settings["authorization"]},
+        "leafnodes": {**leaf_listener(host, port), **access},
     }
     # A new member of a hub's cluster keeps the pings of its template, which may allow for slow sites.
-    return _replaced(text, more if settings["jetstream"].get("domain") == HUB else {**more, **PINGS})
+    return overridden(settings, changed if settings["jetstream"].get("domain") == HUB else {**changed, **PINGS})
 
 
-def as_site(hub_text: str, name: str, listen: str, port: int, remotes: Sequence[Mapping[str, Any]]) -> str:
+def as_site(hub: Settings, name: str, listen: str, port: int, remotes: Sequence[Mapping[str, Any]]) -> Settings:
     """Return the configuration of a site's server. It has the hub's limits, and reads only files in its own folder."""
-    hub = _settings(hub_text)
     own_files = {"cert_file": "tls/server.pem", "key_file": "tls/server.key", "ca_file": "tls/ca.pem"}
     # A server disables JetStream for an account whose limit exceeds its own. The account's limit counts the space of
     # all the hub's servers, and the hub may become a cluster while the site runs.
-    room = hub["jetstream"]["max_file_store"] * MAX_SERVERS
-    settings = {
+    room = int(hub["jetstream"]["max_file_store"]) * MAX_SERVERS
+    return {
+        Verbatim("# Written by agentbus site. Start it in this folder: nats-server -c server.conf"): None,
+        include(ACCOUNTS): None,
         "server_name": server_name(name),
         "host": listen,
         "port": port,
@@ -298,40 +301,30 @@ def as_site(hub_text: str, name: str, listen: str, port: int, remotes: Sequence[
         "leafnodes": {"remotes": list(remotes)},
         **PINGS,
     }
-    head = "# Written by agentbus site. Start it in this folder: nats-server -c server.conf\n"
-    return f"{head}include '{ACCOUNTS}'\n{config_text(settings)}"
 
 
-def _replaced(text: str, settings: Mapping[str, Any]) -> str:
-    kept = [line for line in text.splitlines(keepends=True) if line.partition(": ")[0] not in settings]
-    return "".join(kept) + config_text(settings)
-
-
-def route_port(text: str) -> int:
+def route_port(settings: Settings) -> int:
     """Return the port on which a cluster member accepts the other servers."""
-    return int(_settings(text)["cluster"]["port"])
+    return int(settings["cluster"]["port"])
 
 
-def with_routes(text: str, routes: Sequence[str]) -> str:
+def with_routes(settings: Settings, routes: Sequence[str]) -> Settings:
     """Replace the routes of a cluster member, which are given as ``HOST:PORT``."""
-    cluster = {**_settings(text)["cluster"], "routes": [f"nats-route://{route}" for route in routes]}
-    return _replaced(text, {"cluster": cluster})
+    return {**settings, "cluster": {**settings["cluster"], "routes": [f"nats-route://{route}" for route in routes]}}
 
 
-def with_listen_address(text: str, old: str, new: str) -> str:
+def with_listen_address(settings: Settings, old: str, new: str) -> Settings:
     """Move the listeners that are bound to the address `old`, which a server no longer has."""
-    for key in ("\nhost", '"host"'):
-        text = text.replace(f"{key}: {json.dumps(old)}", f"{key}: {json.dumps(new)}")
-    return text
+    moved = {**settings, "host": new} if settings.get("host") == old else settings
+    return {
+        key: with_listen_address(cast("Settings", value), old, new) if isinstance(value, dict) else value
+        for key, value in moved.items()
+    }
 
 
-def with_hosts(text: str, hosts: Sequence[str]) -> str:
+def with_hosts(settings: Settings, hosts: Sequence[str]) -> Settings:
     """Replace the hosts in the cluster routes of a configuration. `hosts` has one entry for each server, in order."""
-    lines = text.splitlines(keepends=True)
-    for number, line in enumerate(lines):
-        if line.startswith("cluster: "):
-            cluster = json.loads(line.removeprefix("cluster: "))
-            ports = [route.rpartition(":")[2] for route in cluster["routes"]]
-            cluster["routes"] = [f"nats-route://{host}:{port}" for host, port in zip(hosts, ports, strict=True)]
-            lines[number] = config_text({"cluster": cluster})
-    return "".join(lines)
+    if "cluster" not in settings:
+        return settings
+    ports = [route.rpartition(":")[2] for route in settings["cluster"]["routes"]]
+    return with_routes(settings, [f"{host}:{port}" for host, port in zip(hosts, ports, strict=True)])

@@ -9,6 +9,7 @@ from ipaddress import ip_address
 from pathlib import Path
 
 from ...errors import ConfigurationError
+from ...messaging._sites._config_syntax import Settings, config_text, parse_config
 from ...messaging._sites._site_server_config import join_address, split_address
 from .._credentials import read_secret, write_secret
 from . import _server_config as server_files
@@ -47,38 +48,49 @@ class ServerFolders:
         for number, host, listen in zip(numbers, hosts, listen_addresses(hosts, "", ""), strict=True):
             old = urls[number - 1]
             changed[number - 1] = f"tls://{join_address(host, port_of(old))}"
-            text = server_files.with_hosts(self.config(number), [*map(_bracketed, hosts)])
+            settings = server_files.with_hosts(self.config(number), [*map(_bracketed, hosts)])
             if listen and host != host_of(old):
-                text = server_files.with_listen_address(text, host_of(old), listen)
-            write_secret(self.server(number) / "server.conf", text)
+                settings = server_files.with_listen_address(settings, host_of(old), listen)
+            self.write_config(number, settings)
         return tuple(changed)
 
     def set_routes(self, urls: Mapping[int, str]) -> None:
         """Give the servers with these numbers and URLs routes to one another, and to no other server."""
-        texts = {number: self.config(number) for number in urls}
-        routes = [join_address(host_of(url), server_files.route_port(texts[number])) for number, url in urls.items()]
-        for number, text in texts.items():
-            write_secret(self.server(number) / "server.conf", server_files.with_routes(text, routes))
+        configs = {number: self.config(number) for number in urls}
+        routes = [join_address(host_of(url), server_files.route_port(configs[number])) for number, url in urls.items()]
+        for number, settings in configs.items():
+            self.write_config(number, server_files.with_routes(settings, routes))
 
     def form_cluster(self, realm: str, hosts: Sequence[str], url: str, listen: str) -> tuple[str, ...]:
         """Derive a configuration for each host from the configuration of the single server at `url`."""
         port = port_of(url)
         ports = [port + number if host == hosts[0] else port for number, host in enumerate(hosts)]
-        text = self.config(1)
-        first = server_files.listens(text)[0]
+        single = self.config(1)
+        first = server_files.listens(single)[0]
         addresses = listen_addresses(hosts, listen, first)
         routes = [join_address(host, at + server_files.ROUTE_OFFSET) for host, at in zip(hosts, ports, strict=True)]
         for number, at in enumerate(ports, 1):
             self.server(number).mkdir(mode=0o700, exist_ok=True)
             member = server_files.in_cluster(
-                text, name=f"{realm}-{number}", port=at, cluster=realm, routes=routes, listen=addresses[number - 1]
+                single, name=f"{realm}-{number}", port=at, cluster=realm, routes=routes, listen=addresses[number - 1]
             )
-            write_secret(self.server(number) / "server.conf", member)
+            self.write_config(number, member)
         return tuple(f"tls://{join_address(host, at)}" for host, at in zip(hosts, ports, strict=True))
 
-    def config(self, number: int) -> str:
-        """Read a server's configuration. Raises `ConfigurationError`."""
-        return read_secret(self.server(number) / "server.conf", "restore it from a backup")
+    def config(self, number: int) -> Settings:
+        """Read a server's configuration. Raises `ConfigurationError`, also if it lacks what the commands change."""
+        path = self.server(number) / "server.conf"
+        settings = parse_config(read_secret(path, "restore it from a backup"), path)
+        if missing := server_files.missing_setting(settings):
+            raise ConfigurationError(
+                f"{path} lacks the setting {missing}. Write it into this file under that name, and not into an "
+                "included file."
+            )
+        return settings
+
+    def write_config(self, number: int, settings: Settings) -> None:
+        """Replace a server's configuration. Raises `ConfigurationError`."""
+        write_secret(self.server(number) / "server.conf", config_text(settings))
 
 
 def hosts_of_servers(hosts: Sequence[str], servers: int) -> list[str]:

@@ -2,7 +2,7 @@
 
 A server's number is never used again, because nats-server can lose acknowledged messages if a removed server returns
 under its old name (nats-server issue 7545). A retired server leaves an empty entry in the realm's URLs, so that the
-other servers keep their numbers, also for machines that run an earlier release.
+other servers keep their numbers.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from ...errors import ConfigurationError
 from ...messaging._sites._site_server_config import join_address, split_address
-from .._credentials import read_secret, write_secret
+from .._credentials import read_secret
 from . import _server_config as server_files
 from ._certificates import check_host, hosts_of
 from ._machine_files import CERTIFICATE
@@ -71,15 +71,15 @@ def add_to_folder(realm: RealmFolder, host: str, port: int, listen: str, now_s: 
         template = servers.config(first)
         hosts = [*map(host_of, state.server_urls.values()), host]
         listen = listen_addresses(hosts, listen, server_files.listens(template)[0])[-1]
-        text = server_files.in_cluster(
+        settings = server_files.in_cluster(
             template, name=state.server_name(number), port=port, cluster=state.public.realm, routes=(), listen=listen
         )
         uplinks = state.uplinks
         if uplinks:
             uplink = host, port_of(uplinks[0]) + port - port_of(first_url)
-            text, uplinks = server_files.as_hub(text, *uplink), (*uplinks, join_address(*uplink))
+            settings, uplinks = server_files.as_hub(settings, *uplink), (*uplinks, join_address(*uplink))
         servers.server(number).mkdir(mode=0o700, exist_ok=True)
-        write_secret(servers.server(number) / "server.conf", text)
+        servers.write_config(number, settings)
         public = replace(state.public, urls=(*state.public.urls, f"tls://{join_address(host, port)}"))
         _write(realm, replace(state, public=public, uplinks=uplinks), now_s)
     return number

@@ -12,11 +12,13 @@ from pathlib import Path
 from ..._concurrency._process import ChildProcess
 from ..._support._file_operations import open_locked, unlock
 from ...errors import NotConnected, ServerFailed
+from ...messaging._sites._config_syntax import config_text
 from ...transports.embedded._guardian_launcher import find_server
 from ...transports.embedded._server_guardian import file_tail
 from ...transports.embedded._server_launcher import launch_server, until_listening
 from ._operator_folder import RealmFolder
 from ._server_config import with_websocket
+from ._server_folders import ServerFolders
 from ._server_push_and_drift import system_connection
 
 OUTPUT = "server.out"
@@ -65,9 +67,9 @@ async def serve_realm(
     folder = realm.server(number)
     config = "server.conf"
     if websocket_port is not None:
-        text = with_websocket((folder / config).read_text("utf-8"), websocket_port, websocket_origins)
+        settings = with_websocket(ServerFolders(folder.parent).config(number), websocket_port, websocket_origins)
         config = "websocket.conf"
-        (folder / config).write_text(text, "utf-8")
+        (folder / config).write_text(config_text(settings), "utf-8")
     binary = await asyncio.to_thread(find_server)
     deadline_s = time.monotonic() + timeout_s
     async with AsyncExitStack() as stack:

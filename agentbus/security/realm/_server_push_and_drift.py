@@ -21,7 +21,6 @@ from ...errors import ConfigurationError, NotConnected, ServerFailed, StorageFai
 from ...runtime._command_connection import connecting
 from ...transports._interface import Headers
 from ...transports.nats._transport import Endpoint, NatsTransport
-from .._credentials import read_secret
 from .._nkeys import KeyPair, Kind
 from .._server_trust import trusting_at
 from . import _server_config as server_files
@@ -31,6 +30,7 @@ from ._identity_issuer import OPERATOR_NODE, Wanted, issue
 from ._jwt import decode
 from ._machine_files import TAG, MachineFile, retired_pins
 from ._operator_folder import RealmFolder
+from ._server_folders import ServerFolders
 
 QUIET_S = 2.0
 """Seconds without a further answer after which the missing servers count as stopped. Busy servers answer late."""
@@ -281,11 +281,10 @@ def settings_drift(realm: RealmFolder, server: str, running: Mapping[str, Any]) 
         return f"Server {server} was retired, but is still running.", "Stop it."
     if tags := {tag for tag in running.get("tags", ()) if tag.startswith(TAG)}:
         file = realm.folder / realm.state.machine_files[int(number)]
-        if not tags <= {*server_files.tags_of(MachineFile.load(file).files["server.conf"])}:
+        if not tags <= {*server_files.tags_of(MachineFile.load(file).settings)}:
             return f"Server {server} runs an outdated machine file.", f"Copy {file} to its machine again."
         return None
-    path = realm.server(int(number)) / "server.conf"
-    changed = server_files.differing_limits(read_secret(path, "restore it from a backup"), running)
+    changed = server_files.differing_limits(ServerFolders(realm.folder / "servers").config(int(number)), running)
     until = running.get("tls_cert_not_after")
     if until and datetime.fromisoformat(until) != end_of(realm.certificate):
         changed.append("certificate")

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from ...errors import ConfigurationError
+from ...messaging._sites._config_syntax import config_text, parse_config
 from ...messaging._sites._site_server_config import (
     PING_MAX,
     join_address,
@@ -40,7 +41,7 @@ from ._state_file import SiteRecord
 LONGEST_ALONE_S = 365 * 86400
 _OFFLINE_KEYS = {"users": "account", "streams": "streams", "system": "system"}
 """The key in ``offline/`` that signs the user of each leaf connection."""
-_REWRITTEN = "the hub's server.conf was rewritten in another syntax. Restore the file that agentbus realm init wrote."
+_INCOMPLETE = "the hub's server.conf lacks settings that agentbus realm init has written there. Restore them."
 
 
 def make_hub(realm: RealmFolder, uplink: str, now_s: int) -> None:
@@ -56,12 +57,12 @@ def make_hub(realm: RealmFolder, uplink: str, now_s: int) -> None:
             raise ConfigurationError(f"{realm.folder} is a hub already. Add sites with agentbus site add.")
         addresses = dict(zip(realm.state.server_urls, uplink_addresses(uplink, realm.public.urls), strict=True))
         try:
-            texts = {number: server_files.as_hub(servers.config(number), *at) for number, at in addresses.items()}
-        except (ValueError, KeyError):
-            raise ConfigurationError(_REWRITTEN) from None
+            configs = {number: server_files.as_hub(servers.config(number), *at) for number, at in addresses.items()}
+        except KeyError:
+            raise ConfigurationError(_INCOMPLETE) from None
         servers.renew_certificate(realm.public.ca, ca_key, [host], now_s)
-        for number, text in texts.items():
-            write_secret(servers.server(number) / "server.conf", text)
+        for number, settings in configs.items():
+            servers.write_config(number, settings)
         realm.write(replace(realm.state, uplinks=tuple(join_address(*at) for at in addresses.values())), now_s)
 
 
@@ -148,15 +149,15 @@ def _server_files(realm: RealmFolder, name: str, site: SiteRecord, pair: KeyPair
                 **remote_settings(realm.public.realm),
             }
         )
-    hub_text = ServerFolders(realm.folder / "servers").config(min(realm.state.server_urls))
+    hub = ServerFolders(realm.folder / "servers").config(min(realm.state.server_urls))
     try:
-        template = with_ping_max(hub_text, PING_MAX)  # The hub may allow for another site's slow uplink.
-        files["server.conf"] = server_files.as_site(template, name, site.listen, site.port, remotes)
+        template = with_ping_max(hub, PING_MAX)  # The hub may allow for another site's slow uplink.
+        settings = server_files.as_site(template, name, site.listen, site.port, remotes)
     except (ValueError, KeyError):
-        raise ConfigurationError(_REWRITTEN) from None
+        raise ConfigurationError(_INCOMPLETE) from None
     if (previous := realm.folder / "sites" / name / "server.conf").exists():
-        files["server.conf"] = with_ping_max(files["server.conf"], ping_max_of(previous.read_text("utf-8")))
-    return files
+        settings = with_ping_max(settings, ping_max_of(parse_config(previous.read_text("utf-8"), previous)))
+    return {**files, "server.conf": config_text(settings)}
 
 
 def _armored(kind: str, text: str) -> str:

@@ -10,7 +10,8 @@ subject. Nodes publish to the usual subjects, and the servers rename them:
 3. The users' account maps it below ``_R_.uplink``, and the uplink carries it.
 4. The hub maps it to the subject of the stream.
 
-A site with older credentials may not send below ``_R_.uplink``, and sends the usual subjects instead.
+The stored credentials of a site may not allow ``_R_.uplink``. Until ``site add --update``, such a site sends the usual
+subjects instead.
 
 Shorter routes do not work with nats-server 2.15.1:
 

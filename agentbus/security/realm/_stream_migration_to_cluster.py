@@ -21,6 +21,7 @@ from typing import Any
 from ..._concurrency._process import ChildProcess
 from ..._support._file_operations import sync_path, sync_tree
 from ...errors import ConfigurationError, NotConnected, ServerFailed
+from ...messaging._sites._config_syntax import parse_config
 from ...transports.embedded._guardian_launcher import find_server
 from ...transports.embedded._server_guardian import file_tail, free_port, listen_once
 from ...transports.embedded._server_launcher import launch_server, until_listening
@@ -214,7 +215,7 @@ async def grow(realm: RealmFolder, servers: int, hosts: Sequence[str], now_s: in
     realm.check_growth(servers, hosts)  # Fail before any data is moved.
     path = realm.server() / "server.conf"
     text = read_secret(path, "restore it from a backup")
-    host, port = listens(text)
+    host, port = listens(parse_config(text, path))
     try:
         listen_once(host, port)
     except OSError as error:

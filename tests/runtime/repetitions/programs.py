@@ -96,7 +96,7 @@ def guard(node, role="agent"):
         key=pair.key, realm="default", node=node, names=["*"], role=role, issued_s=0, expires_s=2**36, issuer=issuer.key
     )
     roles = {each.key: its_role for its_role, each in issuers.items()}
-    return Guard(pair, signed_enrolment(terms, issuer), roles, "default", batch_signatures=True)
+    return Guard(pair, signed_enrolment(terms, issuer), roles, "default")
 
 
 @cache

@@ -67,8 +67,8 @@ async def receipts(node):
     return sum(count for subject, count in subjects.items() if "Receipt" in subject)
 
 
-def member(url, name, *agents, batch=False):
-    return Node(url, realm="city", name=name, guard=guard(name, *agents, batch_signatures=batch))
+def member(url, name, *agents):
+    return Node(url, realm="city", name=name, guard=guard(name, *agents))
 
 
 def test_digests_are_those_that_other_releases_compute():
@@ -84,7 +84,7 @@ def test_digests_are_those_that_other_releases_compute():
     ]
 
 
-@pytest.mark.parametrize("signatures", ["none", "single", "batch"])
+@pytest.mark.parametrize("signatures", ["none", "batch"])
 async def test_retry_stores_each_event_once_and_equal_events_of_one_run_stay_separate(url, signatures):
     async def publish_many(ctx):
         names = [str(number) for number in range(50)][:: 1 if ctx.delivery.attempt == 1 else -1]
@@ -94,7 +94,7 @@ async def test_retry_stores_each_event_once_and_equal_events_of_one_run_stay_sep
         await ctx.publish(Receipt(text=bytes(1_200_000)), durable=True)
         await ctx.publish(Receipt(text=b"attempt %d" % ctx.delivery.attempt), durable=True)
 
-    node = Node(url) if signatures == "none" else member(url, "a", "shop", "books", batch=signatures == "batch")
+    node = Node(url) if signatures == "none" else member(url, "a", "shop", "books")
     async with node:
         await node.add(shop := Shop(publish_many, failures=1))
         await node.add(books := Books())

@@ -10,6 +10,7 @@ from agentbus import StreamLimits
 from agentbus.cli import main
 from agentbus.cli.commands._doctor._server_checks import clock_findings
 from agentbus.errors import ConfigurationError, Refused
+from agentbus.messaging._sites._config_syntax import parse_config
 from agentbus.security.enroller import Enroller
 from agentbus.security.realm import RealmFolder
 from agentbus.security.realm._certificates import end_of, hosts_of, key_pin
@@ -21,7 +22,6 @@ from agentbus.security.realm._operator_folder import join_key
 from agentbus.security.realm._operator_records import local_replica
 from agentbus.security.realm._record_files import read_records
 from agentbus.security.realm._register_records import BY_HAND, NODE, REALM_KEY, NodeRecord, opened, signed
-from agentbus.security.realm._server_config import _settings
 from agentbus.security.realm._site_folders import make_hub, write_site
 from bench._harness.machine_fleet import DAY_S, Fleet, now
 from tests.file_access import is_private
@@ -39,7 +39,7 @@ def machine(realm, host):
 
 
 def pins_of(realm, host):
-    return _settings(machine(realm, host).files["server.conf"])["cluster"]["tls"]["pinned_certs"]
+    return machine(realm, host).settings["cluster"]["tls"]["pinned_certs"]
 
 
 def test_several_hosts_imply_a_public_cluster_that_syncs_and_pings(three):
@@ -47,7 +47,7 @@ def test_several_hosts_imply_a_public_cluster_that_syncs_and_pings(three):
     assert printed["urls"] == ["tls://a:4222", "tls://b:4222", "tls://c:4222"]
     assert printed["machines"] == [str(realm.folder / f"{host}.server") for host in "abc"]
     assert JoinToken.decode(printed["join_token"]).joiner.realm == realm.public
-    settings = _settings(machine(realm, "b").files["server.conf"])
+    settings = machine(realm, "b").settings
     assert (settings["host"], settings["cluster"]["host"]) == ("0.0.0.0", "0.0.0.0")
     assert (settings["client_advertise"], settings["cluster"]["advertise"]) == ("b:4222", "b:6222")
     assert (settings["jetstream"]["sync_interval"], settings["ping_interval"]) == ("always", "5s")
@@ -226,7 +226,7 @@ def test_new_host_name_reaches_the_configuration_of_sites(three, capsys):
     write_site(realm, "north", now(), alone_s=60, hosts=[], listen="127.0.0.1", port=4222, hub="", buckets=[])
     assert main(["realm", "renew", str(realm.folder), "--host=a", "--host=b2", "--host=c", "--no-push"]) == 0
     assert "Copy the new server.conf and tls/" in capsys.readouterr().err
-    for remote in _settings((realm.folder / "sites/north/server.conf").read_text())["leafnodes"]["remotes"]:
+    for remote in parse_config((realm.folder / "sites/north/server.conf").read_text())["leafnodes"]["remotes"]:
         assert remote["urls"] == ["tls://a:7422", "tls://b2:7422", "tls://c:7422"]
     assert hosts_of(machine(realm, "b2").files["machine.pem"]) == ["b2"]
 

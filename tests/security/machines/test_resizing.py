@@ -19,7 +19,6 @@ from agentbus.security.realm._cluster_survey import ClusterSurvey, peer_id
 from agentbus.security.realm._consumer_pause import consumers_paused
 from agentbus.security.realm._machine_files import MachineFile
 from agentbus.security.realm._machine_server import unpack
-from agentbus.security.realm._server_config import _settings
 from agentbus.security.realm._server_membership import add_to_folder, find_server, new_address, retire_in_folder
 from agentbus.security.realm._server_push_and_drift import connect_as, system_connection
 from agentbus.security.realm._site_folders import make_hub
@@ -38,7 +37,7 @@ def realm(tmp_path):
 
 
 def config(realm, host):
-    return _settings(MachineFile.load(realm.folder / f"{host}.server").files["server.conf"])
+    return MachineFile.load(realm.folder / f"{host}.server").settings
 
 
 def test_servers_keep_their_names_and_keys_and_a_retired_name_is_not_used_again(realm):
@@ -93,11 +92,10 @@ def test_unknown_or_ambiguous_server_is_rejected_with_the_list_of_servers(realm)
             find_server(realm, word)
 
 
-def test_resizing_needs_a_cluster_with_machine_files(realm):
-    for change, remedy in (({"machines": ()}, "--machines"), ({"servers": 1}, "--cluster")):
-        realm.state = replace(realm.state, **change)
-        with pytest.raises(ConfigurationError, match=remedy):
-            ClusterResizer(realm, print, 1)
+def test_resizing_needs_a_cluster(realm):
+    realm.state = replace(realm.state, servers=1)
+    with pytest.raises(ConfigurationError, match="--cluster"):
+        ClusterResizer(realm, print, 1)
 
 
 @pytest.mark.parametrize(

@@ -1,8 +1,8 @@
-"""``agentbus realm change``: change the buckets, jobs, ledgers, entities, servers or signatures of a realm."""
+"""``agentbus realm change``: change the buckets, jobs, ledgers, entities or servers of a realm."""
 
 from __future__ import annotations
 
-from argparse import ArgumentParser, BooleanOptionalAction, Namespace
+from argparse import ArgumentParser, Namespace
 from pathlib import Path
 from time import time
 from typing import TYPE_CHECKING, Any
@@ -28,9 +28,7 @@ UNITS = {"": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 def configure(parser: ArgumentParser) -> None:
     parser.description = (
         "Add or remove buckets, jobs, escrow ledgers, entities and servers. --room can only enlarge. "
-        "A node applies "
-        "--batch-signatures at its next renewal, which is due every 40 minutes by default, or at once after 'agentbus "
-        "identity rotate'. --cluster keeps the sequence numbers of messages and the positions of subscribers, and "
+        "--cluster keeps the sequence numbers of messages and the positions of subscribers, and "
         "leaves the old data in servers/1/jetstream.before."
     )
     parser.add_argument("folder", type=Path, metavar="DIR", help="the realm's folder")
@@ -53,11 +51,6 @@ def configure(parser: ArgumentParser) -> None:
         default=[],
         metavar="NAME=SIZE",
         help="set the maximum size of a bucket, an escrow ledger or an entity, for example bank=2GiB; repeatable",
-    )
-    parser.add_argument(
-        "--batch-signatures",
-        action=BooleanOptionalAction,
-        help="sign durable events in batches, which is faster, and is the default in a new realm",
     )
     parser.add_argument(
         "--cluster",
@@ -90,8 +83,6 @@ def execute(arguments: Namespace) -> int:
 
     contents = (*KINDS, *(f"remove_{kind}" for kind in KINDS), "room")
     given = [name for name in contents if getattr(arguments, name)]
-    if arguments.batch_signatures is not None:
-        given.append("batch_signatures")
     if arguments.replicas and not arguments.remove_server:
         raise UsageError("--replicas goes with --remove-server. To add replicas, use agentbus cluster --replicas")
     if arguments.add_server or arguments.remove_server:
@@ -111,7 +102,7 @@ def execute(arguments: Namespace) -> int:
     if arguments.cluster is None and not given:
         raise UsageError(
             "nothing to change. Give --bucket, --job, --escrow, --entity, --remove-..., --room, "
-            "--batch-signatures, --add-server or --cluster"
+            "--add-server or --cluster"
         )
     removes = [name for name in given if name.startswith("remove_")]
     if arguments.delete_data and (not removes or arguments.no_push):
@@ -180,7 +171,7 @@ def _change(arguments: Namespace, realm: RealmFolder) -> None:
         if remote := before.entity_sites.keys() & arguments.remove_entity:
             raise UsageError(f"the hub cannot delete the data of {min(remote)} at its site. Leave out --delete-data.")
         run_async(delete_data(realm, gone, now_s, timeout_s=5.0 if reachable else 1.0))
-    jwt = realm.change(layout, now_s, batch_signatures=arguments.batch_signatures)
+    jwt = realm.change(layout, now_s)
     fields: dict[str, Any] = {
         "buckets": [f"{name}={','.join(keys)}" for name, keys in layout.buckets.items()],
         "jobs": list(layout.jobs),
@@ -190,16 +181,7 @@ def _change(arguments: Namespace, realm: RealmFolder) -> None:
         "deleted" if arguments.delete_data else "kept": gone,
         "told": [] if arguments.no_push else pushed(realm, jwt, now_s, there=reachable),
     }
-    if arguments.batch_signatures is None:
-        tell(arguments, fields)
-        return
-    tell(arguments, {**fields, "signatures": "shared" if arguments.batch_signatures else "one for each event"})
-    note(
-        "Each node adopts the setting when its identity is next renewed or enrolled. If the enroller runs from a copy "
-        "of enroller/, copy that folder again."
-    )
-    if arguments.batch_signatures:
-        note("Nodes before version 0.2.0 turn events with a shared signature into dead letters. Upgrade them first.")
+    tell(arguments, fields)
 
 
 def _grow(arguments: Namespace, realm: RealmFolder) -> None:

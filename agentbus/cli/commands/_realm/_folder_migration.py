@@ -21,7 +21,7 @@ from pathlib import Path
 from agentbus.errors import ConfigurationError, NotConnected, StorageFailed, Unauthorized
 from agentbus.messaging._durable._durable_streams import log_spec
 from agentbus.messaging._durable._realm_event_history import history_spec
-from agentbus.security._credentials import read_secret, write_secret
+from agentbus.security._credentials import read_secret
 from agentbus.security.electorate import Electorate, verified_epoch_set
 from agentbus.security.electorate._codec import issuer_of
 from agentbus.security.electorate._model import EpochSet, Member
@@ -31,7 +31,7 @@ from agentbus.security.enroller._stream_specs import BUCKET_BYTES, gateway_spec
 from agentbus.security.realm._certificates import end_of
 from agentbus.security.realm._folder_format import FORMAT, read_format, write_format
 from agentbus.security.realm._identity_issuer import VALID_S
-from agentbus.security.realm._machine_files import machine_config, machine_names
+from agentbus.security.realm._machine_files import machine_names
 from agentbus.security.realm._operator_folder import RealmFolder
 from agentbus.security.realm._permissions import ROLES
 from agentbus.security.realm._register_stream import register_spec
@@ -105,12 +105,12 @@ async def prepare(realm: MigratingFolder, now_s: int, *, register: Path | None =
             "the realm's enroller is still running, and would keep its own register. Stop the enroller, but not "
             "the servers. If it runs on another machine, pass a copy of its register.json with --register."
         )
-    paths = [realm.server(number) / "server.conf" for number in realm.state.server_urls]
-    for path in paths:
-        machine_config(path, "", ())  # Fail before anything is changed.
+    servers = ServerFolders(realm.folder / "servers")
+    configs = {number: servers.config(number) for number in realm.state.server_urls}  # Fail before any change.
     await _complete_register(realm, now_s, register, force=force)
-    for path in paths:
-        write_secret(path, with_client_pings(read_secret(path, "restore it from a backup")))
+    for number, settings in configs.items():
+        if (changed := with_client_pings(settings)) != settings:
+            servers.write_config(number, changed)
 
 
 async def _check_certificate(realm: MigratingFolder, now_s: int) -> None:

@@ -19,6 +19,7 @@ from agentbus._text._terminal_escaping import shell_command
 from agentbus.errors import ConfigurationError, NotConnected, Refused
 from agentbus.messaging._durable._site_setup import set_up_streams
 from agentbus.messaging._durable._stream_growth import StreamGrowth
+from agentbus.messaging._sites._config_syntax import Settings, config_text, parse_config
 from agentbus.messaging._sites._site_placement import Placement, site_of
 from agentbus.messaging._sites._site_server_config import (
     ALONE_S,
@@ -179,7 +180,7 @@ def _set_ping_max(hub: SiteFolder, name: str, ping_max: int) -> None:
     configs = {site: hub.folder / "sites" / site / "server.conf" for site in hub.sites}
     try:
         _write_ping_max(configs[name], ping_max)
-        largest = max(ping_max_of(path.read_text("utf-8")) for path in configs.values() if path.exists())
+        largest = max(ping_max_of(_read_config(path)) for path in configs.values() if path.exists())
         changed = [_write_ping_max(server / "server.conf", largest) for server in hub.servers]
     except OSError as error:
         raise ConfigurationError(
@@ -189,12 +190,16 @@ def _set_ping_max(hub: SiteFolder, name: str, ping_max: int) -> None:
         hub.distribute_hub_config()
 
 
+def _read_config(path: Path) -> Settings:
+    return parse_config(path.read_text("utf-8"), path)
+
+
 def _write_ping_max(path: Path, ping_max: int) -> bool:
     """Return whether the file has changed."""
-    text = path.read_text("utf-8")
-    if ping_max_of(text) == ping_max:
+    settings = _read_config(path)
+    if ping_max_of(settings) == ping_max:
         return False
-    replace_file(path, with_ping_max(text, ping_max).encode())
+    replace_file(path, config_text(with_ping_max(settings, ping_max)).encode())
     return True
 
 

@@ -22,10 +22,10 @@ from agentbus._support._subjects import check_name
 from agentbus.errors import ConfigurationError
 from agentbus.messaging._durable._site_setup import set_up_streams
 from agentbus.messaging._durable._stream_growth import StreamGrowth
+from agentbus.messaging._sites._config_syntax import Settings, config_text, parse_config
 from agentbus.messaging._sites._site_placement import Placement, in_domain
 from agentbus.messaging._sites._site_server_config import (
     PINGS,
-    config_text,
     join_address,
     leaf_listener,
     ping_max_of,
@@ -86,7 +86,7 @@ class PlainSiteFolder:
         check_name(realm, "realm")
         password = secrets.token_hex(24)
         leaves = {**leaf_listener(*split_address(uplink)), "authorization": {"user": _USER, "password": password}}
-        _write(folder / HUB / "server.conf", _config(HUB, listen, port, leaves))
+        _write(folder / HUB / "server.conf", _HEAD + config_text(_config(HUB, listen, port, leaves)))
         url = f"nats://{join_address(_ANY_HOST.get(listen, listen), port)}"
         state: dict[str, Any] = {"realm": realm, "uplink": uplink, "url": url, "password": password, "sites": {}}
         _write(folder / STATE, json.dumps(state, indent=1) + "\n")
@@ -98,7 +98,9 @@ class PlainSiteFolder:
         leaves = {"remotes": [{"url": url, **remote_settings(self.realm)}]}
         config = _config(name, options["listen"], options["port"], leaves)
         path = self.folder / "sites" / name / "server.conf"
-        _write(path, with_ping_max(config, ping_max_of(path.read_text("utf-8"))) if path.exists() else config)
+        if path.exists():
+            config = with_ping_max(config, ping_max_of(parse_config(path.read_text("utf-8"), path)))
+        _write(path, _HEAD + config_text(config))
         self.sites[name] = dict(options)
         self._save()
 
@@ -134,10 +136,10 @@ class PlainSiteFolder:
         _write(self.folder / STATE, json.dumps({**state, "sites": self.sites}, indent=1) + "\n")
 
 
-def _config(domain: str, host: str, port: int, leaves: Mapping[str, Any]) -> str:
+def _config(domain: str, host: str, port: int, leaves: Mapping[str, Any]) -> Settings:
     storage = {**_STORAGE, "domain": domain}
     settings = {"server_name": server_name(domain), "host": host, "port": port, "jetstream": storage}
-    return _HEAD + config_text({**settings, "leafnodes": leaves, **PINGS})
+    return {**settings, "leafnodes": leaves, **PINGS}
 
 
 def _write(path: Path, text: str) -> None:

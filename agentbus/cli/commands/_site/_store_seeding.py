@@ -9,14 +9,13 @@ from pathlib import Path
 
 from agentbus._support._file_operations import sync_tree
 from agentbus.errors import ServerFailed
-from agentbus.messaging._sites._site_server_config import config_text
+from agentbus.messaging._sites._config_syntax import config_text, overridden, parse_config
 from agentbus.transports.embedded._guardian_launcher import find_server
 from agentbus.transports.embedded._server_guardian import file_tail, free_port
 from agentbus.transports.embedded._server_launcher import launch_server, until_listening
 
 START_S, STOP_S = 60.0, 10.0
 _CONFIG, _OUTPUT = "seeding.conf", "seeding.out"
-_REPLACED = ("host", "port", "leafnodes")
 
 
 @asynccontextmanager
@@ -26,10 +25,11 @@ async def offline_server(folder: Path) -> AsyncGenerator[str]:
     Raises:
         ServerFailed: The server did not start.
     """
-    lines = (folder / "server.conf").read_text("utf-8").splitlines(keepends=True)
-    kept = "".join(line for line in lines if line.partition(": ")[0] not in _REPLACED)
+    path = folder / "server.conf"
+    settings = parse_config(path.read_text("utf-8"), path)
+    settings.pop("leafnodes", None)
     port = free_port("127.0.0.1", 0)
-    (folder / _CONFIG).write_text(kept + config_text({"host": "127.0.0.1", "port": port}), "utf-8")
+    (folder / _CONFIG).write_text(config_text(overridden(settings, {"host": "127.0.0.1", "port": port})), "utf-8")
     try:
         async with launch_server(find_server(), folder, _CONFIG, _OUTPUT, stop_s=STOP_S) as process:
             try:
