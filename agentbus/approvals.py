@@ -17,7 +17,7 @@ from . import _upward as upward
 from .errors import AgentBusError, DefinitionError, Refused, error_text
 from .users import NO_CLAIM, UserClaim
 
-__all__ = ["ApprovalDesk", "KeepingDesk", "Question", "Settle", "two_of"]
+__all__ = ["ApprovalDesk", "KeepingDesk", "two_of"]
 
 TWO_OF = "two_of"
 
@@ -97,7 +97,7 @@ class Question:
 class AwaitedApproval(str):
     """The name of an approval that a person is asked for, together with the id of the question.
 
-    It is stored in a turn's journal as the name alone, which older releases can replay.
+    A turn's journal stores only the name.
     """
 
     question_id: str

@@ -20,7 +20,7 @@ from typing import Annotated, Protocol, runtime_checkable
 
 from ._support._validation import FINITE, THRESHOLD, Above, AtLeast, check_settings
 
-__all__ = ["BROKEN", "FLOOD", "FORGED", "INVALID", "KEPT", "Limits", "Rate", "Watcher"]
+__all__ = ["FLOOD", "INVALID", "Limits", "Rate", "Watcher"]
 
 Principal = Hashable
 """Identifies a sender: its public key as bytes or, if frames are unsigned, its claimed name as a string."""

@@ -1,6 +1,5 @@
 """Middleware, which wraps the handlers of agents."""
 
-# ruff: noqa: F405
-from .agents._middleware import *  # noqa: F403
+from .agents._middleware import Handler, Middleware, deadline, dedupe, limit, retry, trace
 
-__all__ = ["Handler", "Middleware", "deadline", "dedupe", "limit", "retry", "stack", "trace"]
+__all__ = ["Handler", "Middleware", "deadline", "dedupe", "limit", "retry", "trace"]

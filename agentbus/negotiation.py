@@ -1,23 +1,5 @@
-"""The contract net protocol as a state machine."""
+"""The terms on which a buyer offers a job."""
 
-# ruff: noqa: F405
-from .bidding._contract_net import *  # noqa: F403
+from .bidding._contract_net import Terms
 
-__all__ = [
-    "Accept",
-    "Cancel",
-    "Declined",
-    "Ended",
-    "Lost",
-    "Negotiation",
-    "Nobody",
-    "Performed",
-    "Proposed",
-    "Reject",
-    "Terms",
-    "Tick",
-    "WinnerActive",
-    "WinnerFailed",
-    "Withdrawn",
-    "invalid",
-]
+__all__ = ["Terms"]

@@ -1,19 +1,6 @@
 """Bidding policies: cooperative, competitive and hybrid."""
 
-# ruff: noqa: F405
-from .agents._bidding_policies import *  # noqa: F403
-from .bidding._strategies import truthful
+from .agents._bidding_policies import Policy, PolicyState, competitive, cooperative, hybrid
+from .bidding._strategies import Past, Strategy, adaptive, truthful
 
-__all__ = [
-    "Decision",
-    "Past",
-    "Policy",
-    "PolicyState",
-    "Strategy",
-    "adaptive",
-    "competitive",
-    "cooperative",
-    "hybrid",
-    "reluctance",
-    "truthful",
-]
+__all__ = ["Past", "Policy", "PolicyState", "Strategy", "adaptive", "competitive", "cooperative", "hybrid", "truthful"]

@@ -1,25 +1,41 @@
 """The interface between agentbus and a broker."""
 
-# ruff: noqa: F405
-from .transports._interface import *  # noqa: F403
+from .transports._interface import (
+    Consumption,
+    FrameGuard,
+    Inspecting,
+    Job,
+    LinkState,
+    Opened,
+    Repeated,
+    Subscription,
+    Transport,
+    TransportFactory,
+)
+from .transports._stream_specs import (
+    MAX_BATCH,
+    ConsumerSpec,
+    Headers,
+    Position,
+    Stored,
+    StoredMessage,
+    StreamLimits,
+    StreamSpec,
+    StreamState,
+    Write,
+)
 
 __all__ = [
-    "MAX_BATCH",
-    "NO_RESPONDERS",
-    "Confirming",
     "ConsumerSpec",
     "Consumption",
-    "Denial",
     "FrameGuard",
     "Headers",
     "Inspecting",
     "Job",
-    "JobView",
     "LinkState",
-    "LinkWatcher",
+    "MAX_BATCH",
     "Opened",
     "Position",
-    "Receiver",
     "Repeated",
     "Stored",
     "StoredMessage",

@@ -62,8 +62,7 @@ def claim_of(user: User, message: Any = None) -> UserClaim:
     if user:
         return abbreviated(UserClaim(*user, verified=True))
     if message is not None and message.DESCRIPTOR.full_name in _TYPES_WITH_USER:
-        named = getattr(message, "user", NO_USER)  # A class that an older agent has described lacks the field.
-        return abbreviated(UserClaim(named.issuer, named.subject)) or NO_CLAIM
+        return abbreviated(UserClaim(message.user.issuer, message.user.subject)) or NO_CLAIM
     return NO_CLAIM
 
 

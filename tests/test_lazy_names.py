@@ -65,8 +65,8 @@ def python(code: str, *options: str) -> str:
 @pytest.mark.slow
 def test_rooms_are_there_without_being_imported() -> None:
     assert (
-        python("import agentbus; print(agentbus.errors.Busy.__name__, agentbus.middleware.stack.__name__)")
-        == "Busy stack\n"
+        python("import agentbus; print(agentbus.errors.Busy.__name__, agentbus.middleware.retry.__name__)")
+        == "Busy retry\n"
     )
 
 

@@ -12,6 +12,6 @@ by name. For example, run ``npm install @nats-io/nats-core vite`` and ``npx vite
 
 from __future__ import annotations
 
-from ._main import main
+from ._main import main as main
 
-__all__ = ["main"]
+__all__ = []

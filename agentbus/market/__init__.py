@@ -43,7 +43,7 @@ from ._model import (
 )
 from ._open_auctions import DutchAuction, EnglishAuction
 from ._reputation import Reputation, ReputationConfig, expected_gain
-from ._sealed_auction import SealedAuction, first_price, second_price, vickrey
+from ._sealed_auction import SealedAuction, first_price, vickrey
 from .escrow import EscrowClient, EscrowConfig, EscrowLedger, audit
 
 __all__ = [
@@ -98,6 +98,5 @@ __all__ = [
     "encode",
     "expected_gain",
     "first_price",
-    "second_price",
     "vickrey",
 ]

@@ -29,7 +29,6 @@ __all__ = [
     "Acceptance",
     "Agreement",
     "AgreementEffect",
-    "AgreementEvent",
     "AgreementState",
     "Approval",
     "Contest",
@@ -202,6 +201,7 @@ class Moved:
 
 
 AgreementEffect = Instruct | Moved | Refusal
+"""An effect that `Agreement.handle` returns, which is an `Instruct`, a `Moved` or a `Refusal`."""
 
 
 class Agreement:

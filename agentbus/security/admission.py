@@ -44,10 +44,8 @@ __all__ = [
     "RealmKey",
     "Voucher",
     "join_proof",
-    "quotas",
     "solve",
     "vouch",
-    "vouching",
 ]
 
 VOUCHER = b"agentbus voucher v2\0"
@@ -133,6 +131,7 @@ class Declined:
 
 
 Decision = Admitted | Declined
+"""The result of `Admission.decide`, which is `Admitted` or `Declined`."""
 
 
 class Admission(Protocol):

@@ -10,7 +10,6 @@
 `RealmCluster` is imported on first use, because it needs the ``security`` extra.
 """
 
-from importlib import import_module as import_module  # a released name of this module
 from typing import TYPE_CHECKING
 
 from .._support._lazy import lazy_exports

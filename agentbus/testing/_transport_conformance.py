@@ -128,8 +128,6 @@ OUTAGE: tuple[Check, ...] = (
 )
 
 
-__all__ = ["CHECKS", "OUTAGE_CHECKS", "BrokerControl", "Check", "CheckContext", "check_transport"]
-
 CHECKS: Sequence[Check] = (*LIVE, *STREAMS, *JOBS, *STORAGE)
 """The basic checks of `check_transport`, which need only a factory."""
 

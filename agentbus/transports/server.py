@@ -1,6 +1,6 @@
 """The embedded nats-server."""
 
-# ruff: noqa: F405
-from .embedded._shared_server import *  # noqa: F403
+from .embedded._config import ServerOptions
+from .embedded._shared_server import acquire_url
 
-__all__ = ["EmbeddedServer", "ServerAddress", "ServerOptions", "acquire", "acquire_url"]
+__all__ = ["ServerOptions", "acquire_url"]

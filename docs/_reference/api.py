@@ -62,7 +62,9 @@ class _Complaints(logging.Handler):
 def written(module: str) -> griffe.Module:
     """A module, as griffe reads it."""
     path = Path(str(import_module(module).__file__))
-    return griffe.visit(module, filepath=path, code=path.read_text(), docstring_parser=griffe.Parser.google)
+    package, _, name = module.rpartition(".")
+    parent = written(package) if package else None  # Griffe needs the parent to resolve relative imports.
+    return griffe.visit(name, path, path.read_text(), parent=parent, docstring_parser=griffe.Parser.google)
 
 
 def found(module: str, name: str) -> tuple[griffe.Object, Any]:

@@ -17,6 +17,8 @@ WHOLE = frozenset({"Node", "Context", "Speaker", "Simulation", "Alarms"})
 HIDDEN = {
     "Node": ("abort", "activity", "adopt", "agent_changed", "agent_ended", "make_rng"),
     "Context": ("activity", "hear_decisions", "hear_sent"),
+    "AwardRule": ("rank",),
+    "PolicyState": ("decide", "shares", "word"),
 }
 """Methods for the packages of agentbus, not for programs."""
 TITLES = {"Speaker": "Messages"}
@@ -84,9 +86,6 @@ class Page:
             names = (one,) if one else import_module(module).__all__
             for name in names:
                 thing = getattr(import_module(module), name)
-                own_name = getattr(thing, "__name__", name)
-                if own_name != name and own_name in names:
-                    continue  # an alias
                 if id(thing) not in seen:
                     seen.add(id(thing))
                     yield place > 0 and not one, (module, name)
@@ -163,8 +162,10 @@ PAGES: Mapping[str, Page] = {
             "agentbus:second_price",
             "agentbus.awards:best",
             "agentbus.awards:lowest_bids",
+            "agentbus.awards:AwardRule",
             "agentbus.awards:Bid",
-            *(f"agentbus.policies:{name}" for name in ("adaptive", "truthful", "Past")),
+            *(f"agentbus.policies:{name}" for name in ("adaptive", "truthful", "Strategy", "Past")),
+            *(f"agentbus.policies:{name}" for name in ("Policy", "PolicyState")),
             "agentbus.negotiation:Terms",
             "agentbus.deals:Deal",
             "agentbus.deals:Winner",
@@ -176,7 +177,10 @@ PAGES: Mapping[str, Page] = {
     ),
     "middleware": Page(
         "Middleware",
-        tuple(f"agentbus.middleware:{name}" for name in ("deadline", "retry", "limit", "dedupe", "trace")),
+        tuple(
+            f"agentbus.middleware:{name}"
+            for name in ("deadline", "retry", "limit", "dedupe", "trace", "Middleware", "Handler")
+        ),
         "`Node(middleware=[...])` wraps all handlers of a node, and `@on(..., middleware=(...,))` wraps one handler. "
         "The first middleware in the list is the outermost.",
     ),
@@ -197,6 +201,8 @@ PAGES: Mapping[str, Page] = {
         (
             "agentbus.transports:open_transport",
             "agentbus.transports.nats:NatsTransport",
+            "agentbus.transports.nats:Endpoint",
+            "agentbus.transports.nats:NatsStatistics",
             "agentbus.transports.embedded:EmbeddedTransport",
             "agentbus.transports.memory:MemoryTransport",
             "agentbus.transports.memory:MemoryBroker",
@@ -205,7 +211,7 @@ PAGES: Mapping[str, Page] = {
                 for name in ("Transport", "Subscription", "Consumption", "Job", "LinkState")
             ),
             *(f"agentbus.transport:{name}" for name in ("StreamSpec", "ConsumerSpec", "Stored", "StoredMessage")),
-            *(f"agentbus.transport:{name}" for name in ("StreamState", "FrameGuard", "Opened")),
+            *(f"agentbus.transport:{name}" for name in ("StreamState", "Position", "Write", "FrameGuard", "Opened")),
         ),
         "A transport connects agentbus to a broker. Test your own with `agentbus.testing.check_transport`.",
     ),
@@ -215,8 +221,13 @@ PAGES: Mapping[str, Page] = {
         "Key-value storage, leases and durable turns",
         ("agentbus.storage", "agentbus.storage.leases", "agentbus.storage.turns"),
     ),
-    "content": Page("Content store", ("agentbus.content", "agentbus.content.replicas", "agentbus.content.gateway")),
-    "learning": Page("Federated learning", ("agentbus.learning", "agentbus.learning.adapters")),
+    "content": Page(
+        "Content store",
+        ("agentbus.content", "agentbus.content.store:Tree", "agentbus.content.replicas", "agentbus.content.gateway"),
+    ),
+    "learning": Page(
+        "Federated learning", ("agentbus.learning", "agentbus.learning.gossiping:Graph", "agentbus.learning.adapters")
+    ),
     "conversations": Page(
         "Language-model agents",
         (
@@ -247,14 +258,17 @@ PAGES: Mapping[str, Page] = {
             f"agentbus.security.admission:{name}"
             for name in (
                 *("Admission", "AllOf", "RealmKey", "Quorum", "Puzzle", "Quota", "Probation"),
-                *("Application", "Admitted", "Declined", "Voucher", "vouch", "solve"),
+                *("Application", "Decision", "Admitted", "Declined", "Challenge", "Voucher", "vouch", "solve"),
             )
         ),
         "An admission policy decides which new members an enroller admits, and whether they may vote.",
     ),
     "approvals": Page("Human approval", ("agentbus.security.approvals",)),
     "sealing": Page("Encrypted payloads", ("agentbus.security.sealing",)),
-    "detection": Page("Fault and anomaly detection", ("agentbus.detection", "agentbus.detection.detectors")),
+    "detection": Page(
+        "Fault and anomaly detection",
+        ("agentbus.detection", "agentbus.detection.watch:Suspicion", "agentbus.detection.detectors"),
+    ),
     "healing": Page("Self-healing", ("agentbus.healing",)),
     "monitoring": Page("Monitoring", ("agentbus.monitoring",)),
     "entities": Page("Entities", ("agentbus.entities",)),
@@ -268,7 +282,7 @@ PAGES: Mapping[str, Page] = {
             f"agentbus.market.agreements:{name}"
             for name in (
                 *("Agreement", "AgreementState", "Demand", "Offer", "Acceptance", "Escrowed", "Usage", "Approval"),
-                *("Contest", "Ruling", "Paid", "Instruct", "Moved"),
+                *("Contest", "Ruling", "Paid", "AgreementEffect", "Instruct", "Moved"),
             )
         ),
         "An `Agreement` tracks one deal, from the buyer's demand to the payment in the escrow ledger. It does no I/O. "

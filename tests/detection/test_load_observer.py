@@ -10,9 +10,11 @@ from agentbus import Agent, Context, Node, Peer, PeerId, on
 from agentbus.detection import Detection, Watch, WatchConfig
 from agentbus.detection._codec import LoadReport, from_report, to_report
 from agentbus.detection._load_observer import NAMED, LoadReporter
-from agentbus.detection.verdicts import Finding, Witness
-from agentbus.detection.watch import Load, Suspicion
+from agentbus.detection.verdicts import Finding
+from agentbus.detection.verdicts._model import Witness
+from agentbus.detection.watch import Suspicion
 from agentbus.detection.watch._counter_rates import measured
+from agentbus.detection.watch._model import Load
 from agentbus.faults import OVERLOADED
 from agentbus.observability._counters import AgentStatistics, Counters
 from agentbus.testing import Simulation

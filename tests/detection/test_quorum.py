@@ -12,21 +12,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from agentbus import Peer, PeerId
-from agentbus.detection.verdicts import (
-    Accuse,
-    Case,
-    Convict,
-    Finding,
-    Found,
-    Publish,
-    Quorum,
-    Reproduce,
-    Verdict,
-    VerdictConfig,
-    Vote,
-    Witness,
-)
-from agentbus.detection.verdicts._model import Effect
+from agentbus.detection.verdicts import Case, Finding, Quorum, Verdict, VerdictConfig
+from agentbus.detection.verdicts._model import Accuse, Convict, Effect, Found, Publish, Reproduce, Vote, Witness
 from agentbus.errors import ConfigurationError
 from agentbus.faults import FALSE_ACCUSER
 

@@ -14,7 +14,8 @@ import pytest
 from agentbus import Agent, Context, PeerId, Supervision, on
 from agentbus.detection import Detection, quorum_of
 from agentbus.detection._codec import VoteMessage, from_vote, to_vote
-from agentbus.detection.verdicts import Case, Finding, Vote, Witness
+from agentbus.detection.verdicts import Case, Finding
+from agentbus.detection.verdicts._model import Vote, Witness
 from agentbus.faults import FALSE_ACCUSER, Fault
 from agentbus.testing import Simulation
 

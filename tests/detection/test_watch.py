@@ -10,7 +10,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from agentbus import Peer, PeerId
-from agentbus.detection.verdicts import Finding, Witness
+from agentbus.detection.verdicts import Finding
+from agentbus.detection.verdicts._model import Witness
 from agentbus.detection.watch import Measured, Suspicion, Watch, WatchConfig
 from agentbus.detection.watch._counter_rates import Rates, measured
 from agentbus.errors import ConfigurationError

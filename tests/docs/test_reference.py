@@ -14,6 +14,7 @@ from docs._reference import environment, pages
 from docs._reference.__main__ import FOLDER, outdated
 from docs._reference.api import Unclear
 from docs._reference.errors import kinds
+from tests.public_names import public_modules
 
 DOCS = FOLDER.parent
 CELL = re.compile(r"(?<!\\)\|")
@@ -55,6 +56,13 @@ def test_no_default_is_the_name_of_a_constant(generated: dict[str, str]) -> None
 def test_every_public_name_is_on_a_page() -> None:
     shown = {name for page in pages.PAGES.values() for _, (_, name) in page.listed()}
     assert set(agentbus.__all__) - shown - {kind.__name__ for kind in kinds()} == set()
+
+
+def test_every_other_exported_name_is_shown_by_a_page_or_an_example(generated: dict[str, str]) -> None:
+    written = [*DOCS.glob("*.md"), *DOCS.glob("guides/*.md"), *(DOCS.parent / "examples").rglob("*.py")]
+    words = set(re.findall(r"\w+", "\n".join([*generated.values(), *(path.read_text() for path in written)])))
+    exported = [(module.__name__, name) for module in public_modules() for name in module.__all__]
+    assert [(module, name) for module, name in exported if name not in words] == []
 
 
 def test_internal_arguments_are_left_out() -> None:

@@ -5,7 +5,8 @@ from __future__ import annotations
 from agentbus import Agent, Context, Node, PeerId, on
 from agentbus.detection import Detection, quorum_of
 from agentbus.detection._codec import to_vote
-from agentbus.detection.verdicts import Case, Finding, Vote, Witness
+from agentbus.detection.verdicts import Case, Finding
+from agentbus.detection.verdicts._model import Vote, Witness
 from agentbus.healing import Healer
 from agentbus.healing._codec import StandingTold, to_belief
 from agentbus.healing._model import Belief, Life

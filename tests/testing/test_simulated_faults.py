@@ -208,12 +208,12 @@ def test_late_acknowledgement_completes_a_write(delay_s: float) -> None:
     Simulation().run(scenario)
 
 
-def test_write_during_a_freeze_gets_the_reply_to_its_last_attempt() -> None:
+def test_write_during_a_freeze_gets_the_reply_to_its_first_attempt() -> None:
     async def scenario(sim: Simulation) -> None:
         transport = await connection(sim)
         sim.freeze("a")
         asyncio.get_running_loop().call_later(1.5, sim.thaw, "a")
-        assert (await transport.store("orders.tea", b"", message_id="1")).duplicate
+        assert not (await transport.store("orders.tea", b"", message_id="1")).duplicate
 
     Simulation().run(scenario)
 

@@ -8,9 +8,9 @@ records which content it belongs to. `_group_commit_writer` and `_write_batch` m
 
 from __future__ import annotations
 
-from ._block_store import BlockStore, Usage
-from ._content_removal import Removal
+from ._block_store import BlockStore
 from ._integrity_check import Verification
-from ._tree_table import RECOVERED, Tree
+from ._tree_table import RECOVERED as RECOVERED
+from ._tree_table import Tree
 
-__all__ = ["RECOVERED", "BlockStore", "Removal", "Tree", "Usage", "Verification"]
+__all__ = ["BlockStore", "Tree", "Verification"]

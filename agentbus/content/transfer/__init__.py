@@ -5,7 +5,7 @@ service of a node, `_downloader` runs each download with the state machine in `_
 requests of other nodes.
 """
 
-from ._downloader import Fetch
+from ._downloader import Fetch as Fetch
 from ._service import Exchange
 
-__all__ = ["Exchange", "Fetch"]
+__all__ = ["Exchange"]

@@ -2,19 +2,6 @@
 
 from ._config import VerdictConfig
 from ._machine import Quorum
-from ._model import Accuse, Case, Convict, Finding, Found, Publish, Reproduce, Verdict, Vote, Witness
+from ._model import Case, Finding, Verdict
 
-__all__ = [
-    "Accuse",
-    "Case",
-    "Convict",
-    "Finding",
-    "Found",
-    "Publish",
-    "Quorum",
-    "Reproduce",
-    "Verdict",
-    "VerdictConfig",
-    "Vote",
-    "Witness",
-]
+__all__ = ["Case", "Finding", "Quorum", "Verdict", "VerdictConfig"]

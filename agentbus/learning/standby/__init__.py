@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from ._failover import CoordinatorFailover
-from ._model import Saved
+from ._failover import CoordinatorFailover as CoordinatorFailover
+from ._model import Saved as Saved
 
-__all__ = ["CoordinatorFailover", "Saved"]
+__all__ = []

@@ -209,7 +209,7 @@ def start_guardian(folder: Path, lock: ServerLock, config: str) -> None:
         lock.forget()
 
 
-def spawn(folder: Path, lock: ServerLock, plan: Plan, *, stdout: int = subprocess.DEVNULL) -> subprocess.Popen[bytes]:
+def spawn(folder: Path, lock: ServerLock, plan: Plan) -> subprocess.Popen[bytes]:
     """Start a guardian process, and send it its plan. The lock is the only descriptor that it inherits.
 
     Raises:
@@ -225,7 +225,13 @@ def spawn(folder: Path, lock: ServerLock, plan: Plan, *, stdout: int = subproces
     try:
         command = [sys.executable, "-I", "-S", script, str(folder)]
         child = start_daemon(
-            command, lock.fd, stdin=subprocess.PIPE, stdout=stdout, stderr=output, env=environment, cwd=folder
+            command,
+            lock.fd,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=output,
+            env=environment,
+            cwd=folder,
         )
     except (OSError, ValueError) as error:
         raise ServerFailed(f"can't start {sys.executable!r} as the embedded server's guardian: {error}") from error

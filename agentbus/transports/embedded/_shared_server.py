@@ -42,7 +42,6 @@ from .._interface import ConsumerSpec, Consumption, Job, LinkWatcher, StreamSpec
 from ..nats._transport import Endpoint, NatsTransport
 
 ANYWHERE = "nats://127.0.0.1"
-__all__ = ["EmbeddedServer", "ServerAddress", "ServerOptions", "acquire", "acquire_url"]
 _POLL_S = 0.01
 
 

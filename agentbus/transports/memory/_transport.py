@@ -30,14 +30,12 @@ from .._interface import (
 )
 from .._stream_specs import WriteRefused, stamped, stamped_batch
 from ._broker import MemoryBroker
-from ._connection import MESSAGE_BYTES, MemoryConnection, Observer, header_bytes
+from ._connection import MESSAGE_BYTES, MemoryConnection, header_bytes
 from ._consumer import PullSubscription
 from ._ordered_consumer import MemoryOrderedConsumer
 from ._pending_reply import PendingReply
 from ._storage_faults import Undecided
 from ._subscription_trie import MemorySubscription
-
-__all__ = ["MemoryBroker", "MemoryTransport", "Observer"]
 
 ResultT = TypeVar("ResultT")
 ReaderT = TypeVar("ReaderT", PullSubscription, MemoryOrderedConsumer)
@@ -351,8 +349,6 @@ class MemoryTransport:
                 return await self._ask(operate, left_s, what, loss=True, reply=reply, size=size, deadline=deadline)
             except NotConnected as error:
                 reason = str(error)
-                if "freeze" in self._link.holds:  # The thaw answers all attempts, and released seeds use the last one.
-                    reply = PendingReply()
                 if isinstance(error, Undecided):
                     await asyncio.sleep(min(STORE_TRY_S, deadline - loop.time()))
         raise StorageFailed(f"{what}: not acknowledged within {timeout_s:g} s, try again with the same id; {reason}")

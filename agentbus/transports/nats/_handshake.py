@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import asyncio
 import importlib.metadata
-import json
 import re
 import socket
 import ssl
@@ -357,11 +356,14 @@ def read_creds(path: str) -> str:
 
     Raises:
         OSError: the file cannot be read.
-        Unauthorized: a section is missing or damaged. The error does not quote the file, which holds a secret.
+        Unauthorized: the file is not UTF-8 text, or a section is missing or damaged. The error does not quote the file,
+            which holds a secret.
     """
-    with open(path, "rb") as file:
-        content = file.read(MAX_BYTES)
-    text = content.decode(json.detect_encoding(content), "replace")
+    try:
+        with open(path, encoding="utf-8-sig") as file:
+            text = file.read(MAX_BYTES)
+    except UnicodeDecodeError:  # The error holds the file's bytes, so it must not become the cause.
+        raise Unauthorized(f"the credentials file {path} is not UTF-8 text. Save it with the encoding UTF-8.") from None
     return "".join(
         f"-----BEGIN {title}-----\n{_value(text, title, path)}\n------END {title}------\n\n" for title in _SECTIONS
     )

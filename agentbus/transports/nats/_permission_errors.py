@@ -85,8 +85,7 @@ class PermissionErrorTracker:
         if not subject.startswith("$SRV."):
             error_text += (
                 " To use a bucket or sharded job, declare it with agentbus realm change (--bucket NAME=KEYS sets the "
-                "writable keys). For a job, also pass --job to agentbus identity enroll. If an older version created "
-                "the realm, update its permissions with agentbus realm push."
+                "writable keys). For a job, also pass --job to agentbus identity enroll."
             )
         headers = Denial(
             {

@@ -59,7 +59,7 @@ class JetStreamSizing:
         await self._update(await self._config(), CHOSEN_KEY)
 
     def _is_default(self, config: dict[str, Any]) -> bool:
-        """Older releases and other tools record nothing, so any limit that agentbus did not set is the user's."""
+        """A stored limit that is neither the initial one nor recorded as grown is the user's choice."""
         metadata: dict[str, str] = config.get("metadata", {})
         return CHOSEN_KEY not in metadata and str(config["max_bytes"]) == metadata.get(GROWN_KEY, str(self._initial))
 

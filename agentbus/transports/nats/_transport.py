@@ -64,8 +64,6 @@ from ._statistics import FailedWrites, FaultLog, NatsStatistics
 from ._storage_monitor import CANNOT_STORE, PROBE_S, StorageMonitor
 from ._subscriptions import NatsSubscription, SubscriptionRegistry
 
-__all__ = ["Endpoint", "NatsStatistics", "NatsTransport"]
-
 _LAST_ACKNOWLEDGED = b" %d\r\n%b\r\n" % (len(ACK), ACK)
 _ACKNOWLEDGED = f"{_LAST_ACKNOWLEDGED.decode()}PUB "
 """The separator between two subjects in a series of acknowledgements."""

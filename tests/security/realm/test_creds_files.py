@@ -42,10 +42,9 @@ async def connect(world, folder, save):
     [
         str.encode,
         lambda text: text.replace("\n", "\r\n").encode("utf-8-sig"),
-        lambda text: text.replace("\n", "\r\n").encode("utf-16"),
         lambda text: "".join(f"  {line} \n" for row in text.split("\n") for line in textwrap.wrap(row, 72)).encode(),
     ],
-    ids=["plain", "crlf", "utf-16", "indented and wrapped"],
+    ids=["plain", "crlf", "indented and wrapped"],
 )
 async def test_creds_file_is_accepted(world, tmp_path, save):
     assert await connect(world, tmp_path, save)
@@ -57,8 +56,10 @@ async def test_creds_file_is_accepted(world, tmp_path, save):
         (lambda text: b"", "has no section 'BEGIN NATS USER JWT'"),
         (lambda text: text.partition("***")[0].encode(), "has no section 'BEGIN USER NKEY SEED'"),
         (lambda text: text.replace("\nSU", "\n> SU").encode(), "has a damaged section 'BEGIN USER NKEY SEED'"),
+        (lambda text: text.encode("utf-16"), "is not UTF-8 text. Save it with the encoding UTF-8"),
+        (lambda text: f"Für Jörg\n{text}".encode("cp1252"), "is not UTF-8 text"),
     ],
 )
-async def test_creds_file_that_is_incomplete_is_named(world, tmp_path, save, error):
+async def test_creds_file_that_is_unreadable_is_named(world, tmp_path, save, error):
     with pytest.raises(Unauthorized, match=f"worker.creds {error}"):
         await connect(world, tmp_path, save)

@@ -14,7 +14,8 @@ from agentbus.errors import DeadlineExceeded, StorageFailed
 from agentbus.messaging._durable._durable_streams import CONTENT_MARGIN_S, SEEN_S
 from agentbus.transports._stream_size import CHOSEN_KEY
 from agentbus.transports.nats._api_calls import call_jetstream, list_all
-from agentbus.transports.nats._jetstream import ApiError, nanoseconds
+from agentbus.transports.nats._jetstream import ApiError
+from agentbus.transports.nats._stream_configuration import nanoseconds
 
 from ..._error_output import UsageError
 from ..._output import note
