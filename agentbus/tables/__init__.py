@@ -6,21 +6,8 @@ ambiguous cell is resolved from the rest of the file or from an option. Otherwis
 
 from __future__ import annotations
 
-from ._number_cells import NOTHING, SHOWN, BadInput, Numbers, cleaned
-from ._table_reader import SEPARATORS, Row, Table, as_text
-from ._time_cells import ORDERS, UNITS, Times
+from ._number_cells import BadInput, Numbers, cleaned
+from ._table_reader import Table, as_text
+from ._time_cells import Times as Times
 
-__all__ = [
-    "NOTHING",
-    "ORDERS",
-    "SEPARATORS",
-    "SHOWN",
-    "UNITS",
-    "BadInput",
-    "Numbers",
-    "Row",
-    "Table",
-    "Times",
-    "as_text",
-    "cleaned",
-]
+__all__ = ["BadInput", "Numbers", "Table", "as_text", "cleaned"]
