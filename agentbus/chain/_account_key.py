@@ -30,9 +30,11 @@ class AccountKey:
         self.path = Path(path).absolute()
         try:
             with self.path.open("rb") as file:
-                secret = _secret(file.read(1024).decode("utf-8-sig", "replace"))
+                secret = _secret(file.read(1024).decode("utf-8-sig"))
         except OSError as error:
             raise ConfigurationError(f"the key file {path} cannot be read: {error.strerror}. {_REMEDY}") from None
+        except UnicodeDecodeError:  # This error would show bytes of the key.
+            raise ConfigurationError(f"the key file {path} is not UTF-8 text. Save it as UTF-8. {_REMEDY}") from None
         try:
             self._key = PrivateKey(secret or bytes(32))
         except ValueError:

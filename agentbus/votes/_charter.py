@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import tomllib
@@ -21,6 +20,7 @@ from .._support._subjects import check_name
 from .._support._validation import count, shown
 from ..errors import ConfigurationError
 from ..ledger import COSIGNATURE, NOTE, Key
+from ..security._enrolment_model import MissingPackage
 from ..security._nkeys import key_of, public_nkey
 from ._charter_diff import CharterDiff
 from ._codec import CHARTER_TYPE, CharterMessage
@@ -193,12 +193,15 @@ class Charter:
 
     def save(self, path: str | os.PathLike[str]) -> None:
         """Write the charter to a TOML file, which contains no secrets. Raises `ConfigurationError`."""
-        lines = [f"name = {_toml(self.name)}", f"needed = {self.needed}", f"log = {_toml(self.log)}"]
-        for table in _TABLES:
-            if values := getattr(self, table):
-                lines += ["", f"[{table}]", *(f"{_toml(name)} = {_toml(value)}" for name, value in values.items())]
         try:
-            replace_file(path, "\n".join([*lines, ""]).encode())
+            import tomli_w
+        except ModuleNotFoundError as error:
+            raise MissingPackage(error) from None
+        tables = {table: dict(getattr(self, table)) for table in _TABLES if getattr(self, table)}
+        tables["witnesses"] = {name: str(key) for name, key in self.witnesses.items()}
+        text = tomli_w.dumps({"name": self.name, "needed": self.needed, "log": str(self.log), **tables})
+        try:
+            replace_file(path, text.encode())
             os.chmod(path, 0o644)
         except OSError as error:
             raise ConfigurationError(f"the charter cannot be written to {path}: {error.strerror}") from None
@@ -290,7 +293,3 @@ def _public(name: object, key: object) -> str:
             f"the key of member {name!r} is not a public key. Pass KeyPair.public, which has 56 letters and starts "
             "with U."
         ) from None
-
-
-def _toml(value: object) -> str:
-    return str(value) if isinstance(value, int) else json.dumps(str(value), ensure_ascii=False)

@@ -18,6 +18,7 @@ from tests.votes.city import CHARTER, KEYS, LOG, SIGNERS, Use
 def test_a_saved_charter_is_loaded_with_the_same_hash(tmp_path):
     name = 'Zoë "A." 🙂'
     charter = replace(CHARTER, members={**CHARTER.members, name: KEYS["new"].public}, weights={name: 2, "east": 1})
+    charter = replace(charter, needed_for={"city.v1.Use": 3})
     charter.save(tmp_path / "city.toml")
     loaded = Charter.load(tmp_path / "city.toml")
     assert loaded == charter == copy.deepcopy(charter)
