@@ -2,7 +2,7 @@
 
 A tab has a record from before the buyer locks coins until its settlement is final. From its acceptance on, the process
 that serves the tab holds a lock file. A tab whose lock is free has lost its process, so any process of the seller may
-take totals for it, and settle it. Earlier releases wrote no records.
+take totals for it, and settle it. A total that an earlier release has stored has no record, and is settled at once.
 """
 
 from __future__ import annotations

@@ -217,7 +217,7 @@ class BuyerTab:
     async def _request_confirmation(self, *, closed: bool = False) -> None:
         for _ in range(QUICK_ATTEMPTS):
             asked = ConfirmTab(update=self._update(closed=closed, payer=self.terms.payer))
-            with suppress(UnknownTab, SchemaMismatch):  # another process of the seller, perhaps of an earlier release
+            with suppress(UnknownTab, SchemaMismatch):  # The request has reached another process of the seller.
                 reply = await self._speaker.request(asked, TabConfirmed, to=self.terms.seller, timeout_s=CONFIRM_S)
                 self.ended = self.ended or reply.ended
                 return

@@ -58,7 +58,7 @@ def _outcome(reply: ChunkResult) -> Outcome:
 
 
 def _is_final(error: AgentBusError) -> bool:
-    """Whether a provider will fail again in the same way. Providers of earlier releases refuse without a reason."""
+    """Whether a provider will fail again in the same way. A refusal without a reason may be temporary."""
     if error.retryable:
         return False
     if isinstance(error, Refused):
@@ -233,7 +233,7 @@ class JobRunner:
 
         reply = await tab._single(tab.stream(asked, ChunkResult, timeout_s=self._timeout_s), store)
         if set(reply.features) != set(asked.features):
-            raise SchemaMismatch(f"{name!r} has ignored the job's options. Upgrade that provider")
+            raise SchemaMismatch(f"{name!r} has ignored the job's options. Leave it out of providers=")
         return _outcome(reply)
 
     def _ended(self, name: str, task: asyncio.Task[Outcome]) -> int | None:

@@ -39,8 +39,7 @@ class ProviderSearch:
         if len(able := self._able(found)) < 2:
             raise TooFewReplies(
                 f"checking a result needs two providers with {' and '.join(sorted(self.features))}, but {len(able)} of "
-                "the running providers support this. Upgrade the providers, and let an overridden `execute` accept "
-                "**features"
+                "the running providers support this. Let each provider's overridden `execute` accept **features"
             )
         return able
 

@@ -193,7 +193,7 @@ class Seller:
     async def _accept(self, tab: SellerTab, payer: str) -> None:
         async with tab.lock:
             if tab.expires_s is None and not tab.closed:
-                await self._record(tab, payer)  # A buyer of an earlier release names its payer only now.
+                await self._record(tab, payer)  # Only a buyer with `ChannelPayments` has named its payer before.
                 terms = tab.terms if tab.recorded else replace(tab.terms, payer=payer)
                 tab.expires_s = self.now() + await self._payments.accept(self._ctx, terms)
                 tab.terms = terms

@@ -42,11 +42,10 @@ from ..errors import (
     UnknownTab,
 )
 from ..transports._interface import Subscription
-from ._buyer import QUICK_ATTEMPTS, BuyerTab
-from ._codec import OpenTab, PaymentDue, TabOpened, same_prices, write_price, write_tag
+from ._buyer import BuyerTab
+from ._codec import OpenTab, PaymentDue, TabOpened, write_price, write_tag
 from ._funds import Funds
 from ._job_journal import JobJournal
-from ._listings import listings
 from ._model import Listing, Payee, TabTerms, check_amount
 from ._open_tabs import OpenTabs
 from ._payments import ChannelPayments, EscrowPayments, Payments
@@ -317,8 +316,8 @@ class Tab:
             payee=Payee(listing.ledger, opened.account or listing.account),
             limit=left,
         )
-        credit, acknowledged = opened.credit or asked.price.credit, bool(opened.account)
-        tab = self._buyer_tab(replace(terms, payer=asked.payer), credit, acknowledged=acknowledged)
+        acknowledged = bool(opened.account)
+        tab = self._buyer_tab(replace(terms, payer=asked.payer), opened.credit, acknowledged=acknowledged)
         if self._journal is not None and asked.payer:  # The buyer may be killed while it locks the funds.
             self._journal.opened(listing, tab.terms, acknowledged=acknowledged)
         try:
@@ -354,10 +353,6 @@ class Tab:
                 refusals += 1
                 if error.reason not in ("new price", "terms") or refusals == ATTEMPTS or now() >= deadline:
                     raise
-            if refusals % QUICK_ATTEMPTS == 0:  # A seller of an earlier release also refuses another credit.
-                for each in await listings(self._speaker, to=seller):
-                    if each.behavior == asked.behavior and same_prices(each, asked.price):
-                        asked.price.credit = each.credit
 
     def _unknown(self, tab: BuyerTab) -> None:
         """Handle the refusal of a tab. The tab is kept, because its process may still be running."""

@@ -155,10 +155,6 @@ def vickrey(
     )
 
 
-second_price = vickrey
-"""An alias of `vickrey`, with the same name as the award rule `agentbus.second_price`."""
-
-
 def settle(bids: Mapping[str, int], side: Side, pricing: Pricing, reserve: int | None) -> Outcome:
     """The outcome for sealed bids in the order of their arrival."""
     valid = [name for name, amount in bids.items() if reserve is None or side.reaches(amount, reserve)]

@@ -160,7 +160,7 @@ class ClerkTerm:
                 case "show":
                     return ClerkReply(proposals=[self._box.find(request.show).stored])
                 case _:
-                    raise refused("clerk too old", "the clerk does not know this request. Upgrade the clerk.")
+                    raise refused("bad request", "the ClerkRequest has no known action. Set one of its actions.")
         except (StorageFull, PayloadTooLarge) as error:
             text = f"the clerk has no room for this request: {error}"
             if action == "cast":  # A voter keeps sending its vote until there is room.

@@ -33,13 +33,13 @@ class ClerkClient:
     Attributes:
         may_have_arrived: Whether any request so far may have reached a clerk, even if no reply came.
         checkpoint: The unverified checkpoint that came with the last records, or empty if there was none.
-        log_size: The size of the log at the last list of open proposals. It is None for a clerk of an earlier release.
+        log_size: The size of the log at the last list of open proposals.
     """
 
     def __init__(self, speaker: Speaker, charter: Charter, patience_s: float = 0.0) -> None:
         self.may_have_arrived = False
         self.checkpoint = b""
-        self.log_size: int | None = None
+        self.log_size = 0
         self._speaker = speaker
         self._charter = charter
         self._patience_s = patience_s
@@ -57,9 +57,7 @@ class ClerkClient:
                 )
             await asyncio.sleep(RETRY_S)
         if reply.refused:
-            # A clerk that sends no reasons does not know chosen ids either.
-            uses_id = request.WhichOneof("action") in ("propose_once", "find_first")
-            raise refusal_from(reply.refusal or ("clerk too old" if uses_id else ""), reply.reason)
+            raise refusal_from(reply.refusal, reply.reason)
         if reply.unauthorized:
             raise Unauthorized(reply.reason)
         return reply
@@ -93,7 +91,7 @@ class ClerkClient:
         found: dict[str, ProposalWithVotes] = {}
         while True:
             reply = await self.ask(ClerkRequest(list_open=ClerkRequest.ListOpen(known=[*known, *found])))
-            self.log_size = reply.log_size if reply.HasField("log_size") else None
+            self.log_size = reply.log_size
             before = len(found)
             found |= {id_of(each.proposal): each for each in reply.proposals}
             if not reply.more or len(found) == before:

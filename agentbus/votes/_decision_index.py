@@ -157,7 +157,7 @@ class DecisionIndex:
         self._entries = []
 
     def _path(self, first: int) -> str:
-        """Return the path of a bundle's segment. The audits of all releases ignore other files in this folder."""
+        """Return the path of a bundle's segment. An audit ignores other files in this folder."""
         inputs = self._first.hash + self.sequence.roots[first] + encode_bundle(self.records[first : first + WIDTH])
         return f"attached/{sha256(inputs).hexdigest()}.index{BESIDE}"
 

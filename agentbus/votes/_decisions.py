@@ -5,7 +5,7 @@ record is in that checkpoint, and enough signed votes in the attachment that the
 
 All readers of a history must skip the same records. A record is therefore skipped only for a reason that follows from
 the bytes that the log has fixed. A bad proof or a missing attachment makes a reader wait instead. For the same
-reason, readers do not skip a repeated chosen id, which earlier releases would enact. The clerk never logs one.
+reason, readers do not skip a repeated chosen id. The clerk never logs one.
 """
 
 from __future__ import annotations

@@ -90,7 +90,7 @@ async def propose(
     * `earlier key`: The member has used the `id` with an earlier key. Pass that key to `outcome_of`. Inside an
       `@enacts` method, the call returns the decision instead.
     * `too large`, `bad charter`: The proposal does not fit into the clerk's store, or the proposed charter is invalid.
-    * `clerk full`, `clerk too old`: Free space in the clerk's store, or upgrade the clerk.
+    * `clerk full`: Free space in the clerk's store.
     * `clerk lacks charter`: The `id` was decided under a charter that the clerk does not know. Start the clerk with the
       first charter.
 

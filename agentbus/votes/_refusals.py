@@ -14,7 +14,7 @@ RefusalReason = Literal[
     "too large",
     "bad charter",
     "clerk full",
-    "clerk too old",
+    "bad request",
     "clerk lacks charter",
     "too late",
     "already voted",
@@ -27,7 +27,7 @@ def refused(reason: RefusalReason, text: str) -> Refused:
 
 
 def refusal_from(reason: str, text: str) -> Refused:
-    """Return the error for a reason that a clerk has sent, which may be empty or unknown to this release."""
+    """Return the error for a reason that a clerk has sent."""
     error = Refused(text)
     error.reason, error.retryable = reason, reason in ("too many", "expired")
     return error

@@ -270,7 +270,7 @@ class _VoterSession:
             await self._read_log()
         # The last records may be about to be cosigned. Until then nobody can enact them, so the wait is limited.
         until_s = self._ctx.now() + POLL_S
-        while self._sequence.size < (listed or 0) and self._ctx.now() < until_s:
+        while self._sequence.size < listed and self._ctx.now() < until_s:
             await asyncio.sleep(RETRY_S)
             await self._read_log()
         if (size := self._sequence.size) < (known := max(self._voter.enacted + 1, self._restored_size)):
@@ -396,7 +396,7 @@ class _VoterSession:
 
     async def _catch_up(self, size: int) -> None:
         """Wait until the log has been read and enacted up to this size, or until an `enacts` method needs votes."""
-        while self._sequence.size < min(size, self._clerk.log_size or 0):  # A new clerk may name a smaller size.
+        while self._sequence.size < min(size, self._clerk.log_size):  # A new clerk may name a smaller size.
             await self._progress.wait()
         last = self._last_decided
         while self._last_enacted < last:
@@ -423,19 +423,17 @@ class _VoterSession:
     async def _read_proposals(self) -> None:
         still_open, new = await self._clerk.open_proposals(self._considered)
         size, known = self._clerk.log_size, max(self._sequence.size, self._restored_size)
-        if size is not None and size < known:
+        if size < known:
             self._drop_opinions(keep=())
             error = LedgerInvalid(f"the clerk has {size} of {known} records. Restore the complete log.")
             self._report(self._ctx.log.error, "the clerk has lost records, and the voter does not vote", error)
             return
         self._drop_opinions(keep=still_open)
-        if new and size is None:  # A clerk of an earlier release names no size.
-            await self._read_log()
         for proposal_id, stored in new.items():
             # A proposal under another charter is read again, because the decision on that charter may be on its way.
             if proposal_id not in self._considered and stored.proposal.charter_hash == self._sequence.charter.hash:
                 name = f"{self._ctx.me}: vote on {proposal_id}"
-                self._considered[proposal_id] = self._tasks.create_task(self._consider(stored, size or 0), name=name)
+                self._considered[proposal_id] = self._tasks.create_task(self._consider(stored, size), name=name)
 
     async def _consider(self, stored: ProposalWithVotes, log_size: int) -> None:
         """Form an opinion on a proposal, and cast the vote."""

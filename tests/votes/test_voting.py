@@ -151,7 +151,7 @@ async def test_a_refusal_that_passes_is_retryable_and_does_not_use_up_the_id(sim
     assert refusals == [("expired", True), ("too many", True)]
     with final_refusal("too large"):
         await submit(hall, ballot(SignedProposal(payload=bytes(300_000))))
-    with final_refusal("clerk too old"):
+    with final_refusal("bad request"):
         await ClerkClient(hall, CHARTER).ask(ClerkRequest())
 
 

@@ -126,8 +126,8 @@ class EscrowClient:
         receipt = await self.do(transaction, hold)
         if disputable and isinstance(receipt.command, Hold) and not receipt.command.disputable:
             raise SchemaMismatch(
-                f"hold {transaction!r} was created, but is not disputable, because the ledger's writer runs an older "
-                "release. Upgrade the nodes that host the ledger"
+                f"hold {transaction!r} was created, but the ledger reports that it is not disputable. Do not rely on "
+                "this hold, and check the nodes that host the ledger"
             )
         return receipt
 

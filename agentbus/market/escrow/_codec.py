@@ -71,8 +71,7 @@ __all__ = [
 
 _REASONS = {str(reason): reason for reason in Reason}
 _DISPUTABLE = {HoldState.OPEN.value: 6, HoldState.DISPUTED.value: 7}
-"""The stored states of a running disputable hold. A writer of an earlier release refuses them, instead of paying the
-settled part again."""
+"""The stored states of a running disputable hold. They differ from the states of a plain hold."""
 _PLAIN = {stored: state for state, stored in _DISPUTABLE.items()}
 
 # -- requests and replies ------------------------------------------------------------------------------------------

@@ -102,7 +102,7 @@ class ApprovalStore:
 
     def prefix(self, call: str, user: UserClaim) -> str:
         """Return the start of the storage keys of all calls that look alike. A number follows it."""
-        if user.verified:  # Other calls keep the keys under which earlier releases stored them.
+        if user.verified:  # The stored keys of other calls contain no user, and must not change.
             call = ascii((call, user.issuer, user.subject))
         return f"{self._ctx.me}.{PLACE}.{sha256(call.encode('utf-8', 'replace')).hexdigest()[:40]}"
 

@@ -227,6 +227,6 @@ class PendingApprovals:
 
 
 def _differences(signed: Subject, call: Subject) -> list[str]:
-    """Return the names of the fields that differ. Earlier releases sign no user, so only the id ties them to one."""
+    """Return the names of the fields that differ. Answers that earlier releases have stored name no user."""
     call = replace(call, user=None if signed.user is None else call.user or NO_CLAIM)
     return [field.name for field in fields(call) if getattr(signed, field.name) != getattr(call, field.name)]

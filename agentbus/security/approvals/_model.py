@@ -19,7 +19,7 @@ class Subject:
         agent, behavior: The target of the call.
         message_id: ``sender:epoch:sequence``; empty for a foreign client's call.
         payload_sha256: The hash of the request's bytes.
-        user: The end user for whom the call will run. It is None in the calls and answers of earlier releases.
+        user: The end user for whom the call will run. It is None in data that earlier releases have stored.
     """
 
     realm: str

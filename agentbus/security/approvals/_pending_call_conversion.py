@@ -46,7 +46,7 @@ def call_for(question: Question, ctx: Context, until_s: float) -> Call:
 def is_about(call: Call, question: Question) -> bool:
     """Return whether the call that people have seen has the same content and user as the question."""
     about = call.about
-    # An earlier release stored no user, and had no verified users.
+    # A stored call without a user is from an earlier release, which had no verified users.
     if question.user.verified if about.user is None else about.user != question.user:
         return False
     seen = (about.approval, about.agent, about.behavior, call.type, call.payload)

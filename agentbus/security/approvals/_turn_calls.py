@@ -9,8 +9,8 @@ The stored call is the source of truth, and changes only by compare-and-set::
 
 A watch keeps the list of pending calls in sync with the storage. A decided call wakes its turn, also after a restart.
 
-The calls are stored where earlier releases look for them, so they survive an upgrade or a rollback. These releases
-ignore the key. To them, a used call looks expired and unanswered.
+The calls are stored beside those of other requests, as `KeptCall` messages with a `turn`. A used call has its answers
+in `used_answers`, and its `until_us` is 0.
 """
 
 from __future__ import annotations
