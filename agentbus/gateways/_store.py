@@ -1,12 +1,8 @@
 """The gateway's bucket, which holds its tasks, idempotency keys, quotas and tool names under the gateway's name.
 
-In a realm with identities, only the enroller creates buckets, and only once ``agentbus realm push`` has permitted it.
-Until then, the gateway uses the bucket of the sessions, as the release before this bucket did. Entries may therefore
-still be in that *former* bucket, and readers look there too.
-
-A gateway at a site also uses the former bucket. In both cases, the gateway logs a warning.
-
-If an older release has created the realm, run ``agentbus realm push``, wait a minute, and restart the gateways.
+A broker may have no room for that bucket, and a site with identities does not have it. The gateway then uses the bucket
+of the sessions, and logs a warning. Data of format 3 has all its entries there too. Readers therefore look in both
+buckets.
 """
 
 from __future__ import annotations
@@ -68,7 +64,7 @@ class GatewayStore:
                 raise
         self._ctx.log.warning(
             f"the bucket {GATEWAY_BUCKET!r} is not available, so the gateway shares the bucket {BUCKET!r}",
-            remedy="run `agentbus realm push` or give the broker more storage, and then restart the gateway",
+            remedy="run the gateway at the hub, or give the broker more storage and restart the gateway",
         )
         return None
 

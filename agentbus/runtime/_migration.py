@@ -43,8 +43,8 @@ StreamConfig = dict[str, Any]
 def versioned_streams(transport: NatsTransport, realm: str) -> tuple[str, ...]:
     """Return the streams that show the format version of a realm.
 
-    A realm with identities always has its log. Other realms create each stream on its first use, so their agents may
-    have used only the history or the bucket ``checkpoints``.
+    A realm with identities always has its log, and its members may not read the history. Other realms create each
+    stream on its first use, so their agents may have used only the history or the bucket ``checkpoints``.
     """
     log = log_spec(realm, StreamLimits()).name
     return (log,) if has_role(transport) else (history_spec(realm).name, f"KV_{realm}_checkpoints", log)
@@ -115,10 +115,10 @@ async def refuse_other_versions(transport: NatsTransport, realm: str, node: str)
     others = sorted(f"{name} ({version or '0.1.0'})" for name, version in versions if version != __version__)
     if others:
         more = f" and {len(others) - MAX_NAMES} more" if len(others) > MAX_NAMES else ""
-        servers = ", restart each `agentbus server` with this version" if has_role(transport) else ""
         raise ConfigurationError(
             f"realm {realm!r} cannot be migrated to agentbus {__version__}, because these nodes run another version: "
-            f"{', '.join(others[:MAX_NAMES])}{more}. Stop them{servers}, and then try again."
+            f"{', '.join(others[:MAX_NAMES])}{more}. Stop them, and then try again. To upgrade an enroller, restart "
+            "its `agentbus server` with this version."
         )
 
 

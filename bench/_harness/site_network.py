@@ -159,9 +159,12 @@ class SiteNetwork:
         await self.command(*init, *(() if self.secure else (*port, "--realm", self.realm)))
         await self.start("hub")
         if self.secure:
-            identity = Identity.load(self.folder / "enroller" / "enroller.id")
-            self.enroller = PatientNode(identity=identity, agents={"enroller": Enroller(self.folder / "enroller")})
-            await self._stack.enter_async_context(self.enroller)
+            self.enroller = await self._stack.enter_async_context(self.new_enroller())
+
+    def new_enroller(self) -> Node:
+        """Return a node with the hub's enroller, which has not been started."""
+        identity = Identity.load(self.folder / "enroller" / "enroller.id")
+        return PatientNode(identity=identity, agents={"enroller": Enroller(self.folder / "enroller")})
 
     async def command(self, *words: object) -> None:
         """Run an agentbus command in a thread. Its errors are raised."""
