@@ -74,6 +74,7 @@ class EntityRelease:
         return record.first_version or (1 if record.state and self.upgrade else self.version)
 
     def _history(self, record: EntityTypes) -> History:
+        """Return the history of a record. For a record that was stored without one, its types give a declaration."""
         if record.history or not record.state:
             return decode_history(record.history)
         return (_declaration(self.first_version(record), record.types, described_fields(record.files, record.state)),)

@@ -27,19 +27,19 @@ DEAD_BEHAVIOR = "Agentbus-Dead-Behavior"
 DEAD_ATTEMPTS = "Agentbus-Dead-Attempts"
 DEAD_SEQUENCE = "Agentbus-Dead-Sequence"
 DEAD_STORED = "Agentbus-Dead-Stored"
-"""The Unix time at which the log stored the event. Letters of older releases lack it."""
+"""The Unix time at which the log stored the event. Letters that an earlier agentbus has stored lack it."""
 DEAD_CONSUMER = "Agentbus-Dead-Consumer"
-"""The consumer that gave up on the event. Letters of the first release do not have this header."""
+"""The consumer that gave up on the event. Letters that agentbus 0.1.0 has stored may lack this header."""
 DEAD_RAISED_AT = "Agentbus-Dead-Raised-At"
-"""The file, line and function that raised the error, percent-encoded. Letters of older releases lack it."""
+"""The file, line and function that raised the error, percent-encoded. Stored letters may lack this header."""
 DEAD_TRACEBACK = "Agentbus-Dead-Traceback"
-"""The end of the error's traceback, percent-encoded. Letters of older releases lack it."""
+"""The end of the error's traceback, percent-encoded. Stored letters may lack this header."""
 DEAD_ID = "Agentbus-Dead-Id"
 """The ``Nats-Msg-Id`` of a plain client's event. Under its original name, it would become the letter's id."""
 DEAD_REST = "Agentbus-Dead-Rest"
 """The sequence number of the message that holds the second half of a split event."""
 DEAD_BODY = "Agentbus-Dead-Body"
-"""Marks a letter of the first release whose event was too large to copy, and is only in the log."""
+"""Marks a letter that agentbus 0.1.0 has stored without its event, which was too large to copy from the log."""
 DEAD_CONTENT = "Agentbus-Dead-Content"
 """The original location of a large payload, and the number of its last piece. In a piece, the number is that of the
 previous piece."""
@@ -222,7 +222,7 @@ class DurableStreams:
                 get_logger("agentbus", realm=self._realm).error(
                     "this site's log has events that were stored without an outbox, and the hub will not receive them",
                     site=place.domain,
-                    remedy="update all nodes of the site, and publish those events again",
+                    remedy="publish those events again",
                 )
             with suppress(StorageFailed):  # without room, only large events fail
                 await self._create_content(place)

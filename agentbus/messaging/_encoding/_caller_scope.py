@@ -22,7 +22,7 @@ def _owner(*names: str) -> str:
 
 
 ANY_CLIENT = _owner(*NO_USER)
-"""The owner that earlier releases have stored for all clients with API keys."""
+"""The owner that earlier versions of agentbus have stored for all clients with API keys."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,9 +31,8 @@ class CallerScope:
 
     Attributes:
         owner: A digest of the user or the client. It is empty if there is neither.
-        earlier_owners: The owners under which an earlier release may have stored work for this chain of messages.
-            It is empty unless such a release has started or forwarded the chain, as with an input that was stored
-            before an upgrade.
+        earlier_owners: The owners under which an earlier agentbus may have stored work for this chain of messages.
+            It is empty unless the chain continues an event or a turn that was stored without `Cause.scoped_ids`.
         is_client: Whether the owner is a client without a verified user.
     """
 

@@ -125,12 +125,13 @@ class JournalSweeper:
         if end is None:
             return
         due_s = last.time_s + ENDED_S
-        is_from_earlier_release = not request.reader_inbox
-        may_have_id = request.receipt_key or is_from_earlier_release
+        # A journal that was stored before agentbus 0.5.0 does not show whether its request had an id.
+        is_id_unknown = not request.reader_inbox
+        may_have_id = request.receipt_key or is_id_unknown
         kept = await bucket.get(kept_key(key)) if may_have_id else None
         if kept is not None:
             due_s = max(due_s, KeptTurn.FromString(kept.value).until_s)
-        elif (is_from_earlier_release and end.failure) or await self._is_wanted(bucket, request, key, last):
+        elif (is_id_unknown and end.failure) or await self._is_wanted(bucket, request, key, last):
             due_s = last.time_s + RESULT_S
         if due_s <= now_s:
             others = [] if kept is None else [Delete(kept.key, ttl_s=FORGOTTEN_S)]
