@@ -70,7 +70,7 @@ def decode(message: BoardGossip) -> Packet | None:
     )
 
 
-def encode_status(status: Status, instance: str = "") -> StatusReply:
+def encode_status(status: Status, instance: str) -> StatusReply:
     """The answer to a request for the status of a board."""
     return StatusReply(
         node=status.node,

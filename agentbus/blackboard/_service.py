@@ -243,9 +243,8 @@ class Blackboard(Agent):
                 peer = await ctx.request(BoardStatusRequest(), StatusReply, to=ctx.me, timeout_s=SUCCESSOR_S)
             except DeadlineExceeded:
                 continue
-            if peer.instance:
-                await self._carry_out(machine.hand_over(peer.node, peer.instance, peer.root), ctx)
-                return
+            await self._carry_out(machine.hand_over(peer.node, peer.instance, peer.root), ctx)
+            return
 
     def _present(self) -> Blackboard:
         return cast("Blackboard", current_instance(self))

@@ -23,11 +23,7 @@ WRITE = "p99>50ms, max>1s, errors>1%, rate<480 or backlog>100"
 
 
 class Measured(Protocol):
-    """The figures of a test that a condition can refer to.
-
-    Two further attributes are optional. ``backlog`` is the most events that the agents had not finished at once, by
-    default 0. ``broker_only`` is true if it is unknown what the agents have handled.
-    """
+    """The figures of a test that a condition can refer to."""
 
     @property
     def rate(self) -> float:
@@ -37,6 +33,16 @@ class Measured(Protocol):
     @property
     def errors(self) -> float:
         """The share of messages that failed, from 0 to 1."""
+        ...
+
+    @property
+    def backlog(self) -> int:
+        """The most events that the agents had not finished at once."""
+        ...
+
+    @property
+    def broker_only(self) -> bool:
+        """Whether it is unknown what the agents have handled."""
         ...
 
     def at(self, percentile: float) -> float:
@@ -70,7 +76,7 @@ class Condition:
         if self.measure == "errors":
             return found.errors
         if self.measure == "backlog":
-            return getattr(found, "backlog", 0)
+            return found.backlog
         return found.rate if self.measure == "rate" else found.at(self.percentile)
 
     def holds(self, found: Measured) -> bool:
@@ -82,7 +88,7 @@ class Condition:
         return self._unknown(found) or self.holds(found)
 
     def _unknown(self, found: Measured) -> bool:
-        return getattr(found, "broker_only", False) and not self.percentile
+        return found.broker_only and not self.percentile
 
     def told(self, found: Measured) -> str:
         """Describe the measured value for display."""

@@ -9,7 +9,7 @@ from agentbus.healing._machine import HealingMachine
 from agentbus.healing._model import Arrived, Gone, Life, Trouble
 from agentbus.peers import PeerId, Standing
 
-SITES = {f"office-{n}": "hub" for n in range(5)} | {f"till-{n}": "north" for n in range(3)} | {"old": ""}
+SITES = {f"office-{n}": "hub" for n in range(5)} | {f"till-{n}": "north" for n in range(3)} | {"early": ""}
 EPOCHS = {node: 100 + number for number, node in enumerate(SITES)}
 
 
@@ -59,6 +59,6 @@ def test_a_node_is_trusted_when_its_uplink_is_back():
     assert machine.knowledge.standing(PeerId("any", epoch)) is Standing.TRUSTED
 
 
-def test_only_the_hub_heals_a_node_that_reports_no_site():
-    assert [record.action for record in healer("office-0").preview(fault(FAILED, "old"), 1.0)] == ["rehost"]
-    assert [record.action for record in healer("till-0").preview(fault(FAILED, "old"), 1.0)] == ["none"]
+def test_only_the_hub_heals_a_node_that_started_before_the_realm_had_sites():
+    assert [record.action for record in healer("office-0").preview(fault(FAILED, "early"), 1.0)] == ["rehost"]
+    assert [record.action for record in healer("till-0").preview(fault(FAILED, "early"), 1.0)] == ["none"]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from math import inf
-from types import SimpleNamespace
 
 import pytest
 
@@ -21,13 +20,6 @@ class Found:
 
     def at(self, percentile: float) -> float:
         return self.latencies[percentile]
-
-
-@pytest.mark.parametrize("text", ["p99>50ms", "errors>1%", "rate<400", "backlog>0"])
-def test_a_condition_needs_only_the_rate_the_errors_and_the_latencies(text: str) -> None:
-    condition, full = read_condition(text), Found(backlog=0)
-    minimal = SimpleNamespace(rate=full.rate, errors=full.errors, at=full.at)
-    assert (condition.told(minimal), condition.fails(minimal)) == (condition.told(full), condition.fails(full))
 
 
 @pytest.mark.parametrize(

@@ -192,8 +192,8 @@ async def test_ps_shows_tools_models_and_backlogs_of_a_real_broker(tmp_path):
 
 
 async def test_a_realm_without_the_stream_works_and_a_push_adds_it_for_operators_only(tmp_path, monkeypatch):
-    with monkeypatch.context() as older:
-        older.setattr(_permissions, "KINDS", tuple(kind for kind in _permissions.KINDS if kind != "history"))
+    with monkeypatch.context() as patch:
+        patch.setattr(_permissions, "KINDS", tuple(kind for kind in _permissions.KINDS if kind != "history"))
         world = World(tmp_path)
     world.start()
     try:
@@ -223,8 +223,8 @@ async def test_a_node_that_started_before_the_push_enters_the_history(tmp_path, 
     monkeypatch.setattr(_realm_event_history, "RETRY_S", 0.05)
     monkeypatch.setattr(_realm_event_history, "STORE_S", 0.5)
     monkeypatch.setattr(_realm_event_history, "RUNNING_S", 0.5)  # the longest time between two attempts
-    with monkeypatch.context() as older:
-        older.setattr(_permissions, "KINDS", tuple(kind for kind in _permissions.KINDS if kind != "history"))
+    with monkeypatch.context() as patch:
+        patch.setattr(_permissions, "KINDS", tuple(kind for kind in _permissions.KINDS if kind != "history"))
         world = World(tmp_path)
     world.start()
     try:

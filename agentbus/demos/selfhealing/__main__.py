@@ -60,7 +60,7 @@ def run(options: Namespace) -> int:
         rush=max(options.pace, RUSH),
         secure=options.secure,
     )
-    if getattr(options, "short", False):
+    if options.short:
         plan = plan.shortened()
     story = Story(console, plan) if plan.short and not options.json else None
 
@@ -71,7 +71,7 @@ def run(options: Namespace) -> int:
             console.print(f"Dashboard: {link}", markup=False, soft_wrap=True)
 
     async def work(folder: Path) -> HealingResult:
-        on_link = show_link if getattr(options, "dashboard", False) else None
+        on_link = show_link if options.dashboard else None
         if story is not None:
             return await perform(plan, folder, story, on_link)
         with open_screen(
