@@ -115,7 +115,7 @@ def _converted_field(field: Any, wire_type: int, value: bytes, path: str) -> byt
     if wire_type == expected or (wire_type == _LENGTH and is_repeated(field)):
         return None
     if wire_type == _VARINT and field.type == Field.TYPE_DOUBLE:
-        number = _read_varint(value, 0)[0]
+        number = read_varint(value, 0)[0]
         number -= 2**64 if number >= 2**63 else 0
         if float(number) == number:
             return tag + struct.pack("<d", number)
@@ -164,12 +164,12 @@ def _wire_fields(data: bytes) -> Iterator[tuple[int, int, bytes, bytes]]:
     end = 0
     while end < len(data):
         start = end
-        tag, value_start = _read_varint(data, start)
+        tag, value_start = read_varint(data, start)
         wire_type = tag & 7
         if wire_type == _VARINT:
-            end = _read_varint(data, value_start)[1]
+            end = read_varint(data, value_start)[1]
         elif wire_type == _LENGTH:
-            length, value_start = _read_varint(data, value_start)
+            length, value_start = read_varint(data, value_start)
             end = value_start + length
         elif wire_type in (_FIXED64, _FIXED32):
             end = value_start + (8 if wire_type == _FIXED64 else 4)
@@ -178,8 +178,8 @@ def _wire_fields(data: bytes) -> Iterator[tuple[int, int, bytes, bytes]]:
         yield tag >> 3, wire_type, data[value_start:end], data[start:end]
 
 
-def _read_varint(data: bytes, start: int) -> tuple[int, int]:
-    """Return the value and the position after it."""
+def read_varint(data: bytes, start: int) -> tuple[int, int]:
+    """Return a varint's value and the position after it. Raises `DecodeError` if it has no end within 10 bytes."""
     value = 0
     for index, byte in enumerate(data[start : start + 10]):
         value |= (byte & 0x7F) << 7 * index

@@ -31,6 +31,7 @@ from .._support._file_operations import (
     sync_file,
     sync_path,
 )
+from .._support._mount_table import mounts
 from ..errors import LedgerInvalid, StorageFailed
 from ._log_store import JOURNAL, Batch
 from ._merkle_tiles import MAX_ENTRY, WIDTH, File, decode_bundle, encode_bundle
@@ -53,7 +54,6 @@ MAX_FILE = max(MAX_NOTE, WIDTH * (MAX_ENTRY + 2))
 TOLD_SINCE = (5, 8)
 TRUSTED = frozenset({"ext4", "xfs"})
 """File systems on which `syncfs` is equivalent to `fsync` on each file. A FUSE file system may never see the call."""
-MOUNTS = Path("/proc/self/mountinfo")
 
 
 class LogDirectory:
@@ -389,12 +389,4 @@ def _kernel() -> tuple[int, int]:
 def _kind(folder: Path) -> str:
     """Return the type of the folder's file system, or empty if its device is not listed among the mounts."""
     device = os.stat(folder).st_dev
-    number = f"{os.major(device)}:{os.minor(device)}"
-    try:
-        lines = MOUNTS.read_text(errors="replace").splitlines()
-    except OSError:
-        return ""
-    for mount, _, about in (line.partition(" - ") for line in lines):
-        if mount.split(" ")[2:3] == [number]:
-            return about.partition(" ")[0]
-    return ""
+    return next((mount.kind for mount in mounts() if mount.device == device), "")

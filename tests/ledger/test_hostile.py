@@ -11,11 +11,12 @@ from pathlib import Path
 
 import pytest
 
+from agentbus._support._mount_table import MOUNTS
 from agentbus.cli._main import main
 from agentbus.errors import LedgerInvalid, StorageFailed
 from agentbus.ledger import Checkpoint, Folder, Kind, Log, Record, verify
 from agentbus.ledger._codec import write_record
-from agentbus.ledger._log_directory import MOUNTS, LogDirectory, syncing_all
+from agentbus.ledger._log_directory import LogDirectory, syncing_all
 from agentbus.ledger._merkle_tiles import encode_bundle
 from agentbus.ledger._signed_checkpoints import sign
 from tests.ledger.logs import LOG, LOG_KEY, entries, write
@@ -202,7 +203,7 @@ def test_files_are_synced_at_once_only_where_that_is_known_to_work(
 ) -> None:
     device = os.stat(tmp_path).st_dev
     mounts = tmp_path / "mounts"
-    monkeypatch.setattr("agentbus.ledger._log_directory.MOUNTS", mounts)
+    monkeypatch.setattr("agentbus._support._mount_table.MOUNTS", mounts)
     assert syncing_all(tmp_path) is None, "nobody says what file system it is"
     line = f"1 2 {os.major(device)}:{os.minor(device)} / / rw - %s /dev/x rw\n"
     mounts.write_text(line % "fuse.sshfs")

@@ -15,8 +15,11 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, cast
 
+from google.protobuf.message import DecodeError
+
 from agentbus._support._subjects import type_name
 from agentbus._text._terminal_escaping import json_text, printable, printable_lines
+from agentbus.declared._field_type_changes import read_varint
 from agentbus.errors import SchemaMismatch
 from agentbus.messaging._encoding._inbound_message import PART, PARTS, header, is_json
 from agentbus.messaging._encoding._serialization import PLAIN, SEALED, Frame, LastPart, decode_frame, full_name
@@ -42,11 +45,11 @@ def fields_of(body: bytes) -> Fields | None:
     fields: Fields = []
     at = 0
     while at < len(body):
-        tag = _varint(body, at)
-        if tag is None:
+        try:
+            key, at = read_varint(body, at)
+            field = _field(body, at, key)
+        except DecodeError:
             return None
-        key, at = tag
-        field = _field(body, at, key)
         if field is None:
             return None
         kind, value, at = field
@@ -61,18 +64,15 @@ def _field(body: bytes, at: int, key: int) -> tuple[str, int | float | str, int]
         return None
     match wire_type:
         case 0:
-            value = _varint(body, at)
-            return value and ("varint", *value)
+            return "varint", *read_varint(body, at)
         case 1 if at + 8 <= len(body):
             return "fixed64", _float(struct.unpack_from("<d", body, at)[0]), at + 8
         case 5 if at + 4 <= len(body):
             return "fixed32", _float(struct.unpack_from("<f", body, at)[0]), at + 4
         case 2:
-            length = _varint(body, at)
-            if length is None or length[1] + length[0] > len(body):
-                return None
-            end = length[1] + length[0]
-            return *_bytes(body[length[1] : end]), end
+            length, start = read_varint(body, at)
+            end = start + length
+            return (*_bytes(body[start:end]), end) if end <= len(body) else None
         case _:
             return None
 
@@ -91,17 +91,6 @@ def _bytes(content: bytes) -> tuple[str, str]:
 def _float(value: float) -> float | str:
     """Convert NaN and infinity to strings, because JSON cannot represent them."""
     return value if math.isfinite(value) else str(value)
-
-
-def _varint(body: bytes, at: int) -> tuple[int, int] | None:
-    """Return a varint's value and end offset, or None if it is truncated or longer than 10 bytes."""
-    value = shift = 0
-    for index in range(at, min(at + 10, len(body))):
-        value |= (body[index] & 0x7F) << shift
-        if body[index] < 0x80:
-            return value, index + 1
-        shift += 7
-    return None
 
 
 SHOWN_BYTES = 32

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import os
-import re
-import subprocess
 import sys
 import uuid
 from contextlib import suppress
 from hashlib import blake2b
 from pathlib import Path
 
+from ..._support._mount_table import mounts
+
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
-MOUNTS = Path("/proc/self/mountinfo")
 NETWORK = frozenset({
     "9p", "afpfs", "afs", "beegfs", "blobfuse", "blobfuse2", "ceph", "ceph-fuse", "cifs", "davfs", "gcsfuse", "gfs2",
     "glusterfs", "gpfs", "juicefs", "lustre", "mountpoint-s3", "nfs", "nfs4", "ocfs2", "panfs", "rclone", "s3fs",
@@ -56,21 +55,9 @@ def is_same_location(before: tuple[str, str], now: tuple[str, str]) -> bool:
 def network_file_system(folder: Path) -> str:
     """The type of the folder's file system if it is a network file system; otherwise an empty string."""
     path = folder.resolve()
-    below = [(len(point), order, kind) for order, (point, kind) in enumerate(_mounts()) if path.is_relative_to(point)]
+    below = [(len(point), order, kind) for order, (point, kind, _) in enumerate(mounts()) if path.is_relative_to(point)]
     kind = max(below)[2].removeprefix("fuse.") if below else ""
     return kind if kind in NETWORK else ""
-
-
-def _mounts() -> list[tuple[str, str]]:
-    """The mount points and their types, in the order in which they were mounted."""
-    if sys.platform == "linux":
-        lines = (line.partition(" - ") for line in _text(MOUNTS).splitlines())
-        return [(mount.split(" ")[4].replace("\\040", " "), about.partition(" ")[0]) for mount, _, about in lines]
-    try:
-        listing = subprocess.run(["/sbin/mount"], capture_output=True, text=True, timeout=5, check=False).stdout
-    except (OSError, subprocess.TimeoutExpired):
-        return []
-    return re.findall(r" on (.+) \((\w+)", listing)
 
 
 def why_read_only(folder: Path) -> str:

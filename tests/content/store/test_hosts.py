@@ -9,6 +9,7 @@ from contextlib import closing
 import pytest
 
 from agentbus import Node
+from agentbus._support._mount_table import Mount
 from agentbus.content.store import BlockStore, _machine_info
 from agentbus.errors import ContentFailed
 
@@ -91,7 +92,7 @@ def test_store_keeps_its_id_after_a_restart_but_not_on_another_machine(tmp_path,
 
 @pytest.fixture
 def nfs(tmp_path, monkeypatch):
-    monkeypatch.setattr(_machine_info, "_mounts", lambda: [("/", "ext4"), (str(tmp_path.resolve()), "nfs4")])
+    monkeypatch.setattr(_machine_info, "mounts", lambda: [Mount("/", "ext4"), Mount(str(tmp_path.resolve()), "nfs4")])
     return tmp_path / "store"
 
 
