@@ -1,6 +1,6 @@
 """Read tables in the many CSV variants that people and spreadsheets produce.
 
-`as_text` decodes a file, and `Table` finds its header and its separator. `Numbers` and `Times` parse the cells. An
+`as_text` decodes a file, and `Table` finds its header and its separator. `Numbers` parses numeric cells. An
 ambiguous cell is resolved from the rest of the file or from an option. Otherwise it is rejected with an explanation.
 """
 
@@ -8,6 +8,5 @@ from __future__ import annotations
 
 from ._number_cells import BadInput, Numbers, cleaned
 from ._table_reader import Table, as_text
-from ._time_cells import Times as Times
 
 __all__ = ["BadInput", "Numbers", "Table", "as_text", "cleaned"]

@@ -26,7 +26,7 @@ from rich.console import Console
 from rich.table import Table
 
 from agentbus.detection.detectors import make
-from agentbus.tables import Times
+from agentbus.tables._time_cells import Times
 
 THRESHOLDS = {"default": (0.3,), "best": (0.25, 0.3), "novelty": (0.5,)}
 WARM_UP = 100

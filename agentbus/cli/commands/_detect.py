@@ -34,9 +34,10 @@ from typing import TextIO
 
 from agentbus._text._terminal_escaping import json_text
 from agentbus.detection.detectors import DETECTORS, make
-from agentbus.tables import BadInput, Numbers, Table, Times, as_text, cleaned
+from agentbus.tables import BadInput, Numbers, Table, as_text, cleaned
 from agentbus.tables._number_cells import NOTHING
 from agentbus.tables._table_reader import SEPARATORS
+from agentbus.tables._time_cells import Times
 
 from .. import _output as output
 from .._error_output import UsageError
