@@ -32,7 +32,7 @@ class NodeKind(IntEnum):
     """The UnixFS type of a node."""
 
     RAW = 0
-    """A piece of a file, in DAGs of older programs."""
+    """A piece of a file, as some IPFS programs write it."""
     FOLDER = 1
     FILE = 2
     METADATA = 3

@@ -76,7 +76,7 @@ class DurablePayloadStore:
             ) from error
         except Unauthorized as error:
             raise Unauthorized(
-                f"{kind} of {len(payload)} bytes was not published: {error}. The realm is older than events of this "
+                f"{kind} of {len(payload)} bytes was not published: {error}. The realm does not permit events of this "
                 "size. Ask its operator to run `agentbus realm push`"
             ) from error
         return LargeMessage(root=root, size=len(payload), type=kind, store=where)
@@ -132,7 +132,7 @@ class DurablePayloadStore:
         def oldest(subject: str) -> Awaitable[StoredMessage | None]:
             return transport.after(stream, subject, 0)
 
-        # Another release may have stored the payload again in pieces of another size, while the first copy expires.
+        # The payload may have been stored again in pieces of another size, while the first copy expires.
         for read in (oldest, partial(transport.last, stream)):
             payload = await self._read(reference, read)
             if len(payload) == reference.size and await asyncio.to_thread(_address, payload) == reference.root:

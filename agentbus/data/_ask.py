@@ -193,9 +193,9 @@ async def _agreed_query(
 async def check_unique(node: Speaker, owners: Sequence[str], began_s: float) -> None:
     """Raise `ConfigurationError` if two processes describe themselves under the name of one of these owners.
 
-    The owners' lease does not cover a broker without storage, or an owner of an earlier release. A request by name
-    reaches only one process, so this request goes to all. The number of replies is unknown, so the wait is a multiple
-    of the time that the owners have needed for a request by name, which was sent at `began_s`.
+    The owners' lease does not cover a broker without storage. A request by name reaches only one process, so this
+    request goes to all. The number of replies is unknown, so the wait is a multiple of the time that the owners have
+    needed for a request by name, which was sent at `began_s`.
     """
     listen_s = min(MAX_LISTEN_S, LISTEN_S + 2 * (asyncio.get_running_loop().time() - began_s))
     with suppress(NoResponders):

@@ -1,7 +1,7 @@
 """Counts the repeated questions and the refusals of each asker, in ``counts.json`` in the owner's folder.
 
 These requests cost no budget, so a record for each would let an asker fill the owner's disk. The counts are in a file
-of their own, so that they can never change the budget, and so that earlier releases can still read the records.
+of their own, so that they can never change the budget.
 
 The file has at most 10,000 separate counts of repeats and 1,000 of refusals. Beyond that, it has one count for each
 known asker, and one for all other askers.

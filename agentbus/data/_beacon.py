@@ -227,7 +227,10 @@ class Beacon(Agent):
         elif isinstance(own, AskAllele) and answer.HasField("exists") and not (answer.exists or answer.checked):
             allele = Allele(own.chromosome, own.start, own.reference, own.alternate)
             if needs_check(allele, assembly):
-                raise Refused(f"{owner} may not have understood the wildcard or the chromosome. Upgrade its agentbus")
+                raise Refused(
+                    f"{owner} may not have understood the wildcard or the chromosome. Ask its operator to run the same "
+                    "agentbus as the beacon"
+                )
         return answer
 
 

@@ -177,7 +177,11 @@ class GenomeOwner(Agent):
 
 
 def needs_check(allele: Allele, assembly: str) -> bool:
-    """Return whether an owner of an earlier release could answer no without having understood the question."""
+    """Return whether a no counts only with the owner's confirmation that it has understood the question.
+
+    Another organization runs the owner. If it took a wildcard or an unknown chromosome literally, it would deny
+    an allele that it has.
+    """
     known = known_chromosomes(assembly)
     return allele.has_wildcard or (bool(known) and allele.chromosome not in known)
 

@@ -15,13 +15,11 @@ from ..errors import (
     HandlerFailed,
     NoResponders,
     NotConnected,
-    Refused,
 )
 from ..hire._sandbox import feature_names
-from ._codec import DataOffer, DescribeData, PollProgram, ProgramOutput, ProgramStatus, RunAtData
+from ._codec import PollProgram, ProgramOutput, ProgramStatus, RunAtData
 
 DEADLINE_S = 86_400.0
-OFFER_S = 30.0
 KEEP_S = 30 * 86_400.0
 """Seconds for which an owner keeps a request that has an id."""
 MAX_ID = 256
@@ -76,7 +74,6 @@ async def run_at(
 
     Raises:
         Refused: The owner's terms do not allow the program, or an approver has rejected the program or its result.
-            A program is not sent if the owner does not support its `id`, `fixed_clock` or `seeded_random`.
         HandlerFailed: The program has failed, and an approver has allowed you to see the cause. The error's
             `error_type` is ``"Trap"``.
         NoResponders: The owner is not running when the call starts. A stored request is not affected.
@@ -102,20 +99,6 @@ async def send_program(
     """Implement `run_at`. For a request with an id, `on_progress` receives a sentence whenever its status changes."""
     if request_id is not None and not 0 < len(text("id", request_id)) <= MAX_ID:
         raise ConfigurationError(f"id={shown(request_id)} is invalid. Use an id with 1 to {MAX_ID} characters")
-    if request.features or request_id:  # An earlier release would ignore features, and fail only after both approvals.
-        try:
-            offer = await node.request(DescribeData(), DataOffer, to=to, timeout_s=min(deadline_s, OFFER_S))
-        except NoResponders:
-            if not request_id:
-                raise
-            raise NoResponders(
-                f"no owner named {to!r} is running. An owner keeps the requests that it has stored, so check the name, "
-                "or ask again later with the same id"
-            ) from None
-        if offer.programs and not set(request.features) <= set(offer.program_features):
-            raise Refused(f"{to} does not support {' and '.join(request.features)}. Ask its owner to upgrade agentbus")
-        if request_id and offer.kind == "table" and not offer.program_ids:
-            raise Refused(f"{to} does not support ids. Omit the id, or ask its owner to upgrade agentbus")
     if request_id:
         reply = await _poll(node, PollProgram(id=request_id, request=request), to, deadline_s, on_progress)
     else:
@@ -138,6 +121,11 @@ async def _poll(
         try:
             status = await node.request(message, ProgramStatus, to=to, timeout_s=left_s)
         except (Busy, DeadlineExceeded, NoResponders, NotConnected) as error:
+            if not progress and isinstance(error, NoResponders):
+                raise NoResponders(
+                    f"no owner named {to!r} is running with a table. An owner keeps the requests that it has stored, "
+                    "so check the name, or ask again later with the same id"
+                ) from None
             if not progress:  # The owner has not confirmed the request.
                 raise
             if now() >= sent_s + left_s:

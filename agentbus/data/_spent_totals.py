@@ -82,8 +82,8 @@ class SpentTotals:
             )
         for account in expected - found:
             ctx.log.warning(
-                "the spent totals differ, and the broker's smaller total was raised. This is expected after an "
-                "upgrade, after a crash, and on a new or restored broker",
+                "the spent totals differ, and the broker's smaller total was raised. This is expected after a "
+                "crash, and on a new or restored broker",
                 **self._difference(account, found[account]),
             )
 
@@ -101,7 +101,7 @@ def _cost(record: Record) -> Counter[str]:
 
 
 def _lost_record(account: str, amount: int) -> Record:
-    """Return a record for answers that the folder lacks. It has a kind that earlier releases also add up."""
+    """Return a record for answers that the folder lacks. It has the kind of those answers, so `_cost` counts it."""
     if account == EPSILON:
         unknown: Record = {"asker": "", "question": "", "terms": "", "answer": []}
         return {"kind": "statistic", **unknown, "millionths": amount, "lost": True}

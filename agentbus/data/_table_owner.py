@@ -17,7 +17,6 @@ from .._support._validation import count, shown
 from ..agents._decorators import lifespan, rpc
 from ..agents._handler_context import Context
 from ..errors import BudgetExceeded, ConfigurationError, Refused
-from ..hire._sandbox import FEATURES
 from ._ask import combined
 from ._budget_owner import BudgetOwner
 from ._codec import (
@@ -154,8 +153,6 @@ class TableOwner(BudgetOwner):
             left=self._left(),
             edition=terms.edition,
             programs=self._programs is not None,
-            program_features=FEATURES,
-            program_ids=True,
             rows_per_person=terms.rows_per_person,
         )
 
@@ -166,7 +163,7 @@ class TableOwner(BudgetOwner):
             query = self._query(request, ctx.me)
             async with self._spending(ctx):
                 record = await ctx.work(self._answer, query, request.millionths, ctx.sender, ctx.me, ctx.clock())
-        # An earlier release has recorded only the time of the answer, before which it had read the table.
+        # A stored record may have only the time of the answer, before which the table had been read.
         read_at = datetime.fromisoformat(record.get("read_at") or record["time"])
         return NoisyNumbers(numbers=record["answer"], read_at_s=int(read_at.timestamp()))
 

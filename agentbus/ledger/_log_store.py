@@ -282,7 +282,7 @@ class InBucket:
         self._writer.created.clear()
 
     async def _create(self, first: int, entries: list[bytes]) -> None:
-        if entries:  # The condition detects a writer of an earlier release, which does not use the fence.
+        if entries:  # The key must be new, so a batch never replaces another, and a repeated write does nothing.
             await self._write(Put(f"{self._under}{JOURNAL}{first:020}", encode_bundle(entries), 0))
 
     async def journal(self) -> list[Batch]:

@@ -216,6 +216,20 @@ async def test_a_missing_owner_turns_no_into_an_error_but_does_not_delay_yes(tmp
         assert (await get(session)).startswith("503")
 
 
+async def test_a_no_is_refused_unless_the_owner_confirms_that_it_has_understood():
+    class Unsure(Agent):
+        @rpc(DescribeData, DataOffer)
+        async def offer(self, asked, ctx):
+            return DataOffer(kind="cohort", assembly="GRCh37")
+
+        @rpc(AskAllele, AlleleAnswer)
+        async def answer(self, asked, ctx):
+            return AlleleAnswer(exists=False)
+
+    async with client_of({"south": Unsure()}) as session:
+        assert (await get(session, alternateBases="N")).startswith("503")
+
+
 async def test_the_example_requests_of_the_specification_get_the_answer_or_an_error(tmp_path):
     examples = json.loads(Path(__file__).with_name("beacon_requests.json").read_text())["examples"]
     answered = {f"Beacon Sequence Queries: Beacon {kind}" for kind in ("v2 GET", "v2 POST", "v1")}

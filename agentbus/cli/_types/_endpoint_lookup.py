@@ -71,7 +71,7 @@ def _not_handled(endpoints: list[ServiceEndpoint], realm: str, agent: str, kind:
 async def _described(node: Node, known: KnownTypes, realm: str, agent: str, kind: str) -> ServiceEndpoint | None:
     """Find the endpoint with `Node.describe`, and add the agent's types to `known`.
 
-    Return None if the agent gives no description. It may be absent, run an older release or use another framework.
+    Return None if the agent gives no description. It may be absent, or use another framework.
     """
     try:
         description = await node.describe(check_name(agent, "agent"), timeout_s=DISCOVERY_S)

@@ -60,7 +60,7 @@ ADDITIONS = """
 CREATE TABLE IF NOT EXISTS lost(digest BLOB NOT NULL, tree INTEGER NOT NULL, PRIMARY KEY(digest, tree)) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS lost_tree ON lost(tree);
 """
-"""Tables that an index of this format may lack. `lost` says which trees miss which damaged blocks."""
+"""Tables that a stored index may lack until it is opened. `lost` says which trees miss which damaged blocks."""
 FIND = "SELECT segment, offset, length FROM blocks WHERE substr(digest, 1, 8) = substr(?1, 1, 8) AND digest = ?1"
 BLOCK_ID = "SELECT id FROM blocks WHERE substr(digest, 1, 8) = substr(?1, 1, 8) AND digest = ?1"
 SET = "INSERT OR REPLACE INTO meta VALUES (?, ?)"
@@ -100,7 +100,6 @@ class Index:
 
     def _prepare(self, *, shared: bool) -> None:
         folder = self._path.parent
-        logged = os.path.exists(f"{self._path}-wal")
         with self._connections.writing, self.failing():
             db = self._connections.writer()
             _machine_info.give_to_owner(self._path, folder / "segments")
@@ -115,8 +114,7 @@ class Index:
             self._generation = open_or_create(folder / "generation", folder / "segments")
         if self._is_behind():
             self._mark_stale()
-        # All processes of a store must report one id. Earlier versions show themselves only by the log.
-        if not (shared or (logged and self._meta("location") is None)):
+        if not shared:  # All processes of a store must report one id.
             with suppress(ContentStoreFull):
                 self._locate()
 

@@ -2,7 +2,7 @@
 
 A result must still lead to its inputs after the intermediate results were collected, and equal content can be made
 twice from different inputs. A tree has room for one statement only and disappears with its content, so a trigger copies
-each statement into a table of its own. The trigger also works for processes of earlier versions that share the store.
+each statement into a table of its own.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def add(index: Index, root: Cid, realm: str, envelopes: Sequence[bytes]) -> None
 def listed(index: Index, root: Cid | None, realm: str | None) -> Iterator[tuple[Cid, bytes]]:
     """The envelopes about one root or about all, oldest first, each with its root."""
     source = "statements"
-    if index.row(EXISTS) is None:  # a read-only store of an earlier version
+    if index.row(EXISTS) is None:  # A stored index that is opened read-only cannot be migrated.
         source = f"(SELECT id, root, realm, origin AS envelope FROM trees WHERE {STATED})"
     filters = {"root": root and root.to_bytes(), "realm": realm}
     given = {column: value for column, value in filters.items() if value is not None}

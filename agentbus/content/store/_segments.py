@@ -255,7 +255,7 @@ class Segments:
         return free_space(self._folder)[0]
 
     def prune_manifests(self) -> None:
-        """Deletes the manifests of segments that a killed process or an earlier version has deleted."""
+        """Deletes the manifests of segments that are gone, for example because a process was killed."""
         for path in list(self._manifests.glob("*")):
             if not (self._folder / path.name).exists():
                 path.unlink(missing_ok=True)

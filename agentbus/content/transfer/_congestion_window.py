@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from ..._support._congestion_window import AHEAD_S, FIRST, MOST
-from ..._support._congestion_window import CongestionWindow as CongestionWindow  # noqa: PLC0414 - a released name
 
 MEASURED_S = 0.02
 """The minimum duration of a rate measurement in seconds."""

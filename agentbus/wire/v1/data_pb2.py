@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1b\x61gentbus/wire/v1/data.proto\x12\x10\x61gentbus.wire.v1\"\x1f\n\x0c\x44\x65scribeData\x12\x0f\n\x07\x65ntries\x18\x01 \x01(\x04\"W\n\nDataColumn\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0b\n\x03low\x18\x02 \x01(\t\x12\x0c\n\x04high\x18\x03 \x01(\t\x12\x0c\n\x04step\x18\x04 \x01(\t\x12\x12\n\ncategories\x18\x05 \x03(\t\"\xf3\x01\n\tDataOffer\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12-\n\x07\x63olumns\x18\x02 \x03(\x0b\x32\x1c.agentbus.wire.v1.DataColumn\x12\x0e\n\x06\x62udget\x18\x03 \x01(\x04\x12\x0c\n\x04left\x18\x04 \x01(\x04\x12\x0f\n\x07\x65\x64ition\x18\x05 \x01(\x04\x12\x10\n\x08programs\x18\x06 \x01(\x08\x12\x10\n\x08\x61ssembly\x18\x07 \x01(\t\x12\x17\n\x0frows_per_person\x18\x08 \x01(\x04\x12\x0e\n\x06ranges\x18\t \x01(\x08\x12\x18\n\x10program_features\x18\x0c \x03(\t\x12\x13\n\x0bprogram_ids\x18\r \x01(\x08\"\xa5\x01\n\x0c\x41skStatistic\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0e\n\x06\x63olumn\x18\x02 \x01(\t\x12\x0c\n\x04step\x18\x03 \x01(\t\x12\r\n\x05where\x18\x04 \x03(\t\x12\x12\n\nmillionths\x18\x05 \x01(\x04\x12-\n\x07\x63olumns\x18\x06 \x03(\x0b\x32\x1c.agentbus.wire.v1.DataColumn\x12\x17\n\x0frows_per_person\x18\x07 \x01(\x04\"2\n\x0cNoisyNumbers\x12\x0f\n\x07numbers\x18\x01 \x03(\x12\x12\x11\n\tread_at_s\x18\x02 \x01(\x04\"\x1c\n\nAskOverlap\x12\x0e\n\x06points\x18\x01 \x01(\x0c\"-\n\rOverlapPoints\x12\r\n\x05\x61sked\x18\x01 \x01(\x0c\x12\r\n\x05owned\x18\x02 \x01(\x0c\".\n\tRunAtData\x12\x0f\n\x07program\x18\x01 \x01(\t\x12\x10\n\x08\x66\x65\x61tures\x18\x02 \x03(\t\"\x1b\n\rReleaseOutput\x12\n\n\x02id\x18\x01 \x01(\t\"0\n\rProgramOutput\x12\x0e\n\x06output\x18\x01 \x01(\x0c\x12\x0f\n\x07\x66\x61ilure\x18\x02 \x01(\t\"G\n\x0bPollProgram\x12\n\n\x02id\x18\x01 \x01(\t\x12,\n\x07request\x18\x02 \x01(\x0b\x32\x1b.agentbus.wire.v1.RunAtData\"v\n\rProgramStatus\x12\x13\n\twaits_for\x18\x01 \x01(\tH\x00\x12\x31\n\x06result\x18\x02 \x01(\x0b\x32\x1f.agentbus.wire.v1.ProgramOutputH\x00\x12\x13\n\x0bremaining_s\x18\x03 \x01(\x01\x42\x08\n\x06status\"f\n\tAskAllele\x12\x10\n\x08\x61ssembly\x18\x01 \x01(\t\x12\x12\n\nchromosome\x18\x02 \x01(\t\x12\r\n\x05start\x18\x03 \x01(\x04\x12\x11\n\treference\x18\x04 \x01(\t\x12\x11\n\talternate\x18\x05 \x01(\t\"\xe2\x01\n\x08\x41skRange\x12\x10\n\x08\x61ssembly\x18\x01 \x01(\t\x12\x12\n\nchromosome\x18\x02 \x01(\t\x12\x12\n\nstart_from\x18\x03 \x01(\x04\x12\x13\n\x0bstart_below\x18\x04 \x01(\x04\x12\x10\n\x08\x65nd_from\x18\x05 \x01(\x04\x12\x11\n\tend_below\x18\x06 \x01(\x04\x12\x11\n\treference\x18\x07 \x01(\t\x12\x11\n\talternate\x18\x08 \x01(\t\x12\x14\n\x0cvariant_type\x18\t \x01(\t\x12\x12\n\nmin_length\x18\n \x01(\x04\x12\x12\n\nmax_length\x18\x0b \x01(\x04\"\x8b\x01\n\x0c\x41lleleAnswer\x12\x10\n\x06\x65xists\x18\x01 \x01(\x08H\x00\x12\x18\n\x0eother_assembly\x18\x02 \x01(\tH\x00\x12\x1c\n\x12unknown_chromosome\x18\x03 \x01(\x08H\x00\x12\x0f\n\x07\x63hecked\x18\x04 \x01(\x08\x12\x16\n\x0eseparate_bases\x18\x05 \x01(\x08\x42\x08\n\x06\x61nswerb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1b\x61gentbus/wire/v1/data.proto\x12\x10\x61gentbus.wire.v1\"\x1f\n\x0c\x44\x65scribeData\x12\x0f\n\x07\x65ntries\x18\x01 \x01(\x04\"W\n\nDataColumn\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0b\n\x03low\x18\x02 \x01(\t\x12\x0c\n\x04high\x18\x03 \x01(\t\x12\x0c\n\x04step\x18\x04 \x01(\t\x12\x12\n\ncategories\x18\x05 \x03(\t\"\xd0\x01\n\tDataOffer\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12-\n\x07\x63olumns\x18\x02 \x03(\x0b\x32\x1c.agentbus.wire.v1.DataColumn\x12\x0e\n\x06\x62udget\x18\x03 \x01(\x04\x12\x0c\n\x04left\x18\x04 \x01(\x04\x12\x0f\n\x07\x65\x64ition\x18\x05 \x01(\x04\x12\x10\n\x08programs\x18\x06 \x01(\x08\x12\x10\n\x08\x61ssembly\x18\x07 \x01(\t\x12\x17\n\x0frows_per_person\x18\x08 \x01(\x04\x12\x0e\n\x06ranges\x18\t \x01(\x08J\x04\x08\x0c\x10\rJ\x04\x08\r\x10\x0e\"\xa5\x01\n\x0c\x41skStatistic\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0e\n\x06\x63olumn\x18\x02 \x01(\t\x12\x0c\n\x04step\x18\x03 \x01(\t\x12\r\n\x05where\x18\x04 \x03(\t\x12\x12\n\nmillionths\x18\x05 \x01(\x04\x12-\n\x07\x63olumns\x18\x06 \x03(\x0b\x32\x1c.agentbus.wire.v1.DataColumn\x12\x17\n\x0frows_per_person\x18\x07 \x01(\x04\"2\n\x0cNoisyNumbers\x12\x0f\n\x07numbers\x18\x01 \x03(\x12\x12\x11\n\tread_at_s\x18\x02 \x01(\x04\"\x1c\n\nAskOverlap\x12\x0e\n\x06points\x18\x01 \x01(\x0c\"-\n\rOverlapPoints\x12\r\n\x05\x61sked\x18\x01 \x01(\x0c\x12\r\n\x05owned\x18\x02 \x01(\x0c\".\n\tRunAtData\x12\x0f\n\x07program\x18\x01 \x01(\t\x12\x10\n\x08\x66\x65\x61tures\x18\x02 \x03(\t\"\x1b\n\rReleaseOutput\x12\n\n\x02id\x18\x01 \x01(\t\"0\n\rProgramOutput\x12\x0e\n\x06output\x18\x01 \x01(\x0c\x12\x0f\n\x07\x66\x61ilure\x18\x02 \x01(\t\"G\n\x0bPollProgram\x12\n\n\x02id\x18\x01 \x01(\t\x12,\n\x07request\x18\x02 \x01(\x0b\x32\x1b.agentbus.wire.v1.RunAtData\"v\n\rProgramStatus\x12\x13\n\twaits_for\x18\x01 \x01(\tH\x00\x12\x31\n\x06result\x18\x02 \x01(\x0b\x32\x1f.agentbus.wire.v1.ProgramOutputH\x00\x12\x13\n\x0bremaining_s\x18\x03 \x01(\x01\x42\x08\n\x06status\"f\n\tAskAllele\x12\x10\n\x08\x61ssembly\x18\x01 \x01(\t\x12\x12\n\nchromosome\x18\x02 \x01(\t\x12\r\n\x05start\x18\x03 \x01(\x04\x12\x11\n\treference\x18\x04 \x01(\t\x12\x11\n\talternate\x18\x05 \x01(\t\"\xe2\x01\n\x08\x41skRange\x12\x10\n\x08\x61ssembly\x18\x01 \x01(\t\x12\x12\n\nchromosome\x18\x02 \x01(\t\x12\x12\n\nstart_from\x18\x03 \x01(\x04\x12\x13\n\x0bstart_below\x18\x04 \x01(\x04\x12\x10\n\x08\x65nd_from\x18\x05 \x01(\x04\x12\x11\n\tend_below\x18\x06 \x01(\x04\x12\x11\n\treference\x18\x07 \x01(\t\x12\x11\n\talternate\x18\x08 \x01(\t\x12\x14\n\x0cvariant_type\x18\t \x01(\t\x12\x12\n\nmin_length\x18\n \x01(\x04\x12\x12\n\nmax_length\x18\x0b \x01(\x04\"\x8b\x01\n\x0c\x41lleleAnswer\x12\x10\n\x06\x65xists\x18\x01 \x01(\x08H\x00\x12\x18\n\x0eother_assembly\x18\x02 \x01(\tH\x00\x12\x1c\n\x12unknown_chromosome\x18\x03 \x01(\x08H\x00\x12\x0f\n\x07\x63hecked\x18\x04 \x01(\x08\x12\x16\n\x0eseparate_bases\x18\x05 \x01(\x08\x42\x08\n\x06\x61nswerb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -36,29 +36,29 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_DATACOLUMN']._serialized_start=82
   _globals['_DATACOLUMN']._serialized_end=169
   _globals['_DATAOFFER']._serialized_start=172
-  _globals['_DATAOFFER']._serialized_end=415
-  _globals['_ASKSTATISTIC']._serialized_start=418
-  _globals['_ASKSTATISTIC']._serialized_end=583
-  _globals['_NOISYNUMBERS']._serialized_start=585
-  _globals['_NOISYNUMBERS']._serialized_end=635
-  _globals['_ASKOVERLAP']._serialized_start=637
-  _globals['_ASKOVERLAP']._serialized_end=665
-  _globals['_OVERLAPPOINTS']._serialized_start=667
-  _globals['_OVERLAPPOINTS']._serialized_end=712
-  _globals['_RUNATDATA']._serialized_start=714
-  _globals['_RUNATDATA']._serialized_end=760
-  _globals['_RELEASEOUTPUT']._serialized_start=762
-  _globals['_RELEASEOUTPUT']._serialized_end=789
-  _globals['_PROGRAMOUTPUT']._serialized_start=791
-  _globals['_PROGRAMOUTPUT']._serialized_end=839
-  _globals['_POLLPROGRAM']._serialized_start=841
-  _globals['_POLLPROGRAM']._serialized_end=912
-  _globals['_PROGRAMSTATUS']._serialized_start=914
-  _globals['_PROGRAMSTATUS']._serialized_end=1032
-  _globals['_ASKALLELE']._serialized_start=1034
-  _globals['_ASKALLELE']._serialized_end=1136
-  _globals['_ASKRANGE']._serialized_start=1139
-  _globals['_ASKRANGE']._serialized_end=1365
-  _globals['_ALLELEANSWER']._serialized_start=1368
-  _globals['_ALLELEANSWER']._serialized_end=1507
+  _globals['_DATAOFFER']._serialized_end=380
+  _globals['_ASKSTATISTIC']._serialized_start=383
+  _globals['_ASKSTATISTIC']._serialized_end=548
+  _globals['_NOISYNUMBERS']._serialized_start=550
+  _globals['_NOISYNUMBERS']._serialized_end=600
+  _globals['_ASKOVERLAP']._serialized_start=602
+  _globals['_ASKOVERLAP']._serialized_end=630
+  _globals['_OVERLAPPOINTS']._serialized_start=632
+  _globals['_OVERLAPPOINTS']._serialized_end=677
+  _globals['_RUNATDATA']._serialized_start=679
+  _globals['_RUNATDATA']._serialized_end=725
+  _globals['_RELEASEOUTPUT']._serialized_start=727
+  _globals['_RELEASEOUTPUT']._serialized_end=754
+  _globals['_PROGRAMOUTPUT']._serialized_start=756
+  _globals['_PROGRAMOUTPUT']._serialized_end=804
+  _globals['_POLLPROGRAM']._serialized_start=806
+  _globals['_POLLPROGRAM']._serialized_end=877
+  _globals['_PROGRAMSTATUS']._serialized_start=879
+  _globals['_PROGRAMSTATUS']._serialized_end=997
+  _globals['_ASKALLELE']._serialized_start=999
+  _globals['_ASKALLELE']._serialized_end=1101
+  _globals['_ASKRANGE']._serialized_start=1104
+  _globals['_ASKRANGE']._serialized_end=1330
+  _globals['_ALLELEANSWER']._serialized_start=1333
+  _globals['_ALLELEANSWER']._serialized_end=1472
 # @@protoc_insertion_point(module_scope)

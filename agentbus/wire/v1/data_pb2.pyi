@@ -26,7 +26,7 @@ class DataColumn(_message.Message):
     def __init__(self, name: _Optional[str] = ..., low: _Optional[str] = ..., high: _Optional[str] = ..., step: _Optional[str] = ..., categories: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class DataOffer(_message.Message):
-    __slots__ = ("kind", "columns", "budget", "left", "edition", "programs", "assembly", "rows_per_person", "ranges", "program_features", "program_ids")
+    __slots__ = ("kind", "columns", "budget", "left", "edition", "programs", "assembly", "rows_per_person", "ranges")
     KIND_FIELD_NUMBER: _ClassVar[int]
     COLUMNS_FIELD_NUMBER: _ClassVar[int]
     BUDGET_FIELD_NUMBER: _ClassVar[int]
@@ -36,8 +36,6 @@ class DataOffer(_message.Message):
     ASSEMBLY_FIELD_NUMBER: _ClassVar[int]
     ROWS_PER_PERSON_FIELD_NUMBER: _ClassVar[int]
     RANGES_FIELD_NUMBER: _ClassVar[int]
-    PROGRAM_FEATURES_FIELD_NUMBER: _ClassVar[int]
-    PROGRAM_IDS_FIELD_NUMBER: _ClassVar[int]
     kind: str
     columns: _containers.RepeatedCompositeFieldContainer[DataColumn]
     budget: int
@@ -47,9 +45,7 @@ class DataOffer(_message.Message):
     assembly: str
     rows_per_person: int
     ranges: bool
-    program_features: _containers.RepeatedScalarFieldContainer[str]
-    program_ids: bool
-    def __init__(self, kind: _Optional[str] = ..., columns: _Optional[_Iterable[_Union[DataColumn, _Mapping]]] = ..., budget: _Optional[int] = ..., left: _Optional[int] = ..., edition: _Optional[int] = ..., programs: bool = ..., assembly: _Optional[str] = ..., rows_per_person: _Optional[int] = ..., ranges: bool = ..., program_features: _Optional[_Iterable[str]] = ..., program_ids: bool = ...) -> None: ...
+    def __init__(self, kind: _Optional[str] = ..., columns: _Optional[_Iterable[_Union[DataColumn, _Mapping]]] = ..., budget: _Optional[int] = ..., left: _Optional[int] = ..., edition: _Optional[int] = ..., programs: bool = ..., assembly: _Optional[str] = ..., rows_per_person: _Optional[int] = ..., ranges: bool = ...) -> None: ...
 
 class AskStatistic(_message.Message):
     __slots__ = ("kind", "column", "step", "where", "millionths", "columns", "rows_per_person")

@@ -52,7 +52,7 @@ def _counts(folder: str, records: list[Record]) -> list[Record]:
 
 
 def _answer(record: Record) -> str:
-    if "values" not in record:  # Earlier releases have recorded only the numbers from which an asker computes values.
+    if "values" not in record:  # A stored record may have only the numbers from which an asker computes values.
         return f"raw numbers: {' '.join(map(str, record['answer']))}" if "answer" in record else ""
     values = ", ".join(f"{label}: {value:.15g}" for label, value in record["values"].items())
     return f"{values} (margin {record['margin']:g})"
