@@ -13,10 +13,9 @@ from pathlib import Path
 
 import yaml
 
-from .._harness.processes import ROOT
 from .control_plane import wait_for
 from .network import NODE
-from .terminal import Terminal, procedures
+from .terminal import Terminal
 
 FORWARDED = "--url tls://127.0.0.1:14222"
 WARNING = r'.*(?:"level": ?"(?:warning|error|critical)"|\[(?:warning|error)|Traceback|exited with status [1-9]).*'
@@ -107,11 +106,12 @@ class Scenario:
         self._terminal.run(f"kubectl apply --filename {agent}.json; kubectl rollout status deployment {agent}")
 
     def _resize_volumes(self) -> None:
-        """Follow the upgrade guide, but with a larger size, because the claims already have the guide's size."""
-        script = procedures((ROOT / "docs/upgrading.md").read_text())["Enlarge the volumes on Kubernetes"]
+        """Follow the page, but with a larger size, because the claims already have the page's size."""
+        heading, scripts = "Enlarge the volumes", self._terminal.procedures
+        scripts[heading] = scripts[heading].replace("50Gi", "60Gi")
         servers = self._pods("agentbus-server")
         self._terminal.edit("servers.yaml", "50Gi", "60Gi")
-        self._terminal.run(script.replace("50Gi", "60Gi"))
+        self._terminal.follow(heading)
         self._await_more_writes()
         kept = len(servers & self._pods("agentbus-server"))
         self._figure(f"servers that kept running while their claims were enlarged: {kept}", kept == 3)

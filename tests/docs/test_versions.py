@@ -15,12 +15,11 @@ FOLDERS = ("agentbus", "bench", "docs", "examples")
 CONTRIBUTING = ROOT / "CONTRIBUTING.md"
 FENCE = re.compile(r"^ *```.*?^ *```$", re.MULTILINE | re.DOTALL)
 HASH = re.compile(r"(?<![\w-])(?=\d*[a-f])(?=[a-f]*\d)[0-9a-f]{7,40}\b")
-ABOUT_VERSIONS = {ROOT / "CHANGELOG.md", ROOT / "docs/compatibility.md", *ROOT.glob("docs/upgrading*.md")}
+ABOUT_VERSIONS = {ROOT / "CHANGELOG.md", ROOT / "docs/upgrading.md"}
 OLDER_VERSIONS = {name.removesuffix("-first") for name in RELEASES} - {__version__}
 VERSION = re.compile(r"(?<!nats-core )\d+(?:\.\d+){2,}")
 SHORT_VERSION = re.compile(r"\b(?:agentbus|release) (\d+\.\d+)(?!\.?\d)", re.IGNORECASE)
 BENCHMARK_ARGUMENTS = re.compile(r"python -m bench[^`\n]*|`--[a-z-]+ [^`\n]*`|`[\d.]+-first`")
-UPGRADE_LINK = re.compile(r"\[[^]]*\]\([\w./]*upgrading[^)]*\)")
 RELEASES_SECTION = re.compile(r"^## Releases$.*?(?=^## )", re.MULTILINE | re.DOTALL)
 
 
@@ -38,8 +37,8 @@ def hashes(page: str) -> set[str]:
 
 
 def older_versions(page: str) -> set[str]:
-    """A benchmark's arguments and the title of a linked upgrade page do not count."""
-    text = UPGRADE_LINK.sub("", BENCHMARK_ARGUMENTS.sub("", page))
+    """A benchmark's arguments do not count."""
+    text = BENCHMARK_ARGUMENTS.sub("", page)
     named = {*VERSION.findall(text), *(f"{short}.0" for short in SHORT_VERSION.findall(text))}
     return named & OLDER_VERSIONS
 
@@ -70,7 +69,6 @@ def test_users_pages_contain_no_commit_hash() -> None:
         ("It is new in agentbus 0.2.", {"0.2.0"}),
         ("`python -m bench --release 0.3.0` is slower than 0.4.0.", {"0.4.0"}),
         ("The peer is nats-core 0.2.0.", set()),
-        ("Read [From version 0.3.0](upgrading-from-0.3.md).", set()),
         (f"Version {__version__} serves A2A 0.3 at 10.0.1.0 within 0.4 s.", set()),
     ],
 )

@@ -57,8 +57,7 @@ class DamageCheck:
                 key = stream, leader
             except Unauthorized:
                 text = (
-                    f"{stream} could not be checked for damage, because this user may not read it. {UNDECLARED_REMEDY} "
-                    "If an older version created the realm, run agentbus realm push."
+                    f"{stream} could not be checked for damage, because this user may not read it. {UNDECLARED_REMEDY}"
                 )
                 findings = [Finding(text)]
             except StorageFailed as error:
