@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 
-from ._number_cells import SHOWN, cleaned
+from ._number_cells import SHOWN, Numbers, cleaned, readings
 
 ORDERS = ("day-first", "month-first")
 UNITS = {"s": 1.0, "ms": 1e3, "us": 1e6, "ns": 1e9}
@@ -29,11 +29,13 @@ class Times:
     Args:
         order: how to read a date such as 03/07/2014, one of `ORDERS`. If it is empty, it is inferred from the table.
         unit: the unit of numeric timestamps, one of `UNITS`. If it is empty, it is inferred from their size.
+        numbers: the parser for numeric timestamps. The default is for a comma-separated table.
     """
 
-    def __init__(self, order: str = "", unit: str = "") -> None:
+    def __init__(self, order: str = "", unit: str = "", numbers: Numbers | None = None) -> None:
         self.order = order
         self.unit = unit
+        self._numbers = numbers or Numbers(",")
 
     def learn(self, cells: Iterable[str]) -> None:
         """Determine the order of day and month from the first unambiguous date."""
@@ -44,25 +46,25 @@ class Times:
             if int(found[1]) > 12 or int(found[3]) > 12:
                 self.order = ORDERS[int(found[3]) > 12]
 
-    def learn_unit(self, cells: Iterable[str]) -> None:
-        """Detect spreadsheet dates, which are numbers of days whose fractions are whole seconds."""
-        numbers: list[float] = []
-        for cell in cells:
-            try:
-                numbers.append(float(cell))
-            except ValueError:
-                return
-        exact = all(abs(number * 86400 - round(number * 86400)) < 0.01 for number in numbers)
-        if not self.unit and exact and any(number % 1 for number in numbers) and all(2e4 < n < 8e4 for n in numbers):
+    def learn_numbers(self, cells: Sequence[str]) -> None:
+        """Determine the decimal mark, and detect spreadsheet dates: days whose fractions are whole seconds."""
+        self._numbers.learn(cells)
+        try:
+            numbers = [self._numbers.read(cell)[0] for cell in cells if readings(cleaned(cell))]
+        except ValueError:
+            return  # `read` reports the cell with its line.
+        are_days = all(2e4 < n < 8e4 and abs(n * 86400 - round(n * 86400)) < 0.01 for n in numbers)
+        if not self.unit and are_days and any(number % 1 for number in numbers):
             self.unit = DAYS
 
     def read(self, text: str) -> tuple[float, str]:
         """Return the seconds since 1970 and the normalized text. Raises `ValueError` with an explanation."""
         cell = cleaned(text)
-        try:
+        if cell.isdecimal():
             return self._seconds(float(cell)), cell
-        except ValueError:
-            pass
+        if ":" not in cell and readings(cell):
+            number, cell = self._numbers.read(cell)
+            return self._seconds(number), cell
         try:
             moment = datetime.fromisoformat(cell)
         except ValueError:

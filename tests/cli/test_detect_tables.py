@@ -196,6 +196,20 @@ def test_digits_with_stray_separators_are_not_a_number(
     assert f"line 3: 'value' is '{cell}', not a number" in capsys.readouterr().err
 
 
+def test_numeric_times_are_read_like_other_numbers(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (path := tmp_path / "t.csv").write_text("timestamp;value\n999;1\n1.000;2\n")
+    assert main(["detect", str(path)]) == 1
+    assert "line 3: 'timestamp' is '1.000', which may be 1.000 or 1000" in capsys.readouterr().err
+    assert main(["detect", str(path), "--decimal", ","]) == 0
+    assert capsys.readouterr().out.splitlines()[2].startswith("1000,2,")
+    path.write_text("timestamp;value\n41730;1\n41730,5;2\n")
+    assert main(["detect", str(path)]) == 0
+    assert "numbers of days" in capsys.readouterr().err
+    path.write_text("timestamp;value\n1;1\nnan;2\n")
+    assert main(["detect", str(path)]) == 1
+    assert "line 3: 'timestamp' is 'nan'" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("detector", ["default", "best"])
 def test_a_month_stands_for_its_first_day(detector: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     outputs: list[str] = []

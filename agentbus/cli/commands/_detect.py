@@ -11,7 +11,7 @@ interpreted.
 Cells of up to 131,072 characters are separated by commas, semicolons, tabs or vertical bars. The file is read as UTF-8
 unless you pass --encoding. Save a workbook as CSV, and unpack an archive first.
 
-All numbers must have the same decimal mark, which is a point or a comma. A number such as 1.002 or 1,002 is ambiguous,
+All values must have the same decimal mark, which is a point or a comma. A number such as 1.002 or 1,002 is ambiguous,
 and is refused unless another number or --decimal shows the mark. In a comma-separated file, 1.002 has a decimal point
 by default. Later rows resolve an ambiguous number or date, except in a pipe, where you must pass --decimal or --dates.
 Pass --unit ms for times before 1973 that are given in milliseconds.
@@ -121,7 +121,8 @@ def detect(arguments: Namespace) -> None:
         name = "standard input" if arguments.file == "-" else arguments.file
         text = stack.enter_context(_text(arguments.file, name, arguments.encoding))
         table = Table(text, name, wanted)
-        cells = Cells(table, wanted, Times(arguments.dates, arguments.unit), arguments.decimal)
+        times = Times(arguments.dates, arguments.unit, Numbers(table.separator, arguments.decimal))
+        cells = Cells(table, wanted, times, arguments.decimal)
         if not live:
             with _text(arguments.file, name, arguments.encoding) as again:
                 cells.look_ahead(again)
@@ -163,7 +164,7 @@ class Cells:
             return (texts for _, texts in self._selected(Table(text, self._table.name, self._wanted)))
 
         first = list(islice(rows(), LOOKED_AT))
-        self._times.learn_unit([cells[0] for cells in first])
+        self._times.learn_numbers([cells[0] for cells in first])
         self._times.learn(cells[0] for cells in rows())
         numbers = [cell for cells in first for cell in cells[1:]]
         self._numbers.learn(numbers)
