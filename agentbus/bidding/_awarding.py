@@ -108,7 +108,7 @@ class SentAward:
         """Whether the job was running when its winner became silent, and the buyer was able to notice."""
         if self.call.not_started or self.blind_s > self.heartbeat_s:
             return False
-        return self.started or not (self.message.report_start or self.waiting or self.pinned or self.is_queued)
+        return self.started or not (self.message.report_start or self.waiting or self.is_queued)
 
 
 class AwardSender(RequestCall, ABC):

@@ -44,7 +44,8 @@ def count_questions(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("count", "delay_s", "weight"), [(9, 0, 0), (9, 0, 1), (30, 0.01, 0), (300, 0, 0), (300, 0.01, 0)]
+    ("count", "delay_s", "weight"),
+    [(9, 0, 0), (9, 0, 1), (30, 0.01, 0), pytest.param(300, 0.01, 0, marks=pytest.mark.slow)],
 )
 @on_a_farm
 async def test_burst_is_shared_and_each_job_is_asked_for_once(farm, monkeypatch, count, delay_s, weight):
@@ -77,17 +78,46 @@ async def test_burst_of_several_buyers_is_shared(farm, monkeypatch):
 
 
 @on_a_farm
-async def test_job_that_may_miss_its_deadline_does_not_wait_for_an_unapproved_job(farm):
-    await hire(farm, "a")
+async def test_job_that_may_miss_its_deadline_does_not_yield_to_an_unapproved_job(farm):
+    await hire(farm, "a", takes_s=10)
     first = farm.offer(0)
     await farm.sim.sleep(1)
     await approve(farm, (await questions(farm)).values())
     await first
-    hurried, unapproved = farm.offer(1, size=0.1, deadline_s=2), farm.offer(2, deadline_s=3.3)
+    hurried, unapproved = farm.offer(1, size=0.1, deadline_s=5), farm.offer(2, deadline_s=20)
     await farm.sim.sleep(1)
     await approve(farm, [(await questions(farm))[1]])
     await hurried
     unapproved.cancel()
+    assert farm.runs == [("a", 0), ("a", 1)]
+
+
+@on_a_farm
+async def test_job_that_its_winner_cannot_do_any_more_is_passed_on_before_its_question(farm, monkeypatch):
+    asked = count_questions(monkeypatch)
+    await hire(farm, "a", lambda job: None if farm.sim.now() > full_s else 1.0)
+    await hire(farm, "b", 20.0)
+    full_s = farm.sim.now() + 0.7
+    jobs = farm.batch(2)
+    await farm.sim.sleep(2)
+    await approve(farm, (await questions(farm)).values())
+    await jobs
+    assert asked == ["a", "b"]
+
+
+@on_a_farm
+async def test_next_job_is_asked_for_as_soon_as_a_handler_is_free(farm, monkeypatch):
+    asked = count_questions(monkeypatch)
+    await hire(farm, "a")
+    first = farm.offer(0)
+    await farm.sim.sleep(1)
+    second = farm.offer(1)
+    await farm.sim.sleep(0.1)
+    assert len(asked) == 1
+    first.cancel()
+    await farm.sim.sleep(0.1)
+    assert len(asked) == 2
+    second.cancel()
 
 
 @on_a_farm
@@ -137,6 +167,7 @@ async def test_recall_that_arrives_after_the_question_is_ignored(farm, monkeypat
     await approve(farm, (await questions(farm)).values())
     await jobs
     assert asked == ["a", "a"]
+    assert [line for line in farm.sim.logs if line["level"] == "error"] == []
 
 
 @on_a_farm

@@ -98,15 +98,13 @@ class ApprovalJobHolder(JobHolder):
             assert isinstance(job.order.engagement, ActiveContract)
             if job.order.engagement.cancelled:
                 job.order.engagement.end()
-            elif not (job.stale and self._takes_jobs()) or self._confirm(job, starting=False):
+            elif not self._takes_jobs() or self._confirm(job, starting=False):
                 del self._unasked[job.key]
                 self._ask(job)
 
     def _ask(self, job: HeldJob) -> None:
         """Pin a job, and pass it to the worker, which asks for the approval."""
         job.pinned = True
-        job.referable = False
-        job.stale = False
         job.reported = True
         self._unreported.pop(job, None)
         self.report(job.order.inbox, WorkerReport(pinned=[job.key[2]]))
