@@ -8,7 +8,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, TypeVar
 
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import Message
 
 from .._lowlevel import AnswerControl, with_request_id
 from .._lowlevel.frames import UserSpeaker, refuses_id
@@ -17,7 +17,7 @@ from ..conversations import Ask
 from ..conversations.sessions._open_and_list import LIMIT, LONGEST, ONCE_S
 from ..conversations.sessions._supplied_history import adapted, check_declared, check_history, has_history
 from ..conversations.tools._codec import CallTool
-from ..errors import AgentBusError, Busy, Refused, SchemaMismatch
+from ..errors import AgentBusError, Busy, Refused
 from ..users import User
 from ._clients import Client
 from ._draining import Drain, interrupted
@@ -173,8 +173,9 @@ class Call(Generic[R]):
 class _RepeatableCall(Call[R]):
     """A call whose `answer` has a required id, which proves that the agent will recognize a retry.
 
-    An idempotency key must not cause a refusal. So if the first attempt reaches an older release, or an entity without
-    room for a receipt, the call is sent again as `fallback`, and then may not be repeated.
+    An idempotency key must not cause a refusal. So if the first attempt is refused because of its id, the call is sent
+    again as `fallback`, and then may not be repeated. An entity without room for a receipt refuses an id. So does a
+    copy of the agent whose handler is not durable yet, while a release of the application replaces the copies.
     """
 
     def __init__(
@@ -231,20 +232,15 @@ class _StorageUse:
 
     def __init__(self, quotas: Quotas, client: Client, agent: str, ask: Ask) -> None:
         self._quotas, self._client = quotas, client
-        new = sum(len(each.data) for each in ask.attachments)
-        images = new + sum(len(image.data) for message in ask.history.messages for image in message.images)
-        new = 0 if ask.HasField("history") else new  # A supplied history has all images that the session keeps.
-        self._use = SessionUse(agent, ask.session, min(ask.ByteSize() - images, LIMIT) + images, new, images)
+        images = sum(len(each.data) for each in ask.attachments)
+        images += sum(len(image.data) for message in ask.history.messages for image in message.images)
+        self._use = SessionUse(agent, ask.session, min(ask.ByteSize() - images, LIMIT) + images)
 
     async def reserve(self) -> None:
-        if self._use.session:
-            await self._quotas.reserve(self._client, self._use)
-        else:  # The agent chooses a random name, so we cannot measure this session.
-            await self._quotas.charge(self._client, self._use.size, ONCE_S)
+        await self._quotas.reserve(self._client, self._use)
 
     def settle(self, call: Call[Any]) -> None:
-        if self._use.session:
-            self._quotas.settle(self._client, self._use)
+        self._quotas.settle(self._client, self._use)
 
 
 class _TurnUse:
@@ -300,7 +296,7 @@ class CallFactory:
         if message.DESCRIPTOR.full_name == Ask.DESCRIPTOR.full_name:
             assert behavior is not None
             message = ask = _checked_ask(caller, message, to, behavior)
-            if self._quotas is not None and _may_store(ask, behavior):
+            if self._quotas is not None and ask.session and not ask.history.temporary:
                 storage.append(_StorageUse(self._quotas, client, to, ask))
         elif message.DESCRIPTOR.full_name == CallTool.DESCRIPTOR.full_name and not isinstance(message, CallTool):
             message = CallTool.FromString(message.SerializeToString())
@@ -327,10 +323,7 @@ class CallFactory:
 
 def _checked_ask(caller: Caller, message: Message, agent: str, behavior: BehaviorDescription) -> Ask:
     """Return the question as the agent receives it. `message` may have a class that the agent has described."""
-    try:
-        ask = message if isinstance(message, Ask) else Ask.FromString(message.SerializeToString())
-    except DecodeError as error:
-        raise SchemaMismatch(f"the agent's Ask differs from the gateway's Ask ({error}). Upgrade both") from None
+    ask = message if isinstance(message, Ask) else Ask.FromString(message.SerializeToString())
     if any(attachment.cid for attachment in ask.attachments):
         raise Refused("a client of a gateway may not refer to stored content. Send the attachment as data")
     check_history(ask)
@@ -340,9 +333,3 @@ def _checked_ask(caller: Caller, message: Message, agent: str, behavior: Behavio
         ask.history.temporary = True
     ask.session = caller.session(ask.session)
     return adapted(ask, behavior, caller.request_id)
-
-
-def _may_store(ask: Ask, behavior: BehaviorDescription) -> bool:
-    if "history" not in behavior.request.DESCRIPTOR.fields_by_name:  # An older release stores every session.
-        return True
-    return bool(ask.session) and not ask.history.temporary

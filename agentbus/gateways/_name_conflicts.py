@@ -26,7 +26,7 @@ async def _is_agent(ctx: Context, name: str) -> bool:
         await ctx.describe(name, timeout_s=PROBE_S)
     except (NoResponders, DeadlineExceeded):
         return False
-    except SchemaMismatch:  # An agent of an older release has answered.
+    except SchemaMismatch:  # The description is invalid, but something has answered under this name.
         pass
     return True
 

@@ -10,10 +10,8 @@ while it runs, and measure its session afterwards. One more entry for each sessi
 * A task counts with its question and answer, and an idempotency key with its response.
 * A durable request counts while it runs. Afterwards, only the part in the realm's log counts, which excludes a long
   history and images. The journals of durable turns do not count.
-* A session counts until 30 days after its last use, with the images and large values of all its branches. An agent of
-  an earlier release does not list its images, so we estimate them from the requests.
-* A single chat completion stores nothing, unless it has an idempotency key, or its agent is durable or runs an earlier
-  release.
+* A session counts until 30 days after its last use, with the images and large values of all its branches.
+* A single chat completion stores nothing, unless it has an idempotency key, or its agent is durable.
 * Answers are counted afterwards, so running requests can exceed the quota by the size of their answers.
 
 All processes of a gateway share the quota, and see each other's charges within a few seconds. Tasks, idempotency keys
@@ -63,15 +61,11 @@ class SessionUse:
 
     Attributes:
         size: The bytes to reserve until the session has been measured.
-        new_images: The bytes of the question's images, or 0 if it has a supplied history.
-        all_images: The bytes of the images of the question and of a supplied history.
     """
 
     agent: str
     session: str
     size: int
-    new_images: int
-    all_images: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -231,19 +225,15 @@ class Quotas:
 
     async def _measure_sessions(self, account: _Account) -> None:
         uses, account.unmeasured = account.unmeasured, []
-        by_session: dict[tuple[str, str], list[SessionUse]] = {}
-        for use in uses:
-            by_session.setdefault((use.agent, use.session), []).append(use)
-        groups = list(by_session.values())
+        sessions = list(dict.fromkeys((use.agent, use.session) for use in uses))
         try:
-            for start in range(0, len(groups), BATCH):
-                await asyncio.gather(*(self._measure(account, each) for each in groups[start : start + BATCH]))
+            for start in range(0, len(sessions), BATCH):
+                await asyncio.gather(*(self._measure(account, *each) for each in sessions[start : start + BATCH]))
         finally:
             account.reserved -= sum(use.size for use in uses)
 
-    async def _measure(self, account: _Account, uses: list[SessionUse]) -> None:
+    async def _measure(self, account: _Account, agent: str, session: str) -> None:
         """Replace the charge for one session."""
-        agent, session = uses[0].agent, uses[0].session
         if (measured := await self._session_size(agent, session)) is None:
             return
         size, files = measured
@@ -251,10 +241,8 @@ class Quotas:
         while True:
             entry = await bucket.get(key)
             old = _SessionCharge(*json.loads(entry.value)) if entry else _SessionCharge(agent, session, 0, 0, 0)
-            images = max(old.images + sum(use.new_images for use in uses), *(use.all_images for use in uses))
-            new = _SessionCharge(
-                agent, session, self._hour(KEEP_S), size + 2 * ENTRY_BYTES, images if files is None else files
-            )
+            images = old.images if files is None else files
+            new = _SessionCharge(agent, session, self._hour(KEEP_S), size + 2 * ENTRY_BYTES, images)
             with suppress(Conflict):  # Another process has measured the session meanwhile.
                 revision = entry.revision if entry else await bucket.revision(key)
                 await bucket.update(key, json.dumps(astuple(new)).encode(), revision, ttl_s=KEEP_S)
@@ -278,12 +266,12 @@ class Quotas:
             await asyncio.gather(*map(release, entries[start : start + BATCH]))
 
     async def _session_size(self, agent: str, session: str) -> tuple[int, int | None] | None:
-        """Return the bytes of the history, and the bytes of the files if the session lists them."""
+        """Return the bytes of the history, and the bytes of the files if the stored head lists them."""
         entry = await (await self._store.sessions()).get(key_of(agent, check_session(session)))
         if entry is None:
             return None
         try:
             head = decode_head(entry.value, session)
-        except CheckpointInvalid:  # A later release has written it.
+        except CheckpointInvalid:  # A session that cannot be read still takes up room.
             return len(entry.value), None
         return head.kept + len(entry.value), sum(each.size for each in head.files) if head.lists_files else None

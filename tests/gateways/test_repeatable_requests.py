@@ -135,7 +135,7 @@ async def tasks_of(door):
 
 
 async def test_host_that_refuses_the_id_runs_the_request_once_without_it(monkeypatch):
-    """During an upgrade, a new host may describe the agent, and an old host may receive the request."""
+    """While a release makes a handler durable, a new copy may describe it, and an old copy may get the request."""
     read = _agent_description._read_behavior
     monkeypatch.setattr(_agent_description, "_read_behavior", lambda *args: replace(read(*args), honors_ids=True))
     async with office() as (site, door):

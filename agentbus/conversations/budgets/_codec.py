@@ -33,7 +33,7 @@ __all__ = [
 ]
 
 FORMAT = 1
-"""The format that is written. Raise it when older releases would misread the new one."""
+"""The format that is written. A node refuses a stored account with a higher format."""
 CHANGE: str = AccountChange.DESCRIPTOR.full_name
 """The type name of a request to the keeper. The reply is an `AccountChanged`."""
 

@@ -220,7 +220,7 @@ class Hosted(Agent):
             await history.check_room()
             costs = TurnCosts(self.budget, self.price, self.longest, self._caps)
             turn = HostedTurn(opened, history, costs, await self._tool_search.toolbox(ctx))
-            if turn.durable:  # Earlier releases record only these definitions.
+            if turn.durable:  # Every stored journal has this step, and the later steps are found by their position.
                 offers = await positional_step(ctx, "find tools", lambda: [_definition(each) for each in turn.tools])
                 turn.tools = [ToolDefinition(**each) for each in offers]
             turn.streams, turn.options = self.streams, self.run_options

@@ -266,7 +266,7 @@ class NativeHistory:
         return self._stored(view, message=value) if new else message
 
     def _with_blobs(self, messages: list[Said]) -> list[Said]:
-        """Move large values to blobs, but only if the history needs that, because earlier releases cannot read them."""
+        """Move large values to blobs, but only if the history needs that, because each blob is read separately."""
         if all(len(each.native) * 4 <= self.large for each in messages) or _weight(messages) <= self.limit:
             return messages
         return list(map(self._with_references, messages))

@@ -2,8 +2,8 @@
 """One run of a graph's node, and the record from which the next run continues.
 
 LangGraph restarts a node from its first line after an interrupt, a retry or a takeover. The record has the model
-answers, the finished tool calls and the interrupts of the earlier runs. Earlier releases read its keys ``answers``,
-``asked``, ``concurrent`` and ``tool_calls``.
+answers, the finished tool calls and the interrupts of the earlier runs. It is stored with the session, so its keys must
+not be renamed.
 
 The node's configuration gets other values for three private ``__pregel_`` keys. LangGraph's `GraphCallbackHandler` only
 observes interrupts, and no hook can choose a response, number a subgraph or refuse a write.

@@ -37,7 +37,7 @@ class ResponseMatcher:
     """Hands out the responses in one run of a node.
 
     Attributes:
-        asked: For each response, the digest of its interrupt. It is None if an earlier release has not stored it.
+        asked: For each response, the digest of its interrupt. It is None if the stored record lacks it.
         askers: For each response, the path of the tool call that has asked, an empty string for the node, or None.
         used: The positions of the responses that this run has passed.
     """

@@ -60,7 +60,7 @@ class _TurnStart:
     """What a durable turn needs in order to continue its run.
 
     Attributes:
-        turn: The id of the turn. An earlier release may have run other turns since then.
+        turn: The id of the turn. The start counts only while the progress names the same turn.
         event: The id of the turn's first event.
         step: LangGraph's number of the last step before the turn.
         answers: The id of the interrupt that the turn's question answers, or an empty string.
@@ -184,7 +184,8 @@ class GraphRun:
             return None
         if (stored := progress.get("durable")) and stored["turn"] == progress.get("turn"):
             return _TurnStart(**stored) if stored["event"] == turn._first_event else None
-        is_own = progress.get("turn") == turn.ctx.message_id  # An earlier release has begun the run.
+        # This reads stored sessions of earlier agentbus versions, whose progress has no `_TurnStart`.
+        is_own = progress.get("turn") == turn.ctx.message_id
         if is_own and (progress["start"] != id_of(state) or not self._is_paused(state)):
             return _TurnStart(turn.ctx.message_id, turn._first_event, step_of(state))
         return None

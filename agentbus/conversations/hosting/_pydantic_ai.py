@@ -2,7 +2,7 @@
 """The adapter for Pydantic AI. A capability wraps the model and the tools of each run.
 
 The adapter uses the public capability hooks instead of ``BaseDurabilityCapability``. That class refuses models that are
-not registered in advance, and names and encodes its operations differently from the journals of earlier releases.
+not registered in advance, and names and encodes its operations differently from the stored journals.
 """
 
 from __future__ import annotations

@@ -115,7 +115,7 @@ def _written(piece: AnswerPiece) -> object:
     if isinstance(piece, Call):
         return {"call": [piece.id, piece.name, piece.arguments]}
     if isinstance(piece, Usage):
-        cache = [piece.cached, piece.cache_written]  # Earlier releases read only the first key.
+        cache = [piece.cached, piece.cache_written]
         return {"usage": [piece.asked, piece.answered]} | ({"usage_of_cache": cache} if any(cache) else {})
     if isinstance(piece, Extra):
         return {"extra": [piece.fields]}

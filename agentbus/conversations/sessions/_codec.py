@@ -16,7 +16,7 @@ from ._queue_machine import QueuedTurn, TurnQueue
 __all__ = ["ChatTurn", "SessionTree", "decode", "decode_head", "encode", "encode_head"]
 
 FORMAT = 1
-"""The format that is written. Raise it when older releases would misread the new one."""
+"""The format that is written. A node refuses a stored value with a higher format."""
 
 
 def encode(messages: Iterable[Said], *, images: bool = False) -> bytes:

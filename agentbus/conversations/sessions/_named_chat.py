@@ -1,8 +1,8 @@
 """Chooses the state from which a turn of a named chat starts, and adds the turn's result to the chat's tree.
 
 The session's history is a working copy of one state. A question that continues this state starts without reading the
-tree. The head names the turn that wrote the working copy. If that turn died, or ran in an earlier release, the next
-turn adds the working copy to the tree before it overwrites anything.
+tree. The head names the turn that wrote the working copy. If that turn died, the next turn adds the working copy to the
+tree before it overwrites anything.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class NamedChat:
             self.turn.parent, self.is_resumed = last.parent if last else b"", True
             self.turn.omitted = last.omitted if last else 0
             return stored, everything
-        if last is None and found.chats:  # an earlier release
+        if last is None and found.chats:  # This reads a session that was stored before chats had a tree.
             last = ChatTurn(id=_id_of(found.turn), chats=found.chats, answered=True, depth=len(stored))
         if last is None:
             self.unfinished = stored

@@ -37,7 +37,7 @@ ABANDONED_S = CONFIG.stale_s + 3.0
 """Seconds within which the first turn takes a lease that nobody renews, if its process is running."""
 CHECK_S = 5.0
 MAX_CHECK_S = 3600.0
-"""The range of seconds between checks for a first turn that has ended without leaving, as in earlier releases."""
+"""The range of seconds between checks for a first turn that has ended without leaving the queue."""
 
 
 @asynccontextmanager
