@@ -15,6 +15,7 @@ from ..._support._validation import shown
 from ...errors import AnswerBroken, ConfigurationError, DefinitionError, ModelUnavailable
 from ...limits import Bucket, Rate
 from .._chat_types import DEFAULTS, AnswerPiece, AnswerProgress, Options, Said, ToolDefinition
+from .._surrogates import SurrogateJoiner
 from ._answer_recording import Answering, AnswerRecorder
 from ._answer_replay import Replay
 from ._function_model import Function, FunctionModel, check, name_of
@@ -265,21 +266,3 @@ def check_client(client: object, *, alone: bool) -> None:
         )
     if not alone:
         raise DefinitionError("Model: client= has its own URL and key. Give a model's name, without url= and key=")
-
-
-class SurrogateJoiner:
-    """Joins UTF-16 surrogate pairs that a server has split between two chunks."""
-
-    def __init__(self) -> None:
-        self._half = ""
-
-    def take(self, text: str) -> str:
-        """Return the text, holding back a high surrogate at its end. A lone surrogate becomes U+FFFD."""
-        text, self._half = self._half + text, ""
-        if text and "\ud800" <= text[-1] <= "\udbff":
-            text, self._half = text[:-1], text[-1]
-        return text if text.isascii() else text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
-
-    def end(self) -> str:
-        """Return what is left at the end of the answer."""
-        return "\ufffd" if self._half else ""

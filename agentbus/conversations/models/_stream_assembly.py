@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from ...errors import AnswerBroken, AnswerCutOff, AnswerFiltered, ModelFailed
 from .._chat_types import AnswerPiece, Call, Extra, Usage
+from .._surrogates import SurrogateJoiner
 from ._openai_chat_format import Form
 from ._unknown_response_fields import Fields, collect, prose_bytes
 
@@ -78,7 +79,7 @@ class AnswerAssembler:
         self._calls: list[_Pieces] = []
         self._at: dict[int | None, _Pieces] = {}
         self._fields: Form = {}
-        self._half = ""
+        self._characters = SurrogateJoiner()
         self._finish = ""
         self._begun = False
         self._usage: Usage | None = None
@@ -152,18 +153,11 @@ class AnswerAssembler:
         collect(self._fields, unknown, frozenset())
         legacy = [{"function": delta["function_call"]}] if delta.get("function_call") else []
         unseen += sum(self._add(_form(piece)) for piece in delta.get("tool_calls") or legacy)
-        text = self._joined(text)
+        text = self._characters.take(text)
         self._length.add(text, unseen, overhead, finished=bool(self._finish))
         self.characters += len(text)
         self.unseen += unseen
         return text
-
-    def _joined(self, text: str) -> str:
-        """Join UTF-16 surrogate pairs, because a server may split an emoji between chunks."""
-        text = self._half + text
-        self._half = text[-1:] if "\ud800" <= text[-1:] <= "\udbff" else ""
-        whole = text[: len(text) - len(self._half)]
-        return whole if whole.isascii() else whole.encode("utf-16-le", "surrogatepass").decode("utf-16-le", "replace")
 
     def _add(self, piece: Form) -> int:
         """Takes a piece of a tool call, and returns its bytes."""

@@ -15,6 +15,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, cast
 
+from .._surrogates import without_surrogates
 from ._openai_chat_format import Form, is_shallow
 
 PROSE = frozenset({"reasoning_content", "reasoning", "reasoning_text", "thinking", "text", "summary", "content"})
@@ -43,7 +44,7 @@ class Fields:
         if not self.names:
             return ""
         text = json.dumps({"model": identity, "message": self.message, "calls": self.calls}, ensure_ascii=False)
-        return text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
+        return without_surrogates(text)
 
     @classmethod
     def decode(cls, extra: str, identity: str) -> Fields | None:

@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from ...errors import ConfigurationError
 from .._chat_types import Call, Said
+from .._surrogates import without_surrogates
 
 NO_RESULT = "No result: the turn ended before this tool did. The tool may have done its work."
 
@@ -58,17 +59,13 @@ def joined(history: Sequence[Said], new: Sequence[Said]) -> tuple[Said, ...]:
 
 def valid(message: Said) -> Said:
     """Return the message with valid Unicode in all its strings."""
-    calls = tuple(Call(_text(call.id), _text(call.name), _text(call.arguments)) for call in message.calls)
-    return replace(message, text=_text(message.text), calls=calls, call_id=_text(message.call_id))
-
-
-def _text(text: str) -> str:
-    """Replace lone surrogates, which a broken model answer may contain."""
-    try:
-        text.encode()
-    except UnicodeEncodeError:
-        return text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
-    return text
+    calls = tuple(
+        Call(without_surrogates(call.id), without_surrogates(call.name), without_surrogates(call.arguments))
+        for call in message.calls
+    )
+    return replace(
+        message, text=without_surrogates(message.text), calls=calls, call_id=without_surrogates(message.call_id)
+    )
 
 
 def oldest(messages: Sequence[Said], sizes: Sequence[int], room: int) -> frozenset[int]:

@@ -12,6 +12,7 @@ from ...wire.v1.conversations_pb2 import AskModel, AskModelOnce, ModelOptions, M
 from ...wire.v1.sessions_pb2 import SessionHistory
 from ...wire.v1.tools_pb2 import OfferedTool
 from .._chat_types import DEFAULTS, AnswerPiece, AnswerProgress, Call, Extra, Options, Said, ToolDefinition, Usage
+from .._surrogates import without_surrogates
 from ..models._declaration import check_settings
 from ..sessions import _codec as histories
 
@@ -38,9 +39,9 @@ def encode_question(
     context: int = 0,
 ) -> AskModel:
     """Encode a question. `context` is the number of tokens for which the history was shortened."""
-    valid = [replace(each, text=_valid(each.text)) for each in said]
+    valid = [replace(each, text=without_surrogates(each.text)) for each in said]
     tools = [
-        OfferedTool(name=offer.name, description=_valid(offer.description), schema=json.dumps(offer.schema))
+        OfferedTool(name=offer.name, description=without_surrogates(offer.description), schema=json.dumps(offer.schema))
         for offer in offers
     ]
     history = SessionHistory.FromString(histories.encode(valid, images=True))
@@ -86,8 +87,8 @@ def encode(piece: AnswerPiece | None) -> ModelPiece:
         case str():
             return ModelPiece(text=piece)
         case Call():
-            name, arguments = _valid(piece.name), _valid(piece.arguments)
-            return ModelPiece(call=SessionHistory.Call(id=_valid(piece.id), name=name, arguments=arguments))
+            name, arguments = without_surrogates(piece.name), without_surrogates(piece.arguments)
+            return ModelPiece(call=SessionHistory.Call(id=without_surrogates(piece.id), name=name, arguments=arguments))
         case Usage():
             return ModelPiece(usage=TokenUsage(**{name: max(0, tokens) for name, tokens in asdict(piece).items()}))
         case Extra():
@@ -111,8 +112,3 @@ def decode(piece: ModelPiece) -> AnswerPiece | None:
             return None
         case _:
             return piece.text
-
-
-def _valid(text: str) -> str:
-    """Replace lone surrogates, which protobuf strings cannot contain."""
-    return text if text.isascii() else text.encode("utf-16", "surrogatepass").decode("utf-16", "replace")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from agentbus.conversations.models._declaration import SurrogateJoiner
+from agentbus.conversations._surrogates import SurrogateJoiner
 
 
 @pytest.mark.parametrize(
