@@ -24,7 +24,7 @@ from ._frontend import Frontend
 from ._oauth import InsufficientScope
 from ._openai_questions import QUESTION_BYTES, QUESTION_PATHS, RESPONSES_PATH
 from ._responses import escape_line_breaks
-from ._users import check_client_rate, check_user_rate, identify, name_in_header
+from ._users import check_client_rate, check_user_rate, identify, name_in_header, name_in_query
 
 BURST = 200
 """The number of concurrent requests after which we collect garbage."""
@@ -118,7 +118,7 @@ class Admission:
         users = caller.client.settings.users
         is_in_body = users.field and path in QUESTION_PATHS
         if users.field and path.startswith(f"{RESPONSES_PATH}/"):  # A deletion has no body.
-            identify(caller, request.query_params.get(users.field))
+            identify(caller, name_in_query(request.scope["query_string"], users.field))
         # Chat programs list the models before any user has signed in.
         elif users.are_named and not is_in_body and not f"{path}/".startswith("/v1/models/"):
             identify(caller, name_in_header(request.headers, users.header))

@@ -160,8 +160,12 @@ def first_problem(error: ValidationError) -> str:
 
 
 def read_text(path: Path) -> str:
+    """Return the file's text. Bytes that are not UTF-8 are kept as surrogates, and `parse_clients` refuses them.
+
+    A running gateway needs the text even of an invalid file, to find out which keys the file still has.
+    """
     try:
-        return path.read_text("utf-8-sig", "replace")
+        return path.read_text("utf-8-sig", "surrogateescape")
     except OSError as error:
         raise ConfigurationError(
             f"cannot read the clients file {path} ({error.strerror}). "
@@ -171,6 +175,13 @@ def read_text(path: Path) -> str:
 
 def parse_clients(text: str, path: Path) -> list[ClientSettings]:
     """Raises `ConfigurationError`, which names the file and the wrong setting."""
+    try:
+        text.encode()
+    except UnicodeEncodeError as error:
+        line = text.count("\n", 0, error.start) + 1
+        raise ConfigurationError(
+            f"line {line} of the clients file {path} is not UTF-8. Save the file as UTF-8"
+        ) from None
     try:
         document = _ClientsDocument.model_validate(tomllib.loads(text))
         oauth = document.oauth and _oauth_settings(document.oauth)

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from contextlib import suppress
 from math import ceil
+from urllib.parse import parse_qsl
 
 from starlette.datastructures import Headers
 from starlette.exceptions import HTTPException
@@ -22,10 +22,21 @@ _NOT_A_NAME = re.compile(r"\{\{.*\}\}|\$\{.*\}|[\x00-\x1f\x7f]")
 def name_in_header(headers: Headers, header: str) -> str:
     """Return the header's value. It is empty if there are several, because the user may have sent one of them."""
     values = headers.getlist(header) if header else []
-    name = values[0] if len(values) == 1 else ""
-    with suppress(UnicodeError):
-        return name.encode("latin-1").decode()
-    return name
+    return _decoded(values[0], f"the header {header}") if len(values) == 1 else ""
+
+
+def name_in_query(query: bytes, field: str) -> str:
+    """Return the value of a query parameter, or an empty string."""
+    values = dict(parse_qsl(query.decode("latin-1"), encoding="latin-1"))
+    return _decoded(values.get(field, ""), f"the query parameter `{field}`")
+
+
+def _decoded(value: str, place: str) -> str:
+    """Decode a name that has one character for each of its bytes, as Starlette's headers do."""
+    try:
+        return value.encode("latin-1").decode()
+    except UnicodeDecodeError:
+        raise HTTPException(400, f"the user's name in {place} is not UTF-8. Encode the name as UTF-8") from None
 
 
 def identify(caller: Caller, name: object) -> None:

@@ -16,7 +16,7 @@ from agentbus import Node
 from agentbus.cli import main
 from agentbus.errors import AgentBusError, ConfigurationError
 from agentbus.gateways import Gateway, _clients
-from agentbus.gateways._clients_file import add_client, hash_of, parse_clients
+from agentbus.gateways._clients_file import add_client, hash_of, parse_clients, read_text
 from agentbus.security.approvals import Approvals
 from bench._harness.realm_servers import World
 
@@ -170,6 +170,28 @@ async def test_client_may_not_have_the_name_of_an_agent_or_node(path, name, monk
 def test_mistake_in_the_file_is_named(path, line, says):
     with pytest.raises(ConfigurationError, match=says):
         parse_clients(f'[clients.anna]\nkey_sha256 = "{"0" * 64}"\n{line}', path)
+
+
+@pytest.mark.parametrize(("encoding", "line"), [("cp1252", 3), ("utf-16", 1)])
+async def test_file_that_is_not_utf8_is_refused_and_left_unchanged(path, encoding, line):
+    text = f'[clients.anna]\nkey_sha256 = "{"0" * 64}"\nusers = {{ field = "user", approver_keys."Zoë" = "a.key" }}\n'
+    path.write_text(text, encoding)
+    with pytest.raises(AgentBusError, match=f"line {line} of the clients file .* Save the file as UTF-8"):
+        async with served(clients=path):
+            pass
+    with pytest.raises(ConfigurationError, match="is not UTF-8"):
+        add_client(path, "bert", [])
+    assert path.read_text(encoding) == text
+    path.write_text(text, "utf-8-sig")
+    assert list(parse_clients(read_text(path), path)[0].users.approver_keys) == ["Zoë"]
+
+
+async def test_running_gateway_keeps_only_the_keys_of_a_file_that_is_not_utf8(path):
+    anna, bert = add_client(path, "anna", []), add_client(path, "bert", [])
+    async with served(clients=path) as site:
+        path.write_text(f'# Zoë\n[clients.anna]\nkey_sha256 = "{hash_of(anna)}"\nagents = ["shop"]', "cp1252")
+        await until_status(site.http, bert, 401)
+        assert await ask(site.http, anna, "stall", "a") == "a "
 
 
 def test_command_adds_a_client_once_and_stores_only_the_hash(path, capsys):

@@ -50,6 +50,25 @@ async def test_header_names_the_user_in_every_protocol(tmp_path):
     assert porter.users == [User("client:webui", "Zoë.*/>")] * len(ROUTES)
 
 
+async def test_name_in_a_header_must_be_utf8(tmp_path):
+    (path, user), porter = webui(tmp_path, HEADER), Porter()
+    async with office(agents=["porter"], clients=path) as (site, door), Node(site.url, agents=[porter]):
+        for route in ROUTES:
+            refused = await door.post(route, "hello", user(None) | {"X-User": "Zoë".encode("latin-1")}, agent="porter")
+            assert (refused.status_code, "X-User is not UTF-8" in refused.text) == (400, True)
+    assert porter.users == []
+
+
+async def test_name_in_a_query_must_be_utf8(tmp_path):
+    path, user = webui(tmp_path, 'users.field = "user"')
+    async with office(clients=path) as (_, door):
+        body = {"model": "clerk", "user": "Zoë B", "input": "hello"}
+        url = f"/v1/responses/{(await door.http.post('/v1/responses', json=body, headers=user(None))).json()['id']}"
+        refused = await door.http.delete(f"{url}?user=Zo%EB+B", headers=user(None))
+        assert (refused.status_code, "is not UTF-8" in refused.text) == (400, True)
+        assert (await door.http.delete(f"{url}?user=Zo%C3%AB+B", headers=user(None))).status_code == 200
+
+
 @pytest.mark.parametrize(
     ("settings", "expected", "status"),
     [
