@@ -46,7 +46,7 @@ class BidderOutcomes:
 
     Attributes:
         policy: the policy at the start of the test. It is empty for an agent that joined later.
-        prices: the prices of the jobs that the agent did, as the winner or as a subcontractor.
+        prices: the prices of the jobs that the agent did.
         refused, failed: the numbers of jobs for which it did not bid, and that it won but did not complete.
     """
 
@@ -76,9 +76,9 @@ class JobOutcomes:
         for winner in deal.winners:
             if completed:
                 self.prices.add(winner.price)
-                self.bidders[winner.by].prices.add(winner.price)
+                self.bidders[winner.agent].prices.add(winner.price)
             else:
-                self.bidders[winner.by].failed += 1
+                self.bidders[winner.agent].failed += 1
 
     def add_error(self, error: AgentBusError) -> None:
         """Count a job that has no deal."""

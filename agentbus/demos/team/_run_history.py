@@ -136,10 +136,10 @@ class SubtaskHistory:
         for name in deal.failures:
             self._breaks(name, "before the first word")
         for name, when in self._broken:
-            self._story.members[name].broken.append(f"{self.subtask.skill}, {when}: {winner.by} took over")
+            self._story.members[name].broken.append(f"{self.subtask.skill}, {when}: {winner.agent} took over")
         self._broken.clear()
-        self._worker, self.answer = winner.by, ""
-        self._add("worker", f"{winner.by} for {winner.price:.0f} cents")
+        self._worker, self.answer = winner.agent, ""
+        self._add("worker", f"{winner.agent} for {winner.price:.0f} cents")
 
     async def hears(self, worker: str, part: Part) -> None:
         """Record a chunk of the answer, and ask for approval if the worker waits for one."""
