@@ -72,7 +72,7 @@ def with_markers(spec: StreamSpec, realm: str, place: Placement | None) -> Strea
 
 
 def dead_spec(realm: str, limits: StreamLimits) -> StreamSpec:
-    """Describe the stream of dead letters. It has no age limit, but a stream made by the first release has one.
+    """Describe the stream of dead letters. It has no age limit, and its revision removes the limit of format 1.
 
     When it is full, it refuses new letters. Their events stay in the log, whereas an old letter may be the only copy.
     """
