@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from argparse import Namespace
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from time import time
@@ -23,6 +23,8 @@ if TYPE_CHECKING:
     from agentbus.security import Identity
     from agentbus.security.realm._operator_folder import RealmFolder
 
+    RealmOpener = Callable[[Path, str | None], RealmFolder]
+
 
 def find_realm(folder: Path) -> Path | None:
     """Return the realm's folder, given that folder or the data folder of `agentbus server --secure`."""
@@ -41,11 +43,11 @@ def realm_url(url: str | None) -> str | None:
     return ",".join(f"tls://{server.where}" for server in servers(Endpoint(url=url))) if url else None
 
 
-def realm_folder(arguments: Namespace) -> RealmFolder:
+def realm_folder(arguments: Namespace, opener: RealmOpener = open_realm) -> RealmFolder:
     """Open the folder in ``DIR``. Raises `UsageError` or `ConfigurationError`."""
     if {"--identity", "--realm"} & {*arguments.link}:
         raise UsageError("DIR already specifies the realm and its keys. Leave out --realm and --identity.")
-    return open_realm(find_realm(arguments.folder) or arguments.folder, arguments.url)
+    return opener(find_realm(arguments.folder) or arguments.folder, arguments.url)
 
 
 def folder_command(realm: RealmFolder, *words: str) -> str:
@@ -55,11 +57,11 @@ def folder_command(realm: RealmFolder, *words: str) -> str:
 
 @asynccontextmanager
 async def operator_link(
-    arguments: Namespace, wait_s: float = 0.0
+    arguments: Namespace, wait_s: float = 0.0, opener: RealmOpener = open_realm
 ) -> AsyncGenerator[tuple[CommandConnection, str, Sequence[str]]]:
     """Yield a connection, the realm's name, and the URLs of its servers if the realm has identities.
 
-    `wait_s` is the time for which the command may need the connection, beyond a few minutes.
+    `wait_s` is the time for which the command may need the connection, beyond a few minutes. `opener` opens ``DIR``.
     """
     if arguments.folder is None:
         note_default_broker(arguments.url, arguments.identity, "the realm's folder, --identity or --url")
@@ -67,7 +69,7 @@ async def operator_link(
             yield link, arguments.realm, arguments.identity.credentials.realm.urls if arguments.identity else ()
         return
     configure_logs("error")
-    realm = realm_folder(arguments)
+    realm = realm_folder(arguments, opener)
     operator, name = temporary_operator(realm, wait_s), realm.public.realm
     transport = operator.connection(realm.url)
     async with connecting(transport, realm.url, anonymous=False):

@@ -44,7 +44,6 @@ from agentbus.transports.nats._transport import NatsTransport
 from .._broker_connection import linked, note_default_broker
 from .._common_options import add_link, tell
 from .._error_output import UsageError
-from .._operator_connection import open_realm
 from .._output import note
 from ._content._progress import ProgressLine, sized
 
@@ -107,7 +106,9 @@ async def _connected(arguments: Namespace) -> AsyncGenerator[tuple[NatsTransport
     if arguments.realm_dir:
         from agentbus.security.realm._restore_access import operator_connection
 
-        realm = open_realm(arguments.realm_dir, arguments.url)
+        from ._realm._folder_migration import open_any_realm
+
+        realm = open_any_realm(arguments.realm_dir, arguments.url)
         possible_site = realm.url if realm.state.sites else None
         async with operator_connection(realm, possible_site or "") as transport:
             yield transport, realm.public.realm, realm.public.account

@@ -26,6 +26,7 @@ Revocations come from the realm's folder, and not from the backup.
 
 from __future__ import annotations
 
+import asyncio
 import os
 from argparse import ArgumentParser, Namespace
 from collections.abc import Generator
@@ -44,12 +45,11 @@ from agentbus.transports.nats._replica_comparison import UNDECLARED_REMEDY
 
 from .._broker_connection import linked, note_default_broker
 from .._common_options import tell
-from .._operator_connection import open_realm
 from .._output import note
 from ._backup import nats_transport, run_until_terminated, show_progress
 
 if TYPE_CHECKING:
-    from agentbus.security.realm._operator_folder import RealmFolder
+    from ._realm._folder_migration import MigratingFolder
 
 
 def configure(parser: ArgumentParser) -> None:
@@ -124,11 +124,13 @@ async def _restore(arguments: Namespace, backup: BackupReader) -> None:
         note("Restart each server without --no-enroller, or start the realm's own enroller. Then start the nodes.")
 
 
-def _matching_folder(arguments: Namespace, backup: BackupReader) -> RealmFolder:
+def _matching_folder(arguments: Namespace, backup: BackupReader) -> MigratingFolder:
     """Open ``--realm-dir``. Raises `ConfigurationError` unless the folder has the keys that the restore needs."""
     from agentbus.security._nkeys import Kind
 
-    realm, origin = open_realm(arguments.realm_dir, arguments.url), backup.origin
+    from ._realm._folder_migration import open_any_realm
+
+    realm, origin = open_any_realm(arguments.realm_dir, arguments.url), backup.origin
     if not origin.account:
         raise ConfigurationError(f"the backed-up realm {origin.realm!r} has no identities. Restore it with --url.")
     if origin.account != realm.public.account:
@@ -143,15 +145,19 @@ def _matching_folder(arguments: Namespace, backup: BackupReader) -> RealmFolder:
     return realm
 
 
-async def _restore_with_identities(arguments: Namespace, backup: BackupReader, realm: RealmFolder) -> list[str]:
+async def _restore_with_identities(arguments: Namespace, backup: BackupReader, realm: MigratingFolder) -> list[str]:
     from agentbus.security.realm._data_migration import migrate_data
     from agentbus.security.realm._operator_records import share
     from agentbus.security.realm._permissions import register_stream
     from agentbus.security.realm._restore_access import operator_connection, streams_connection
 
+    from ._realm._server_sync import push_realm
+
     origin = backup.origin
     async with operator_connection(realm) as transport:
         await plan(transport, backup)  # Refuse before the streams' account is opened.
+    if not realm.is_current:  # The servers are still empty, so the register cannot receive anything yet.
+        await asyncio.to_thread(push_realm, realm, share=False)
     async with streams_connection(realm) as transport:
         warnings = await fill(
             transport, backup, arguments.replicas or (2 if realm.state.servers == 2 else None), show_progress

@@ -249,14 +249,6 @@ def test_older_machine_file_gives_way_to_the_file_in_use(three, tmp_path):
     assert newer_file(machine(realm, "a"), tmp_path / "data") is None
 
 
-def test_machine_files_survive_a_command_of_an_earlier_release(three):
-    realm, _ = three
-    for path in (realm.folder / "realm.json", realm.enroller / "realm.json"):
-        state = json.loads(path.read_text())
-        path.write_text(json.dumps({key: value for key, value in state.items() if not key.startswith("machine")}))
-    assert RealmFolder(realm.folder).state == realm.state
-
-
 def test_init_refuses_a_port_that_leaves_no_room_for_the_cluster(tmp_path, capsys):
     assert main(["realm", "init", str(tmp_path / "prod"), "--host=a", "--host=b", "--host=c", "--port=64000"]) == 1
     assert "also use port 66000" in capsys.readouterr().err

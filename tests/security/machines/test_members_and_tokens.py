@@ -11,7 +11,6 @@ import pytest
 from agentbus import Node
 from agentbus.cli import main
 from agentbus.cli.commands._doctor._member_checks import member_findings
-from agentbus.cli.commands._realm import _enroller_probe
 from agentbus.errors import Conflict, Refused, Unauthorized
 from agentbus.security import Credentials, Identity, KeyPair
 from agentbus.security._enrolment_renewal import NewcomerEvidence, _wish
@@ -31,9 +30,8 @@ from .test_joining import enrolled
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture(params=["machines", "folder"])
-async def fleet(request, tmp_path, monkeypatch):
-    monkeypatch.setattr(_enroller_probe, "PROBE_S", 0.1)
+@pytest.fixture(params=["machines", "own enroller"])
+async def fleet(request, tmp_path):
     async with AsyncExitStack() as stack:
         if request.param == "machines":
             fleet = await stack.enter_async_context(Fleet(tmp_path))

@@ -30,9 +30,9 @@ from tests.cli.commands import agentbus
 from tests.virtual_loop import run_virtually
 
 
-def aged_realm(folder: Path, days: int, *, machines: bool = False) -> tuple[RealmFolder, int]:
+def aged_realm(folder: Path, days: int) -> tuple[RealmFolder, int]:
     made_s = int(time.time()) - days * DAY_S
-    return create(folder / "realm", Layout(realm="plant"), now_s=made_s, ports=[free_port()], machines=machines), made_s
+    return create(folder / "realm", Layout(realm="plant"), now_s=made_s, ports=[free_port()]), made_s
 
 
 def enrolled(realm: RealmFolder, node: str, role: str, at_s: float, valid_s: int) -> Identity:

@@ -246,19 +246,6 @@ async def test_doctor_lists_the_nodes_that_are_behind(world):
 
 
 @pytest.mark.slow
-async def test_rotate_and_doctor_name_a_connected_node_that_does_not_follow_the_keys(world):
-    async with world.node("stopped"):
-        pass
-    older = Identity(world.credentials("older"))
-    async with world.node("current"), Node(identity=older) as node:
-        await older._unfollow_keys(node.bus.transport)
-        rotated = await agentbus("realm", "rotate", str(world.realm.folder), "agent")
-        checked = await agentbus("doctor", str(world.realm.folder))
-    assert "an older release: older." in rotated.err
-    assert "do not report their signing keys and revocations: older." in checked.out
-
-
-@pytest.mark.slow
 async def test_rotate_and_doctor_name_a_read_only_file_under_the_previous_key(world, tmp_path, monkeypatch):
     def refuse(*_):  # File permissions do not apply to root.
         raise ConfigurationError("read-only file system")

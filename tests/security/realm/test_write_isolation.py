@@ -15,7 +15,6 @@ import pytest
 
 from agentbus import Node
 from agentbus.errors import Unauthorized
-from agentbus.security.enroller import _stream_provisioning
 from agentbus.security.realm import _site_folders
 from agentbus.security.realm._permissions import Permissions
 from agentbus.storage import Bucket
@@ -25,6 +24,7 @@ from agentbus.transports.nats._snapshots import call
 from bench._harness.nats_server import NatsServer
 from bench._harness.site_network import SiteNetwork
 from bench._harness.waiting import poll_until
+from tests.cli.commands import agentbus
 from tests.cli.test_doctor import doctor
 
 from .write_matrix import CHECKPOINTS, MEMBER, OWNER, allow_rollups, run_matrix, store_records, targets, with_rollups
@@ -40,13 +40,6 @@ async def connected(identity, url=None):
         yield transport
     finally:
         await transport.close()
-
-
-async def until_rollups(operator, streams):
-    async def reached():
-        return await with_rollups(operator) == streams
-
-    await poll_until(reached)
 
 
 async def harm_in(world, rollups=()):
@@ -145,17 +138,17 @@ async def test_an_older_site_loses_its_rollups_and_doctor_names_its_credentials(
     async def problems():
         return " ".join(each["problem"] for each in await doctor(tmp_path))
 
-    monkeypatch.setattr(_stream_provisioning, "ROLLUP_CHECK_S", 0.0)
     monkeypatch.setattr(_site_folders, "link_permissions", older_links)
     async with (
         SiteNetwork(tmp_path, secure=True, realm="plant") as network,
         network.connection("hub") as hub,
         network.connection("north") as north,
     ):
-        for desk in (hub, north, north):  # The first repair at the site may be the enroller's setup of that site.
-            await allow_rollups(desk, "agentbus_plant_content_out")
-            await until_rollups(desk, set())
         await network.enroller.stop()
+        for desk in (hub, north):
+            await allow_rollups(desk, "agentbus_plant_content_out")
+        assert (await agentbus("realm", "push", str(tmp_path))).status == 0
+        assert await with_rollups(hub) == await with_rollups(north) == set()
         await allow_rollups(north, CHECKPOINTS)
         found = await problems()
         assert f"Stream {CHECKPOINTS} at site north allows rollups" in found

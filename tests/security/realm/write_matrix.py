@@ -277,7 +277,7 @@ async def run_matrix(transport: NatsTransport, operator: NatsTransport) -> set[t
 
 
 async def allow_rollups(operator: NatsTransport, stream: str, **settings: object) -> None:
-    """Switch rollups on, as an older enroller does."""
+    """Switch rollups on, as in a stream that an earlier release has stored."""
     config = (await call(operator, f"STREAM.INFO.{stream}"))["config"]
     await call(operator, f"STREAM.UPDATE.{stream}", {**config, "allow_rollup_hdrs": True, **settings})
 

@@ -23,6 +23,7 @@ from collections.abc import Iterator
 from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from agentbus._concurrency._interrupts import run_async
 from agentbus._inspection._broker_observer import BrokerObserver
@@ -39,6 +40,9 @@ from ..._output import line, note, record, table
 from .._content._progress import sized
 from .._realm._change import UNITS
 from ._stream_changes import apply_changes, keep_longer, planned_changes, retention_days, until_current
+
+if TYPE_CHECKING:
+    from agentbus.security.realm._operator_folder import RealmFolder
 
 TIMEOUT_S = 10.0
 """JetStream waits for several seconds before it lists a stream as unavailable."""
@@ -131,10 +135,22 @@ def execute(arguments: Namespace) -> int:
     return 1 if problems else 0
 
 
+def _open_realm(folder: Path, url: str | None) -> RealmFolder:
+    """Accept a folder that is not migrated yet, because an upgrade restarts the servers before ``realm push``."""
+    from .._realm._folder_migration import open_any_realm
+
+    return open_any_realm(folder, url)
+
+
 async def _change_and_read(arguments: Namespace) -> tuple[str, BrokerObserver, list[Problem]]:
     """Return the realm's name, the state of its broker, and its problems."""
     timeout_s = arguments.timeout
-    async with operator_link(arguments, arguments.wait if arguments.replicas else 0.0) as (link, realm, urls):
+    wait_s = arguments.wait if arguments.replicas else 0.0
+    async with operator_link(arguments, wait_s, _open_realm) as (
+        link,
+        realm,
+        urls,
+    ):
         allow_for_election(link)
         await refuse_unusable_storage(link.transport, realm)
         read_state = partial(read_cluster, link, realm, timeout_s, urls)

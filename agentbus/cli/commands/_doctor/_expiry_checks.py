@@ -43,10 +43,11 @@ def folder_findings(realm: RealmFolder) -> Iterator[Problem]:
 
 
 def unreachable_findings(realm: RealmFolder) -> Iterator[Problem]:
-    """Check the shared certificate and ``enroller.id``, if no server can report whether they are in use."""
+    """Report an expired shared certificate or ``enroller.id``, if no server can report whether they are in use."""
     from agentbus.security.realm._expiry_dates import enroller_expiry, shared_certificate_expiry
 
-    return _findings([shared_certificate_expiry(realm), *enroller_expiry(realm).values()])
+    expiries = (shared_certificate_expiry(realm), *enroller_expiry(realm).values())
+    return _findings(each for each in expiries if each.expires_s <= time())
 
 
 def findings_beside_machines(

@@ -26,7 +26,7 @@ from ..._common_options import (
     whole_seconds,
 )
 from ..._error_output import UsageError
-from ..._operator_connection import folder_command, open_realm, realm_url
+from ..._operator_connection import folder_command, open_realm
 from ..._output import line, note
 from . import _change, _join_token
 from ._init_options import add_founding, demands_of, entity_words, files_of, layout_of
@@ -237,9 +237,9 @@ def _push_words(parser: ArgumentParser) -> None:
 
 
 def _push(arguments: Namespace) -> int:
-    from ._folder_migration import MigratingFolder
+    from ._folder_migration import open_any_realm
 
-    realm = MigratingFolder(arguments.folder, url=realm_url(arguments.url))
+    realm = open_any_realm(arguments.folder, arguments.url)
     converts = realm.lacks_machine_files
     if arguments.register and not converts:
         note("--register is ignored, because the realm already has machine files and a shared register.")

@@ -29,7 +29,7 @@ from agentbus.security.electorate._voter_set_follower import epochs_stream, epoc
 from agentbus.security.enroller._stream_rollups import forbid_rollups
 from agentbus.security.enroller._stream_specs import BUCKET_BYTES, gateway_spec
 from agentbus.security.realm._certificates import end_of
-from agentbus.security.realm._folder_format import FORMAT, read_format, write_format
+from agentbus.security.realm._folder_format import read_format, write_format
 from agentbus.security.realm._identity_issuer import VALID_S
 from agentbus.security.realm._machine_files import machine_names
 from agentbus.security.realm._operator_folder import RealmFolder
@@ -40,9 +40,11 @@ from agentbus.security.realm._server_config import with_client_pings
 from agentbus.security.realm._server_folders import ServerFolders
 from agentbus.security.realm._server_push_and_drift import connect_as
 from agentbus.security.realm._state_file import RealmState, read_state
+from agentbus.transports._format_version import FORMAT_VERSION
 from agentbus.transports._stream_specs import StreamLimits
 from agentbus.transports.nats._transport import NatsTransport
 
+from ..._operator_connection import realm_url
 from ..._output import note
 from ._enroller_probe import any_enroller_runs
 
@@ -64,11 +66,16 @@ class MigratingFolder(RealmFolder):
 
     @property
     def is_current(self) -> bool:
-        return read_format(self.folder) == FORMAT
+        return read_format(self.folder) == FORMAT_VERSION
 
     @property
     def lacks_machine_files(self) -> bool:
         return not _stored_state(self.folder).machines
+
+
+def open_any_realm(folder: Path, url: str | None) -> MigratingFolder:
+    """Like `open_realm`, for the commands that migrate a folder, or that an operator needs before the migration."""
+    return MigratingFolder(folder, url=realm_url(url))
 
 
 def _stored_state(folder: Path) -> RealmState:

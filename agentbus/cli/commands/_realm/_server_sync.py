@@ -23,8 +23,13 @@ CONNECT_S = 1.0
 """Seconds for which a refused connection is retried in a command that also works before the servers have started."""
 
 
-def push_realm(realm: MigratingFolder, *, register: Path | None = None, force: bool = False) -> list[str]:
-    """Do the work of ``realm push``, and return the names of the updated servers. See `prepare` for the options."""
+def push_realm(
+    realm: MigratingFolder, *, register: Path | None = None, force: bool = False, share: bool = True
+) -> list[str]:
+    """Do the work of ``realm push``, and return the names of the updated servers.
+
+    `register` and `force` are as in `prepare`. `share` is whether to send the operator's records to the enrollers.
+    """
     from agentbus.security.realm._data_migration import check_before_push, migrate_data
 
     from ._folder_migration import finish, prepare
@@ -36,7 +41,8 @@ def push_realm(realm: MigratingFolder, *, register: Path | None = None, force: b
     now_s = int(time())
     updated = pushed(realm, realm.sign_anew(now_s), now_s, there=there, saved=False, share=False)
     run_async(finish(realm, now_s))
-    shared(realm, "The enrollers have not received the change", timeout_s=5.0)
+    if share:
+        shared(realm, "The enrollers have not received the change", timeout_s=5.0)
     if run_async(migrate_data(realm)):
         note("The realm's data was migrated to this version of agentbus. You can now start the nodes.")
     return updated
