@@ -16,14 +16,14 @@ from agentbus import Node
 from agentbus.cli.commands._realm import _folder_migration
 from agentbus.cli.commands._realm._folder_migration import MigratingFolder
 from agentbus.cli.commands._realm._server_sync import push_realm
-from agentbus.errors import ConfigurationError, Refused
+from agentbus.errors import ConfigurationError, Conflict, Refused
 from agentbus.security import Credentials, Identity
 from agentbus.security._enrolment_renewal import NewcomerEvidence
 from agentbus.security.enroller import Enroller
 from agentbus.security.enroller._one_time_tokens import read_token
 from agentbus.security.realm import RealmFolder, serve_realm
 from agentbus.storage import Bucket
-from bench._harness.machine_fleet import Fleet, now
+from bench._harness.machine_fleet import Fleet, eventually, now
 from bench._harness.nats_server import free_port
 from tests.cli.commands import agentbus, end, environment, finish, line, python, start
 from tests.security.realm.test_write_isolation import connected
@@ -54,6 +54,17 @@ class Release:
     async def run(self, command):
         await self.python("-m", "agentbus", *command.split())
 
+    async def enroll(self):
+        """Enroll the node ``old`` over the network. The first releases do not wait for a starting enroller."""
+
+        async def attempt():
+            words = f"-m agentbus identity enroll old.id {JOIN} --node old --agent shop".split()
+            ended = await finish(await start(*words, **self._options))
+            assert ended.status == 0 or "NoResponders" in ended.err, ended.err
+            return ended.status == 0
+
+        await eventually(attempt)
+
     async def create(self, age_days=0):
         """Create a realm as a program does, which gave it no machine files."""
         await self.python("-c", CREATE, str(free_port()), str(age_days))
@@ -79,7 +90,7 @@ async def check_works(tmp_path):
     fleet = Fleet(tmp_path, realm=RealmFolder(tmp_path / "realm"))
     await fleet.admitted("new")
     member = await fleet.renew(Credentials.load(tmp_path / "old.id"))
-    with pytest.raises(Refused, match="another key"):
+    with pytest.raises(Conflict, match="another key"):
         await fleet.join("old")
     await fleet.until_voters("old", "new")
     async with Node(identity=Identity(member)) as node:
@@ -90,13 +101,19 @@ async def check_works(tmp_path):
     return fleet
 
 
-@pytest.mark.parametrize("commit", RELEASES)
+@pytest.mark.parametrize(
+    "commit",
+    [
+        pytest.param(each, marks=() if each in (WITHOUT_MACHINE_FILES, LAST) else pytest.mark.extended)
+        for each in RELEASES
+    ],
+)
 async def test_realm_with_its_own_server_and_enroller_keeps_both(tmp_path, commit):
     release = Release(commit, tmp_path)
     await release.run(f"realm init realm --name plant --port {free_port()}")
     async with own_server(tmp_path):
         async with release.running(ENROLLER.format("realm/enroller")):
-            await release.run(f"identity enroll old.id {JOIN} --node old --agent shop")
+            await release.enroll()
         with pytest.raises(ConfigurationError, match="agentbus realm push"):
             RealmFolder(tmp_path / "realm")
         pushed = await push(tmp_path)
@@ -118,7 +135,7 @@ async def test_new_server_starts_from_a_stored_machine_file_and_recovers_after_t
     await release.run("realm change realm --bucket seats --no-push")
     fleet = Fleet(tmp_path, realm=MigratingFolder(tmp_path / "realm"))
     async with release.running(f"server realm/127.0.0.1.server --json --data {fleet.data()}"):
-        await release.run(f"identity enroll old.id {JOIN} --node old --agent shop")
+        await release.enroll()
     if commit == FIRST_WITH_MACHINE_FILES:  # This drops the machines from realm.json.
         await Release(WITHOUT_MACHINE_FILES, tmp_path).run("realm change realm --bucket desks --no-push")
     async with fleet:
@@ -136,7 +153,7 @@ async def test_secure_server_migrates_its_own_realm(tmp_path):
     words = f"server --secure --data . --realm-name plant --port {free_port()} --json"
     release = Release(LAST, tmp_path)
     async with release.running(words):
-        await release.run(f"identity enroll old.id {JOIN} --node old --agent shop")
+        await release.enroll()
     async with python("-m", "agentbus", *words.split(), cwd=tmp_path) as server:
         await line(server.stdout)
         await check_works(tmp_path)
@@ -147,7 +164,7 @@ async def test_restore_migrates_the_folder(tmp_path):
     release = Release(LAST, tmp_path)
     await release.run(f"realm init realm --name plant --port {free_port()}")
     async with release.running("server realm/127.0.0.1.server --json --data lost"):
-        await release.run(f"identity enroll old.id {JOIN} --node old --agent shop")
+        await release.enroll()
         await release.run("backup plant.abk --realm-dir realm")
     async with Fleet(tmp_path, realm=MigratingFolder(tmp_path / "realm")) as fleet:
         await fleet.start(enroller=False)
@@ -198,7 +215,7 @@ async def test_enroller_that_ran_elsewhere_needs_its_register_or_consent_to_lose
     shutil.copytree(tmp_path / "realm/enroller", tmp_path / "elsewhere")
     async with own_server(tmp_path):
         async with release.running(ENROLLER.format("elsewhere")):
-            await release.run(f"identity enroll old.id {JOIN} --node old")
+            await release.enroll()
         refused = await push(tmp_path)
         assert (refused.status, "--register" in refused.err) == (1, True)
         pushed = await push(tmp_path, option)

@@ -1,11 +1,11 @@
-"""The enroller's registry file, ``register.json``, and the lock that protects files of a realm.
+"""The operator's registry file, ``register.json``, and the lock that protects files of a realm.
 
 The file is replaced atomically and by one process at a time, so a killed process never leaves a partial change. Only
 the public key of a token is stored, so a reader of the file cannot use the token. An unreadable file is an error,
 because treating it as empty would make every name available.
 
-In a realm with machine files, the enrollers share a register on the servers instead (see `_register_records`). The file
-then holds only the operator's enrolments by hand and one-time tokens.
+The file holds the enrolments by hand, the one-time tokens, and any members from before the realm had machine files. The
+enrollers share the complete register on the servers (see `_register_records`).
 """
 
 from __future__ import annotations

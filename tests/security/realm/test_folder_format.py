@@ -15,9 +15,7 @@ def folder(tmp_path):
     return create(tmp_path / "realm", Layout(realm="plant"), now_s=int(time.time())).folder
 
 
-@pytest.mark.parametrize(
-    "words", ["realm show {}", "realm change {} --bucket seats", "doctor {}", "site init {} --uplink 127.0.0.1:7422"]
-)
+@pytest.mark.parametrize("words", ["realm show {}", "realm change {} --bucket seats", "doctor {}", "site add {} north"])
 def test_unmigrated_folder_is_refused_with_the_command_that_migrates_it(folder, capsys, words):
     (folder / "format").unlink()
     before = (folder / "realm.json").read_bytes()
