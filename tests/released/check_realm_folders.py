@@ -23,7 +23,7 @@ from agentbus.security.enroller import Enroller
 from agentbus.security.enroller._one_time_tokens import read_token
 from agentbus.security.realm import RealmFolder, serve_realm
 from agentbus.storage import Bucket
-from bench._harness.machine_fleet import Fleet, eventually, now
+from bench._harness.machine_fleet import Fleet, now
 from bench._harness.nats_server import free_port
 from tests.cli.commands import agentbus, end, environment, finish, line, python, start
 from tests.security.realm.test_write_isolation import connected
@@ -32,7 +32,6 @@ from tests.security.realm.write_matrix import with_rollups
 INSTALLED = Path(os.environ["AGENTBUS_RELEASED"])
 RELEASES = sorted(package.parent.name for package in INSTALLED.glob("*/agentbus"))
 WITHOUT_MACHINE_FILES, FIRST_WITH_MACHINE_FILES, LAST = "423dd8fd", "abe12dce", "e9b7e353"
-ENROLLER = "run --json --identity {0}/enroller.id enroller=agentbus.security.enroller:Enroller --set=folder={0}"
 JOIN = "--joiner realm/joiner.id --join-key realm/enroller/join.key"
 CREATE = """
 import sys, time
@@ -45,6 +44,7 @@ class Release:
     """Runs the commands of a release in a test's folder."""
 
     def __init__(self, commit, folder):
+        self._is_first = (INSTALLED / commit / "agentbus/security/enroller/service.py").exists()
         self._options = {"cwd": folder, "env": environment(PYTHONPATH=str(INSTALLED / commit))}
 
     async def python(self, *words):
@@ -55,24 +55,20 @@ class Release:
         await self.python("-m", "agentbus", *command.split())
 
     async def enroll(self):
-        """Enroll the node ``old`` over the network. The first releases do not wait for a starting enroller."""
-
-        async def attempt():
-            words = f"-m agentbus identity enroll old.id {JOIN} --node old --agent shop".split()
-            ended = await finish(await start(*words, **self._options))
-            assert ended.status == 0 or "NoResponders" in ended.err, ended.err
-            return ended.status == 0
-
-        await eventually(attempt)
+        await self.run(f"identity enroll old.id {JOIN} --node old --agent shop")
 
     async def create(self, age_days=0):
         """Create a realm as a program does, which gave it no machine files."""
         await self.python("-c", CREATE, str(free_port()), str(age_days))
 
+    def enroller(self, folder):
+        kind = f"agentbus.security.enroller{'.service' if self._is_first else ''}:Enroller"
+        return self.running(f"run --json --identity {folder}/enroller.id enroller={kind} --set=folder={folder}")
+
     @asynccontextmanager
     async def running(self, command):
         async with python("-m", "agentbus", *command.split(), **self._options) as process:
-            await line(process.stdout)
+            assert "error" not in json.loads(await line(process.stdout))
             yield
             await end(process, signal.SIGTERM)
 
@@ -112,7 +108,7 @@ async def test_realm_with_its_own_server_and_enroller_keeps_both(tmp_path, commi
     release = Release(commit, tmp_path)
     await release.run(f"realm init realm --name plant --port {free_port()}")
     async with own_server(tmp_path):
-        async with release.running(ENROLLER.format("realm/enroller")):
+        async with release.enroller("realm/enroller"):
             await release.enroll()
         with pytest.raises(ConfigurationError, match="agentbus realm push"):
             RealmFolder(tmp_path / "realm")
@@ -185,7 +181,7 @@ async def test_interrupted_conversion_keeps_tokens_and_the_renewal_of_operators(
     for node in ("old", "unused"):
         await release.run(f"realm token realm {node}.token --node {node} --agent shop")
     async with own_server(tmp_path):
-        async with release.running(ENROLLER.format("realm/enroller")):
+        async with release.enroller("realm/enroller"):
             await release.run("identity enroll old.id --token old.token")
             refused = await push(tmp_path)
             assert (refused.status, MigratingFolder(tmp_path / "realm").lacks_machine_files) == (1, True)
@@ -214,7 +210,7 @@ async def test_enroller_that_ran_elsewhere_needs_its_register_or_consent_to_lose
     await release.run("realm token realm guest.token --node guest")
     shutil.copytree(tmp_path / "realm/enroller", tmp_path / "elsewhere")
     async with own_server(tmp_path):
-        async with release.running(ENROLLER.format("elsewhere")):
+        async with release.enroller("elsewhere"):
             await release.enroll()
         refused = await push(tmp_path)
         assert (refused.status, "--register" in refused.err) == (1, True)

@@ -20,12 +20,17 @@ PROBE_S = 2.0
 """Seconds to wait for an enroller's reply."""
 
 
+class _ProbeNode(CommandNode):
+    async def _check_storage(self) -> None:
+        """The probe opens no stream, and is needed before the realm's data is migrated."""
+
+
 async def any_enroller_runs(realm: RealmFolder) -> bool:
     """Send the probe to one enroller. Raises `NotConnected`."""
     from agentbus.security.enroller._codec import EnrolmentGrant, EnrolmentRequest
     from agentbus.security.enroller._model import PROBE
 
-    node = CommandNode(realm.url, identity=temporary_operator(realm, PROBE_S))
+    node = _ProbeNode(realm.url, identity=temporary_operator(realm, PROBE_S))
     await node.start(timeout_s=CONNECT_S)
     try:
         await node.request(EnrolmentRequest(admission=PROBE), EnrolmentGrant, timeout_s=PROBE_S)
