@@ -40,7 +40,7 @@ from typing import NamedTuple, Protocol
 from .._concurrency._tasks import cancel, spawn, wait_for_event
 from ..errors import AgentBusError, Conflict, StorageFailed
 from ..messaging._durable._durable_streams import SEEN_BYTES, seen_spec
-from ..transports._interface import Job, JobView, StoredMessage, Transport
+from ..transports._interface import Job, StoredMessage, Transport
 from ..transports._unguessable_ids import unguessable_id
 from ._claim_window import ClaimWindow
 from ._replay_claim_pages import NAME_BYTES, PAGES, Page, SharedPage
@@ -521,21 +521,3 @@ def page_of(key: bytes, epoch: int, source: str, subject: str) -> tuple[str, byt
     """Return a stream's page, as a subject token, and the stream's name on that page. Two keys never share a page."""
     stream = sha256(b"\0".join((key, b"%d" % epoch, source.encode(), subject.encode()))).digest()
     return f"{sha256(key).hexdigest()[:32]}{stream[-1] % PAGES:02x}", stream[:NAME_BYTES]
-
-
-class ClaimedJob(JobView):
-    """A delivery that calls `done` when it is acknowledged or discarded. Kept for programs that use version 0.1."""
-
-    __slots__ = ("_done",)
-
-    def __init__(self, job: Job, done: Callable[[], None]) -> None:
-        super().__init__(job)
-        self._done = done
-
-    def ack(self) -> None:
-        super().ack()
-        self._done()
-
-    def discard(self) -> None:
-        super().discard()
-        self._done()

@@ -18,7 +18,7 @@ from agentbus.security.electorate import Member
 from agentbus.security.electorate._codec import MAX_SEATS
 from agentbus.security.enroller._service import Enroller
 from agentbus.security.realm._admission_config import AdmissionConfig
-from agentbus.security.realm._operator_folder import ENROLLER
+from agentbus.security.realm._operator_folder import ENROLLER, replace_join_key
 from agentbus.security.realm._registry_file import open_books
 from agentbus.security.realm._server_push_and_drift import push
 from bench._harness.realm_servers import World, Worlds
@@ -122,11 +122,10 @@ async def test_a_revoked_members_word_counts_for_nothing_at_once(worlds: Worlds)
 
 
 async def test_another_join_key_counts_at_once(world: World) -> None:
-    """A key that too many know is replaced by writing another into its file."""
     async with world.enroller():
         former = by_key(world)
         await come(world, "first", former)
-        (world.realm.enroller / "join.key").write_text("another\n")
+        replace_join_key(world.realm.folder)
         with pytest.raises(Refused, match="not this realm's join key"):
             await come(world, "second", former)
         await come(world, "second", by_key(world))

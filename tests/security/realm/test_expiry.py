@@ -134,7 +134,7 @@ async def test_doctor_reports_what_has_expired_although_no_server_can_be_reached
 
 @pytest.mark.slow
 async def test_doctor_reports_the_files_that_machine_files_replace_only_while_they_are_in_use(tmp_path: Path) -> None:
-    realm, made_s = aged_realm(tmp_path, 340, machines=True)
+    realm, made_s = aged_realm(tmp_path, 340)
 
     async def expiries(timeout: str) -> list[str]:
         findings = (await agentbus("doctor", str(realm.folder), "--json", "--timeout", timeout)).objects
