@@ -6,7 +6,7 @@ import pytest
 
 from agentbus.errors import StorageFull, Unauthorized
 from agentbus.runtime._durable import _shared_keys
-from agentbus.runtime._durable._shared_keys import SharedKeyRecord
+from agentbus.runtime._durable._shared_keys import DEPLOYMENT_S, SharedKeyRecord
 from tests.entities.journal import simulated
 
 from .test_shared_ids import AFTER_THE_WINDOW_S, outcome
@@ -33,9 +33,13 @@ async def interrupt(sim, bank, node):
     await sim.sleep(AFTER_THE_WINDOW_S)
 
 
-def test_event_that_began_without_the_switch_keeps_its_receivers_keys():
+@pytest.mark.parametrize("is_rolling", [False, True])
+def test_event_that_began_without_the_switch_keeps_its_receivers_keys(is_rolling):
     async def scenario(sim, bank):
         await start(sim, "old", strict=None)
+        if is_rolling:
+            await (await start(sim, "first")).stop()
+            await sim.sleep(10)
         await interrupt(sim, bank, "old")
         await start(sim, "new")
         await sim.sleep(40)
@@ -43,7 +47,7 @@ def test_event_that_began_without_the_switch_keeps_its_receivers_keys():
     assert outcome(scenario) == TWO_EVENTS_WITH_ONE_KEY
 
 
-def test_another_name_can_take_over_after_the_deployment():
+def test_another_name_can_take_over_after_the_deployment(monkeypatch):
     async def scenario(sim, bank):
         await (await start(sim, "old", strict=None)).stop()
         await start(sim, "new")
@@ -52,6 +56,7 @@ def test_another_name_can_take_over_after_the_deployment():
         await start(sim, "other", "bert")
         await sim.sleep(40)
 
+    monkeypatch.setattr(_shared_keys, "DEPLOYMENT_S", 10)
     assert outcome(scenario) == TWO_EVENTS_WITH_ONE_KEY
 
 
@@ -66,16 +71,6 @@ async def time_of(record):
 
 
 @simulated
-async def test_time_follows_the_brokers_clock(sim, monkeypatch):
-    node = await start(sim, "old", strict=None)
-    await sim.sleep(100)
-    bus = node._port().bus
-    now_us = bus.clock_us()
-    monkeypatch.setattr(bus, "clock_us", lambda: now_us - 60_000_000)
-    assert await time_of(record_at(node)) == now_us // 1_000_000 + 1
-
-
-@simulated
 async def test_node_adopts_the_time_of_a_node_that_writes_first(sim, monkeypatch):
     record = record_at(await sim.node("late"))
     choose = record._first_time_s
@@ -83,7 +78,7 @@ async def test_node_adopts_the_time_of_a_node_that_writes_first(sim, monkeypatch
     async def choose_after_another_start():
         await start(sim, "early")
         chosen_s = await choose()
-        assert chosen_s > 0
+        assert chosen_s > DEPLOYMENT_S
         return chosen_s
 
     monkeypatch.setattr(record, "_first_time_s", choose_after_another_start)

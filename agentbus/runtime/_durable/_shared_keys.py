@@ -5,8 +5,8 @@ its keys, but a first attempt leaves no record. The first agent with the setting
 of its durable name, in ``{realm}.seen.{node}.reader.keys.{consumer}``. The events that the broker has stored before
 that time keep the name.
 
-The time is 0 for a new consumer, and otherwise the present. The copies without the setting must therefore have stopped.
-A storage time, unlike a sequence number, also identifies a retried dead letter.
+The time is 0 for a new consumer. Otherwise, it is in the future, because copies without the setting continue to start
+events during a rolling deployment. A storage time, unlike a sequence number, also identifies a retried dead letter.
 """
 
 from __future__ import annotations
@@ -25,6 +25,8 @@ from ...transports._interface import Inspecting, StoredMessage, last_confirmed
 from ...transports._stream_specs import NoConsumer
 from ...transports._unguessable_ids import unguessable_id
 
+DEPLOYMENT_S = 3600
+"""How long copies without `strict_idempotency` may continue to run."""
 CHECK_S = 3600.0
 MAX_DIGITS = 20
 
@@ -70,9 +72,7 @@ class SharedKeyRecord:
             await transport.consumer_position(self._streams.log, self._consumer, timeout_s=STORAGE_S)
         except NoConsumer:
             return 0
-        # Storage times follow the broker's clock, which may be ahead of this node's clock.
-        log = await transport.stream_state(self._streams.log, timeout_s=STORAGE_S)
-        return int(log.time_s or self._bus.clock_us() / 1e6) + 1
+        return self._bus.clock_us() // 1_000_000 + DEPLOYMENT_S
 
     async def _keep(self) -> None:
         while True:
