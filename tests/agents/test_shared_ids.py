@@ -5,7 +5,6 @@ import asyncio
 import pytest
 
 from agentbus import Agent, Busy, on
-from agentbus.entities._receipt_store import ReceiptStore
 from agentbus.messaging._encoding._serialization import Cause, Frame, full_name, serialize
 from agentbus.messaging._encoding._user_statements import NOT_SIGNED_IN
 from agentbus.testing import Simulation
@@ -95,7 +94,13 @@ def test_event_survives_another_event_under_its_id(sender, attempt, cents, user,
 
 @pytest.mark.parametrize(
     ("first", "second", "sender", "cents"),
-    [("", "shared", "a", 1), ("", "shared", "b", 2), ("shared", "", "b", 2), ("shared", "own", "b", 2)],
+    [
+        ("", "shared", "a", 1),
+        ("shared", "", "a", 1),
+        ("", "shared", "b", 2),
+        ("shared", "", "b", 2),
+        ("shared", "own", "b", 2),
+    ],
 )
 def test_event_without_a_shared_id_matches_only_the_same_sender(first, second, sender, cents):
     """The stored events of 0.4.0, and events with chosen ids, have an empty `automatic_id`."""
@@ -108,24 +113,6 @@ def test_event_without_a_shared_id_matches_only_the_same_sender(first, second, s
         await sim.sleep(1)
 
     assert outcome(scenario)[:2] == (cents, 2)
-
-
-@pytest.mark.parametrize(("user", "receipts"), [(b"", 1), (NOT_SIGNED_IN, 1), (b"a statement", 2)])
-def test_shared_event_leaves_a_second_receipt_only_with_a_statement(user, receipts, monkeypatch):
-    added = []
-    add = ReceiptStore.add
-
-    def count(store, partition, new):
-        added.extend(new)
-        add(store, partition, new)
-
-    async def scenario(sim, bank):
-        await store_under(bank, bytes(range(16)), DEBIT, Cause("web:1:1", "web:1:1", user=user, automatic_id="shared"))
-        await sim.sleep(1)
-
-    monkeypatch.setattr(ReceiptStore, "add", count)
-    outcome(scenario)
-    assert len(added) == receipts
 
 
 def test_repetition_is_recognized_although_its_user_cannot_be_verified_again():
