@@ -151,7 +151,7 @@ async def test_secure_server_migrates_its_own_realm(tmp_path):
     async with release.running(words):
         await release.enroll()
     async with python("-m", "agentbus", *words.split(), cwd=tmp_path) as server:
-        await line(server.stdout)
+        assert "error" not in json.loads(await line(server.stdout))
         await check_works(tmp_path)
         assert (await end(server, signal.SIGTERM)).status == 0
 
@@ -182,7 +182,7 @@ async def test_interrupted_conversion_keeps_tokens_and_the_renewal_of_operators(
         await release.run(f"realm token realm {node}.token --node {node} --agent shop")
     async with own_server(tmp_path):
         async with release.enroller("realm/enroller"):
-            await release.run("identity enroll old.id --token old.token")
+            await release.run("identity enroll old.id --joiner realm/joiner.id --token old.token")
             refused = await push(tmp_path)
             assert (refused.status, MigratingFolder(tmp_path / "realm").lacks_machine_files) == (1, True)
         monkeypatch.setattr(_folder_migration, "finish", interrupt)
@@ -206,7 +206,7 @@ async def test_interrupted_conversion_keeps_tokens_and_the_renewal_of_operators(
 @pytest.mark.parametrize("option", ["--register=elsewhere/register.json", "--machines"])
 async def test_enroller_that_ran_elsewhere_needs_its_register_or_consent_to_lose_it(tmp_path, option):
     release = Release(WITHOUT_MACHINE_FILES, tmp_path)
-    await release.create()
+    await release.run(f"realm init realm --name plant --port {free_port()}")
     await release.run("realm token realm guest.token --node guest")
     shutil.copytree(tmp_path / "realm/enroller", tmp_path / "elsewhere")
     async with own_server(tmp_path):

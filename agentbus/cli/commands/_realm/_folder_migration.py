@@ -209,7 +209,7 @@ async def finish(realm: MigratingFolder, now_s: int) -> None:
     An enroller updates the streams of a site that is offline, as soon as the site returns.
     """
     state = realm.state
-    async with connect_as(realm, "operator", now_s, TIMEOUT_S) as transport:
+    async with connect_as(realm, "enroller", now_s, TIMEOUT_S) as transport:  # Only this role creates the register.
         # Empty servers must stay empty for a restore. Otherwise, their first enroller creates all streams.
         if await _exists(transport, log_spec(state.public.realm, StreamLimits()).name):
             await asyncio.gather(*(forbid_rollups(transport, state, site) for site in ("", *state.sites)))
