@@ -1,7 +1,7 @@
 """Measure restarts in voting: whether all voters end with one state, and how long a long log delays clerks and voters.
 
-Run ``python -m bench.votes_restarts``. With ``--against VERSION``, that version runs the same histories, and its
-standby takes over the same log. The exit status is 1 if a figure misses its limit.
+Run ``python -m bench.votes_restarts``. With ``--against VERSION``, that version runs the same histories. The
+exit status is 1 if a figure misses its limit.
 
 The histories are simulated, with charter changes, restarts and slow `@enacts` methods. The clerks are killed on three
 servers with identities.
@@ -171,7 +171,7 @@ async def decide(node: Node, number: int) -> float:
     return time.monotonic() - began_s
 
 
-async def takeovers(decisions: int, reference: dict[str, Path], folder: Path) -> bool:
+async def takeovers(decisions: int, folder: Path) -> bool:
     """Kill one clerk after another, on three servers with identities."""
     from bench._harness.machine_fleet import Fleet  # An earlier release cannot import this module.
     from bench._harness.nats_server import free_port
@@ -186,11 +186,11 @@ async def takeovers(decisions: int, reference: dict[str, Path], folder: Path) ->
         identity = Identity(fleet.by_hand("hall", "agent", "clerk", "voter", *SIGNERS))
         node = await processes.enter_async_context(Node(identity=identity, agents=witnesses(folder)))
 
-        async def start_clerk(tree: Path) -> asyncio.subprocess.Process:
+        async def start_clerk() -> asyncio.subprocess.Process:
             file = folder / f"office-{next(numbers)}"
             fleet.by_hand(file.name, "agent", "clerk").save(file)
             call, pipe = command(f"asyncio.run(host_clerk({str(file)!r}))"), subprocess.PIPE
-            process = await asyncio.create_subprocess_exec(*call, cwd=tree, env=ENVIRONMENT, stdin=pipe, stdout=pipe)
+            process = await asyncio.create_subprocess_exec(*call, cwd=ROOT, env=ENVIRONMENT, stdin=pipe, stdout=pipe)
             processes.push_async_callback(process.wait)
             processes.callback(lambda: process.returncode is None and process.kill())
             assert process.stdout is not None
@@ -198,7 +198,7 @@ async def takeovers(decisions: int, reference: dict[str, Path], folder: Path) ->
             return process
 
         await write_log(node, decisions)
-        active = await start_clerk(ROOT)
+        active = await start_clerk()
         print(f"first start with {decisions} decisions and no index: {await decide(node, decisions):.1f} s", flush=True)
         began_s, voter = time.monotonic(), Agreeing(CHARTER, KEYS[9])
         await node.add(voter, name="voter")
@@ -206,16 +206,14 @@ async def takeovers(decisions: int, reference: dict[str, Path], folder: Path) ->
             await voter.enacted_s.get()
         print(f"start of a voter, first {sample} decisions: {time.monotonic() - began_s:.1f} s", flush=True)
         await node.remove("voter")
-        standbys = [("this version", ROOT, age_s) for age_s in (5, 5, 0, 0)]
-        standbys += [(name, tree, 5) for name, tree in reference.items()]
         met = True
-        for number, (name, tree, age_s) in enumerate(standbys, decisions + 1):
-            standby = await start_clerk(tree)
+        for number, age_s in enumerate((5, 5, 0, 0), decisions + 1):
+            standby = await start_clerk()
             await asyncio.sleep(age_s)
             active.kill()
             active, took_s = standby, await decide(node, number)
-            print(f"{name}: from the kill to a decision, standby started {age_s} s earlier: {took_s:.1f} s", flush=True)
-            met &= tree != ROOT or took_s <= 5
+            print(f"from the kill to a decision, standby started {age_s} s earlier: {took_s:.1f} s", flush=True)
+            met &= took_s <= 5
         return met
 
 
@@ -223,7 +221,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seeds", type=int, default=200, help="the number of histories; 0 skips them")
     parser.add_argument("--decisions", type=int, default=20_000, help="the length of the log; 0 skips the takeovers")
-    parser.add_argument("--against", metavar="VERSION", help="also measure this version")
+    parser.add_argument("--against", metavar="VERSION", help="also run the histories with this version")
     arguments = parser.parse_args()
     configure("critical")
     met = True
@@ -237,7 +235,7 @@ def main() -> int:
             for name, tree in reference.items():
                 histories(name, tree, arguments.seeds)
         if arguments.decisions:
-            met &= asyncio.run(takeovers(arguments.decisions, reference, Path(folder)))
+            met &= asyncio.run(takeovers(arguments.decisions, Path(folder)))
     print("ok" if met else "MISSED: all states must be right, and a takeover may take 5 s")
     return 0 if met else 1
 

@@ -49,7 +49,7 @@ def arguments(argv: Sequence[str] | None) -> argparse.Namespace:
     add("--json", action="store_true", help="print JSON, in which null means that something never happened")
     add("--events", type=int, default=20_000, help="number of events in the part 'exact' (default: %(default)s)")
     add("--orders", type=int, default=5_000, help="number of orders in the part 'shop' (default: %(default)s)")
-    add("--commit", help=f"run 'shop' with this version's code, and compare 'rates' with it instead of {REFERENCE}")
+    add("--commit", help=f"compare 'rates' with this version instead of {REFERENCE}")
     add("--faults", type=int, default=20, help="number of faults in 'exact' and 'shop' (default: %(default)s)")
     add("--rounds", type=int, default=5, help="repetitions in 'takeover' and 'rates' (default: %(default)s)")
     add("--duration", type=float, default=600, metavar="SECONDS", help="duration of 'relapse' (default: %(default)s)")
@@ -65,7 +65,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     asked = arguments(argv)
     parts = {
         "exact": partial(exact, events=asked.events, faults=asked.faults),
-        "shop": partial(shop, orders=asked.orders, faults=asked.faults, commit=asked.commit),
+        "shop": partial(shop, orders=asked.orders, faults=asked.faults),
         "rates": partial(rates, rounds=asked.rounds, commit=asked.commit or REFERENCE),
         "takeover": partial(takeover, rounds=asked.rounds),
         "healing": healing,
@@ -74,8 +74,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     chosen = {name: partial(parts[name], identities=asked.identities) for name in asked.parts or PARTS}
 
     def title(name: str) -> str:
-        commit = f", at {asked.commit}" if asked.commit and name == "shop" else ""
-        return f"{name}, {'with' if asked.identities else 'without'} identities{commit}"
+        return f"{name}, {'with' if asked.identities else 'without'} identities"
 
     about = {"identities": asked.identities, "commit": asked.commit}
     return run_parts(chosen, title, check=asked.check, json_fields=about if asked.json else None)

@@ -96,8 +96,9 @@ class Setup:
 class Fleet:
     """The running members by node name, their server, and the benchmark's own node. Use `fleet` to create one."""
 
-    def __init__(self, folder: Path, server: Cluster, caller: Node, *, identities: bool, source: Path) -> None:
-        self._folder, self._identities, self._source = folder, identities, source
+    def __init__(self, folder: Path, server: Cluster, caller: Node, *, identities: bool) -> None:
+        self._folder = folder
+        self._identities = identities
         self.server, self.caller = server, caller
         self.realm = _SIGNED_REALM if identities else "default"
         self.members: dict[str, subprocess.Popen[bytes]] = {}
@@ -147,7 +148,7 @@ class Fleet:
         with (self._folder / f"{name}.log").open("ab") as log:
             return subprocess.Popen(
                 command,
-                cwd=self._source,  # `python -m` searches this folder first.
+                cwd=ROOT,
                 env={**os.environ, "PYTHONPATH": str(ROOT)},
                 stdin=subprocess.DEVNULL,
                 stdout=log,
@@ -157,9 +158,7 @@ class Fleet:
 
 
 @asynccontextmanager
-async def fleet(
-    parent: Path, *, identities: bool, source: Path = ROOT, setup: Setup | None = None
-) -> AsyncGenerator[Fleet]:
+async def fleet(parent: Path, *, identities: bool, setup: Setup | None = None) -> AsyncGenerator[Fleet]:
     """Run a fleet without members in a new subfolder of `parent`, and kill its processes at the end of the block."""
     folder = Path(tempfile.mkdtemp(prefix="fleet-", dir=parent))
     setup = setup or Setup()
@@ -171,7 +170,7 @@ async def fleet(
             settings = {"jetstream": {"sync_interval": "always"}} if setup.sync else None
             server = await stack.enter_async_context(Cluster(setup.servers, folder=folder, settings=settings))
             caller = Node(server.url, name=_CALLER, durable=setup.log)
-        running = Fleet(folder, server, await stack.enter_async_context(caller), identities=identities, source=source)
+        running = Fleet(folder, server, await stack.enter_async_context(caller), identities=identities)
         stack.callback(running.kill_all)
         yield running
 

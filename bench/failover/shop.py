@@ -15,7 +15,7 @@ from pathlib import Path
 from agentbus import AgentBusError, Node
 
 from .figure import Figure
-from .fleet import PATIENCE_S, Fleet, RunFailed, fleet, source_of
+from .fleet import PATIENCE_S, Fleet, RunFailed, fleet
 from .shop_agents import CANCELLED, PAYMENT_LIMIT_S, Books, Holder, Inspect, Orders, Paid, Placed
 from .shop_audit import Purchase, Results, audit
 
@@ -150,9 +150,8 @@ async def _settle(shops: Fleet, purchases: Mapping[int, Purchase]) -> None:
         await asyncio.sleep(1.0)
 
 
-async def shop(folder: Path, *, identities: bool, orders: int, faults: int, commit: str | None) -> list[Figure]:
-    """Run the shop with the code of a commit, or of this checkout. The customers always use this checkout."""
-    async with fleet(folder, identities=identities, source=source_of(commit, folder)) as shops:
+async def shop(folder: Path, *, identities: bool, orders: int, faults: int) -> list[Figure]:
+    async with fleet(folder, identities=identities) as shops:
         await _start_missing(shops)
         purchases = await _trade(shops, orders, faults)
         await _settle(shops, purchases)

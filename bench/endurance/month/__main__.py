@@ -4,7 +4,8 @@ The shop has two entities, a singleton, three competitive carriers, Alarms, and 
 approval. It runs with self-healing on three servers, with identities and the default settings. Customers place an
 order every two seconds, and ask for a refund of every fourth order. The operator uses only the manual's commands.
 
-agentbus 0.4.0 creates the realm and runs the first release. After the upgrade, each deployment replaces the shop's
+The last release of agentbus creates the realm, and runs the shop's first release. The operator then stops all nodes,
+migrates the realm, and starts the nodes with this version. After that upgrade, each deployment replaces the shop's
 two nodes with nodes that have new names and keys. Between the deployments, the shop goes through three key rotations,
 a backlog for a stopped reader, a lost machine, a changed state with a rollback, and a backup. That backup is restored
 at the end. Workers are also added and removed beside a backlog, the servers restart one after another, and the bank's
@@ -29,6 +30,7 @@ from collections.abc import Sequence
 from dataclasses import asdict, replace
 from pathlib import Path
 
+from ..._harness.checkout import RELEASES
 from ...machines.__main__ import show
 from ...machines.hosts import Machines
 from ...machines.manual import ROOT
@@ -40,7 +42,7 @@ from .schedule import Month, Plan
 
 FULL = Plan(deployments=60, period_s=25.0, photos=2000)
 QUICK = Plan(deployments=4, period_s=0.0, photos=10)
-OLD_VERSION = ".venv-released/*/agentbus_network-0.4.0.dist-info"
+LAST_RELEASE = ROOT / ".venv-released" / [*RELEASES.values()][-1]
 
 
 def parse(argv: Sequence[str] | None) -> tuple[Plan, Path]:
@@ -49,16 +51,15 @@ def parse(argv: Sequence[str] | None) -> tuple[Plan, Path]:
     parser.add_argument("--deployments", type=int, help=f"the number of deployments (default: {FULL.deployments})")
     parser.add_argument("--period-s", type=float, help=f"minimum seconds per deployment (default: {FULL.period_s:g})")
     parser.add_argument("--photos", type=int, help=f"the backlog, in events of 500 kB (default: {FULL.photos})")
-    parser.add_argument("--old", type=Path, help="the folder in which agentbus 0.4.0 is installed")
+    parser.add_argument("--old", type=Path, default=LAST_RELEASE, help="the folder of the last release of agentbus")
     options = parser.parse_args(argv)
     chosen = {name: value for name in asdict(FULL) if (value := getattr(options, name)) is not None}
     plan = replace(QUICK if options.quick else FULL, **chosen)
     if plan.deployments < QUICK.deployments:
         parser.error(f"--deployments must be at least {QUICK.deployments}")
-    old = options.old or next((found.parent for found in ROOT.glob(OLD_VERSION)), None)
-    if old is None or not (old / "agentbus").is_dir():
-        parser.error("agentbus 0.4.0 was not found. Run `make released`, or pass the folder with --old.")
-    return plan, old.resolve()
+    if not (options.old / "agentbus").is_dir():
+        parser.error(f"{options.old} has no agentbus. Run `make released`, or pass the release's folder with --old.")
+    return plan, options.old.resolve()
 
 
 def show_growth(early: Measurement, late: Measurement) -> bool:

@@ -1,7 +1,7 @@
 """A client program with the customers and the approver. After SIGTERM, it finishes the open orders.
 
-The customers never repeat a call. With the argument ``events``, they only publish durable events, because the requests
-of agentbus 0.4.0 would need retry loops. With ``requests``, they also call the shop's agents and wait for the replies.
+The customers never repeat a call. With the argument ``events``, they only publish durable events, as the shop's
+first release expects. With ``requests``, they also call the shop's agents and wait for the replies.
 """
 
 from __future__ import annotations

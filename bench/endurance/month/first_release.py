@@ -1,4 +1,4 @@
-"""The shop's first release, which uses only the API of agentbus 0.4.0.
+"""The shop's first release, which also runs with the last release of agentbus.
 
 The handlers add to their state without checking for duplicates, so that the audit sees each repeated effect.
 """

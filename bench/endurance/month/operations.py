@@ -137,14 +137,19 @@ class Operator:
         self.restart_customers("events")
 
     def upgrade(self) -> None:
-        """Follow docs/upgrading.md. The shop has no gateway, and its entities choose no ids."""
+        """Follow docs/upgrading.md. Refunds that wait for their approval continue afterwards."""
         self.back_up("before-upgrade.backup")
+        self._stop_everything()
         del self.machines.variables["PYTHONPATH"]
         self.report(self.run("agentbus --version"))
-        self.wait_for_replicas()
         for host in HOSTS:
-            self.restart_server(host)
-        self.deploy_in_turn(*SHOPS, PARTNER)
+            self._start_server(host)
+        self.report(self.repeat("agentbus realm push prod"))
+        for host in HOSTS:
+            self._market.copy_file(host)
+        self.wait_for_replicas()
+        self.start_bank()
+        self.deploy(PARTNER, *SHOPS)
         self.restart_customers("events")
         self._restart_dashboard()
         self.report(self.run(DOCTOR))
@@ -205,8 +210,7 @@ class Operator:
 
     def restore(self, file: str) -> None:
         """Follow docs/guides/backup.md."""
-        for machine, role in sorted(self._logs, key=lambda service: service[1] == "server"):
-            self.stop(machine, role)
+        self._stop_everything()
         for host in HOSTS:
             shutil.rmtree(self.machines.home(host) / ".local")
             self._start_server(host, "--no-enroller")
@@ -232,6 +236,12 @@ class Operator:
     def stop(self, machine: str, role: str) -> None:
         if log := self._logs.pop((machine, role), None):
             self.machines.stop({machine: log}, PATIENCE_S)
+
+    def _stop_everything(self) -> None:
+        """Stop the customers first, so that none of their calls fails, and the servers last."""
+        order = {"customers": 0, "bank": 2, "server": 3}
+        for machine, role in sorted(self._logs, key=lambda service: order.get(service[1], 1)):
+            self.stop(machine, role)
 
     def _start_nodes(self, role: str, hosted: Mapping[str, Mapping[str, str]]) -> list[str]:
         """Start a node with the given agents on each machine, and return the names of the nodes."""
