@@ -86,7 +86,7 @@ async def test_a_new_state_version_converts_the_states_of_the_release(url):
     async with Node(url, agents=release(state=Mills, state_version=2, upgrade_state=upgrade)) as new:
         assert '"state_version": 1' in (await agentbus("entity", "show", "shop", "k0", f"--url={url}")).out
         assert {Mills.FromString(await stored(new, key)).mills for key in KEYS * 2} == {50}
-    assert "cannot be removed" in (await agentbus("entity", "rm-type", "shop", "state:2", f"--url={url}")).err
+        assert "cannot be removed" in (await agentbus("entity", "rm-type", "shop", "state:2", f"--url={url}")).err
 
 
 async def test_a_missing_field_of_the_release_only_warns_and_can_be_retired(url, caplog):
