@@ -45,7 +45,7 @@ async def _input_lines() -> AsyncIterator[str]:
 
     threading.Thread(target=read, name="standard input", daemon=True).start()
     while line := await lines.get():
-        yield line.decode(errors="replace")
+        yield line.decode(errors="surrogateescape")  # The SDK then answers invalid UTF-8 with an error.
 
 
 class StdioGateway(Agent):

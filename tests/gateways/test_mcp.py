@@ -1,8 +1,10 @@
 """The official MCP client with the gateway, over HTTP and over standard input and output."""
 
 import asyncio
+import json
 import os
 import sys
+from subprocess import PIPE
 
 import httpx2
 import mcp_types as types
@@ -274,3 +276,18 @@ async def test_stdio_server_logs_elsewhere_and_announces_late_agents(tmp_path, m
         assert isinstance(await received.get(), types.ToolListChangedNotification)
         assert text_of(await client.call_tool("ask_stall", {"text": "who"})).startswith("mcp mcp")
         assert received.empty()  # A line that is not JSON-RPC would arrive as an exception.
+
+
+@pytest.mark.slow
+async def test_stdio_server_refuses_a_request_that_is_not_utf8_and_continues():
+    words = ["-m", "agentbus", "mcp", "stall", "--url", "memory://"]
+    server = await asyncio.create_subprocess_exec(sys.executable, *words, stdin=PIPE, stdout=PIPE)
+    try:
+        for encoding, outcome in (("cp1252", "error"), ("utf-8", "result")):
+            line = '{"jsonrpc": "2.0", "id": 7, "method": "ping", "params": {"name": "Zoë"}}\n'
+            server.stdin.write(line.encode(encoding))
+            reply = json.loads(await server.stdout.readline())
+            assert (reply["id"], outcome in reply) == (7, True)
+    finally:
+        server.stdin.close()
+        await server.wait()
