@@ -6,16 +6,31 @@
 from __future__ import annotations
 
 import inspect
+import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from inspect import cleandoc
+from textwrap import dedent
 from typing import Any
 
 from ...errors import DefinitionError
 from .._chat_types import ToolDefinition
 from ._argument_schema import Arguments, output_schema
 from ._codec import NAME, ToolOffer
-from ._docstrings import read_docstring
 from ._tool_call_approval import ApprovalRule
+
+_TITLES = "(?:Args|Arguments|Parameters|Params|Keyword Args|Keyword Arguments|Other Parameters)"
+_INDENTED = r"(?:\n(?:[ \t].*)?$)*"
+"""All following lines that are indented or empty."""
+_GOOGLE = re.compile(rf"^{_TITLES}:[ \t]*$({_INDENTED})\n?", re.MULTILINE)
+_GOOGLE_ENTRY = re.compile(rf"^\*{{0,2}}(\w+)(?:[ \t]*\(.*?\))?[ \t]*:(.*{_INDENTED})", re.MULTILINE)
+_NUMPY = re.compile(rf"^{_TITLES}[ \t]*\n-{{3,}}[ \t]*$((?:\n(?!.+\n-{{3,}}).*)*)\n?", re.MULTILINE)
+_NUMPY_ENTRY = re.compile(rf"^(\w+(?:,[ \t]*\w+)*)[ \t]*(?::.*)?$({_INDENTED})", re.MULTILINE)
+_SPHINX = re.compile(
+    rf"^:(?:param|parameter|arg|argument|key|keyword) (?:[^:\n]* )?(\w+):(.*{_INDENTED})\n?", re.MULTILINE
+)
+_SPHINX_TYPE = re.compile(rf"^:type \w+:.*{_INDENTED}\n?", re.MULTILINE)
+
 
 TIMEOUT_S = 60.0
 """The default timeout of a tool call."""
@@ -83,3 +98,20 @@ def marked(member: object) -> ToolSpec | None:
     """Return the specification that `@tool` stored on a function or method, or None if there is none."""
     found = getattr(member, MARK, None)
     return found if isinstance(found, ToolSpec) else None
+
+
+def read_docstring(text: str) -> tuple[str, dict[str, str]]:
+    """Split a Google, NumPy or Sphinx docstring into the description of the function and of each argument.
+
+    All other text must reach the model as it was written, because stored recordings are matched by it. A docstring
+    parser such as griffe cannot restore that text, so it would not replace the patterns.
+    """
+    text = cleandoc(text)
+    entries: list[tuple[str, str]] = _SPHINX.findall(text)
+    for section, entry in ((_GOOGLE, _GOOGLE_ENTRY), (_NUMPY, _NUMPY_ENTRY)):
+        for body in section.findall(text):
+            entries += entry.findall(dedent(body))
+    for pattern in (_GOOGLE, _NUMPY, _SPHINX, _SPHINX_TYPE):
+        text = pattern.sub("", text)
+    arguments = {name.strip(): " ".join(words.split()) for names, words in entries for name in names.split(",")}
+    return text.strip(), arguments

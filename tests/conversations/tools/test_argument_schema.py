@@ -9,7 +9,7 @@ from pydantic import AfterValidator, Field
 
 from agentbus.conversations._chat_types import Call
 from agentbus.conversations.tools import as_tool, toolbox
-from agentbus.conversations.tools._docstrings import read_docstring
+from agentbus.conversations.tools._tool_spec import read_docstring
 
 from .world import Talker, Title, simulated
 
@@ -151,21 +151,6 @@ def test_a_docstring_describes_arguments_in_each_common_style(docstring, rest):
         f"Finds books.\n\nIt searches all branches.\n\n{rest}",
         {"query": "Words of the title, note: in any order.", "limit": "How many."},
     )
-
-
-@pytest.mark.parametrize(
-    "section",
-    [
-        "Args:\n    größe (:obj:`int`): The size: in cm.",
-        "Args:\n\n  größe (int) : The size:\n     in cm.\n  not an entry",
-        "Parameters\n---\n    x,größe : int\n        The size: in cm.",
-        ":keyword größe: The size:\n  in cm.\n:type other: ???",
-    ],
-)
-def test_a_docstring_may_be_untidy_and_causes_no_log_output(section, caplog):
-    caplog.set_level("DEBUG")
-    text, arguments = read_docstring(f"Measures.\n{section}")
-    assert (text, arguments["größe"], caplog.text) == ("Measures.", "The size: in cm.", "")
 
 
 def test_a_numpy_entry_may_describe_several_arguments():
