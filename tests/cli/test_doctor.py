@@ -122,7 +122,8 @@ async def test_one_push_gives_an_older_realm_on_one_server_all_that_it_lacks(tmp
         world.realm.renew(int(time.time()) + 60)
         settings = world.realm.server() / "server.conf"
         settings.write_text(settings.read_text().replace("max_connections: 4096", "max_connections: 9000"))
-        finding, _no_enroller = await doctor(place)
+        finding, _no_enroller, undelivered = await doctor(place)
+        assert undelivered["problem"].startswith("The enrollers have not received")
         assert finding["problem"].endswith("from its files: max_connections, certificate.")
         assert finding["remedy"].startswith("Restart it")
     finally:

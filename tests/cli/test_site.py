@@ -176,7 +176,10 @@ def test_removing_a_site_revokes_its_key_in_all_accounts(realm):
     assert RealmFolder(realm.folder).public.sites == {}
 
 
-def test_an_identity_that_is_enrolled_for_a_site_has_its_reserve(realm):
+def test_an_identity_that_is_enrolled_for_a_site_has_its_reserve(tmp_path):
+    realm = create(tmp_path, Layout(realm="shop"), now_s=NOW_S, port=free_port())
+    make_hub(realm, "hub.example:7422", NOW_S)
+    write_site(realm, "north", NOW_S, **NORTH)
     path = realm.folder / "till.id"
     run("identity", "enroll", path, "--realm-dir", realm.folder, "--node", "till", "--site", "north")
     enrolled = Credentials.load(path).enrolled

@@ -382,6 +382,7 @@ def _warn(realm: RealmFolder) -> None:
 def _warn_of_ignored_options(arguments: Namespace, config: Path) -> None:
     """Warn about each option that a secure server ignores because its configuration file takes precedence."""
     from agentbus.messaging._sites._config_syntax import parse_config
+    from agentbus.security._credentials import read_secret
     from agentbus.security.realm._server_config import has_setting
 
     requested = (
@@ -391,7 +392,7 @@ def _warn_of_ignored_options(arguments: Namespace, config: Path) -> None:
         ("--monitor-port", "http", arguments.monitor_port and f"127.0.0.1:{arguments.monitor_port}"),
         ("--sync-interval", "sync_interval", arguments.sync_interval),
     )
-    settings = parse_config(config.read_text("utf-8", "replace"), config)
+    settings = parse_config(read_secret(config, "restore it from a backup"), config)
     for option, name, value in requested:
         if value and not has_setting(settings, name, value):
             note(f"warning: {option} is ignored, because a secure server reads the setting {name} from {config}")

@@ -41,6 +41,7 @@ from ..realm._join_token import is_token_proof
 from ..realm._operator_folder import join_key, signing_key
 from ..realm._registry_file import RegistryFile
 from ..realm._server_config import MAX_SERVERS
+from ..realm._state_file import read_state
 from ._codec import EnrolmentGrant, EnrolmentRequest, decode_request, encode_grant, encode_puzzle
 from ._enrolment_decisions import RESERVED, EnrolmentDecider, EnrolmentTerms, RenewalPolicy, machine_node, policy_of
 from ._key_source import KeySource
@@ -136,6 +137,7 @@ class Enroller(Agent):
     ) -> None:
         self._folder = folder = Path(folder)
         self._clock = clock
+        read_state(folder)  # This explains a wrong folder better than a missing key would.
         self._streams = StreamProvisioner(streams, bucket_bytes)
         self._sites = SiteProvisioner()
         # A newcomer may get its puzzle from one enroller, and send the solution to another.

@@ -87,7 +87,7 @@ async def test_disk_that_refuses_writes_is_an_error(tmp_path):
 
 async def test_servers_that_never_start_are_info_at_first_and_then_reported(tmp_path, monkeypatch):
     monkeypatch.setattr(_log_levels, "ROUTE_ATTEMPTS", 2)
-    monkeypatch.setattr(_machine_server, "ROUTE_ATTEMPTS", 2)
+    monkeypatch.setattr(_server_config, "ROUTE_ATTEMPTS", 2)
     with capture_logs() as logs:
         async with Fleet(tmp_path, servers=3) as fleet:
             await fleet.start(1, enroller=False)

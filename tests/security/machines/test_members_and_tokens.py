@@ -110,7 +110,7 @@ async def test_node_with_the_name_of_its_agent_can_have_copies(fleet, monkeypatc
         monkeypatch.setenv("AGENTBUS_HOME", str(tmp_path / container))
         nodes |= {(await enrolled(token, name, "billing")).enrolled.node for name in ("billing-2", "billing")}
     assert len(nodes) == 4
-    assert [each async for each in member_findings(fleet.realm, now())] == []
+    assert [each async for each in member_findings(fleet.realm)] == []
     await fleet.join("bank-2", "bank")
     for node, agent in (("web", "billing"), ("office-2", "office"), ("bank", "shop")):
         with pytest.raises(Refused, match="is the name of"):
@@ -118,13 +118,13 @@ async def test_node_with_the_name_of_its_agent_can_have_copies(fleet, monkeypatc
 
 
 async def test_existing_conflict_renews_and_is_reported(fleet):
-    assert [each async for each in member_findings(fleet.realm, now())] == []
+    assert [each async for each in member_findings(fleet.realm)] == []
     host, named = await fleet.join("hall", "door"), fleet.by_hand("door")
     await fleet.share()
     await fleet.join("hall", "door", pair=host.pair)
     for held in (host, named):
         await fleet.renew(held, fresh=KeyPair.create())
-    (finding,) = [each async for each in member_findings(fleet.realm, now())]
+    (finding,) = [each async for each in member_findings(fleet.realm)]
     assert finding.description.startswith("Node door has the name of an agent of hall")
 
 
@@ -143,7 +143,7 @@ async def test_show_lists_every_key_that_can_get_in(fleet, run, tmp_path, monkey
     async with Node(identity=Identity(late)):
         pass
 
-    (finding,) = [each async for each in member_findings(fleet.realm, now())]
+    (finding,) = [each async for each in member_findings(fleet.realm)]
     assert "lacks the nodes late," in finding.description
     listed = await keys(run)
     assert [

@@ -185,10 +185,10 @@ async def test_what_is_no_set_in_its_place_stops_nothing(world: World) -> None:
             await spoiler.transport.store(SUBJECT, b"{}", message_id="1")
             await come(world, "second", by_key(world))
             await until(lambda: voters(member) == {"member", "second"}, "the next set")
-            kept = member.electorate.signed
+            kept = member.electorate.epoch.number
             await spoiler.transport.store(SUBJECT, b"{}", message_id="2")
-            while (now := await spoiler.transport.last(STREAM, SUBJECT)) is None or now.body != kept:  # noqa: ASYNC110
-                await asyncio.sleep(0.05)
+            await until(lambda: member.electorate.epoch.number > kept, "a set in its place")
+            assert voters(member) == {"member", "second"}
     assert member.electorate.forks == []
 
 

@@ -8,11 +8,12 @@ from agentbus.cli import main
 from agentbus.errors import ConfigurationError
 from agentbus.security.realm import Layout, RealmFolder, create
 from agentbus.transports._format_version import FORMAT_VERSION
+from bench._harness.nats_server import free_port
 
 
 @pytest.fixture
 def folder(tmp_path):
-    return create(tmp_path / "realm", Layout(realm="plant"), now_s=int(time.time())).folder
+    return create(tmp_path / "realm", Layout(realm="plant"), now_s=int(time.time()), port=free_port()).folder
 
 
 @pytest.mark.parametrize("words", ["realm show {}", "realm change {} --bucket seats", "doctor {}", "site add {} north"])
