@@ -96,8 +96,7 @@ release-check:  ## all of CI, and the tests that CI leaves out; it resumes, and 
 	MAKEFLAGS= bash .ci/run $(or $(ARGS),--release)
 
 released: $(READY) $(RELEASED)/.ready  ## this version opens the data and finishes the work that earlier releases have stored
-	AGENTBUS_RELEASED=$(CURDIR)/$(RELEASED) AGENTBUS_LAST_RELEASE=$(LAST_RELEASE) \
-	    $(BIN)/python -m pytest $(wildcard tests/released/check_*.py) $(ARGS)
+	AGENTBUS_RELEASED=$(CURDIR)/$(RELEASED) $(BIN)/python -m pytest $(wildcard tests/released/check_*.py) $(ARGS)
 
 # The hosted frameworks need newer versions of openai and pydantic.
 oldest: $(READY) $(OLDEST)/.ready  ## tests with the oldest supported nats-py, nats-server, openai and pydantic

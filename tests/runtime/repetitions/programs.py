@@ -12,7 +12,7 @@ from dataclasses import replace
 from functools import cache, partial
 from hashlib import sha256
 
-from agentbus import Message, __version__, rpc
+from agentbus import Message, rpc
 from agentbus.security import Enrolment, Guard, KeyPair, signed_enrolment
 from agentbus.security import Kind as KeyKind
 
@@ -102,10 +102,7 @@ def guard(node, role="agent"):
 @cache
 def property_names(context_class):
     members = inspect.getmembers(context_class, inspect.isdatadescriptor)
-    names = [name for name, _ in members if not name.startswith("_")]
-    if __version__ == "0.4.0":  # In that version, reading this property fails a simulation.
-        names.remove("content")
-    return names
+    return [name for name, _ in members if not name.startswith("_")]
 
 
 class Program:
