@@ -197,6 +197,10 @@ class Enroller(Agent):
         if self._monitor is not None:
             self._monitor.end()
 
+    @on_stop
+    async def _save_register(self, ctx: Context) -> None:
+        await self._storage.save_copy()
+
     @rpc(EnrolmentRequest, EnrolmentGrant, concurrency=64)
     async def enroll(self, request: EnrolmentRequest, ctx: Context) -> EnrolmentGrant:
         """Issue credentials, or raise `Refused` or `Unauthorized`. Both outcomes are logged."""

@@ -236,12 +236,16 @@ class SharedRegister:
         if await self._voter_sets.write(ctx.transport, self.signing_key(ROLE), members, self._clock()):
             self._published = changes
 
-    async def repair(self, ctx: Context) -> None:
-        """Save the copy of the register, and find the nodes that have left or returned."""
+    async def save_copy(self) -> None:
+        """Save the register in the folder, for a start without a quorum and for the operator's commands."""
         if self._cached != self._replica.changes:
             self._cached = self._replica.changes
             with suppress(ConfigurationError):  # The folder may be read-only.
                 await asyncio.to_thread(write_secret, self._folder / CACHE, records_as_text(self._replica.records))
+
+    async def repair(self, ctx: Context) -> None:
+        """Save the copy of the register, and find the nodes that have left or returned."""
+        await self.save_copy()
         joined = {node: each for node, each in self._replica.nodes().items() if each.joined and self._is_valid(each)}
         with suppress(*_OUTAGE):
             await self._mark(ctx, joined, await self._presence.check(ctx.transport, joined))

@@ -13,7 +13,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from agentbus.errors import AgentBusError
-from agentbus.security.realm import Layout, _machine_server, create
+from agentbus.security.realm import Layout, _server_config, create
 from agentbus.security.realm._server_push_and_drift import connect_as
 from agentbus.transports.embedded import _log_levels
 from bench._harness.machine_fleet import Fleet, now
