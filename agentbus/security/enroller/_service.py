@@ -199,7 +199,7 @@ class Enroller(Agent):
 
     @on_stop
     async def _save_register(self, ctx: Context) -> None:
-        await self._storage.save_copy()
+        self._storage.save_copy()
 
     @rpc(EnrolmentRequest, EnrolmentGrant, concurrency=64)
     async def enroll(self, request: EnrolmentRequest, ctx: Context) -> EnrolmentGrant:

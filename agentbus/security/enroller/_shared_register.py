@@ -236,16 +236,19 @@ class SharedRegister:
         if await self._voter_sets.write(ctx.transport, self.signing_key(ROLE), members, self._clock()):
             self._published = changes
 
-    async def save_copy(self) -> None:
+    def save_copy(self) -> None:
         """Save the register in the folder, for a start without a quorum and for the operator's commands."""
-        if self._cached != self._replica.changes:
-            self._cached = self._replica.changes
-            with suppress(ConfigurationError):  # The folder may be read-only.
-                await asyncio.to_thread(write_secret, self._folder / CACHE, records_as_text(self._replica.records))
+        self._write_copy(records_as_text(self._replica.records))
+
+    def _write_copy(self, text: str) -> None:
+        with suppress(ConfigurationError):  # The folder may be read-only.
+            write_secret(self._folder / CACHE, text)
 
     async def repair(self, ctx: Context) -> None:
         """Save the copy of the register, and find the nodes that have left or returned."""
-        await self.save_copy()
+        if self._cached != self._replica.changes:
+            self._cached = self._replica.changes
+            await asyncio.to_thread(self._write_copy, records_as_text(self._replica.records))
         joined = {node: each for node, each in self._replica.nodes().items() if each.joined and self._is_valid(each)}
         with suppress(*_OUTAGE):
             await self._mark(ctx, joined, await self._presence.check(ctx.transport, joined))

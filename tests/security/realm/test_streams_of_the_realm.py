@@ -32,6 +32,10 @@ def test_the_stream_of_large_events_is_tried_again_after_a_failure_at_a_change(
                 raise StorageFailed("a server is not there yet")
         await ensure(self, spec, timeout_s=timeout_s)
 
+    async def without_thread(function, *arguments):  # Virtual time cannot wait for a thread.
+        return function(*arguments)
+
+    monkeypatch.setattr(asyncio, "to_thread", without_thread)
     monkeypatch.setattr(MemoryTransport, "ensure_stream", ensure_stream)
 
     async def scenario() -> None:
