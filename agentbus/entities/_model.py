@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from functools import lru_cache
 from hashlib import blake2b
@@ -12,7 +12,6 @@ from typing import NamedTuple
 
 from .._support._storage_defaults import ENTITY_PREFIX
 from ..errors import SchemaMismatch
-from ._releases._entries import needs_no_method
 
 PARTITIONS = 16
 MAX_KEY_BYTES = 256
@@ -205,9 +204,3 @@ def due_key(key: str) -> str:
 def record_key(partition: int) -> str:
     """Return the name of a partition's record in the bucket."""
     return f"partition.{partition}"
-
-
-def missing_types(recorded: Iterable[str], handled: Collection[str]) -> tuple[str, ...]:
-    """Return the recorded types that are not handled. A type without a topic covers all its topics."""
-    unhandled = (each for each in recorded if each not in handled and each.partition(":")[0] not in handled)
-    return tuple(each for each in unhandled if not needs_no_method(each))

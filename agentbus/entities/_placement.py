@@ -18,7 +18,8 @@ from hashlib import blake2b
 from itertools import product
 from math import inf
 
-from ._model import PARTITIONS, missing_types
+from ._model import PARTITIONS
+from ._releases._entries import missing_types
 
 HEARTBEAT_S = 1.0
 LATE_S = 1.25 * HEARTBEAT_S

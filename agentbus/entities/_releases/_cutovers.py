@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 
 from .._codec import EntityCutover, EntityMethod, EntityPartition, EntityTypes
-from .._model import PARTITIONS, missing_types
-from ._entries import is_event
+from .._model import PARTITIONS
+from ._entries import is_event, missing_types
 from ._keys import keys_differ
 
 _SAME_METHOD: tuple[Callable[[EntityMethod, EntityMethod], bool], ...] = (

@@ -6,6 +6,8 @@ with therefore adds a *fence*, an entry that only the new release claims to hand
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterable
+
 from ..._support._subjects import ALL, Subjects, matches
 
 STATE = "state:"
@@ -24,6 +26,12 @@ def is_fence(entry: str) -> bool:
 def needs_no_method(entry: str) -> bool:
     """Return whether every copy handles an entry, whatever its class declares."""
     return entry in _OBSOLETE or entry.startswith(KEPT)
+
+
+def missing_types(recorded: Iterable[str], handled: Collection[str]) -> tuple[str, ...]:
+    """Return the recorded types that are not handled. A type without a topic covers all its topics."""
+    unhandled = (each for each in recorded if each not in handled and each.partition(":")[0] not in handled)
+    return tuple(each for each in unhandled if not needs_no_method(each))
 
 
 def is_event(entry: str) -> bool:

@@ -13,10 +13,9 @@ from ...messaging._durable._dead_letters import RETURNED
 from ...transports._current_reads import read_current
 from ...transports._interface import Transport
 from .._codec import EntityCopy, EntityMethod, EntityPartition, EntityTypes, RemoveEntityType
-from .._model import missing_types
 from .._placement import RunningCopy
 from ._cutovers import settled_position
-from ._entries import KEPT, KEYS, STATE, is_event, patterns_of, receives, type_of
+from ._entries import KEPT, KEYS, STATE, is_event, missing_types, patterns_of, receives, type_of
 
 MAX_SUBJECTS = 32
 """If more topics than this lose their method, all unhandled events of the removed entry count as waiting."""
