@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from .._support._subjects import Subjects
 from ..entities._codec import EntityPartition, EntityTypes
 from ..entities._model import PARTITIONS, TYPES_KEY, bucket_name, record_key
-from ..entities._releases._entries import KEPT, is_event, type_of
+from ..entities._type_entries import KEPT, is_event, type_of
 from ..transports._interface import Transport
 
 

@@ -24,9 +24,9 @@ from ..storage._declarations import Refusal
 from ..transports._interface import StoredMessage
 from ._codec import EntityField, EntityPartition, EntityTypes
 from ._events import CommittedJob
-from ._releases._entries import is_event, patterns_of, type_of
 from ._releases._fields import message_changes
 from ._store import EntityStore
+from ._type_entries import is_event, patterns_of, type_of
 
 MAX_EVENTS = 100
 """For each pattern, only this many blocked keys and this many unread events are examined."""

@@ -12,8 +12,8 @@ from ._changes import Transaction
 from ._intake import LogIntake
 from ._machine import Partition
 from ._placement import CopyView
-from ._releases._entries import KEYS, STATE
 from ._store import EntityStore
+from ._type_entries import KEYS, STATE
 from ._types import RecordedTypes
 
 REFUSED_PAUSE_S = 5.0

@@ -13,8 +13,8 @@ from ..agents._agent_and_node_views import AgentView
 from ..errors import SchemaMismatch, Unauthorized
 from ..messaging._durable._dead_letters import bury
 from ._events import CommittedJob
-from ._releases._entries import patterns_of, type_of
 from ._store import EntityStore
+from ._type_entries import patterns_of, type_of
 
 MAX_EVENTS = 1000
 """Only this many events of each pattern are examined, because other nodes may publish the type at a high rate."""

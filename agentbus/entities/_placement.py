@@ -19,7 +19,7 @@ from itertools import product
 from math import inf
 
 from ._model import PARTITIONS
-from ._releases._entries import missing_types
+from ._type_entries import missing_types
 
 HEARTBEAT_S = 1.0
 LATE_S = 1.25 * HEARTBEAT_S

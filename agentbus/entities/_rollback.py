@@ -16,8 +16,8 @@ from collections.abc import Callable
 from ..agents._agent_and_node_views import AgentView
 from ..errors import Refused
 from ._placement import CopyView
-from ._releases._entries import missing_types
 from ._store import EntityStore
+from ._type_entries import missing_types
 from ._types import RecordedTypes
 
 GRACE_S = 0.5

@@ -16,8 +16,8 @@ from ._codec import EntityCutover, EntityMethod, EntityTypes
 from ._model import NO_KEY
 from ._releases._cutovers import cutover_after, predecessors
 from ._releases._declaration import EntityRelease
-from ._releases._entries import receives, type_of
 from ._releases._keys import recorded_key
+from ._type_entries import receives, type_of
 from ._workers import KeyedEventWorker, RemovedMethod, message_key
 
 MAX_STAND_INS = 64

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from .._codec import EntityCutover, EntityMethod, EntityPartition, EntityTypes
 from .._model import PARTITIONS
-from ._entries import is_event, missing_types
+from .._type_entries import is_event, missing_types
 from ._keys import keys_differ
 
 _SAME_METHOD: tuple[Callable[[EntityMethod, EntityMethod], bool], ...] = (

@@ -23,8 +23,8 @@ from ...storage._declarations import (
     with_started,
 )
 from .._codec import EntityField, EntityMethod, EntityTypes
+from .._type_entries import KEPT, KEYS, REMINDER, STATE, is_fence, missing_types, type_of
 from ._cutovers import predecessors
-from ._entries import KEPT, KEYS, REMINDER, STATE, is_fence, missing_types, type_of
 from ._fields import described_fields, differences, digest_of, merged, message_changes, narrowed
 from ._keys import KeyFunction, key_name, keys_differ
 

@@ -23,9 +23,9 @@ from ...transports._current_reads import read_current
 from .._codec import EntityCutover, EntityMethod, EntityPartition, EntityTypes
 from .._model import TYPES_KEY, bucket_name
 from .._store import EntityStore
+from .._type_entries import is_event, patterns_of, type_of
 from ._declaration import EntityRelease
 from ._durable_owners import durable_owners
-from ._entries import is_event, patterns_of, type_of
 from ._keys import keys_differ
 from ._lookups import bucket_value, has_events, is_active
 from ._replaced_agents import ReplacedAgents, ReplacedHandler

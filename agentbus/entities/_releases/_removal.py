@@ -14,8 +14,8 @@ from ...transports._current_reads import read_current
 from ...transports._interface import Transport
 from .._codec import EntityCopy, EntityMethod, EntityPartition, EntityTypes, RemoveEntityType
 from .._placement import RunningCopy
+from .._type_entries import KEPT, KEYS, STATE, is_event, missing_types, patterns_of, receives, type_of
 from ._cutovers import settled_position
-from ._entries import KEPT, KEYS, STATE, is_event, missing_types, patterns_of, receives, type_of
 
 MAX_SUBJECTS = 32
 """If more topics than this lose their method, all unhandled events of the removed entry count as waiting."""

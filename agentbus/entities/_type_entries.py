@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from ..._support._subjects import ALL, Subjects, matches
+from .._support._subjects import ALL, Subjects, matches
 
 STATE = "state:"
 KEYS = "keys:"
