@@ -41,9 +41,6 @@ from .agents import bidder_names
 
 OURS = "agentbus"
 PLAIN = "nats-py"
-VERSION = "0.2.0"
-RELEASE = "v" + VERSION.replace(".", "-")
-"""The side that runs `VERSION`. Its name becomes part of node names, which cannot contain dots."""
 CHOSEN = "release"
 """The side that runs the commit of ``--release``."""
 PARTIES = ("sender", "receiver", "servers")
@@ -51,22 +48,21 @@ PARTIES = ("sender", "receiver", "servers")
 
 @dataclass(frozen=True)
 class Workload:
-    """`reference` is the baseline workload for nats-py, and `others` are the variants that ``--compare`` adds."""
+    """`reference` is the baseline workload for nats-py."""
 
     kind: str
     reference: str
     width: int
     count: int
-    others: tuple[str, ...] = ()
 
 
 WORKLOADS = {
-    "one-request": Workload("requests", "requests", 1, 1000, (RELEASE,)),
-    "requests": Workload("requests", "requests", 64, 12_800, (RELEASE,)),
-    "live": Workload("live", "live", 1, 50_000, (RELEASE,)),
-    "durable": Workload("durable", "durable", 64, 5000, (RELEASE,)),
+    "one-request": Workload("requests", "requests", 1, 1000),
+    "requests": Workload("requests", "requests", 64, 12_800),
+    "live": Workload("live", "live", 1, 50_000),
+    "durable": Workload("durable", "durable", 64, 5000),
     "jobs": Workload("jobs", "requests", 64, 2000),
-    "singleton": Workload("singleton", "durable", 64, 5000, (RELEASE,)),
+    "singleton": Workload("singleton", "durable", 64, 5000),
     "entities": Workload("entities", "durable", 64, 5000),
 }
 
@@ -86,7 +82,7 @@ def identity_file(realm: RealmFolder, side: str, node: str, agents: Sequence[str
 async def running_side(realm: RealmFolder, title: str, side: str, ground: Ground) -> AsyncGenerator[Side]:
     workload, name = WORKLOADS[title], f"{title}-{side}"
     module, kind = ("plain", workload.reference) if side == PLAIN else ("agents", workload.kind)
-    packages = {RELEASE: realm.folder.parent, CHOSEN: realm.folder.parent / CHOSEN}.get(side, ROOT)
+    packages = realm.folder.parent / CHOSEN if side == CHOSEN else ROOT
     agents = bidder_names(name) if kind == "jobs" else [name]
     receiving = {"url": realm.public.urls[1], "identity": identity_file(realm, side, f"to-{name}", agents)}
     sending = {"url": realm.public.urls[0], "identity": identity_file(realm, side, f"from-{name}", ())}
@@ -126,11 +122,11 @@ async def run_round(sender: Child, receiver: Child, workload: Workload, ground: 
 
 
 async def compare(realm: RealmFolder, title: str, ground: Ground, asked: argparse.Namespace) -> Outcome:
-    others = (CHOSEN if asked.release else PLAIN, *(WORKLOADS[title].others if asked.compare else ()))
-    comparisons = [Comparison(title=each, measure="rate", unit="messages/s", ours=OURS, theirs=each) for each in others]
+    other = CHOSEN if asked.release else PLAIN
+    comparison = Comparison(title=other, measure="rate", unit="messages/s", ours=OURS, theirs=other)
     async with AsyncExitStack() as stack:
-        sides = [await stack.enter_async_context(running_side(realm, title, each, ground)) for each in (OURS, *others)]
-        figure = Figure(name=title, title=title, method="", sides=tuple(sides), comparisons=tuple(comparisons))
+        sides = [await stack.enter_async_context(running_side(realm, title, each, ground)) for each in (OURS, other)]
+        figure = Figure(name=title, title=title, method="", sides=tuple(sides), comparisons=(comparison,))
         return await measure(figure, ground, 1 if asked.quick else asked.rounds, partial(print, file=sys.stderr))
 
 
@@ -157,15 +153,12 @@ def cpu_table(outcomes: Sequence[Outcome]) -> Table:
 def main(argv: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m bench.production", description=__doc__)
     parser.add_argument("--only", nargs="+", choices=WORKLOADS, default=list(WORKLOADS), help="the workloads to run")
-    parser.add_argument("--compare", action="store_true", help=f"also measure {VERSION} and per-event signatures")
     parser.add_argument("--release", metavar="VERSION", help="compare with this version in place of nats-py")
     parser.add_argument("--rounds", type=int, default=7, help="the number of rounds (default: 7)")
     parser.add_argument("--quick", action="store_true", help="smoke test with one short round")
     asked, about = parser.parse_args(argv), machine.description()
     configure_logs("warning")
     with tempfile.TemporaryDirectory() as folder:
-        if asked.compare:
-            extract(VERSION, Path(folder))
         if asked.release:
             Path(folder, CHOSEN).mkdir()
             extract(asked.release, Path(folder, CHOSEN))

@@ -1,4 +1,4 @@
-"""The sender and the receiver that use agentbus. Except for entities, they also run on release 0.2.0."""
+"""The sender and the receiver that use agentbus."""
 
 from __future__ import annotations
 
