@@ -53,7 +53,7 @@ def _decoded(chunks: Iterator[bytes], name: str) -> Iterator[str]:
             yield text
     except UnicodeDecodeError as error:
         line += error.object.count(b"\n", 0, error.start)
-        raise UsageError(f"{name}, line {line}: not UTF-8. Give JSON in a text file that is saved as UTF-8.") from None
+        raise UsageError(f"{name}, line {line}: not UTF-8. Save the JSON as a text file in UTF-8.") from None
 
 
 def _limited(source: BinaryIO, name: str) -> Iterator[bytes]:

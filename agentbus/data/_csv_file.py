@@ -211,7 +211,8 @@ def opened(path: str | os.PathLike[str], wanted: Sequence[str] | None, settings:
         with open(path, "rb") as file, as_text(file, settings.encoding) as text:
             if file.peek().startswith(codecs.BOM_UTF8) and not text.encoding.startswith("utf-8"):
                 raise BadInput(
-                    f"{path} starts with the byte order mark of UTF-8, but `encoding` is {text.encoding}. Leave it out"
+                    f"{path} starts with the byte order mark of UTF-8, but `encoding` is {text.encoding}. "
+                    "Remove that option"
                 )
             source = CsvFile(text, os.fspath(path), wanted, settings)
             try:

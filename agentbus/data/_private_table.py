@@ -231,7 +231,8 @@ class _RowsAsPeople:
         """Raise `BadInput` if only the last row starts with a word such as Total. In other rows, it is a value."""
         if self._summaries == [self._count - 1]:
             raise BadInput(
-                f"{name}: the last row looks like a summary of other rows. Delete it, or move it up if it is a person"
+                f"{name}: the last row looks like a summary of other rows. Delete that row. If it describes a "
+                "person, move it up instead"
             )
 
     def doubts(self) -> Iterator[str]:

@@ -23,7 +23,7 @@ def add_table_options(parser: ArgumentParser) -> None:
 def check_table_options(options: Namespace) -> None:
     """Raise `ValueError` if an option of `add_table_options` is given without a file."""
     if (options.encoding or options.decimal) and options.data is None:
-        raise ValueError("--encoding and --decimal go with --data")
+        raise ValueError("--encoding and --decimal can only be used with --data")
 
 
 def parsed(

@@ -1,8 +1,8 @@
 """The gateway's bucket, which holds its tasks, idempotency keys, quotas and tool names under the gateway's name.
 
 A broker may have no room for that bucket, and a site with identities does not have it. The gateway then uses the bucket
-of the sessions, and logs a warning. Data of format 3 has all its entries there too. Readers therefore look in both
-buckets.
+of the sessions, and logs a warning. Data that was stored in format 3 has all its entries there too. Readers therefore
+check both buckets.
 """
 
 from __future__ import annotations

@@ -233,7 +233,7 @@ class JobRunner:
 
         reply = await tab._single(tab.stream(asked, ChunkResult, timeout_s=self._timeout_s), store)
         if set(reply.features) != set(asked.features):
-            raise SchemaMismatch(f"{name!r} has ignored the job's options. Leave it out of providers=")
+            raise SchemaMismatch(f"{name!r} has ignored the job's options. Remove this provider from providers=")
         return _outcome(reply)
 
     def _ended(self, name: str, task: asyncio.Task[Outcome]) -> int | None:

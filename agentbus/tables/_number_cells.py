@@ -26,7 +26,7 @@ _GROUPED = {
     ".": re.compile(r"[+-]?[1-9]\d{0,2}(?P<group>[,' ])(?:\d{2,3}(?P=group))*\d{3}(?:\.\d*)?", re.ASCII),
     ",": re.compile(r"[+-]?[1-9]\d{0,2}(?P<group>[.' ])(?:\d{3}(?P=group))*\d{3}(?:,\d*)?", re.ASCII),
 }
-"""Matches a number with thousands separators, by its decimal mark."""
+"""For each decimal mark, the pattern of a number with thousands separators."""
 _NOT_FINITE = re.compile(r"[+-]?(?:inf|infinity|nan)", re.IGNORECASE | re.ASCII)
 
 
@@ -99,8 +99,8 @@ class Numbers:
         if not self.mark and ("." in cell or "," in cell):
             if self.is_ambiguous(cell):
                 raise ValueError(
-                    f"is {cell!r}, which may be {' or '.join(sorted(found.values(), key=float))}. Name the decimal "
-                    "mark with --decimal . or --decimal ,"
+                    f"is {cell!r}, which may be {' or '.join(sorted(found.values(), key=float))}. Specify the "
+                    "decimal mark with '--decimal .' or '--decimal ,'"
                 )
             self.mark, self._deciding_cell = "." if "." in found else ",", cell
         number = found[self.mark or "."]
@@ -114,11 +114,11 @@ class Numbers:
             return float(cell), cell
         found = f"is {cell[:SHOWN]!r}"
         if cell.startswith("#"):
-            raise ValueError(f"{found}, an error of the spreadsheet. Fix its formula")
+            raise ValueError(f"{found}, which is a spreadsheet error. Fix the cell's formula")
         if not readings(cell):
             raise ValueError(f"{found}, not a number (write nan where there is no reading)")
         source = repr(self._deciding_cell[:SHOWN]) if self._deciding_cell else "--decimal"
         raise ValueError(
             f"{found}, which does not fit the decimal {_MARKS[self.mark]} that {source} implies. Write all numbers "
-            "with the same decimal mark, which you can name with --decimal"
+            "with the same decimal mark, which you can specify with --decimal"
         )

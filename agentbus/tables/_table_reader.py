@@ -24,8 +24,8 @@ _HEADER_LINES = 20
 """The most lines of a header whose cells have line breaks."""
 _WRAPPED_NAMED = 10
 _NAME_ENCODING = (
-    "Name the file's encoding, such as cp1252, cp1250 or utf-16, with the option `encoding` (--encoding). If the file "
-    "is a workbook, save it as CSV, and if it is an archive, unpack it"
+    "Specify the file's encoding, such as cp1252, cp1250 or utf-16, with the option `encoding` (--encoding). If the "
+    "file is a workbook, save it as CSV. If it is an archive, unpack it"
 )
 
 

@@ -15,7 +15,7 @@ from ..errors import ConfigurationError
 FORMAT_VERSION = 8
 """The format that this version of agentbus writes."""
 UNRECORDED_VERSION = 7
-"""The version of a stream without a record. The formats 1 to 7 did not store their number, and migrate alike."""
+"""The version of a stream without a record. The formats 1 to 7 did not store their number, and share one migration."""
 _KEY = "agentbus-format"
 
 
@@ -35,5 +35,5 @@ def refuse_newer_format(config: Mapping[str, Any], what: str) -> None:
     if (version := format_of(config)) > FORMAT_VERSION:
         raise ConfigurationError(
             f"{what} has format version {version}, but agentbus {__version__} reads only versions up to "
-            f"{FORMAT_VERSION}. Install the newer agentbus that has stored this data."
+            f"{FORMAT_VERSION}. Install the newer version of agentbus that wrote this data."
         )

@@ -101,7 +101,7 @@ async def test_several_columns_are_scored_together(name: str) -> None:
         ("time,value\n1,2\n", "line 1: no column 'timestamp'; there are time, value"),
         ("timestamp,reading\n1,2\n", "line 1: no column 'value'; there are timestamp, reading"),
         ("timestamp,value\n1,2\n2,high\n", "line 3: 'value' is 'high', not a number"),
-        ("timestamp,value\n1,2\n2,#DIV/0!\n", "line 3: 'value' is '#DIV/0!', an error of the spreadsheet. Fix its"),
+        ("timestamp,value\n1,2\n2,#DIV/0!\n", "line 3: 'value' is '#DIV/0!', which is a spreadsheet error. Fix"),
         ("timestamp,value\n1,2\n\n2,3,4\n", "line 4: 3 values, but the header names 2 columns"),
         ("timestamp,value\n1,\n2,n/a\n", "column 'value' has no number"),
         ("timestamp,value,value\n1,2,3\n", "2 columns are called 'value': name them by their places, from 1"),

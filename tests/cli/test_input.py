@@ -54,8 +54,8 @@ async def test_detect_refuses_a_workbook_or_an_archive_with_the_remedy(tmp_path,
     ("words", "content", "remedy"),
     [
         (("detect", "-"), FILES["xlsx"], "save it as CSV"),
-        (("call", "agent", "Type", "-"), FILES["xlsx"], "saved as UTF-8"),
-        (("call", "agent", "Type", "-"), "{}".encode("utf-16"), "saved as UTF-8"),
+        (("call", "agent", "Type", "-"), FILES["xlsx"], "a text file in UTF-8"),
+        (("call", "agent", "Type", "-"), "{}".encode("utf-16"), "a text file in UTF-8"),
     ],
     ids=["detect", "call", "call with utf-16"],
 )

@@ -242,7 +242,7 @@ async def test_letter_without_a_durable_name_is_retried_at_the_given_name(url: s
         dead = "default.dead.google-protobuf-StringValue"
         await node.transport.store(dead, body, message_id="old", headers=headers)
         (letter,) = await node.dead_letters.ls()
-        with pytest.raises(ConfigurationError, match=r"Name it with .* --durable NAME"):
+        with pytest.raises(ConfigurationError, match=r"Specify the name with .* --durable NAME"):
             await node.dead_letters.retry(letter.number)
         await node.dead_letters.retry(letter.number, durable="jobs")
         await until(lambda: done == ["old"])

@@ -205,7 +205,7 @@ async def test_interrupted_migration_is_completed_by_the_next_node(broker, no_pi
 async def test_node_refuses_a_newer_format(broker, stream):
     await broker.forget_versions()
     await broker.change(stream, metadata={KEY: "9"})
-    with pytest.raises(ConfigurationError, match=r"has format version 9, .* Install the newer agentbus"):
+    with pytest.raises(ConfigurationError, match=r"has format version 9, .* Install the newer version"):
         await Node(broker.url, agents=[Shop()]).start()
     assert "8" not in await broker.versions()
 

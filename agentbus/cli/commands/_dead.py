@@ -15,9 +15,9 @@ a failed request to an entity, or a possible crash during the first attempt.
 
 'drop' deletes dead letters permanently.
 
---durable NAME selects the letters of one durable name, and a name without letters is an error. A letter whose column
-DURABLE is empty does not record where it failed, so 'retry --all' skips it. Retry such a letter by its number, and pass
---durable with the name of a handler that subscribes to its event.
+--durable NAME selects the letters of one durable name. The command fails if that name has no letters. If a letter's
+DURABLE column is empty, the letter does not record where it failed, so 'retry --all' skips it. Retry such a letter by
+its number, and pass --durable with the durable name of a handler that subscribes to its event.
 
 With identities, you need the operator role.
 

@@ -12,9 +12,9 @@ Cells of up to 131,072 characters are separated by commas, semicolons, tabs or v
 unless you pass --encoding. Save a workbook as CSV, and unpack an archive first.
 
 All values must have the same decimal mark, which is a point or a comma. A number such as 1.002 or 1,002 is ambiguous,
-and is refused unless another number or --decimal shows the mark. In a comma-separated file, 1.002 has a decimal point
-by default. Later rows resolve an ambiguous number or date, except in a pipe, where you must pass --decimal or --dates.
-Pass --unit ms for times before 1973 that are given in milliseconds.
+and is refused unless another number shows which mark is used, or you pass --decimal. In a comma-separated file, 1.002
+has a decimal point by default. In a file, later rows can resolve an ambiguous number or date. For piped input, you must
+pass --decimal or --dates instead. Pass --unit ms for times before 1973 that are given in milliseconds.
 
 A line can have up to 16,777,216 characters. Piped rows are processed as they arrive, so the input may be endless.
 """

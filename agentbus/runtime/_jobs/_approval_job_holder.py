@@ -1,9 +1,9 @@
 """The winner's side of a job that needs a person's approval.
 
 An approval is valid only on the node that has asked for it. A job that moved afterwards would lose its approval, and
-the person would be asked again. A job is therefore *pinned* to its winner from the moment of the question.
+the person would be asked again. A job is therefore *pinned* to its winner as soon as the winner asks.
 
-One agent often wins a whole burst, so the jobs must be shared before anybody is asked. A busy winner delays the
+One agent often wins a whole burst, so the jobs must be distributed before anybody is asked. A busy winner delays the
 question by `OFFER_S`, during which the buyer can move the job. The job waits outside the mailbox meanwhile, because
 only an approval may put it there. A question needs no handler, so each agent offers to take as many jobs as its mailbox
 holds, and the buyer compares the agents' backlogs.

@@ -15,7 +15,7 @@ RESERVATION = "reservation"
 """A request that has the form of a renewal, but only reserves the agent names in its wish."""
 ROLE = "enroller"
 PROBE = "probe"
-"""A request without a wish, with which a command finds out whether an enroller runs."""
+"""A request that asks for no enrolment. A command sends it to find out whether an enroller is running."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -4,7 +4,7 @@ The file is replaced atomically and by one process at a time, so a killed proces
 the public key of a token is stored, so a reader of the file cannot use the token. An unreadable file is an error,
 because treating it as empty would make every name available.
 
-The file holds the enrolments by hand, the one-time tokens, and any members from before the realm had machine files. The
+The file holds the manual enrolments, the one-time tokens, and any members from before the realm had machine files. The
 enrollers share the complete register on the servers (see `_register_records`).
 """
 

@@ -83,8 +83,8 @@ class ServerFolders:
         settings = parse_config(read_secret(path, "restore it from a backup"), path)
         if missing := server_files.missing_setting(settings):
             raise ConfigurationError(
-                f"{path} lacks the setting {missing}. Write it into this file under that name, and not into an "
-                "included file."
+                f"{path} lacks the setting {missing}. Add the setting to this file under exactly that name, "
+                "because agentbus does not read included files."
             )
         return settings
 

@@ -4,8 +4,8 @@ Such a journal has the owner `ANY_CLIENT`. A client's retry must not pay for the
 receive its reply. The turn's request is still in the log, and its cause names the client. The request was stored just
 after the journal's first value, so we search the log by time.
 
-This reader of stored data is no step of the migration, because that step would need the same search, and would also
-have to rewrite the journals.
+The migration does not convert these journals, because it would need the same search, and would also have to rewrite
+them.
 """
 
 from __future__ import annotations

@@ -363,7 +363,7 @@ def read_creds(path: str) -> str:
         with open(path, encoding="utf-8-sig") as file:
             text = file.read(MAX_BYTES)
     except UnicodeDecodeError:  # The error holds the file's bytes, so it must not become the cause.
-        raise Unauthorized(f"the credentials file {path} is not UTF-8 text. Save it with the encoding UTF-8.") from None
+        raise Unauthorized(f"the credentials file {path} is not UTF-8 text. Save it as UTF-8.") from None
     return "".join(
         f"-----BEGIN {title}-----\n{_value(text, title, path)}\n------END {title}------\n\n" for title in _SECTIONS
     )

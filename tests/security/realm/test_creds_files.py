@@ -56,7 +56,7 @@ async def test_creds_file_is_accepted(world, tmp_path, save):
         (lambda text: b"", "has no section 'BEGIN NATS USER JWT'"),
         (lambda text: text.partition("***")[0].encode(), "has no section 'BEGIN USER NKEY SEED'"),
         (lambda text: text.replace("\nSU", "\n> SU").encode(), "has a damaged section 'BEGIN USER NKEY SEED'"),
-        (lambda text: text.encode("utf-16"), "is not UTF-8 text. Save it with the encoding UTF-8"),
+        (lambda text: text.encode("utf-16"), "is not UTF-8 text. Save it as UTF-8"),
         (lambda text: f"Für Jörg\n{text}".encode("cp1252"), "is not UTF-8 text"),
     ],
 )

@@ -361,7 +361,7 @@ async def _check_nodes(link: CommandConnection, realm: str, timeout_s: float) ->
         others = sorted({each.realm for each in services if each.framework == "agentbus"})
         elsewhere = f" Agents run in these realms: {', '.join(others)}." if others else ""
         note(f"No agent of the realm {realm} answered, so no node was checked.{elsewhere}")
-    remedy = f"Stop it, because all nodes of a realm must run the same agentbus. Then start it with {__version__}."
+    remedy = f"Stop the node, and start it with agentbus {__version__}. All nodes of a realm must run the same version."
     for node, version in nodes:
         if _numbers(version) < _numbers(__version__):
             runs = f"agentbus {version}" if version else "an older agentbus"

@@ -208,8 +208,8 @@ def _show(arguments: Namespace) -> int:
 def _push_words(parser: ArgumentParser) -> None:
     parser.description = (
         "Send the realm's current settings to the servers. After an upgrade, this migrates the folder, the roles' "
-        "permissions and the streams, and gives a realm without machine files these files. An interrupted migration "
-        "can be repeated. The command also "
+        "permissions and the streams. It creates the machine files if the realm has none. If the migration is "
+        "interrupted, run the command again. The command also "
         "raises a cluster's storage limit to the number of servers times disk_bytes in realm.json. "
         "Every command that changes the realm also pushes. It first reads the servers' revocations, so that an old "
         "copy of the folder cannot undo one, and refuses to run if another copy has rotated a signing key. It stores "
@@ -225,7 +225,7 @@ def _push_words(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--machines",
         action="store_true",
-        help="list the machine files. If the realm has none yet, migrate it even though its register.json is out of "
+        help="list the machine files. If the realm has none yet, migrate the realm even if its register.json is out of "
         "date. The missing members are then taken from the voter set, and all one-time tokens are dropped",
     )
     parser.add_argument(

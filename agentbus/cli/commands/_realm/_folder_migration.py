@@ -1,6 +1,6 @@
-"""Bring the folder of a realm that an earlier release has written, and the realm's servers, up to date.
+"""Migrate a realm's folder that an earlier release has written, and update the realm's servers.
 
-All other code knows only current folders, and `RealmFolder` refuses the rest. The migration has three parts:
+All other code handles only the current format, and `RealmFolder` refuses older folders. The migration has three parts:
 
 1. `MigratingFolder` reads any stored form of ``realm.json`` as a current state, so its first write converts the folder.
 2. `prepare` gives a realm without machine files what these files need: a complete register, and client pings.
