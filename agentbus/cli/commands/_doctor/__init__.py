@@ -20,7 +20,6 @@ checked. Without the folder, stream settings other than rollups are checked only
 from __future__ import annotations
 
 import json
-import re
 from argparse import ArgumentParser, Namespace
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
@@ -348,7 +347,7 @@ async def _services(link: CommandConnection, timeout_s: float) -> list[Service]:
 
 
 async def _check_nodes(link: CommandConnection, realm: str, timeout_s: float) -> AsyncIterator[Problem]:
-    """Find nodes of an older version. Only nodes that host an agent answer."""
+    """Find nodes of another version. Only nodes that host an agent answer."""
     try:
         answers = await link.collect("$SRV.PING", timeout_s=timeout_s, census=Census(), required=True)
     except Unauthorized:
@@ -363,7 +362,7 @@ async def _check_nodes(link: CommandConnection, realm: str, timeout_s: float) ->
         note(f"No agent of the realm {realm} answered, so no node was checked.{elsewhere}")
     remedy = f"Stop the node, and start it with agentbus {__version__}. All nodes of a realm must run the same version."
     for node, version in nodes:
-        if _numbers(version) < _numbers(__version__):
+        if version != __version__:
             runs = f"agentbus {version}" if version else "an older agentbus"
             yield setup_problem("node", f"Node {node} runs {runs}.", remedy)
 
@@ -375,7 +374,3 @@ def _not_permitted(what: str, subject: str, *, realm_folder: bool) -> Problem:
     return setup_problem(
         "permissions", problem, "Run this command as an operator, or as a user that may publish there."
     )
-
-
-def _numbers(version: str) -> list[int]:
-    return [int(number) for number in re.findall(r"\d{1,9}", version)[:3]]
