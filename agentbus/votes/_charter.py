@@ -13,6 +13,8 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any, cast
 
+import tomli_w
+
 from .._lowlevel import full_name
 from .._support._file_operations import replace_file
 from .._support._message_parsing import parse_message
@@ -20,7 +22,6 @@ from .._support._subjects import check_name
 from .._support._validation import count, shown
 from ..errors import ConfigurationError
 from ..ledger import COSIGNATURE, NOTE, Key
-from ..security._enrolment_model import MissingPackage
 from ..security._nkeys import key_of, public_nkey
 from ._charter_diff import CharterDiff
 from ._codec import CHARTER_TYPE, CharterMessage
@@ -193,10 +194,6 @@ class Charter:
 
     def save(self, path: str | os.PathLike[str]) -> None:
         """Write the charter to a TOML file, which contains no secrets. Raises `ConfigurationError`."""
-        try:
-            import tomli_w
-        except ModuleNotFoundError as error:
-            raise MissingPackage(error) from None
         tables = {table: dict(getattr(self, table)) for table in _TABLES if getattr(self, table)}
         tables["witnesses"] = {name: str(key) for name, key in self.witnesses.items()}
         text = tomli_w.dumps({"name": self.name, "needed": self.needed, "log": str(self.log), **tables})
