@@ -20,6 +20,7 @@ from agentbus._concurrency import _parent_death
 from agentbus._support._file_operations import open_locked, replace_file
 from agentbus.cli._user_module_imports import module_of
 from agentbus.content.store._segments import sync_folder
+from agentbus.errors import ConfigurationError
 from agentbus.ledger import Ed25519, Folder, Kind, Ledger, Record
 from agentbus.runtime._run_entry_point import on_best_loop
 from agentbus.security._nkeys import read_private
@@ -205,10 +206,16 @@ def test_positioned_and_synced_writes_of_unix_stay_in_the_modules_that_may_use_t
     assert users <= {"_concurrency", "_support", "content"}
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_secrets_are_read_as_windows_saves_them(tmp_path: Path, encoding: str) -> None:
     replace_file(tmp_path / "token", "secret\r\n".encode(encoding), sync=False)
     assert read_private(tmp_path / "token") == "secret\n"
+
+
+def test_a_secret_in_another_encoding_is_refused(tmp_path: Path) -> None:
+    replace_file(tmp_path / "token", "secret\r\n".encode("utf-16"), sync=False)
+    with pytest.raises(ConfigurationError, match="save it as UTF-8"):
+        read_private(tmp_path / "token")
 
 
 def test_module_names_are_suggested_for_completed_paths() -> None:

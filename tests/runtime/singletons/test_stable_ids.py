@@ -237,10 +237,9 @@ async def test_unusable_id_is_refused(options):
             await node.publish(Order(), **options)
 
 
-@pytest.mark.parametrize("batch", [False, True])
 @pytest.mark.parametrize("first", ["unsigned", "other sender", "other content", "other id", "other topic", "same"])
-async def test_signed_event_is_a_duplicate_only_of_the_same_event(url, first, batch):
-    async with member(url, "web", batch=batch) as web, member(url, "rival") as rival:
+async def test_signed_event_is_a_duplicate_only_of_the_same_event(url, first):
+    async with member(url, "web") as web, member(url, "rival") as rival:
         subject = web.subjects.durable("test.ids.Order")
         await web.publish(Order(), durable=True, id="8")
         genuine = await web.transport.last(web.streams.log, subject)

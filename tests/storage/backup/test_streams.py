@@ -18,6 +18,7 @@ from agentbus.cli.commands._restore import _only_restore
 from agentbus.errors import ConfigurationError, StorageFailed
 from agentbus.messaging._durable._durable_streams import seen_spec
 from agentbus.messaging._durable._restore_marks import restored_end, with_mark
+from agentbus.runtime import _storage_check
 from agentbus.runtime._singletons._stream_position import StreamPosition
 from agentbus.runtime._singletons._stream_reader import StreamReader
 from agentbus.sharding import Journal, ShardJob
@@ -26,7 +27,6 @@ from agentbus.storage._backup import _restoring, _saving
 from agentbus.storage._backup._file import BackupOrigin, BackupWriter, atomic_file, open_backup
 from agentbus.storage._backup._uploading import upload
 from agentbus.transports import _restore_check
-from agentbus.transports.nats._jetstream import JetStream
 from agentbus.transports.nats._snapshots import call
 from bench._harness.waiting import until
 from tests.cli.commands import agentbus
@@ -283,10 +283,9 @@ async def test_a_node_that_started_without_storage_opens_no_partial_stream(old, 
     await back_up(old.url, realm, file)
     with pytest.raises(Interrupted):
         await restore(new.url, file, interrupt_at("_b"))
-    metadata = JetStream.metadata
-    monkeypatch.setattr(JetStream, "metadata", unavailable)
+    monkeypatch.setattr(_storage_check, "read_configs", unavailable)
     async with Node(new.url, realm=realm) as node:
-        monkeypatch.setattr(JetStream, "metadata", metadata)
+        monkeypatch.undo()
         with pytest.raises(ConfigurationError, match="only part of its data"):
             await Bucket.open(node.transport, "b", realm=realm)
         await restore(new.url, file)
