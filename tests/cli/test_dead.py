@@ -146,6 +146,17 @@ async def test_wrong_durable_name_changes_no_letter(office, words: str, cause: s
     assert cause in ended.err
 
 
+@pytest.mark.parametrize("command", ["drop", "retry"])
+@pytest.mark.parametrize(
+    ("words", "cause"), [(["--durable", ""], "is empty"), (["--durable=mails", "--durable=payouts"], "given twice")]
+)
+async def test_empty_or_repeated_durable_name_changes_no_letter(office, command, words, cause) -> None:
+    _, _, dead = office
+    ended, left = await dead(command, "--all", *words)
+    assert (ended.status, left) == (2, [1, 2, 3])
+    assert cause in ended.err
+
+
 async def test_letter_is_not_sent_to_another_handler_from_python(office) -> None:
     _, node, _ = office
     with pytest.raises(ConfigurationError, match="belongs to the durable name 'payouts'"):

@@ -27,7 +27,7 @@ if neither a running agent nor --import supplies the type.
 
 from __future__ import annotations
 
-from argparse import ArgumentParser, Namespace
+from argparse import Action, ArgumentParser, Namespace
 from collections.abc import AsyncIterator
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -57,6 +57,21 @@ from .._types._remote_type_resolver import ANSWER_S, described_by, search_type
 COLUMNS = ("N", "TIME", "DURABLE", "TYPE", "BEHAVIOR", "ATTEMPTS", "REASON")
 
 
+class _OneName(Action):
+    """Stores a name. An empty name, as from an unset shell variable, would select the letters of every handler."""
+
+    def __call__(
+        self, parser: ArgumentParser, namespace: Namespace, values: object, option_string: str | None = None
+    ) -> None:
+        if not values:
+            parser.error(
+                f"{option_string} is empty. Pass a durable name, or leave the option out to select all letters"
+            )
+        if getattr(namespace, self.dest):
+            parser.error(f"{option_string} was given twice. Run the command once for each durable name")
+        setattr(namespace, self.dest, values)
+
+
 def configure(parser: ArgumentParser) -> None:
     parser.add_argument("what", choices=["ls", "show", "retry", "drop"], help="the subcommand")
     parser.add_argument(
@@ -65,6 +80,7 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument("--all", action="store_true", help="with retry or drop: select all current dead letters")
     parser.add_argument(
         "--durable",
+        action=_OneName,
         default="",
         metavar="NAME",
         help="select only the letters of this durable name",
