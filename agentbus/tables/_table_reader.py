@@ -7,7 +7,7 @@ import io
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from functools import partial
 from gzip import GzipFile
-from itertools import chain, islice
+from itertools import chain, islice, pairwise
 from typing import BinaryIO, NamedTuple, TextIO
 
 from ._number_cells import BadInput, cleaned
@@ -129,6 +129,8 @@ class Table:
                     text = f"{len(cells)} values, but the header names {width} columns"
                     if len(cells) == width + 1 > 2 and line == self.header_end + 1:
                         text += ". If each row starts with a row name, as from R's write.table, add a heading for it"
+                    if len(cells) > width and self.separator == "," and _has_split_number(cells):
+                        text += ". If a number has a comma, put it in quotes, or separate the columns with semicolons"
                     raise BadInput(f"{self.name}, line {line}: {text}")
                 cells.extend([""] * (width - len(cells)))  # The header may end with separators.
                 del cells[width:]
@@ -275,3 +277,7 @@ def _place(header: Sequence[str], column: str, name: str) -> int:
     if column.isdecimal() and 0 < int(column) <= len(header):
         return int(column) - 1
     raise BadInput(f"{name}, line 1: no column {column!r}; there are {', '.join(header)}")
+
+
+def _has_split_number(cells: Sequence[str]) -> bool:
+    return any(first[-1:].isdecimal() and second.isdecimal() for first, second in pairwise(cells))

@@ -103,6 +103,7 @@ async def test_several_columns_are_scored_together(name: str) -> None:
         ("timestamp,value\n1,2\n2,high\n", "line 3: 'value' is 'high', not a number"),
         ("timestamp,value\n1,2\n2,#DIV/0!\n", "line 3: 'value' is '#DIV/0!', which is a spreadsheet error. Fix"),
         ("timestamp,value\n1,2\n\n2,3,4\n", "line 4: 3 values, but the header names 2 columns"),
+        ("timestamp,value\n2024-01-01,1,5\n", "If a number has a comma, put it in quotes"),
         ("timestamp,value\n1,\n2,n/a\n", "column 'value' has no number"),
         ("timestamp,value,value\n1,2,3\n", "2 columns are called 'value': name them by their places, from 1"),
         ('timestamp,value\n1,"1,234"\n', "line 2: 'value' is '1,234', which may be 1.234 or 1234"),
@@ -134,6 +135,19 @@ def test_wrong_words_are_told(readings: Path, tmp_path: Path, capsys: pytest.Cap
         assert main(["detect", *words]) == 2
         assert told in capsys.readouterr().err
     assert len(rows(readings.read_text())) == 864
+
+
+@pytest.mark.parametrize("last_line", [b"9000,5,\xe9\n", b"9000,five,x\n", b"9000,5,x,y\n"])
+def test_a_bad_last_line_leaves_the_output_as_it_was(tmp_path: Path, last_line: bytes) -> None:
+    table, kept = tmp_path / "table.csv", tmp_path / "kept.csv"
+    good = b"timestamp,value,note\n" + b"".join(b"%d,5,x\n" % second for second in range(9000))
+    table.write_bytes(good + last_line)
+    kept.write_text("kept\n")
+    assert main(["detect", str(table), "--out", str(kept)]) == 1
+    assert kept.read_text() == "kept\n"
+    table.write_bytes(good)
+    assert main(["detect", str(table), "--out", str(kept)]) == 0
+    assert len(kept.read_text().splitlines()) == 9001
 
 
 def test_a_wrong_file_does_not_empty_the_output(tmp_path: Path) -> None:

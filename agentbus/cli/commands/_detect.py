@@ -30,6 +30,8 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from itertools import dropwhile, islice
 from math import isfinite
+from shutil import copyfileobj
+from tempfile import TemporaryFile
 from typing import TextIO
 
 from agentbus._text._terminal_escaping import json_text
@@ -128,7 +130,7 @@ def detect(arguments: Namespace) -> None:
                 cells.look_ahead(again)
         records = cells.records()
         record = next(records, None)  # Read before opening the output, so that bad input does not truncate a file.
-        out = stack.enter_context(_target(arguments.out, arguments.file))
+        out = stack.enter_context(_target(arguments.out, arguments.file, is_live=live))
         output.note(f"read as {(arguments.encoding or 'utf-8').upper()} {cells.understood()}")
         write = _json(out, columns) if arguments.json else _csv(out, columns)
         while record is not None:
@@ -220,18 +222,27 @@ def _text(file: str, name: str, encoding: str | None) -> Generator[TextIO, None,
 
 
 @contextmanager
-def _target(name: str | None, source: str) -> Generator[TextIO, None, None]:
+def _target(name: str | None, source: str, *, is_live: bool) -> Generator[TextIO, None, None]:
+    """Open the output. Unless the input is live, a bad line leaves an existing file as it was."""
     if name is None:
         yield sys.stdout
         return
     if source != "-" and os.path.exists(name) and os.path.samefile(name, source):
         raise UsageError(f"--out {name} is the file that is read. Choose another output file")
     try:
-        target = open(name, "w", encoding="utf-8", newline="")  # noqa: SIM115  # closed below
+        target = open(name, "w" if is_live else "a", encoding="utf-8", newline="")  # noqa: SIM115  # closed below
     except OSError as error:
         raise UsageError(f"--out {name}: {error.strerror}") from None
     with target:
-        yield target
+        if is_live:
+            yield target
+            return
+        with TemporaryFile("w+", encoding="utf-8", newline="") as scores:
+            yield scores
+            scores.seek(0)
+            if os.path.isfile(name):
+                target.truncate(0)
+            copyfileobj(scores, target)
 
 
 def _csv(out: TextIO, columns: Sequence[str]) -> Callable[[Record, float], None]:
