@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from math import inf
 from types import MappingProxyType
 
-from .._support._failure_classification import FATAL
+from .._support._failure_classification import FATAL, REMOTE_REFUSAL
 from ..errors import AgentBusError, AllFailed, Busy, Refused
 from ._award_rules import Bid, ranks_by_price
 from ._contract_net import Accept, CallAgain, Candidate, Effect, invalid
@@ -216,13 +216,18 @@ class StandingOffer(WeightedNegotiation):
                 return self._failed_at_last_moment(bidder, why)
             return super()._failed(bidder, why, now)
         self.failures[bidder] = why
-        error = AllFailed(
-            f"{MAX_DEATHS} workers have died while running this job or a part of it, so it is not offered again. "
-            "Check their logs for a crash, a lack of memory or a lost connection.",
-            failures=self._by_name(self.failures),
-        )
+        if hasattr(why, FATAL):
+            text = f"{self._name(bidder)!r} had the job, which is not offered again: {why}"
+        else:
+            text = (
+                f"{MAX_DEATHS} workers have died while running this job, so it is not offered again. "
+                "Check their logs for a crash, a lack of memory or a lost connection."
+            )
+        error = AllFailed(text, failures=self._by_name(self.failures))
         error.retryable = False
         setattr(error, FATAL, True)
+        if isinstance(why, Refused):
+            setattr(error, REMOTE_REFUSAL, True)
         return self._end(error)
 
     def _is_last_moment(self, now: float) -> bool:

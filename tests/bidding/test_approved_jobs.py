@@ -7,6 +7,7 @@ from math import inf
 import pytest
 
 from agentbus import AllFailed, Refused, lowest_bid
+from agentbus.awards import lowest_bids
 from agentbus.bidding._codec import JobRecall
 from agentbus.security.approvals import Approvals
 from tests.security.approvals.world import ANNA, say, waiting
@@ -185,6 +186,23 @@ async def test_open_question_blocks_no_other_job_and_a_refused_job_never_runs(fa
     jobs[0].cancel()
     await farm.sim.sleep(1)
     assert (await questions(farm), farm.runs) == ({}, [("a", 2)])
+
+
+@pytest.mark.parametrize("options", [{}, {"sample": 2}, {"award": lowest_bids(2)}], ids=["one", "sample", "two"])
+@on_a_farm
+async def test_rejected_job_goes_to_no_other_bidder(farm, monkeypatch, options):
+    asked = count_questions(monkeypatch)
+    for name in "abc":
+        await hire(farm, name)
+    job = farm.offer(0, **options)
+    await farm.sim.sleep(2)
+    asked_before = len(asked)
+    await say(farm.buyer, *(await waiting(farm.buyer))[0], approved=False)
+    with pytest.raises(AllFailed, match="says no") as raised:
+        await job
+    assert not raised.value.retryable
+    await farm.sim.sleep(2)
+    assert (len(asked), await waiting(farm.buyer), farm.runs) == (asked_before, [], [])
 
 
 @on_a_farm

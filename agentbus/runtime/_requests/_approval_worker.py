@@ -15,12 +15,22 @@ from functools import partial
 
 from google.protobuf.message import Message
 
+from ..._support._failure_classification import FATAL
 from ...agents._agent_and_node_views import AgentView
 from ...agents._behavior_specs import RpcSpec
 from ...agents._middleware import Handler
 from ...approvals import Question, Settle, asks_for
 from ...bidding._job_records import JobRecords
-from ...errors import AgentBusError, Busy, DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch, error_text
+from ...errors import (
+    AgentBusError,
+    Busy,
+    DeadlineExceeded,
+    HandlerFailed,
+    PayloadTooLarge,
+    Refused,
+    SchemaMismatch,
+    error_text,
+)
 from ...messaging._encoding._inbound_message import Inbound
 from ...messaging._encoding._serialization import Signs, full_name, sender_of
 from ...messaging._ports._port_replies import send_note
@@ -180,8 +190,10 @@ class ApprovalWorker(RequestWorker):
             if error is None:
                 send_note(self.port, held.inbound, 0, Signs.Note(waits_for=""))
                 self.take_in(held.inbound)
-            else:
-                self._refuse(held.inbound, error)
+                return
+            if isinstance(error, Refused) and held.inbound.engagement is not None:
+                setattr(error, FATAL, True)  # Otherwise, the next bidder would ask the person again.
+            self._refuse(held.inbound, error)
 
         return settle
 
