@@ -217,7 +217,7 @@ class StandingOffer(WeightedNegotiation):
             return super()._failed(bidder, why, now)
         self.failures[bidder] = why
         if hasattr(why, FATAL):
-            text = f"{self._name(bidder)!r} had the job, which is not offered again: {why}"
+            text = f"the job will not be offered again. Its winner {self._name(bidder)!r} reported: {why}"
         else:
             text = (
                 f"{MAX_DEATHS} workers have died while running this job, so it is not offered again. "

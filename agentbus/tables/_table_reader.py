@@ -127,10 +127,10 @@ class Table:
             if len(cells) != width:
                 if len(cells) < named or any(map(cleaned, cells[width:])):
                     text = f"{len(cells)} values, but the header names {width} columns"
-                    if len(cells) == width + 1 > 2 and line == self.header_end + 1:
-                        text += ". If each row starts with a row name, as from R's write.table, add a heading for it"
                     if len(cells) > width and self.separator == "," and _has_split_number(cells):
                         text += ". If a number has a comma, put it in quotes, or separate the columns with semicolons"
+                    if len(cells) == width + 1 > 2 and line == self.header_end + 1:
+                        text += ". If each row starts with a row name, as from R's write.table, add a heading for it"
                     raise BadInput(f"{self.name}, line {line}: {text}")
                 cells.extend([""] * (width - len(cells)))  # The header may end with separators.
                 del cells[width:]

@@ -64,9 +64,7 @@ class _OneName(Action):
         self, parser: ArgumentParser, namespace: Namespace, values: object, option_string: str | None = None
     ) -> None:
         if not values:
-            parser.error(
-                f"{option_string} is empty. Pass a durable name, or leave the option out to select all letters"
-            )
+            parser.error(f"{option_string} is empty. Pass a durable name")
         if getattr(namespace, self.dest):
             parser.error(f"{option_string} was given twice. Run the command once for each durable name")
         setattr(namespace, self.dest, values)

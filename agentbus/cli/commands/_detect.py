@@ -85,7 +85,11 @@ def configure(parser: ArgumentParser) -> None:
         help="the decimal mark, . or , (default: the mark of the first unambiguous number)",
     )
     parser.add_argument("--encoding", metavar="NAME", help="the file's encoding, such as cp1252 (default: UTF-8)")
-    parser.add_argument("--out", metavar="FILE", help="the file to write the scores to (default: standard output)")
+    parser.add_argument(
+        "--out",
+        metavar="FILE",
+        help="the file to write the scores to (default: standard output). With piped input, it is written as rows arrive",
+    )
 
 
 def execute(arguments: Namespace) -> int:
@@ -229,20 +233,22 @@ def _target(name: str | None, source: str, *, is_live: bool) -> Generator[TextIO
         return
     if source != "-" and os.path.exists(name) and os.path.samefile(name, source):
         raise UsageError(f"--out {name} is the file that is read. Choose another output file")
+    if is_live:
+        with _created(name) as target:
+            yield target
+        return
+    with TemporaryFile("w+", encoding="utf-8", newline="") as scores:
+        yield scores
+        scores.seek(0)
+        with _created(name) as target:
+            copyfileobj(scores, target)
+
+
+def _created(name: str) -> TextIO:
     try:
-        target = open(name, "w" if is_live else "a", encoding="utf-8", newline="")  # noqa: SIM115  # closed below
+        return open(name, "w", encoding="utf-8", newline="")
     except OSError as error:
         raise UsageError(f"--out {name}: {error.strerror}") from None
-    with target:
-        if is_live:
-            yield target
-            return
-        with TemporaryFile("w+", encoding="utf-8", newline="") as scores:
-            yield scores
-            scores.seek(0)
-            if os.path.isfile(name):
-                target.truncate(0)
-            copyfileobj(scores, target)
 
 
 def _csv(out: TextIO, columns: Sequence[str]) -> Callable[[Record, float], None]:
