@@ -167,7 +167,7 @@ def test_a_programs_own_set_up_is_left_alone() -> None:
 @pytest.mark.slow
 def test_importing_agentbus_sets_nothing_up() -> None:
     code = (
-        "import structlog, logging, agentbus, agentbus.node, agentbus.observability._log_setup\n"
+        "import structlog, logging, agentbus, agentbus.runtime._node, agentbus.observability._log_setup\n"
         "print(structlog.is_configured(), logging.getLogger().handlers)"
     )
     done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True)

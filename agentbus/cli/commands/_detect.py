@@ -88,7 +88,7 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--out",
         metavar="FILE",
-        help="the file to write the scores to (default: standard output). With piped input, it is written as rows arrive",
+        help="the file for the scores (default: standard output). With piped input, it is written as rows arrive",
     )
 
 

@@ -26,7 +26,6 @@ from agentbus.storage import Bucket, Put
 from agentbus.storage._backup import _restoring, _saving
 from agentbus.storage._backup._file import BackupOrigin, BackupWriter, atomic_file, open_backup
 from agentbus.storage._backup._uploading import upload
-from agentbus.transports import _restore_check
 from agentbus.transports.nats._snapshots import call
 from bench._harness.waiting import until
 from tests.cli.commands import agentbus
@@ -262,7 +261,7 @@ async def test_nodes_refuse_to_start_until_an_interrupted_upload_is_repeated(
         await node.streams.ensure_seen()
     await buckets(old.url, realm, "a")
     await back_up(old.url, realm, file)
-    monkeypatch.setattr(_restore_check, "START_S", 60.0)
+    monkeypatch.setattr(_storage_check, "START_S", 60.0)
     with monkeypatch.context() as patch:
         patch.setattr(_restoring, "upload", interrupted)
         for _ in range(2):
