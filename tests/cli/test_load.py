@@ -226,7 +226,7 @@ async def test_messages_come_from_a_file(
     [
         (b'{"room": "a"}\n{"rom": "b"}\n', 'line 2: not of type examples.climate.v1.Reading: Message type "'),
         (b'{"room": "a"}\n{"room": "b"\n', "line 2: not JSON: Expecting ',' delimiter"),
-        (b'{"room": "a"}\n{"room": "\xe9"}\n', "line 2: not UTF-8: save the file as UTF-8"),
+        (b'{"room": "a"}\n{"room": "\xe9"}\n', "line 2: not UTF-8. Save the JSON as a text file in UTF-8"),
         (b'{"room": "{{nummer}}"}\n{"celsius": {{nummer}}}\n', "line 2: not JSON"),
         (b'[\n{"room": "a"},\n{"room" "b"}\n]', "line 3: not JSON: Expecting ':' delimiter (column 9)"),
         (b"\n\n", "has no message: write one JSON object a line"),

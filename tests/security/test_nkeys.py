@@ -92,7 +92,7 @@ def test_files_are_private_and_never_overwritten(tmp_path: Path) -> None:
         pair.save(tmp_path / "no such folder" / "node.nk")
     other = tmp_path / "other.nk"
     replace_file(other, b"\xff\xfe")
-    with pytest.raises(ConfigurationError, match="is not UTF-8 text.*save it as UTF-8"):
+    with pytest.raises(ConfigurationError, match=r"is not UTF-8 text.*save it as UTF-8"):
         KeyPair.load(other)
 
 
