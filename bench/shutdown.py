@@ -107,7 +107,7 @@ def start(case: str, source: Path, folder: Path, *, hangs: bool) -> ChildProcess
     wrapper.write_text(WRAPPER.format(python=sys.executable, binary=str(find_server()), hangs=hangs))
     wrapper.chmod(0o700)
     now_s, ports = int(time.time()), free_ports(1)
-    realm = create(folder / "realm", Layout(realm="bench"), now_s=now_s, ports=ports != MIGRATION)
+    realm = create(folder / "realm", Layout(realm="bench"), now_s=now_s, ports=ports)
     (realm.server() / "jetstream").mkdir(exist_ok=True)  # Without data, a migration starts no server.
     environment = {"HOME": folder, "TMPDIR": folder, "PYTHONPATH": source, "AGENTBUS_NATS_SERVER": wrapper}
     words = ["-m", *shlex.split(case)] if case.startswith("agentbus") else ["-c", LIBRARY.format(case)]
