@@ -1,0 +1,9 @@
+"""The rule for repeated work, which docs/guides/idempotency.md states for users.
+
+A message's automatic id covers its content, so a retry that sends other content would take effect a second time. Each
+attempt therefore records its calls before they can take effect, and a later attempt is compared with that record.
+
+* `_model` has the record, and `_comparison` decides whether two messages are equal.
+* `_recorded_attempt` applies the rule to one attempt at a handler, a step or a tool call.
+* `_handlers` runs a handler as such an attempt, and `_stores` keeps the records.
+"""

@@ -1,0 +1,66 @@
+"""Decides whether a message repeats a recorded one. Does no I/O.
+
+Many handlers put the current time into their messages, and every retry of such a handler would have to stop. A value
+that holds the current time in both attempts therefore counts as equal.
+"""
+
+from __future__ import annotations
+
+from datetime import date, datetime
+from typing import Any
+
+from google.protobuf.message import DecodeError, Message
+
+from ._model import Period, RecordedCall
+
+TOLERANCE_S = 1.0
+"""A time may have been rounded to whole seconds."""
+_TICKS_PER_SECOND = (1, 10**3, 10**6, 10**9)
+
+
+def is_current_time(value: object, period: Period) -> bool:
+    """Return whether a number, a date or a time lies within a period."""
+    start_s = period.start_s - TOLERANCE_S
+    end_s = period.end_s + TOLERANCE_S
+    if isinstance(value, datetime):
+        return start_s <= value.timestamp() <= end_s
+    if isinstance(value, date):
+        return date.fromtimestamp(start_s) <= value <= date.fromtimestamp(end_s)
+    if isinstance(value, int | float):
+        return any(start_s <= value / ticks <= end_s for ticks in _TICKS_PER_SECOND)
+    return False
+
+
+def recorded_message(call: RecordedCall, like: Message) -> Message | None:
+    """Parse the content of a call, or return None if a release has changed its type too much."""
+    try:
+        return type(like).FromString(call.payload)
+    except DecodeError:
+        return None
+
+
+def differs_only_in_time(first: Message, first_period: Period, second: Message, second_period: Period) -> bool:
+    """Return whether two messages of one type are equal, apart from fields that hold the current time in both."""
+
+    def are_equal(one: Any, other: Any) -> bool:
+        if one == other:
+            return True
+        if isinstance(one, Message):
+            if one.DESCRIPTOR.full_name == "google.protobuf.Timestamp":
+                return are_equal(_seconds(one), _seconds(other))
+            return are_equal(_fields(one), _fields(other))
+        if hasattr(one, "keys"):
+            return set(one) == set(other) and all(are_equal(one[key], other[key]) for key in one)
+        if hasattr(one, "extend"):
+            return len(one) == len(other) and all(map(are_equal, one, other))
+        return is_current_time(one, first_period) and is_current_time(other, second_period)
+
+    return are_equal(first, second)
+
+
+def _fields(message: Message) -> dict[int, Any]:
+    return {field.number: value for field, value in message.ListFields()}
+
+
+def _seconds(timestamp: Any) -> float:
+    return timestamp.seconds + timestamp.nanos / 1e9

@@ -1,0 +1,313 @@
+"""Applies the rule for repeated work to one attempt at a handler, a step or a tool call.
+
+An attempt records each message before it sends it. A later attempt may repeat the recorded messages in any order, and
+their ids make them take effect once. The work stops in three cases, because it could otherwise end with a wrong result:
+
+1. A retry sends a new message although a recorded one has not been repeated. The new one may be meant as a replacement.
+2. A retry repeats a message, and then ends without a later one. That message may have undone the first.
+3. An attempt has had an effect, and has another one while it handles an error. The second may have undone the first.
+
+A request without an effect has no receipt, so its answer can change. If an effect has followed such an answer, the
+record keeps it. Otherwise, a retry could take another branch, and pay from a wallet after it has charged a card.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Coroutine, Generator
+from contextlib import contextmanager, suppress
+from typing import Any, TypeVar, cast
+
+from google.protobuf.message import Message
+
+from ..._support._failure_classification import FailureKind, classify
+from ..._support._repeatable_errors import never_began
+from ..._text._strings import clip
+from ...errors import error_text
+from ...messaging._encoding._serialization import as_error, serialize, to_failure
+from ...messaging._requests._reply_effects import EFFECT_REPORT, EffectReport, ReplyEffect
+from ._comparison import differs_only_in_time, recorded_message
+from ._model import Period, RecordedCall, Resolution, Route
+from ._running import RUNNING, OutgoingCall
+from ._stop_errors import differing_call, skipped_call, undone_call, undone_work
+from ._stores import RecordStore
+
+T = TypeVar("T")
+
+WAIT_S = 10.0
+"""How much later than in the earlier attempt another task may repeat a message, while a new message waits for it."""
+
+
+class RecordedAttempt:
+    """One attempt. Pass its code to `run`, or else call `start`, run the code within `entered`, and call `finish`.
+
+    Args:
+        path: The `CallRecord.path`.
+        clock: Returns the Unix time.
+        remaining_s: Returns the seconds until the caller of the work stops waiting, or None.
+        on_stop: Receives the error that stops the work, which the enclosing work must not ignore either.
+
+    Attributes:
+        record: The calls of this attempt and of all earlier ones.
+        stop_error: The error that ends the attempt, whatever its code does with it.
+    """
+
+    def __init__(
+        self,
+        store: RecordStore,
+        path: str,
+        clock: Callable[[], float],
+        remaining_s: Callable[[], float | None],
+        on_stop: Callable[[Exception], object] | None = None,
+    ) -> None:
+        self._store = store
+        self._clock = clock
+        self._remaining_s = remaining_s
+        self._on_stop = on_stop
+        self._started_s = clock()
+        self._outer_error = sys.exception()  # The attempt itself may run in an `except` block.
+        self.record = store.record(path)
+        self.stop_error: Exception | None = None
+        self._has_read_key = False
+        self._made: dict[RecordedCall, None] = {}  # the calls of this attempt
+        self._failed: set[RecordedCall] = set()  # those whose last try has ended with an error other than a refusal
+        self._refusals: dict[RecordedCall, BaseException] = {}
+        self._earlier_count = len(self.record.calls)
+        self._missing = {
+            call: None for call in self.record.calls if call.must_be_repeated and call.route.verb != "step"
+        }
+        self._all_repeated: asyncio.Event | None = None  # created by the first message that waits
+        # The calls that the next equal call repeats: those of earlier attempts, and those that have failed.
+        self._repeatable: defaultdict[Route, list[RecordedCall]] = defaultdict(list)
+        for call in self.record.calls:
+            self._repeatable[call.route].append(call)
+
+    def inner(self, path: str) -> RecordedAttempt:
+        """Return an attempt at a step or a tool call within this work. The path must be unique in the whole work."""
+        return RecordedAttempt(self._store, path, self._clock, self._remaining_s, self.stop)
+
+    def stop(self, error: Exception) -> Exception:
+        """Stop the work, and return the error to raise."""
+        if self.stop_error is None:
+            self.stop_error = error
+            if self._on_stop is not None:
+                self._on_stop(error)
+        return self.stop_error
+
+    # -- start and end -------------------------------------------------------------------------------------------------
+
+    async def run(self, function: Callable[[], Awaitable[T]]) -> T:
+        """Run the attempt's code."""
+        self.start()
+        try:
+            with self.entered():
+                result = await function()
+        except Exception as error:
+            await self.finish(error)
+            raise
+        await self.finish(None)
+        return result
+
+    def start(self) -> None:
+        """Raise an error if the work must not be repeated."""
+        if self.record.undo:
+            raise self.stop(undone_work(self.record.undo))
+
+    @contextmanager
+    def entered(self) -> Generator[None]:
+        """Record the calls of the block, and of the tasks and threads that it starts."""
+        before = RUNNING.set(self)
+        try:
+            yield
+        finally:
+            with suppress(ValueError):  # The garbage collector closes an abandoned handler in another context.
+                RUNNING.reset(before)
+
+    async def finish(self, error: Exception | None) -> None:
+        """End the attempt with the error of its code, if any. Raises `stop_error`, and the errors of the store."""
+        if error is None and self._missing:
+            repeated = [call.number for call in self._made if call.must_be_repeated and self._is_earlier(call)]
+            skipped = [call for call in self._missing if repeated and call.number > min(repeated)]
+            if skipped:
+                self.stop(skipped_call(skipped[0]))
+        if self.stop_error is not None:
+            raise self.stop_error from None
+        last_refusal = next((call for call, refusal in self._refusals.items() if _has_led_to(refusal, error)), None)
+        has_forgotten = self.record.forget_unused_answers(last_refusal)
+        if has_forgotten or self.record.undo or (error is not None and self.record.changed):
+            await self._store.save(self.record)
+
+    def _is_earlier(self, call: RecordedCall) -> bool:
+        return call.number < self._earlier_count
+
+    # -- effects -------------------------------------------------------------------------------------------------------
+
+    def key_was_read(self) -> None:
+        """See `CallRecorder`."""
+        self._note_reaction(Route("a read of", "ctx.idempotency_key"), sys.exception())
+        self._has_read_key = self.record.has_read_key = True
+
+    def step_called(self, name: str) -> None:
+        """Register an inner step or tool call, which has its own record. Equal names must mean the same work."""
+        route = Route("step", name)
+        if not self._repeatable[route]:
+            self._note_reaction(route, sys.exception())
+            self._repeatable[route].append(self.record.add(route, b"", self._period()))
+        self._made[self._repeatable[route][0]] = None
+
+    def send(self, call: OutgoingCall[T]) -> Coroutine[Any, Any, T]:
+        """See `CallRecorder`. The handled error is read at once, because another task may await the call."""
+        return self._send(call, sys.exception())
+
+    async def _send(self, outgoing: OutgoingCall[T], handled: BaseException | None) -> T:
+        call, content = await self._match(outgoing, handled)
+        self._made[call] = None
+        self._missing.pop(call, None)
+        if not self._missing and self._all_repeated is not None:
+            self._all_repeated.set()
+        if self._is_earlier(call) and call not in self._refusals and call.has_answer:
+            return self._recorded_answer(call, outgoing, content)
+        report = EffectReport()
+        had_effect = call.has_effect and (self._is_earlier(call) or call in self._failed)
+        before = EFFECT_REPORT.set(report)
+        try:
+            await self._record_start(call, is_reaction=handled is not None)
+            result = await outgoing.send(content)
+        except BaseException as error:
+            self._repeatable[call.route].insert(0, call)
+            call.has_effect = had_effect or (report.effect is ReplyEffect.POSSIBLE and not never_began(error))
+            await self._record_error(call, error)
+            raise
+        finally:
+            with suppress(ValueError):
+                EFFECT_REPORT.reset(before)
+        await self._record_result(call, result, report.effect)
+        return result
+
+    def _note_reaction(self, route: Route, handled: BaseException | None) -> None:
+        """Record that a new effect may undo the earlier ones, if an error is being handled."""
+        if handled is None or handled is self._outer_error or self._is_refusal(handled):
+            return
+        effects = [call for call in tuple(self._made) if call.has_effect or call in self._failed]
+        if route.id and effects and all(call.route.id for call in effects):  # A retry may choose new ids.
+            for call in effects:
+                call.is_undone = True
+            self.record.changed.update(effects)
+        elif (effects or self._has_read_key) and not self.record.undo:
+            self.record.undo = f"{route} while it handled {type(handled).__name__} ({clip(error_text(handled), 200)})"
+
+    def _is_refusal(self, error: BaseException) -> bool:
+        if isinstance(error, BaseExceptionGroup):
+            return all(map(self._is_refusal, cast("BaseExceptionGroup[BaseException]", error).exceptions))
+        return any(error is refusal for refusal in tuple(self._refusals.values()))
+
+    # -- matching ------------------------------------------------------------------------------------------------------
+
+    def _period(self) -> Period:
+        return Period(self._started_s, self._clock())
+
+    async def _match(self, outgoing: OutgoingCall[T], handled: BaseException | None) -> tuple[RecordedCall, Message]:
+        """Find or add the record of a call, and return it with the content to send."""
+        route = outgoing.route
+        payload = b"" if route.id else serialize(outgoing.message, True)
+        found = self._take_repeated(route, payload, outgoing.message)
+        if found is None and self._missing and not route.id:
+            await self._wait_for_missing(outgoing)
+        if found is not None and found[0].is_undone:
+            self.stop(undone_call(route))
+        if self.stop_error is not None:
+            raise self.stop_error
+        if found is not None:
+            return found
+        self._note_reaction(route, handled)
+        # The message is copied, because its sender may change it while the record is being stored.
+        content = outgoing.message if route.id else type(outgoing.message).FromString(payload)
+        return self.record.add(route, payload, self._period()), content
+
+    def _take_repeated(self, route: Route, payload: bytes, message: Message) -> tuple[RecordedCall, Message] | None:
+        """Remove the recorded call that a message repeats from `_repeatable`, and return it with its content."""
+        calls = self._repeatable[route]
+        for call in calls:
+            if call.payload == payload:
+                calls.remove(call)
+                return call, message
+        period = self._period()
+        for call in calls:
+            first = recorded_message(call, message)
+            if first is not None and differs_only_in_time(first, call.period, message, period):
+                calls.remove(call)
+                return call, first
+        for call in calls:
+            is_standing = call.resolution is Resolution.RECORDED and call.has_effect and call not in self._made
+            if is_standing and (first := recorded_message(call, message)) is not None:
+                calls.remove(call)
+                return call, first
+        return None
+
+    async def _wait_for_missing(self, outgoing: OutgoingCall[T]) -> None:
+        """Give other tasks the time to repeat the recorded messages, and stop the work if they do not."""
+        latest_s = max(call.period.end_s - call.period.start_s for call in self._missing)
+        wait_s = WAIT_S + max(0.0, self._started_s + latest_s - self._clock())
+        if (remaining_s := self._remaining_s()) is not None:
+            wait_s = min(wait_s, remaining_s / 2)  # The caller must get the reason, instead of a timeout.
+        self._all_repeated = self._all_repeated or asyncio.Event()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(wait_s):
+                await self._all_repeated.wait()
+        if self._missing:
+            similar = (call for call in self._missing if call.route.name == outgoing.route.name)
+            recorded = next(similar, None) or next(iter(self._missing))
+            self.stop(differing_call(recorded, outgoing.route, outgoing.message))
+
+    # -- outcomes ------------------------------------------------------------------------------------------------------
+
+    def _recorded_answer(self, call: RecordedCall, outgoing: OutgoingCall[T], content: Message) -> T:
+        if call.refusal is not None:
+            self._refusals[call] = as_error(call.refusal)
+            raise self._refusals[call]
+        assert call.reply is not None
+        assert outgoing.reply_type is not None
+        if outgoing.skip is not None:
+            outgoing.skip(content)
+        return cast("T", outgoing.reply_type.FromString(call.reply))
+
+    async def _record_start(self, call: RecordedCall, *, is_reaction: bool) -> None:
+        if not call.has_effect:
+            call.has_effect = True
+            self.record.changed.add(call)
+        if self.record.changed and (is_reaction or not call.route.id):
+            await self._store.save(self.record)
+
+    async def _record_error(self, call: RecordedCall, error: BaseException) -> None:
+        self.record.changed.add(call)
+        if not isinstance(error, Exception) or classify(error).kind is not FailureKind.REFUSAL:
+            self._failed.add(call)
+            return
+        # The next equal call is a new question, because a retry must get this refusal first.
+        self._repeatable[call.route].remove(call)
+        self._failed.discard(call)
+        self._refusals[call] = error
+        call.refusal = serialize(to_failure(error))
+        await self._store.save(self.record)
+
+    async def _record_result(self, call: RecordedCall, result: object, effect: ReplyEffect) -> None:
+        self._failed.discard(call)
+        if effect is ReplyEffect.POSSIBLE:
+            return
+        call.has_effect = False
+        self.record.changed.add(call)
+        if effect is ReplyEffect.NONE and isinstance(result, Message):
+            call.reply = serialize(result)
+            await self._store.save(self.record)  # The next effect may be a read of the key, which cannot wait.
+
+
+def _has_led_to(cause: BaseException, error: BaseException | None) -> bool:
+    """Return whether `error` is `cause`, was raised while it was handled, or is a group that contains it."""
+    found = [] if error is None else [error]
+    for each in found:
+        members = cast("BaseExceptionGroup[BaseException]", each).exceptions if isinstance(each, ExceptionGroup) else ()
+        related = (each.__cause__, each.__context__, *members)
+        found += (other for other in related if other is not None and not any(other is known for known in found))
+    return any(each is cause for each in found)
