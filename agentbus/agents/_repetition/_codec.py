@@ -1,0 +1,109 @@
+"""Converts a `CallRecord`, or its latest changes, to and from protobuf.
+
+A store that appends `encode_changes` after each call needs linear time for an attempt with thousands of calls.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from operator import attrgetter
+
+from ...errors import StorageFailed
+from ...wire.v1 import calls_pb2
+from ...wire.v1.calls_pb2 import CallResolution, StoredCallRecord
+from ._model import CallRecord, Period, RecordedCall, Resolution, Route
+
+_WIRE_RESOLUTIONS = {
+    None: calls_pb2.CALL_RESOLUTION_UNSPECIFIED,
+    Resolution.RECORDED: calls_pb2.CALL_RESOLUTION_RECORDED,
+    Resolution.NEW: calls_pb2.CALL_RESOLUTION_NEW,
+}
+_RESOLUTIONS = {number: resolution for resolution, number in _WIRE_RESOLUTIONS.items()}
+
+
+def encode_resolution(resolution: Resolution | None) -> CallResolution:
+    """Convert an operator's decision."""
+    return _WIRE_RESOLUTIONS[resolution]
+
+
+def decode_resolution(wire: CallResolution) -> Resolution | None:
+    """Convert the result of `encode_resolution` back."""
+    return _RESOLUTIONS.get(wire)
+
+
+def encode_record(record: CallRecord) -> StoredCallRecord:
+    """Convert a whole record."""
+    return _encode(record, record.calls)
+
+
+def encode_changes(record: CallRecord) -> StoredCallRecord:
+    """Convert a record without the calls that are not in `CallRecord.changed`. The caller clears that set."""
+    return _encode(record, sorted(record.changed, key=attrgetter("number")))
+
+
+def _encode(record: CallRecord, calls: Iterable[RecordedCall]) -> StoredCallRecord:
+    wire = StoredCallRecord(
+        path=record.path,
+        call_count=len(record.calls),
+        has_read_key=record.has_read_key,
+        undo=record.undo.encode("utf-8", "backslashreplace").decode(),
+        generation=record.generation,
+    )
+    for call in calls:
+        if call.number >= len(record.calls) or record.calls[call.number] is not call:
+            continue  # The record has dropped the call, and a task that the attempt has left behind has changed it.
+        wire.calls.add(
+            number=call.number,
+            verb=call.route.verb,
+            name=call.route.name,
+            to=call.route.to,
+            id=call.route.id.encode("utf-8", "surrogatepass"),
+            payload=call.payload,
+            started_s=call.period.start_s,
+            called_s=call.period.end_s,
+            has_no_effect=not call.has_effect,
+            reply=call.reply,
+            refusal=call.refusal,
+            is_undone=call.is_undone,
+            resolution=encode_resolution(call.resolution),
+        )
+    return wire
+
+
+def decode_records(versions: Iterable[StoredCallRecord]) -> dict[str, CallRecord]:
+    """Return the records by their paths, from whole records and changes in the order in which they were encoded.
+
+    Raises:
+        StorageFailed: A change is missing.
+    """
+    records: dict[str, CallRecord] = {}
+    for wire in versions:
+        apply_changes(records.setdefault(wire.path, CallRecord(wire.path)), wire)
+    return records
+
+
+def apply_changes(record: CallRecord, wire: StoredCallRecord) -> None:
+    """Update a record with its next version. Raises `StorageFailed` if an earlier change is missing."""
+    record.has_read_key = wire.has_read_key
+    record.undo = wire.undo
+    record.generation = wire.generation
+    del record.calls[wire.call_count :]
+    for call in wire.calls:
+        if call.number <= len(record.calls):
+            record.calls[call.number : call.number + 1] = [_decode_call(call)]
+    if len(record.calls) != wire.call_count:
+        raise StorageFailed("the stored record of an earlier attempt's calls is incomplete. Restore a backup.")
+
+
+def _decode_call(wire: StoredCallRecord.Call) -> RecordedCall:
+    return RecordedCall(
+        wire.number,
+        Route(wire.verb, wire.name, wire.to, wire.id.decode("utf-8", "surrogatepass")),
+        wire.payload,
+        Period(wire.started_s, wire.called_s),
+        has_effect=not wire.has_no_effect,
+        reply=wire.reply if wire.HasField("reply") else None,
+        refusal=wire.refusal if wire.HasField("refusal") else None,
+        is_undone=wire.is_undone,
+        resolution=decode_resolution(wire.resolution),
+    )
