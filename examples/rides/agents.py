@@ -139,7 +139,6 @@ class Till(CheckpointedAgent):
     """Counts each fare exactly once. One node runs the till, and the other nodes stand by."""
 
     singleton = True
-    strict_idempotency = True
     rides = 0
     cents = 0
 

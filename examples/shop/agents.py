@@ -70,7 +70,6 @@ class Orders(Entity):
     """Takes each order from its placement to its delivery or cancellation."""
 
     state = Order
-    strict_idempotency = True
 
     @on(Placed, key="order")
     async def place(self, placed: Placed, ctx: EntityContext[Order]) -> None:
@@ -106,7 +105,6 @@ class Accounts(Entity):
     """Keeps the balances of the customers, the couriers and the shop. It needs no code to detect duplicates."""
 
     state = Account
-    strict_idempotency = True
 
     @on(Transfer, key="payer")
     async def debit(self, transfer: Transfer, ctx: EntityContext[Account]) -> None:

@@ -22,8 +22,6 @@ async def expired_letter(url, realm):
     retried = []
 
     class Clerk(Agent):
-        strict_idempotency = True
-
         @on(Ring, durable="clerk", max_deliver=1)
         async def ring(self, ring, ctx):
             if ring.text == "refund":

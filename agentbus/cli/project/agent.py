@@ -25,8 +25,6 @@ class TooWarm(Message, package="climate"):
 class Thermostat(Agent):
     """Keeps rooms at a temperature."""
 
-    strict_idempotency = True  # If you add a durable handler, its retries will not change an entity twice.
-
     def __init__(self, target: float = 21.0) -> None:
         self.target = target
 
