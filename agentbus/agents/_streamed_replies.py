@@ -25,8 +25,23 @@ from ._send_methods_base import explain_deadline
 
 R = TypeVar("R", bound=Message)
 
-Ask = Callable[[ChunkQueue], list[StreamingCall]]
-Delegate = Callable[[], Awaitable[tuple[StreamingCall, Deal[Any], Callable[[], None]]]]
+
+class OpenStream(NamedTuple):
+    """A request or a job that has been sent. `on_failure` lets a retry have its automatic id."""
+
+    calls: list[StreamingCall]
+    reading: ChunkQueue
+    on_failure: Callable[[], None]
+    deal: Deal[Any] | None = None
+
+
+Send = Callable[[], Awaitable[OpenStream]]
+
+
+async def open_unrecorded(ask: Callable[[ChunkQueue], list[StreamingCall]]) -> OpenStream:
+    """Send a request without an automatic id. `ask` starts its calls."""
+    reading = ChunkQueue(asyncio.get_running_loop())
+    return OpenStream(ask(reading), reading, lambda: None)
 
 
 class _LargeChunk(NamedTuple):
@@ -43,23 +58,13 @@ class _ReplyStream(Generic[R]):
 
     _written = "async with node.stream(...) as answer:"
 
-    def __init__(
-        self,
-        port: Port,
-        kind: type[R],
-        left_s: Callable[[], float | None],
-        ask: Ask | None = None,
-        *,
-        delegated: Delegate | None = None,
-        release_id: Callable[[], None] | None = None,
-    ) -> None:
-        self._release_id = release_id  # lets a retry have this request's automatic id
+    def __init__(self, port: Port, kind: type[R], left_s: Callable[[], float | None], send: Send | None = None) -> None:
+        self._send = send
+        self._release_id: Callable[[], None] | None = None
         self._port = port
         self._kind = kind
         self._left_s = left_s  # the time left for the caller's own request
         self._name = full_name(kind)
-        self._ask = ask
-        self._delegated = delegated
         self._calls: list[StreamingCall] = []
         self._reading: ChunkQueue | None = None
         self._over = self._broken_off = False
@@ -69,14 +74,11 @@ class _ReplyStream(Generic[R]):
     async def __aenter__(self) -> Self:
         if is_elsewhere(self._port):
             return await in_loop(self._port, self.__aenter__)
-        if self._reading is not None:
+        if self._send is None:
             raise Closed("this reply was already read. Send a new request.")
-        self._reading = ChunkQueue(self._port.bus.loop)
-        if self._delegated is not None:
-            call, self._deal, self._release_id = await self._delegated()
-            self._calls, self._reading = [call], call.reading
-        elif self._ask is not None:
-            self._calls = self._ask(self._reading)
+        send = self._send
+        self._send = None
+        self._calls, self._reading, self._release_id, self._deal = await send()
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -262,8 +264,8 @@ class Answers(_ReplyStream[R]):
 
     _written = "async with node.stream_all(...) as answers:"
 
-    def __init__(self, port: Port, kind: type[R], left_s: Callable[[], float | None], ask: Ask) -> None:
-        super().__init__(port, kind, left_s, ask)
+    def __init__(self, port: Port, kind: type[R], left_s: Callable[[], float | None], send: Send) -> None:
+        super().__init__(port, kind, left_s, send)
         self._failures: dict[str, AgentBusError] = {}
 
     @property

@@ -126,6 +126,7 @@ class AwardSender(RequestCall, ABC):
     _terms: Terms
     _cause: tuple[int, Cause | str]
     _work_id: str
+    _may_repeat: bool
     _patient: bool
     _stream_timeouts: tuple[float, float] | None
     _began_s: float
@@ -225,6 +226,9 @@ class AwardSender(RequestCall, ABC):
             message.referred = True
         else:
             message.referable = machine.may_refer(bidder)
+        shares_seat = len(machine.seats) > len(set(machine.seats.values()))
+        if self._may_repeat or machine.failures or (shares_seat and not message.referred):
+            message.may_repeat = self._may_repeat = True
         if machine.deaths or machine.unresponsive:
             message.report_start = True
         return message

@@ -9,6 +9,7 @@ import asyncio
 from argparse import Namespace
 from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 
 from google.protobuf.message import Message
 
@@ -23,6 +24,7 @@ from agentbus.messaging._ports._resending_stream import ResendingStream
 from agentbus.observability._log_setup import configure as configure_logs
 from agentbus.transports._interface import LinkState
 
+from ..agents._streamed_replies import open_unrecorded
 from ._broker_connection import CommandNode, connect_s, link_watcher
 
 NAME = "agentbus-call"
@@ -124,7 +126,7 @@ async def parts_of(
             return unfinished(timeout_s, remedy)
         return DeadlineExceeded(f"no answer {where} within {timeout_s:g} s. {remedy}")
 
-    async with Answer(port, reply, lambda: None, ask) as answer:
+    async with Answer(port, reply, lambda: None, partial(open_unrecorded, ask)) as answer:
         while (part := await _next(answer, timeout_s, late)) is not None:
             yield part
             has_started = True

@@ -9,12 +9,13 @@ from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import asynccontextmanager
+from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Generic, Self, TypeVar
 
 from google.protobuf.message import Message
 
-from ..agents._streamed_replies import Answer
+from ..agents._streamed_replies import Answer, open_unrecorded
 from ..messaging._bus import Bus
 from ..messaging._encoding._inbound_message import JSON_CONTENT
 from ..messaging._encoding._serialization import FAILURE_TYPE, Frame, full_name
@@ -204,7 +205,7 @@ class StreamingRequests(Target[Message]):
             port.ask(route, message, calls[0], LONGEST_S, "")
             return calls
 
-        async with Answer(port, self._reply, lambda: None, ask) as answer:
+        async with Answer(port, self._reply, lambda: None, partial(open_unrecorded, ask)) as answer:
             yield answer
         for _, epoch in calls[0].responders or {}:
             self._answered[epoch] += 1

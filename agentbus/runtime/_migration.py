@@ -24,7 +24,13 @@ from ..errors import ConfigurationError, NotConnected, Unauthorized
 from ..messaging._durable._durable_streams import dead_spec, log_spec
 from ..messaging._durable._realm_event_history import history_spec
 from ..observability._loggers import get_logger
-from ..transports._format_version import FORMAT_VERSION, format_of, refuse_newer_format, with_current_format
+from ..transports._format_version import (
+    FORMAT_VERSION,
+    format_of,
+    refuse_newer_format,
+    with_current_format,
+    with_migration_time,
+)
 from ..transports._interface import Denial, Headers, has_role
 from ..transports._stream_specs import StreamLimits
 from ..transports.nats._domain_access import jetstream_of
@@ -156,6 +162,9 @@ async def _versions_of_nodes(transport: NatsTransport, realm: str, node: str) ->
 async def _migrate_data(transport: NatsTransport, realm: str) -> None:
     log = log_spec(realm, StreamLimits()).name
     log_config = (await read_configs(transport, [log], STORAGE_S)).get(log, {})
+    if log_config and format_of(log_config) < FORMAT_VERSION:
+        now_s = (await transport.stream_state(log, timeout_s=STORAGE_S)).time_s
+        await jetstream_of(transport).change(log, partial(with_migration_time, now_s), STORAGE_S)
     dead = dead_spec(realm, StreamLimits()).name
     keeping_letters = partial(_keeping_dead_letters, log_config.get("max_age", 0))
     await jetstream_of(transport).change(dead, keeping_letters, STORAGE_S)

@@ -14,9 +14,12 @@ from functools import partial
 from .._support._storage_defaults import HUB
 from .._version import __version__
 from ..errors import ConfigurationError, NotConnected, StorageFailed
+from ..messaging._durable._durable_streams import log_spec
 from ..messaging._durable._realm_event_history import history_spec
+from ..transports._format_version import migration_time_in
 from ..transports._interface import Transport, has_custom_permissions, has_role
 from ..transports._restore_check import RESTORING, partial_restore, sentinels
+from ..transports._stream_specs import StreamLimits
 from ..transports.nats._domain_access import jetstream_of
 from ..transports.nats._transport import NatsTransport
 from ._migration import migrate, outdated_among, read_configs, versioned_streams
@@ -89,10 +92,14 @@ class StorageCheck:
 
     async def _run(self, timeout_s: float) -> None:
         transport, realm = self._transport, self._realm
+        log = log_spec(realm, StreamLimits()).name
         configs = await read_configs(transport, (*sentinels(realm), *versioned_streams(transport, realm)), timeout_s)
         if any(RESTORING in config.get("metadata", {}) for config in configs.values()):
             raise partial_restore(realm)
         if outdated_among(transport, realm, configs) and self._on_outdated is not None:
             async with self._migrating:
                 await self._on_outdated()
+            configs = await read_configs(transport, [log], timeout_s)
+        if log in configs:
+            transport._migration_time_s = migration_time_in(configs[log])  # pyright: ignore[reportPrivateUsage]
         self._has_passed = True

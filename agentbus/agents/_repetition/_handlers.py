@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from weakref import WeakKeyDictionary
 
@@ -26,6 +26,18 @@ def recorded(handler: Handler) -> Handler:
             return handler(message, ctx)
         records = _TEMPORARY.setdefault(asyncio.get_running_loop(), {}).setdefault(ids.origin, LocalRecords())
         attempt = RecordedAttempt(records, "", ctx.clock, ctx._remaining_s)  # pyright: ignore[reportPrivateUsage]
-        return attempt.run(partial(handler, message, ctx))
+        return _run(attempt, partial(handler, message, ctx), ctx)
 
     return call
+
+
+async def _run(
+    attempt: RecordedAttempt, handler: Callable[[], Awaitable[Message | None]], ctx: Context
+) -> Message | None:
+    try:
+        reply = await attempt.run(handler)
+    except Exception:
+        ctx._attempt_ended(has_effect=attempt.record.has_effect, has_failed=True)  # pyright: ignore[reportPrivateUsage]
+        raise
+    ctx._attempt_ended(has_effect=attempt.record.has_effect, has_failed=False)  # pyright: ignore[reportPrivateUsage]
+    return reply

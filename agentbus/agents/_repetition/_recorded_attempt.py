@@ -18,6 +18,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any, TypeVar, cast
 
 from google.protobuf.message import Message
@@ -27,7 +28,7 @@ from ..._support._repeatable_errors import never_began
 from ..._text._strings import clip
 from ...errors import error_text
 from ...messaging._encoding._serialization import as_error, serialize, to_failure
-from ...messaging._requests._reply_effects import EFFECT_REPORT, EffectReport, ReplyEffect
+from ...messaging._requests._sent_call import SENT_CALL, ReplyEffect, SentCall
 from ._comparison import differs_only_in_time, recorded_message
 from ._model import Period, RecordedCall, Resolution, Route
 from ._running import RUNNING, OutgoingCall
@@ -169,20 +170,20 @@ class RecordedAttempt:
             self._all_repeated.set()
         if self._is_earlier(call) and call not in self._refusals and call.has_answer:
             return self._recorded_answer(call, outgoing, content)
-        report = EffectReport()
-        had_effect = call.has_effect and (self._is_earlier(call) or call in self._failed)
-        before = EFFECT_REPORT.set(report)
+        is_first = not self._is_earlier(call) and call not in self._failed
+        had_effect = call.has_effect and not is_first
+        report = SentCall(is_first, outgoing.reply_type is not None, partial(self._note_failure, call))
+        before = SENT_CALL.set(report)
         try:
             await self._record_start(call, is_reaction=handled is not None)
             result = await outgoing.send(content)
         except BaseException as error:
-            self._repeatable[call.route].insert(0, call)
             call.has_effect = had_effect or (report.effect is ReplyEffect.POSSIBLE and not never_began(error))
             await self._record_error(call, error)
             raise
         finally:
             with suppress(ValueError):
-                EFFECT_REPORT.reset(before)
+                SENT_CALL.reset(before)
         await self._record_result(call, result, report.effect)
         return result
 
@@ -280,13 +281,16 @@ class RecordedAttempt:
         if self.record.changed and (is_reaction or not call.route.id):
             await self._store.save(self.record)
 
+    def _note_failure(self, call: RecordedCall) -> None:
+        self._failed.add(call)
+        self._repeatable[call.route].insert(0, call)
+
     async def _record_error(self, call: RecordedCall, error: BaseException) -> None:
         self.record.changed.add(call)
         if not isinstance(error, Exception) or classify(error).kind is not FailureKind.REFUSAL:
-            self._failed.add(call)
+            self._note_failure(call)
             return
         # The next equal call is a new question, because a retry must get this refusal first.
-        self._repeatable[call.route].remove(call)
         self._failed.discard(call)
         self._refusals[call] = error
         call.refusal = serialize(to_failure(error))

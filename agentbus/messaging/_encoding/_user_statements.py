@@ -111,8 +111,6 @@ class UserStatements:
         frame = inbound.frame
         if not frame.causes or not (cause := frame.cause(index)).request_id:
             return None
-        if cause.id_for_turns and not is_turn:
-            return None
         owner = self.scope(inbound, index).owner if cause.user else ""
         return ReceivedId(derived_id(cause.request_id, frame.type.encode(), owner), cause.id_required)
 

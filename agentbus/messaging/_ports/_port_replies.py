@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import cast
 
 from google.protobuf.message import Message
 
@@ -21,6 +22,7 @@ from .._encoding._serialization import (
 )
 from .._pipeline._batching import MessageBatch
 from .._pipeline._large_message_sender import LargeMessageSender
+from .._requests._sent_call import ReplyEffect
 from ._port_base import PortBase, with_room
 
 
@@ -116,3 +118,9 @@ def send_note(port: PortBase, inbound: Inbound | None, index: int, note: Signs.N
     note.request = inbound.frame.sequence + index
     with suppress(AgentBusError):  # If this node is disconnected, the call continues without the note.
         port.put_alone(inbound.inbox, Signs(node=port.bus.node, notes=[note]), 0, "")
+
+
+def report_effect(port: PortBase, inbound: Inbound, index: int, effect: ReplyEffect) -> None:
+    """Tell the sender of a request with an id that the handler has had no effect. Call this just before the reply."""
+    if effect is not ReplyEffect.POSSIBLE and inbound.frame.causes and inbound.frame.cause(index).request_id:
+        send_note(port, inbound, index, Signs.Note(effect=cast("Signs.Effect", effect.value)))

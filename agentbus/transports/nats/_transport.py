@@ -111,6 +111,8 @@ class NatsTransport(DomainAccess):
         ConfigurationError: The URL, the name or the prefix is invalid.
     """
 
+    _migration_time_s = 0.0  # see `migration_time_s`
+
     def __init__(
         self,
         url: str,

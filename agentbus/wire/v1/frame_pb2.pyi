@@ -1,4 +1,5 @@
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
@@ -86,7 +87,7 @@ class OneMessage(_message.Message):
     def __init__(self, type: _Optional[str] = ..., source: _Optional[str] = ..., epoch: _Optional[int] = ..., hops: _Optional[int] = ..., sequence: _Optional[int] = ..., time_us: _Optional[int] = ..., payload: _Optional[bytes] = ..., deadline_ms: _Optional[int] = ..., answer: _Optional[int] = ..., signs: bool = ..., queue_ms: _Optional[int] = ..., window: _Optional[int] = ..., reply_type: _Optional[str] = ..., first_sequence: _Optional[int] = ...) -> None: ...
 
 class Cause(_message.Message):
-    __slots__ = ("message", "first", "budget", "count", "owner", "turn", "keeper", "since_s", "signature", "tab", "user", "scoped_ids", "request_id", "id_for_turns", "resends", "id_optional", "repeat_handler", "repeat_id", "effect_notes", "from_turn")
+    __slots__ = ("message", "first", "budget", "count", "owner", "turn", "keeper", "since_s", "signature", "tab", "user", "scoped_ids", "request_id", "id_for_turns", "resends", "id_optional", "repeat_handler", "repeat_id", "effect_notes", "from_turn", "is_first", "shares_key")
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     FIRST_FIELD_NUMBER: _ClassVar[int]
     BUDGET_FIELD_NUMBER: _ClassVar[int]
@@ -107,6 +108,8 @@ class Cause(_message.Message):
     REPEAT_ID_FIELD_NUMBER: _ClassVar[int]
     EFFECT_NOTES_FIELD_NUMBER: _ClassVar[int]
     FROM_TURN_FIELD_NUMBER: _ClassVar[int]
+    IS_FIRST_FIELD_NUMBER: _ClassVar[int]
+    SHARES_KEY_FIELD_NUMBER: _ClassVar[int]
     message: str
     first: str
     budget: str
@@ -127,7 +130,9 @@ class Cause(_message.Message):
     repeat_id: bytes
     effect_notes: bool
     from_turn: bool
-    def __init__(self, message: _Optional[str] = ..., first: _Optional[str] = ..., budget: _Optional[str] = ..., count: _Optional[int] = ..., owner: _Optional[str] = ..., turn: _Optional[str] = ..., keeper: _Optional[str] = ..., since_s: _Optional[int] = ..., signature: _Optional[bytes] = ..., tab: _Optional[str] = ..., user: _Optional[bytes] = ..., scoped_ids: bool = ..., request_id: _Optional[bytes] = ..., id_for_turns: bool = ..., resends: _Optional[int] = ..., id_optional: bool = ..., repeat_handler: _Optional[str] = ..., repeat_id: _Optional[bytes] = ..., effect_notes: bool = ..., from_turn: bool = ...) -> None: ...
+    is_first: bool
+    shares_key: bool
+    def __init__(self, message: _Optional[str] = ..., first: _Optional[str] = ..., budget: _Optional[str] = ..., count: _Optional[int] = ..., owner: _Optional[str] = ..., turn: _Optional[str] = ..., keeper: _Optional[str] = ..., since_s: _Optional[int] = ..., signature: _Optional[bytes] = ..., tab: _Optional[str] = ..., user: _Optional[bytes] = ..., scoped_ids: bool = ..., request_id: _Optional[bytes] = ..., id_for_turns: bool = ..., resends: _Optional[int] = ..., id_optional: bool = ..., repeat_handler: _Optional[str] = ..., repeat_id: _Optional[bytes] = ..., effect_notes: bool = ..., from_turn: bool = ..., is_first: bool = ..., shares_key: bool = ...) -> None: ...
 
 class LastPart(_message.Message):
     __slots__ = ("parts",)
@@ -137,23 +142,31 @@ class LastPart(_message.Message):
 
 class Signs(_message.Message):
     __slots__ = ("node", "waiting", "begun", "parts", "notes")
+    class Effect(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+        __slots__ = ()
+        EFFECT_UNSPECIFIED: _ClassVar[Signs.Effect]
+        EFFECT_NONE: _ClassVar[Signs.Effect]
+        EFFECT_READ_ONLY: _ClassVar[Signs.Effect]
+    EFFECT_UNSPECIFIED: Signs.Effect
+    EFFECT_NONE: Signs.Effect
+    EFFECT_READ_ONLY: Signs.Effect
     class Note(_message.Message):
-        __slots__ = ("request", "turn", "waits_for", "status", "awaited_turn", "had_effect", "question_id")
+        __slots__ = ("request", "turn", "waits_for", "status", "awaited_turn", "effect", "question_id")
         REQUEST_FIELD_NUMBER: _ClassVar[int]
         TURN_FIELD_NUMBER: _ClassVar[int]
         WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
         STATUS_FIELD_NUMBER: _ClassVar[int]
         AWAITED_TURN_FIELD_NUMBER: _ClassVar[int]
-        HAD_EFFECT_FIELD_NUMBER: _ClassVar[int]
+        EFFECT_FIELD_NUMBER: _ClassVar[int]
         QUESTION_ID_FIELD_NUMBER: _ClassVar[int]
         request: int
         turn: Signs.Turn
         waits_for: str
         status: str
         awaited_turn: str
-        had_effect: bool
+        effect: Signs.Effect
         question_id: str
-        def __init__(self, request: _Optional[int] = ..., turn: _Optional[_Union[Signs.Turn, _Mapping]] = ..., waits_for: _Optional[str] = ..., status: _Optional[str] = ..., awaited_turn: _Optional[str] = ..., had_effect: bool = ..., question_id: _Optional[str] = ...) -> None: ...
+        def __init__(self, request: _Optional[int] = ..., turn: _Optional[_Union[Signs.Turn, _Mapping]] = ..., waits_for: _Optional[str] = ..., status: _Optional[str] = ..., awaited_turn: _Optional[str] = ..., effect: _Optional[_Union[Signs.Effect, str]] = ..., question_id: _Optional[str] = ...) -> None: ...
     class Turn(_message.Message):
         __slots__ = ("id", "behavior", "type", "pending", "repeatable", "detached")
         ID_FIELD_NUMBER: _ClassVar[int]

@@ -1,0 +1,80 @@
+"""Gives each call of ``ctx.step`` outside a durable turn its own idempotency key.
+
+Nothing stores such a step, so only its name identifies it in the next attempt. Its position cannot, because a retry may
+skip the items that it has finished. A second step with the same name therefore gets no key, unless it is a retry.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import Any
+
+from ...errors import ConfigurationError
+from ...messaging._encoding._idempotency import Attempt, hosted_work_key
+
+
+@dataclass(slots=True, eq=False)
+class PlainStep:
+    """One call. `names` are those of the enclosing steps, followed by its own."""
+
+    names: tuple[str, ...]
+    function: Callable[..., Any]
+    args: tuple[Any, ...]
+    has_failed: bool = False
+
+    def retries(self, earlier: PlainStep) -> bool:
+        """Return whether this call repeats one that has failed."""
+        if not earlier.has_failed:
+            return False
+        try:
+            return _call_of(self) == _call_of(earlier)
+        except ValueError:  # Arrays have no single truth value, and a variable may be unset.
+            return False
+
+
+def _call_of(step: PlainStep) -> tuple[object, ...]:
+    """Each pass of a loop creates a new lambda, so a function is identified by its name and its captured values."""
+    function = step.function
+    captured = [cell.cell_contents for cell in getattr(function, "__closure__", None) or ()]
+    name = getattr(function, "__qualname__", None) or repr(function)
+    return name, getattr(function, "__self__", None), getattr(function, "__defaults__", None), captured, step.args
+
+
+_running: ContextVar[PlainStep | None] = ContextVar("agentbus_plain_step", default=None)
+
+running_plain_step = _running.get
+
+
+@contextmanager
+def plain_step(name: str, function: Callable[..., Any], args: tuple[Any, ...]) -> Generator[None]:
+    """Run a block as a step."""
+    outer = _running.get()
+    step = PlainStep((*(outer.names if outer else ()), name), function, args)
+    before = _running.set(step)
+    try:
+        yield
+    except BaseException:
+        step.has_failed = True
+        raise
+    finally:
+        with suppress(ValueError):  # The garbage collector closes an abandoned handler in another context.
+            _running.reset(before)
+
+
+def key_of_step(step: PlainStep, work_key: str, attempt: Attempt) -> str:
+    """Return the key of a step within the work that has `work_key`. Raises `ConfigurationError`."""
+    key = work_key
+    for name in step.names:
+        key = hosted_work_key(key, name)
+    reader = attempt.key_readers.setdefault(key, step)
+    assert isinstance(reader, PlainStep)
+    if reader is not step and not step.retries(reader):
+        raise ConfigurationError(
+            f"two steps named {step.names[-1]!r} read ctx.idempotency_key outside a durable turn, so they would share "
+            "one key. Name each step after its item, as in f'pay {order.id}', or use @rpc(..., durable=True)."
+        )
+    attempt.key_readers[key] = step
+    return key
