@@ -95,7 +95,7 @@ def agents_for(kind, service, **options):
             else:
                 service.call(ctx)
 
-        @reminder(Renew)
+        @reminder(Renew, **options)
         async def renew(self, renew, ctx):
             service.call(ctx)
 

@@ -123,7 +123,7 @@ def test_dead_letter_has_the_error_after_the_usual_attempts(kind, error):
     async def scenario(sim):
         node = await sim.node("a", agents={"worker": agents_that_await(work)[kind]()})
         await node.publish(Int64Value(), durable=True)
-        await sim.sleep(60)
+        await sim.sleep(175)
         [letter] = await node.dead_letters.ls()
         assert letter.attempts == 5
         assert letter.reason.startswith(error.__name__)

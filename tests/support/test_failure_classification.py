@@ -1,15 +1,17 @@
 """A failure keeps its kind through groups, causes and requests."""
 
 import errno
+import json
 import socket
 import sqlite3
+from functools import partial
 
 import pytest
 
 from agentbus import errors
 from agentbus._support._failure_classification import Classification, classify
 from agentbus.agents._cross_thread_calls import OtherLoop
-from tests.support.failure_kinds import BUG, OUTAGE, REFUSAL, behind_request
+from tests.support.failure_kinds import BUG, OUTAGE, REFUSAL, behind_request, http_error
 
 
 class SoldOut(errors.AgentBusError):
@@ -60,7 +62,6 @@ def test_local_error_is_waited_out_but_not_behind_a_request(error):
     ("error", "without_caller", "with_caller", "from_agentbus"),
     [
         (KeyError(), BUG, BUG, False),
-        (type("ConnectionError", (Exception,), {})(), BUG, BUG, False),
         (errors.DefinitionError(), BUG, BUG, True),
         (errors.SchemaMismatch(), BUG, REFUSAL, True),
         (errors.HandlerFailed(error_type="KeyError"), BUG, REFUSAL, True),
@@ -76,6 +77,37 @@ def test_refusals_and_bugs_are_not_waited_out(error, without_caller, with_caller
     assert classify(error) == Classification(without_caller, from_agentbus, wait_out=False)
     assert classify(error, answered=True).kind is with_caller
     assert not behind_request(error).retryable
+
+
+@pytest.mark.parametrize(
+    "error",
+    [RuntimeError(), Exception(), EOFError(), type("ConnectionError", (Exception,), {})(), sqlite3.InternalError()],
+    ids=repr,
+)
+def test_unrecognized_error_stays_unrecognized(error):
+    wrappers = (grouped, caused, partial(caused, kind=ValueError), partial(grouped, TimeoutError()))
+    for wrapped in (error, *(outer(inner(error)) for outer in wrappers for inner in wrappers)):
+        found = classify(wrapped)
+        assert (found.kind, found.wait_out, found.unrecognized) == (BUG, False, True)
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        ZeroDivisionError(),
+        json.JSONDecodeError("empty", "", 0),
+        sqlite3.IntegrityError(),
+        caused(sqlite3.IntegrityError()),
+        caused(http_error(404)),
+        caused(RuntimeError(), errors.Refused),
+        grouped(RuntimeError(), KeyError()),
+    ],
+    ids=repr,
+)
+def test_mistake_is_recognized(error):
+    for wrapped in (error, behind_request(error)):
+        assert not classify(wrapped).unrecognized
+        assert not classify(wrapped).wait_out
 
 
 def test_cyclic_and_very_long_chains_of_causes_end():

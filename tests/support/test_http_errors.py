@@ -43,19 +43,20 @@ async def error_for(get, status):
 
 
 def treatment(error):
+    assert not classify(error).unrecognized
     return classify(error).kind, classify(error).wait_out, retry_after_of(error).wait_s(0.0)
 
 
 @pytest.mark.parametrize("get", [get_with_httpx, get_with_aiohttp, get_with_requests, get_with_urllib, get_with_openai])
 async def test_http_status_decides_the_treatment(get, monkeypatch):
     monkeypatch.setenv("no_proxy", "*")
-    for status in (408, 429, 502, 503, 504, 529):
+    for status in (408, 429, 500, 501, 503, 522, 529):
         error = await error_for(get, status)
         assert treatment(error) == treatment(behind_request(error)) == (OUTAGE, True, 7), status
     for status in (400, 404, 409, 422, 499):
         error = await error_for(get, status)
         assert treatment(error) == treatment(behind_request(error)) == (BUG, False, 0), status
-    for status in (401, 403, 500, 501):
+    for status in (401, 403):
         error = await error_for(get, status)
         assert treatment(error) == (BUG, get in (get_with_requests, get_with_urllib), 0), status
         assert treatment(behind_request(error)) == (BUG, False, 0), status
@@ -63,22 +64,25 @@ async def test_http_status_decides_the_treatment(get, monkeypatch):
 
 async def test_status_is_found_after_the_retries_of_requests(monkeypatch):
     async def get(url):
-        retries = requests.adapters.Retry(total=0, status_forcelist=[500, 503])
+        retries = requests.adapters.Retry(total=0, status_forcelist=[404, 503])
         with requests.Session() as session:
             session.mount("http://", requests.adapters.HTTPAdapter(max_retries=retries))
             await asyncio.to_thread(session.get, url)
 
     monkeypatch.setenv("no_proxy", "*")
     assert treatment(await error_for(get, 503)) == (OUTAGE, True, 0)
-    assert treatment(await error_for(get, 500)) == treatment(requests.exceptions.RetryError()) == (BUG, True, 0)
+    assert treatment(await error_for(get, 404)) == (BUG, False, 0)
+    assert treatment(requests.exceptions.RetryError()) == (BUG, True, 0)
 
 
-def test_anthropic_overload_is_an_outage():
-    """anthropic is not a dependency, so these classes repeat the names and the attribute of its errors."""
-    base = type("APIStatusError", (Exception,), {"__module__": "anthropic"})
-    error = type("OverloadedError", (base,), {"__module__": "anthropic._exceptions"})()
-    error.response = httpx.Response(529, headers={"retry-after": "7"})
-    assert treatment(error) == (OUTAGE, True, 7)
+@pytest.mark.parametrize("name", ["status_code", "http_status"])
+def test_status_of_any_other_client_is_read_from_its_usual_attribute(name):
+    def error(status):
+        return type("ApiError", (Exception,), {name: status, "headers": {"Retry-After": "7"}})()
+
+    assert treatment(error(529)) == (OUTAGE, True, 7)
+    assert treatment(error(402)) == (BUG, False, 0)
+    assert all(classify(error(status)).unrecognized for status in (None, "failed", 1, 200, 1062))
 
 
 def test_http_error_without_a_response_or_headers_is_classified():

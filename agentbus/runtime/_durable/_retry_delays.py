@@ -3,6 +3,9 @@
 An attempt that counts against the limit is followed by exactly the delay of the behavior's `Backoff`, so that its few
 attempts span a predictable time. All other delays have jitter, because events that fail together would otherwise
 overload the recovering service together. An HTTP server's ``Retry-After`` lengthens a delay, up to `Backoff.max_s`.
+
+The default delays end the attempts after three seconds, so that a bug does not block an entity's key. An error that
+agentbus does not recognize may be an outage, and gets the longer `SPREAD_DELAYS_S` instead.
 """
 
 from __future__ import annotations
@@ -10,12 +13,20 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from ..._support._failure_classification import classify
 from ..._support._retry_after import retry_after_of
-from ...agents._behavior_specs import Backoff
+from ...agents._behavior_specs import LONGEST_PAUSE_S, Backoff
 from ...messaging._durable._retry_policy import Attempts
 
 RETRY_AFTER_JITTER = 0.25
 """The largest fraction that is added to the wait that a server has asked for."""
+SPREAD_DELAYS_S = (0.2, 10.0, 30.0, 130.0)
+"""Spreads five attempts over about three minutes. The first delay is short, because many errors occur only once."""
+
+
+def spread_delay_s(attempt: int) -> float:
+    """Return the delay after one of the few attempts at work that may have met an outage. The first attempt is 1."""
+    return SPREAD_DELAYS_S[min(attempt, len(SPREAD_DELAYS_S)) - 1]
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +39,8 @@ class RetryDelays:
     def after_failure(self, attempts: Attempts, remaining: Attempts, error: Exception, now_s: float) -> float:
         """Return the delay after a handler has raised. `remaining` is the result of `RetryPolicy.after`."""
         delay_s = self._scheduled_s(attempts, remaining, now_s)
+        if self.backoff == Backoff(max_s=LONGEST_PAUSE_S) and classify(error).unrecognized:
+            delay_s = spread_delay_s(remaining.charged)
         if asked_s := retry_after_of(error).wait_s(now_s):
             asked_s *= 1 + RETRY_AFTER_JITTER * self.random()
         return max(delay_s, min(asked_s, self.backoff.max_s))

@@ -184,7 +184,7 @@ def test_deadly_event_becomes_the_only_dead_letter(base, how, max_deliver):
 
         async def die(till, fare, ctx):
             if fare.number == 20 and how == "supervision":
-                raise RuntimeError("deadly")
+                raise ValueError("deadly")
             if fare.number == 20:
                 asyncio.get_running_loop().call_soon(crash, ctx.node)
                 await asyncio.sleep(1)
@@ -207,7 +207,7 @@ def test_deadly_event_becomes_the_only_dead_letter(base, how, max_deliver):
 def test_next_holder_does_not_handle_a_dead_letter():
     async def fail_on_a(till, fare, ctx):
         if ctx.node == "a":
-            raise RuntimeError("broken")
+            raise ValueError("broken")
 
     class Rare(Till):
         checkpoint_every_s = 3600.0
@@ -232,7 +232,7 @@ def test_dead_letter_that_is_sent_back_counts_once():
 
     async def fail(till, fare, ctx):
         if broken:
-            raise RuntimeError("broken")
+            raise ValueError("broken")
 
     async def scenario(sim):
         _, standby = [await sim.node(name, agents=[Till(fail)]) for name in "ab"]
