@@ -88,14 +88,16 @@ def encode_receipts(receipts: Iterable[Receipt]) -> bytes:
     """Serialize a page of receipts."""
     page = ReceiptPage()
     for each in receipts:
-        page.receipts.add(digest=each.digest, content=each.content, reply=each.reply, failed=each.failed)
+        added = page.receipts.add(digest=each.digest, content=each.content, reply=each.reply, failed=each.failed)
+        if each.parts:
+            added.parts = each.parts
     return page.SerializeToString()
 
 
 def decode_receipts(value: bytes) -> list[Receipt]:
     """Parse the result of `encode_receipts`. Raises `DecodeError`."""
     page = ReceiptPage.FromString(value)
-    return [Receipt(each.digest, each.content, each.reply, each.failed) for each in page.receipts]
+    return [Receipt(each.digest, each.content, each.reply, each.failed, each.parts) for each in page.receipts]
 
 
 def reminder_message(reminder: Reminder | EntityReminder) -> tuple[str, bytes]:

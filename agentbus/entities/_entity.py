@@ -121,9 +121,9 @@ class Entity(Agent):
     Attributes:
         state: The message type of a key's state.
         max_bytes: The size of the bucket ``entity-NAME``, 512 MiB by default. A higher value enlarges an existing
-            bucket. With identities, the realm sets the size.
+            bucket. With identities, the realm sets the size. Unless you set a size, the bucket grows up to 4 GiB.
         keep_receipts_s: How long a key recognizes a repeated request or event by its id, from a second to a year. The
-            default is a day. See docs/guides/idempotency.md.
+            default is a day. See docs/guides/receipts.md.
         state_version: The version of the state's format. Increase it to convert the stored states with `upgrade_state`.
             Releases with a lower version cannot run afterwards.
         retired_fields: The fields that you have removed from the state, such as ``("card", "address.street")``. A path

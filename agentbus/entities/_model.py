@@ -25,7 +25,7 @@ MAX_REMINDER_BYTES = 256 << 10
 SERIES_BYTES = 96
 """The size of a stored `Series` without its cron expression."""
 MAX_REPLY_BYTES = 512 << 10
-"""The limit of a reply in a receipt."""
+"""The limit of a reply in a page of receipts. See `_large_replies`."""
 RECEIPT_WRITES = 3
 """The most writes that the receipts of one partition add to a commit."""
 NO_KEY = ""
@@ -136,8 +136,9 @@ class Receipt:
 
     Attributes:
         digest: The result of `receipt_digest`.
-        content: A hash of a request whose `digest` does not cover its content, or the time of a published event.
+        content: A hash of a request whose `digest` does not cover its content, or the time of a cutoff.
         reply: The serialized reply to a request, which is a `Failure` if the request has `failed`.
+        parts: The number of separate entries that hold a large reply, whose hash is then in `reply`.
         size: An upper bound of the serialized size.
     """
 
@@ -145,14 +146,11 @@ class Receipt:
     content: bytes = b""
     reply: bytes = b""
     failed: bool = False
+    parts: int = 0
     size: int = field(init=False)
 
     def __post_init__(self) -> None:
-        self.size = len(self.digest) + len(self.content) + len(self.reply) + 14
-
-
-GAP = Receipt(b"")
-"""Takes the place of the receipt that a request with an optional id could not leave."""
+        self.size = len(self.digest) + len(self.content) + len(self.reply) + (18 if self.parts else 14)
 
 
 def receipt_digest(key: str, label: str, content: bytes = b"") -> bytes:

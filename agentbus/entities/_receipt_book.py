@@ -22,14 +22,13 @@ from ..messaging._durable._rewinds import CLOCK_TOLERANCE_S
 from ..storage import Put
 from ..storage._bucket_reserve import OVERHEAD_BYTES
 from ._codec import ReceiptDirectory, decode_receipts, encode_receipts
-from ._model import GAP, Receipt
+from ._model import Receipt
 
 PREFIX_BYTES = 5
 INDEX_BYTES = PREFIX_BYTES + 4
 BLOCK_PAGES = 128
 BLOCK_SHARE = 1 / 32
 """A block accepts receipts for this share of the retention. A receipt outlives the retention by at most that much."""
-GAP_RESOLUTION_S = 60.0
 
 
 class PageLimits(NamedTuple):
@@ -102,12 +101,7 @@ def _offset_of(row: bytearray, page: int) -> int:
 
 
 class ReceiptBook:
-    """A holder's view of a partition's receipts. Like the partition, it is discarded if a commit fails.
-
-    Attributes:
-        gap_s: When a request with an id last ran without a receipt.
-        uncommitted_bytes: The size of the receipts that have been added, but not committed.
-    """
+    """A holder's view of a partition's receipts. Like the partition, it is discarded if a commit fails."""
 
     def __init__(self, partition: int, directory: ReceiptDirectory) -> None:
         self._key = directory_key(partition)
@@ -117,8 +111,6 @@ class ReceiptBook:
         self._open_page = b""
         self._open_count = 0
         self._unexpired_until_s = -inf  # spares most lookups a visit to the directory
-        self.gap_s = directory.gap_s
-        self.uncommitted_bytes = 0
 
     def _page_key(self, page: int) -> str:
         return f"{self._key}.page.{page}"
@@ -146,13 +138,13 @@ class ReceiptBook:
                 self._index.add(receipt.digest, page)
 
     def locate(self, digest: bytes, now_s: float) -> Receipt | list[str]:
-        """Return an uncommitted receipt, or else the keys of the pages that may contain it."""
+        """Return an uncommitted receipt, or else the keys of the pages that may contain it, newest first."""
         if now_s >= self._unexpired_until_s:
             self._expire(now_s)
         if receipt := self._uncommitted.get(digest):
             return receipt
         pages = self._index.pages(digest)
-        return [self._page_key(page) for page in pages] if pages else []
+        return [self._page_key(page) for page in reversed(pages)] if pages else []
 
     def expires_s(self, digest: bytes) -> float:
         """Return when the newest committed receipt with a digest expires, or infinity if there is nothing to renew."""
@@ -161,40 +153,31 @@ class ReceiptBook:
             return inf
         return next(each.expires_s for each in reversed(self._directory.blocks) if each.first_page <= pages[-1])
 
-    def add(self, receipts: Sequence[Receipt], now_s: float) -> None:
+    def add(self, receipts: Sequence[Receipt]) -> None:
         """Make the receipts of an outcome visible to the key's next handlers."""
-        self.uncommitted_bytes += stored_bytes(receipts)
         for receipt in receipts:
-            if receipt is GAP:
-                self.gap_s = now_s
-            else:
-                self._uncommitted[receipt.digest] = receipt
+            self._uncommitted[receipt.digest] = receipt
 
     def changes(self, receipts: Sequence[Receipt], now_s: float, limits: PageLimits) -> list[Put]:
         """Return the writes, at most `RECEIPT_WRITES`, by which a commit stores receipts that have been added."""
         if now_s >= self._unexpired_until_s:
             self._expire(now_s)
         directory = self._directory
-        before = (len(directory.blocks), directory.open_page, directory.gap_s)
-        writes: list[Put] = []
-        if self.gap_s >= directory.gap_s + GAP_RESOLUTION_S:
-            directory.gap_s = self.gap_s
-        if appended := [each for each in receipts if each is not GAP]:
-            if not self._has_open_block(now_s, limits):
-                writes += self._start_block(now_s, limits)
-            writes.append(self._append(appended, now_s))
-            if len(self._open_page) >= limits.page_bytes:
-                self._close_page()
-        if before != (len(directory.blocks), directory.open_page, directory.gap_s):
+        before = (len(directory.blocks), directory.open_page)
+        writes = [] if self._has_open_block(now_s, limits) else self._start_block(now_s, limits)
+        writes.append(self._append(receipts, now_s))
+        if len(self._open_page) >= limits.page_bytes:
+            self._close_page()
+        if before != (len(directory.blocks), directory.open_page):
             # The directory never expires, so that no page number is used twice.
             writes.append(Put(self._key, directory.SerializeToString()))
         return writes
 
     def committed(self, receipts: Sequence[Receipt]) -> None:
         """Release the memory of receipts, which can be read from their page from here on."""
-        self.uncommitted_bytes -= stored_bytes(receipts)
         for receipt in receipts:
-            self._uncommitted.pop(receipt.digest, None)
+            if self._uncommitted.get(receipt.digest) is receipt:  # A newer one may have replaced it.
+                del self._uncommitted[receipt.digest]
 
     def _has_open_block(self, now_s: float, limits: PageLimits) -> bool:
         blocks = self._directory.blocks

@@ -7,16 +7,15 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from functools import partial
 
-from ..agents._agent_and_node_views import AgentView
 from ..storage import Put
 from ._codec import ReceiptDirectory, decode_receipts
+from ._large_replies import LargeReplies
 from ._machine import Outcome, Partition
 from ._model import MAX_REPLY_BYTES, PARTITIONS, Receipt
-from ._receipt_book import PageLimits, ReceiptBook, directory_key, stored_bytes
-from ._receipt_room import ReceiptRoom
-from ._repetition_reports import RepetitionReports
+from ._receipt_book import PageLimits, ReceiptBook, directory_key
 from ._store import EntityStore
 
+PAGE_BYTES = 2048
 RENEWAL_SHARE = 3 / 4
 """A repetition renews a receipt that has less than this share of the retention left, which bounds its duplicates."""
 
@@ -28,19 +27,17 @@ class ReceiptStore:
     partition may get wrong answers, but it cannot commit, and nothing takes effect without a commit.
 
     Attributes:
-        max_reply_bytes: The largest reply that fits into a page.
+        replies: Holds the replies that do not fit into a page.
     """
 
-    def __init__(self, host: AgentView, store: EntityStore, keep_s: float) -> None:
+    def __init__(self, store: EntityStore, keep_s: float) -> None:
         self._store = store
         self._keep_s = keep_s
         self._books: dict[Partition, ReceiptBook] = {}
         # Each partition has one read at a time, which bounds the memory of the pages in transit.
         self._reading = [asyncio.Lock() for _ in range(PARTITIONS)]
         self._last_found: dict[Partition, tuple[str, dict[bytes, Receipt]]] = {}  # Repetitions come in runs.
-        self.room = ReceiptRoom(host, store, lambda: sum(each.uncommitted_bytes for each in self._books.values()))
-        self.reports = RepetitionReports(host, keep_s)
-        self.max_reply_bytes = min(MAX_REPLY_BYTES, store.transport.max_payload // 2)
+        self.replies = LargeReplies(store, keep_s)
 
     async def find(self, partition: Partition, *digests: bytes) -> Receipt | None:
         """Return the first of these receipts that exists, even uncommitted. Only their key's task may call this."""
@@ -66,7 +63,6 @@ class ReceiptStore:
     async def _load(self, partition: Partition) -> ReceiptBook:
         async with self._reading[partition.number]:
             if partition not in self._books:
-                await self.room.refresh()
                 key = directory_key(partition.number)
                 directory = ReceiptDirectory.FromString((await self._read(partition, [key]))[key])
                 book = ReceiptBook(partition.number, directory)
@@ -81,25 +77,28 @@ class ReceiptStore:
         return {key: stored.body if stored else b"" for key, stored in zip(keys, found, strict=True)}
 
     async def renewals(self, partition: Partition, digests: Sequence[bytes]) -> list[Receipt]:
-        """Return those of these receipts that are due to be stored again, and take room for them."""
+        """Return those of these receipts that are due to be stored again. Their large replies are renewed at once."""
         due_s = self._store.clock.now() + self._keep_s * RENEWAL_SHARE
         book = self._books.get(partition)
-        aging = [digest for digest in digests if book is not None and book.expires_s(digest) < due_s]
-        receipts = [receipt for digest in aging if (receipt := await self.find(partition, digest))]
-        return receipts if receipts and await self.room.take(stored_bytes(receipts), required=False) else []
-
-    def gap_age_s(self, partition: Partition) -> float:
-        """Return the seconds since a request with an id ran without a receipt. It is valid after `find`."""
-        return self._store.clock.now() - self._books[partition].gap_s
+        receipts: list[Receipt] = []
+        for digest in digests:
+            receipt = await self.find(partition, digest) if book and book.expires_s(digest) < due_s else None
+            if receipt is not None:
+                if whole := await self.replies.attach(partition.number, receipt):
+                    await self.replies.detach(partition.number, whole)
+                receipts.append(receipt)
+        return receipts
 
     def add(self, partition: Partition, receipts: Sequence[Receipt]) -> None:
         """Record the receipts of a new outcome, after `find` has looked them up."""
         if partition.held:
-            self._books[partition].add(receipts, self._store.clock.now())
+            self._books[partition].add(receipts)
 
     def changes(self, outcomes: Iterable[Outcome]) -> list[Put]:
         """Return the writes for the outcomes of a commit."""
-        limits = PageLimits(self._keep_s, self.room.page_bytes, self.max_reply_bytes)
+        # The index of a block is written when the block ends, so the open blocks must fit into the bucket's reserve.
+        block_bytes = min(self.replies.part_bytes, self._store.bucket.reserve.size // PARTITIONS or MAX_REPLY_BYTES)
+        limits = PageLimits(self._keep_s, min(PAGE_BYTES, block_bytes), block_bytes)
         return [
             write
             for partition, receipts in _by_partition(outcomes).items()
@@ -111,6 +110,9 @@ class ReceiptStore:
         for partition, receipts in _by_partition(outcomes).items():
             if partition.held:
                 self._books[partition].committed(receipts)
+                _, cached = self._last_found.get(partition, ("", {}))
+                for receipt in receipts if cached else ():
+                    cached.pop(receipt.digest, None)  # The page has a newer receipt with this digest now.
 
     def forget(self, partition: Partition) -> None:
         """Drop the book of a partition that is no longer held."""

@@ -1,8 +1,9 @@
 """Excludes a handler's result from the commits until the bucket has space for it.
 
 A commit contains many keys, so one result that does not fit would also fail the reads and deletions of the other keys.
-Space is therefore allocated to each result before it joins a commit, and the commits may use the bucket's reserve. The
-result of an event waits in memory until it fits, so that its handler need not run again.
+Space is therefore allocated to each result before it joins a commit, and the commits may use the bucket's reserve. A
+result includes its receipts, so no message takes effect without them. The result of an event waits in memory until it
+fits, so that its handler need not run again.
 
 A request must see the key's earlier events, and may see only committed state. The results that hold up a request may
 therefore use a part of the reserve. When that part is used up, only an operator's deletion overtakes them.
@@ -11,11 +12,13 @@ therefore use a part of the reserve. When that part is used up, only an operator
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from ..storage._bucket_reserve import OVERHEAD_BYTES
+from ._changes import Transaction
 from ._machine import Lane, Partition
-from ._model import KeyEntry
+from ._model import KeyEntry, Receipt
+from ._receipt_book import stored_bytes
 from ._store import EntityStore
 
 POLL_S = 1.0
@@ -26,23 +29,29 @@ class BucketRoom:
 
     Attributes:
         checking: The number of results that wait for a read of the bucket's size.
-        waiting: The new entry of each lane whose result has no room, and the function that applies the result.
-        waiting_bytes: The size of those entries.
+        waiting: The result of each lane that has no room, and the function that applies the result.
+        waiting_bytes: The size of the entries in those results.
     """
 
     def __init__(self, store: EntityStore) -> None:
         self._store = store
         self._wanted = asyncio.Event()
+        self._is_filling = asyncio.Event()
         self.checking = 0
         self.waiting_bytes = 0
-        self.waiting: dict[Lane, tuple[KeyEntry, Callable[[], None]]] = {}
+        self.waiting: dict[Lane, tuple[Transaction, Callable[[], None]]] = {}
 
-    async def take(self, lane: Lane, entry: KeyEntry, now_s: float, *, borrow: bool = False) -> bool:
-        """Return whether a lane's new entry fits. If so, the caller must add its outcome before any ``await``."""
+    async def take(
+        self, lane: Lane, entry: KeyEntry, receipts: Sequence[Receipt], now_s: float, *, borrow: bool = False
+    ) -> bool:
+        """Return whether a lane's result fits. If so, the caller must add its outcome before any ``await``."""
         assert lane.entry is not None
         growth = _stored_bytes(lane.key, entry) - _stored_bytes(lane.key, lane.entry)
+        if receipts:
+            growth += stored_bytes(receipts)
         if growth <= 0:
             return True
+        self._is_filling.set()
         self.checking += 1
         try:
             fits = await self._store.bucket.reserve.try_take(growth, now_s, borrow=borrow)
@@ -54,10 +63,10 @@ class BucketRoom:
         self._store.note_no_room()
         return False
 
-    def wait(self, lane: Lane, entry: KeyEntry, apply: Callable[[], None]) -> None:
-        """Call `apply` when the lane's new entry fits."""
-        self.waiting[lane] = entry, apply
-        self.waiting_bytes += entry.size
+    def wait(self, lane: Lane, result: Transaction, apply: Callable[[], None]) -> None:
+        """Call `apply` when the lane's result fits."""
+        self.waiting[lane] = result, apply
+        self.waiting_bytes += result.entry.size
         self._wanted.set()
 
     def forget(self, partition: Partition) -> None:
@@ -68,14 +77,15 @@ class BucketRoom:
 
     def discard(self, lane: Lane) -> None:
         """Drop a lane's waiting result."""
-        entry, _ = self.waiting.pop(lane)
-        self.waiting_bytes -= entry.size
+        result, _ = self.waiting.pop(lane)
+        self.waiting_bytes -= result.entry.size
 
     async def try_apply(self, lane: Lane, now_s: float, *, borrow: bool = False) -> None:
         """Apply a lane's waiting result if it has one, and the result fits."""
-        if (result := self.waiting.get(lane)) is not None:
-            entry, apply = result
-            if await self.take(lane, entry, now_s, borrow=borrow) and self.waiting.get(lane) is result:
+        if (waiting := self.waiting.get(lane)) is not None:
+            result, apply = waiting
+            fits = await self.take(lane, result.entry, result.receipts, now_s, borrow=borrow)
+            if fits and self.waiting.get(lane) is waiting:
                 self.discard(lane)
                 apply()
 
@@ -89,6 +99,14 @@ class BucketRoom:
                 await self.try_apply(lane, now_s)
             if not self.waiting:
                 self._wanted.clear()
+
+    async def keep_growing(self) -> None:
+        """Enlarge the bucket while results need room in it."""
+        while True:
+            await self._is_filling.wait()
+            await asyncio.sleep(POLL_S)
+            self._is_filling.clear()
+            await self._store.grow()
 
 
 def _stored_bytes(key: str, entry: KeyEntry) -> int:

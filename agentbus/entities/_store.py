@@ -12,11 +12,12 @@ from typing import TypeVar
 
 from .._concurrency._backoff import backoff_s
 from .._concurrency._retry import OutageLog, retry
-from .._support._storage_defaults import STORAGE_S
+from .._support._storage_defaults import ENTITY_BYTES, STORAGE_S, is_default
 from ..agents._agent_and_node_views import AgentView
 from ..agents._handler_context import Context
 from ..errors import AgentBusError, ConfigurationError, Conflict, StorageFailed, StorageFull, Unauthorized
 from ..messaging._durable._durable_streams import DurableStreams
+from ..messaging._durable._record_growth import grow_stream_if_half_full
 from ..messaging._encoding._serialization import PLAIN, SEALED, decode_frame
 from ..messaging._ports._growth_gate import GrowthGate
 from ..messaging._ports._sending_port import Port
@@ -63,6 +64,7 @@ class EntityStore:
         self.transport = self._bus.transport
         name = f"{self._bus.subjects.realm}_{bucket_name(host.name)}"
         self.bucket = BucketStream(self.transport, name, STORAGE_S, partial(secrets.token_hex, 8))
+        self._may_grow = False
         self._marker_stream = ""
         self._marker_prefix = ""
         self.clock = BrokerClock(self._bus.loop.time)
@@ -80,6 +82,7 @@ class EntityStore:
             raise ConfigurationError(f"entities need `stream_state`, which {type(self.transport).__name__} lacks")
         await self._prepare_log()
         site = site_of(self.transport)
+        self._may_grow = is_default(max_bytes) and makes_streams(self.transport)
         if not makes_streams(self.transport):
             try:
                 await self.transport.stream_state(self.bucket.name, timeout_s=STORAGE_S)
@@ -175,6 +178,17 @@ class EntityStore:
         except StorageFull:
             raise self.note_full() from None
 
+    async def put(self, change: Put) -> None:
+        """Store a value that can safely be written twice, and for which room is taken. Raises one of `REFUSALS`."""
+        with using_reserve(), self.timed():
+            await self.persist(lambda: PendingWrite(self.bucket, [change]).send(), REFUSALS)
+
+    async def grow(self) -> None:
+        """Enlarge a bucket that is half full, unless a user has set its size. With identities, the enroller does it."""
+        if self._may_grow and await self.bucket.reserve.used_share(self.bucket.now()) >= 0.5:
+            with suppress(AgentBusError):  # A bucket that cannot grow is reported when it is nearly full.
+                await grow_stream_if_half_full(self.transport, self.bucket.name, ENTITY_BYTES)
+
     def note_granted(self, size: int) -> None:
         """Record that an outcome has taken room in the bucket."""
         self._granted_bytes += size
@@ -204,8 +218,9 @@ class EntityStore:
     def full_error(self) -> StorageFull:
         """Return the error of a full bucket."""
         return StorageFull(
-            f"the bucket {bucket_name(self._host.name)!r} is full, so no state can grow, and the events that need room "
-            f"wait in the log. Delete keys, or enlarge the bucket with `{self.enlarge_command()}`."
+            f"the bucket {bucket_name(self._host.name)!r} is full, so no state can grow, no receipt can be stored, and "
+            "the events that need room wait in the log. Delete keys, or enlarge the bucket with "
+            f"`{self.enlarge_command()}`. A lower keep_receipts_s frees room once the existing receipts have expired."
         )
 
     async def markers(self, partitions: Sequence[int]) -> Sequence[StoredMessage | None]:

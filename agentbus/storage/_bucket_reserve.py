@@ -145,6 +145,9 @@ class BucketReserve:
 
         With `borrow`, they may use a quarter of the reserve.
         """
+        if not self._queue and self._has_credit(size, now_s):
+            self._take(size)
+            return True
         async with self._turn(size):
             if not self._has_credit(size, now_s):
                 # One read serves all refusals that have waited for it.

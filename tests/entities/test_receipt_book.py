@@ -29,7 +29,7 @@ def test_book_finds_each_receipt_for_its_retention_and_reads_nothing_otherwise(s
         receipts = [
             Receipt(rng.randbytes(16), reply=rng.randbytes(rng.randrange(40))) for _ in range(rng.randint(1, 5))
         ]
-        book.add(receipts, now_s)
+        book.add(receipts)
         writes = book.changes(receipts, now_s, limits)
         assert len({each.key for each in writes}) == len(writes) <= RECEIPT_WRITES
         assert book.locate(receipts[0].digest, now_s) == receipts[0]
@@ -48,7 +48,18 @@ def test_book_finds_each_receipt_for_its_retention_and_reads_nothing_otherwise(s
                 assert receipt in decode_receipts(read(pages[0]))
             elif now_s > at_s + 330:
                 assert pages == []
-    assert book.uncommitted_bytes == 0
+
+
+def test_newest_receipt_with_a_digest_is_found_first():
+    book = ReceiptBook(0, ReceiptDirectory())
+    older, newer = (Receipt(bytes(16), content) for content in (b"older", b"newer"))
+    book.add([older, newer])
+    pages = []
+    for receipt in (older, newer):
+        assert book.locate(receipt.digest, 0.0) is newer
+        pages += [each.key for each in book.changes([receipt], 0.0, PageLimits(30.0, 1, 1500)) if ".page." in each.key]
+        book.committed([receipt])
+    assert book.locate(newer.digest, 0.0) == pages[::-1]
 
 
 def test_commit_takes_only_the_receipts_that_fit_into_one_page_and_counts_their_writes():

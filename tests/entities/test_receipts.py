@@ -4,17 +4,18 @@ import asyncio
 
 import pytest
 
-from agentbus import Agent, on, rpc
+from agentbus import on, rpc
 from agentbus._lowlevel import with_request_id
 from agentbus._lowlevel.frames import UserSpeaker
 from agentbus.entities import Entity
 from agentbus.errors import Busy, DefinitionError, HandlerFailed, PayloadTooLarge, Refused, Unauthorized
+from agentbus.middleware import dedupe
+from agentbus.storage._bucket_reserve import using_reserve
 from agentbus.storage._key_value_bucket import attach_bucket
 from agentbus.users import NO_USER
 from tests.security.realm.conftest import worlds  # noqa: F401
 
 from .journal import Cancel, Journal, Lines, Note, Noted, Read, lines, published, simulated
-from .test_reminder_rules import retry_letters
 
 
 class Counter(Entity):
@@ -148,75 +149,116 @@ async def test_idempotency_key_follows_the_id_across_nodes_and_subjects(sim):
     assert keys[0] == keys[1] != keys[2]
 
 
+class Roomy(Counter):
+    max_bytes = -1
+    keep_receipts_s = 100
+
+
 @pytest.mark.slow
 @simulated
-async def test_large_reply_is_stored_or_fails_only_the_repetition_of_an_explicit_id(sim):
-    class Roomy(Counter):
-        max_bytes = -1
-
+async def test_replies_that_fill_a_page_survive_a_crash(sim):
     web = await start(sim, Roomy())
     for _ in range(2):
         assert await asyncio.gather(*(count(web, size=500_000, id=name) for name in "12345678")) == [*range(1, 9)]
         await crash(sim)
-    assert await count(web, size=700_000, id="e") == 9
-    with pytest.raises(PayloadTooLarge, match="has taken effect"):
-        await count(web, size=700_000, id="e")
-    assert await count(with_request_id(web, "f"), size=700_000) == 10
+
+
+@pytest.mark.parametrize(("required", "size"), [(True, 700_000), (False, 700_000)])
+@simulated
+async def test_repetition_gets_a_reply_that_is_larger_than_a_page(sim, required, size):
+    web = await start(sim, Roomy())
+    for _ in range(2):
+        assert await lines(with_request_id(web, "a", required=required), "k", str(size)) == ["1", "x" * size]
+        await crash(sim)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("keys", [1, 40])
 @simulated
-async def test_full_room_refuses_only_new_explicit_ids_until_receipts_expire(sim, keys):
+async def test_large_reply_is_renewed_and_expires_with_its_receipt(sim):
+    web = await start(sim, Roomy())
+    for _ in range(4):
+        assert await count(with_request_id(web, "a"), size=700_000) == 1
+        await sim.sleep(70)
+    await sim.sleep(100)
+    assert not await receipt_entries(web)
+
+
+@simulated
+async def test_repetition_whose_large_reply_is_gone_has_no_effect(sim):
+    web = await start(sim, Roomy())
+    await count(web, size=700_000, id="a")
+    bucket = await attach_bucket(web.transport, web.subjects.realm, "entity-journal")
+    await bucket.delete((await bucket.entries("receipts.*.reply.>"))[0].key)
+    with pytest.raises(PayloadTooLarge, match="has taken effect"):
+        await count(web, size=700_000, id="a")
+    assert await count(web) == 2
+
+
+@simulated
+async def test_large_reply_without_room_has_no_effect_and_leaves_nothing(sim):
+    class Tight(Counter):
+        max_bytes = 1 << 20
+
+    web = await start(sim, Tight())
+    with pytest.raises(Busy, match="--max-bytes entity-journal="):
+        await count(with_request_id(web, "a"), size=1_200_000)
+    assert not await receipt_entries(web)
+    assert await count(web) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("required", "keys"), [(True, 1), (False, 1), (False, 40)])
+@simulated
+async def test_full_bucket_refuses_new_ids_until_receipts_expire(sim, required, keys):
+    async def send(number, size=1000):
+        return await count(with_request_id(web, str(number), required=required), str(number % keys), size)
+
     web = await start(sim, Small())
     await sim.node("b", agents={"journal": Small()})
     await sim.sleep(3)
     results = []
-    for start_at in range(0, 160, 20):
-        calls = [count(web, str(n % keys), 500, id=str(n)) for n in range(start_at, start_at + 20)]
-        results += await asyncio.gather(*calls, return_exceptions=True)
+    for first in range(0, 160, 20):
+        results += await asyncio.gather(*map(send, range(first, first + 20)), return_exceptions=True)
     assert {type(each) for each in results} == {int, Busy}
-    assert Small.max_bytes / 4 < sum(len(each.value) + 200 for each in await receipt_entries(web)) < Small.max_bytes / 2
-    assert await count(web, "0", 500, id="0") == results[0]
-    with pytest.raises(Busy, match="no room for its receipt"):
-        await count(web, size=20_000, id="late")
-    assert await count(with_request_id(web, "optional"), size=20_000) == 1
-    assert "the room for receipts is full" in str(sim.logs)
+    taken = [number for number, result in enumerate(results) if isinstance(result, int)]
+    assert [await send(number) for number in taken] == [results[number] for number in taken]
+    with pytest.raises(Busy, match="no receipt can be stored"):
+        await send(200, 20_000)
     await sim.sleep(65)
     assert not await receipt_entries(web)
-    assert await count(web, size=20_000, id="late") == 2
-    assert await count(web, "0", 500, id="0") > results[0]
+    assert await send(200, 20_000) == 1 + sum(number % keys == 0 for number in taken)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("filler", ["events", "requests"])
+@pytest.mark.parametrize("receipt", ["incoming", "dedupe", "outgoing"])
 @simulated
-async def test_optional_receipts_leave_room_for_explicit_ids(sim, filler):
-    web = await start(sim, Small())
-    for batch in range(12):
-        names = [f"{batch} {number}" for number in range(100)]
-        if filler == "events":
-            await asyncio.gather(*(web.publish(Cancel(key="other"), durable=True, id=name) for name in names))
-        else:
-            await asyncio.gather(*(count(with_request_id(web, name), "other", 300) for name in names[:12]))
-        await sim.sleep(1)
-    assert "room for receipts" in str(sim.logs)
-    assert [await count(web, size=100, id=str(number)) for number in range(20)] == [*range(1, 21)]
+async def test_event_waits_for_room_for_its_receipt(sim, receipt):
+    class Tally(Small):
+        @on(Note, key="key", middleware=(dedupe(),) if receipt == "dedupe" else ())
+        async def note(self, _, ctx):
+            ctx.state.lines[:] = [str(int(ctx.state.lines[0]) + 1)]
+            if receipt == "outgoing":
+                await ctx.publish(Noted(key="k", text="x"), durable=True, id="a")
 
+        @rpc(Cancel, Lines, key="key", read_only=True)
+        async def peek(self, _, ctx):
+            return ctx.state
 
-@simulated
-async def test_warning_about_a_nearly_full_bucket_does_not_claim_that_requests_are_refused(sim):
-    class Larger(Counter):
-        max_bytes = 4 << 20
-
-    web = await start(sim, Larger())
+    web = await start(sim, Tally())
+    await count(web)
     bucket = await attach_bucket(web.transport, web.subjects.realm, "entity-journal")
-    for number in range(6):
-        await bucket.put(f"filler.{number}", bytes(Larger.max_bytes // 8))
-    await sim.sleep(65)
-    assert [await count(with_request_id(web, "optional")) for _ in range(2)] == [1, 2]
-    assert "little room for receipts" in str(sim.logs)
-    assert "Busy" not in str(sim.logs)
+    with using_reserve():
+        await bucket.put("filler", bytes(Small.max_bytes * 7 // 8))
+    await sim.sleep(2)
+    with pytest.raises(Busy):
+        await count(web, size=1000, id="refused")
+    await web.publish(Note(key="k"), durable=True, id="a" if receipt == "incoming" else None)
+    await sim.sleep(5)
+    assert (await web.request(Cancel(key="k"), Lines)).lines == ["1"]
+    await bucket.delete("filler")
+    await sim.sleep(3)
+    assert (await web.request(Cancel(key="k"), Lines)).lines == ["2"]
+    assert await receipt_entries(web)
 
 
 @simulated
@@ -284,13 +326,17 @@ def test_invalid_retention_is_refused(seconds):
 
 
 @pytest.mark.slow
-async def test_receipts_with_identities_cover_large_requests_and_keep_publishers_apart(worlds):  # noqa: F811
+async def test_receipts_with_identities_cover_large_messages_and_keep_publishers_apart(worlds):  # noqa: F811
     world = worlds(entities=("journal",))
     large = Read(key="k", text=" " * 2_000_000 + "0")
     async with world.enroller(), world.node("web") as web, world.node("other") as other:
         for sender in (web, other):
             async with world.node("a", {"journal": Counter()}, names=("journal",)):
                 assert (await sender.request(large, Lines, to="journal", id="a", timeout_s=60)).lines[0] == "1"
+                assert await lines(with_request_id(sender, "b"), "big", "3000000", timeout_s=60) == [
+                    "1",
+                    "x" * 3_000_000,
+                ]
                 await count(web, "deleted", timeout_s=60)
                 await sender.publish(Cancel(key="deleted"), durable=True, id="a")
                 assert await count(web, "deleted", timeout_s=60) == 1
@@ -331,8 +377,13 @@ async def test_victim_of_a_deadlock_can_repeat_its_id(sim):
 
 @simulated
 async def test_retries_do_not_store_their_long_errors(sim):
+    class Calling(Journal):
+        async def write(self, text, ctx):
+            assert ctx.idempotency_key
+            raise Busy(text)
+
     page = "x" * 1900
-    web = await start(sim, Journal({page: Busy}))
+    web = await start(sim, Calling())
     for _ in range(5):
         with pytest.raises(Busy, match=page):
             await lines(web, "k", page, id="retried")
@@ -348,25 +399,3 @@ async def test_receipt_after_the_correction_of_a_clock_is_kept(sim):
     assert await count(web, id="after") == 2
     await crash(sim)
     assert await count(web, id="after") == 2
-
-
-@pytest.mark.parametrize(("per_attempt", "is_stable", "times"), [(True, False, 2), (False, False, 1), (True, True, 1)])
-@simulated
-async def test_retried_dead_letter_repeats_only_events_that_can_depend_on_the_attempt(
-    sim, per_attempt, is_stable, times
-):
-    class Reserver(Agent):
-        stable_request_ids = is_stable
-
-        @on(Lines, durable="reserver", max_deliver=1)
-        async def reserve(self, _, ctx):
-            await ctx.publish(Note(key="k", text=str(ctx.delivery.attempt if per_attempt else 1)), durable=True)
-            raise KeyError
-
-    node = await sim.node("a", agents=[Journal(), Reserver()])
-    await node.publish(Lines(), durable=True)
-    await sim.sleep(1)
-    sim.forget_message_ids()
-    await retry_letters(node)
-    await sim.sleep(2)
-    assert await lines(node, "k") == ["1"] * times

@@ -11,14 +11,12 @@ from .journal import Lines, Note, lines, note, simulated
 from .test_retried_letters import KEEP_S, run
 
 
-@pytest.mark.parametrize(("strict", "distinct"), [(True, 2), (None, 1)])
 @simulated
-async def test_methods_for_one_event_have_their_own_keys_if_strict(sim, strict, distinct):
+async def test_methods_for_one_event_have_their_own_keys(sim):
     keys = []
 
     class Orders(Entity):
         state = Lines
-        strict_idempotency = strict
 
         @on(Note, key="key")
         async def charge(self, _, ctx):
@@ -33,7 +31,27 @@ async def test_methods_for_one_event_have_their_own_keys_if_strict(sim, strict, 
     await note(await sim.node("shop", agents=[Orders()]), "k", "k")
     await sim.until(lambda: len(keys) == 4)
     assert keys[:2] == keys[2:]
-    assert len(set(keys)) == distinct
+    assert len(set(keys)) == 2
+
+
+@simulated
+async def test_different_entities_and_keys_have_their_own_keys_for_one_event(sim):
+    keys = set()
+
+    class Orders(Entity):
+        state = Lines
+
+        @on(Note, key="key")
+        async def charge(self, _, ctx):
+            keys.add(ctx.idempotency_key)
+
+        @on(Note, key="text")
+        async def credit(self, _, ctx):
+            keys.add(ctx.idempotency_key)
+
+    await note(await sim.node("shop", agents={"orders": Orders(), "invoices": Orders()}), "payer", "payee")
+    await sim.sleep(2)
+    assert len(keys) == 4
 
 
 @pytest.mark.slow

@@ -68,28 +68,6 @@ async def test_failed_call_does_not_succeed_when_the_frozen_copy_wakes_up(sim):
 
 
 @simulated
-async def test_optional_ids_without_room_are_not_doubled_by_resends(sim):
-    class Roomless(Journal):
-        max_bytes = 64 << 10
-
-        @rpc(Read, Lines, key="key")
-        async def read(self, read, ctx):
-            if read.text:
-                ctx.state.lines.append(read.text)
-            # Only the first run has a reply that does not fit.
-            return Lines(lines=["x" * 40_000]) if read.text and len(ctx.state.lines) == 1 else ctx.state
-
-    web = await two_copies(sim, Roomless)
-    sim.pause("a")
-    writing = asyncio.create_task(write_all(web, required=False))
-    await sim.sleep(3.5)
-    sim.resume("a")
-    assert {type(each) for each in await writing} == {Lines}
-    await sim.sleep(3)
-    assert [await lines(web, key) for key in KEYS] == [["x"]] * len(KEYS)
-
-
-@simulated
 async def test_ordinary_agent_receives_no_resends(sim):
     class Plain(Agent):
         @rpc(Read, Lines)
@@ -108,7 +86,7 @@ async def test_ordinary_agent_receives_no_resends(sim):
 
 
 @simulated
-async def test_resend_is_refused_if_the_lost_reply_had_no_receipt_even_by_the_next_holder(sim):
+async def test_resend_gets_a_lost_large_reply_from_the_next_holder(sim):
     class Verbose(Slow):
         @rpc(Read, Lines, key="key")
         async def read(self, read, ctx):
@@ -124,8 +102,7 @@ async def test_resend_is_refused_if_the_lost_reply_had_no_receipt_even_by_the_ne
     await sim.sleep(0.5)
     sim.pause("a")
     await sim.node("b", agents={"journal": Verbose()})
-    with pytest.raises(DeadlineExceeded):
-        await writing
+    assert await writing == ["x" * 600_000]
     sim.crash("a")
     assert await lines(web, "k") == ["x"]
 

@@ -11,7 +11,6 @@ if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
 
 EVERY_S = 60.0
-REUSED = "an event is skipped, because its id was used before"
 CHANGED = "an event has a known id, but a different sender or different content"
 _USE_A_REQUEST = "To change an entity once, send request(id=...) with the same content each time."
 
@@ -21,12 +20,6 @@ class ChosenIdWarnings:
 
     def __init__(self, bus: Bus) -> None:
         self._limiter = LogRateLimiter(bus.loop, EVERY_S)
-
-    def reused(self, log: FilteringBoundLogger, agent: str, type_name: str, key: str) -> None:
-        """Report that an entity skips an event after the broker's duplicate window has ended."""
-        if count := self._limiter.due((REUSED, agent, type_name)):
-            remedy = f"If this is a new event, give it a new id. {_USE_A_REQUEST}"
-            log.warning(REUSED, type=type_name, key=key, count=count, remedy=remedy)
 
     def changed(self, log: FilteringBoundLogger, agent: str, type_name: str, effect: str, **fields: str) -> None:
         """Report an event that differs from an earlier event with its id. `effect` is what happens to the event."""

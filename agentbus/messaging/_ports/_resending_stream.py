@@ -13,6 +13,7 @@ from google.protobuf.message import Message
 from .._encoding._serialization import Cause
 from .._requests._request_call import Responder
 from .._requests._resending_call import ResendingCall, is_resendable
+from .._requests._sent_call import ReplyEffect
 from ._redelivered_stream import RedeliveredStream
 from ._reply_stream_reader import CONTACT_S, ChunkQueue
 from ._request_route import RequestRoute
@@ -60,8 +61,7 @@ class ResendingStream(ResendingCall, RedeliveredStream):
     def _may_resend(self, now: float) -> bool:
         return not self.has_chunks and super()._may_resend(now)
 
-    def answer(self, kind: str, source: str, payload: bytes) -> None:
-        if not self.future.done():  # Several attempts can get the reply.
-            super().answer(kind, source, payload)
+    def conclude(self, effect: ReplyEffect, kind: str, source: str, payload: bytes) -> None:
+        super().conclude(effect, kind, source, payload)
         if self._resends:  # The rejection of one attempt proves nothing about the others.
             self.not_started = False

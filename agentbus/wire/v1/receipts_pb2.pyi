@@ -6,7 +6,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class ReceiptDirectory(_message.Message):
-    __slots__ = ("blocks", "open_page", "gap_s")
+    __slots__ = ("blocks", "open_page")
     class Block(_message.Message):
         __slots__ = ("first_page", "expires_s", "size")
         FIRST_PAGE_FIELD_NUMBER: _ClassVar[int]
@@ -18,25 +18,25 @@ class ReceiptDirectory(_message.Message):
         def __init__(self, first_page: _Optional[int] = ..., expires_s: _Optional[float] = ..., size: _Optional[int] = ...) -> None: ...
     BLOCKS_FIELD_NUMBER: _ClassVar[int]
     OPEN_PAGE_FIELD_NUMBER: _ClassVar[int]
-    GAP_S_FIELD_NUMBER: _ClassVar[int]
     blocks: _containers.RepeatedCompositeFieldContainer[ReceiptDirectory.Block]
     open_page: int
-    gap_s: float
-    def __init__(self, blocks: _Optional[_Iterable[_Union[ReceiptDirectory.Block, _Mapping]]] = ..., open_page: _Optional[int] = ..., gap_s: _Optional[float] = ...) -> None: ...
+    def __init__(self, blocks: _Optional[_Iterable[_Union[ReceiptDirectory.Block, _Mapping]]] = ..., open_page: _Optional[int] = ...) -> None: ...
 
 class ReceiptPage(_message.Message):
     __slots__ = ("receipts",)
     class Receipt(_message.Message):
-        __slots__ = ("digest", "content", "reply", "failed")
+        __slots__ = ("digest", "content", "reply", "failed", "parts")
         DIGEST_FIELD_NUMBER: _ClassVar[int]
         CONTENT_FIELD_NUMBER: _ClassVar[int]
         REPLY_FIELD_NUMBER: _ClassVar[int]
         FAILED_FIELD_NUMBER: _ClassVar[int]
+        PARTS_FIELD_NUMBER: _ClassVar[int]
         digest: bytes
         content: bytes
         reply: bytes
         failed: bool
-        def __init__(self, digest: _Optional[bytes] = ..., content: _Optional[bytes] = ..., reply: _Optional[bytes] = ..., failed: bool = ...) -> None: ...
+        parts: int
+        def __init__(self, digest: _Optional[bytes] = ..., content: _Optional[bytes] = ..., reply: _Optional[bytes] = ..., failed: bool = ..., parts: _Optional[int] = ...) -> None: ...
     RECEIPTS_FIELD_NUMBER: _ClassVar[int]
     receipts: _containers.RepeatedCompositeFieldContainer[ReceiptPage.Receipt]
     def __init__(self, receipts: _Optional[_Iterable[_Union[ReceiptPage.Receipt, _Mapping]]] = ...) -> None: ...

@@ -1,13 +1,10 @@
-"""Skipped repetitions are counted, and surprising uses of a chosen id cause a warning."""
-
-import asyncio
+"""Skipped repetitions are counted, and a publisher that reuses a chosen id gets a warning."""
 
 import pytest
 
 from agentbus import Agent, on, rpc
 from agentbus._lowlevel.frames import UserSpeaker
-from agentbus.entities._repetition_reports import MARKER_BURST
-from agentbus.messaging._ports._chosen_id_warnings import CHANGED, REUSED
+from agentbus.messaging._ports._chosen_id_warnings import CHANGED
 from agentbus.middleware import dedupe
 from agentbus.testing import Simulation
 from agentbus.users import NO_USER
@@ -29,37 +26,33 @@ async def pay(sender, text="fare", name="7", key="k"):
 
 
 @simulated
-async def test_receiver_warns_once_of_an_id_that_is_reused_after_the_window(sim):
+async def test_publisher_counts_within_the_window_and_the_entity_after_it(sim):
     node = await sim.node("a", agents=[Journal()])
     await pay(node)
     await pay(node)
     await lines(node, "k")
-    assert (node.statistics().skipped_repetitions, skipped(node), warnings(sim, REUSED)) == (1, 0, [])
+    assert (node.statistics().skipped_repetitions, skipped(node)) == (1, 0)
     for _ in range(3):
         sim.forget_message_ids()
         await pay(node)
         await sim.sleep(2)
-    (warning,) = warnings(sim, REUSED)
-    assert (warning["type"], warning["key"], skipped(node)) == ("journal.Note", "k", 3)
+    assert skipped(node) == 3
 
 
-@pytest.mark.slow
 @simulated
-async def test_publishing_entity_warns_only_after_the_window(sim):
+async def test_publishing_entity_counts_its_skipped_events(sim):
     class Naming(Journal):
         async def write(self, text, ctx):
             await ctx.publish(Noted(), durable=True, id="same")
 
     node = await sim.node("a", agents={"journal": Naming()})
-    for pause_s, count in ((0, 0), (5, 0), (120, 1)):
-        await sim.sleep(pause_s)
+    for _ in range(3):
         await lines(node, "k", "x")
-        assert [each["type"] for each in warnings(sim, REUSED)] == ["journal.Noted"] * count
     assert skipped(node) == 2
 
 
 @simulated
-async def test_automatic_ids_and_requests_are_counted_without_a_warning(sim):
+async def test_automatic_ids_and_requests_are_counted(sim):
     class Relay(Agent):
         @on(Ring, durable="relay", max_deliver=2)
         async def relay(self, _, ctx):
@@ -73,7 +66,7 @@ async def test_automatic_ids_and_requests_are_counted_without_a_warning(sim):
         await lines(node, "k", "y", id="7")
         await node.request(Cancel(), Cancel, to="desk", id="7")
     await sim.sleep(5)
-    assert (skipped(node), skipped(node, "desk"), warnings(sim, REUSED)) == (3, 2, [])
+    assert (skipped(node), skipped(node, "desk")) == (3, 2)
 
 
 @simulated
@@ -107,8 +100,8 @@ async def test_dedupe_counts_without_a_warning(sim):
 @pytest.mark.parametrize(
     ("signed", "sender", "text", "effects"),
     [
-        (True, "other", "fare", {"stored as a new event", "handled as a new event"}),
-        (True, "web", "later", {"stored as a new event", "handled as a new event"}),
+        (True, "other", "fare", {"stored as a new event"}),
+        (True, "web", "later", {"stored as a new event"}),
         (True, "web", "fare", set()),
         (False, "web", "later", {"skipped"}),
         (False, "other", "fare", set()),
@@ -126,25 +119,6 @@ def test_known_id_with_another_sender_or_content_is_reported(signed, sender, tex
     found = Simulation(signed=signed).run(scenario)
     assert {each["effect"] for each in found} == effects
     assert all(each["type"] == "journal.Note" and "request(id=" in each["remedy"] for each in found)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("after", ["a takeover", "a burst"])
-@simulated
-async def test_entity_still_knows_an_id(sim, after):
-    await sim.node("a", agents=[Journal()])
-    web = await sim.node("web")
-    if after == "a burst":
-        await asyncio.gather(*(pay(web, name=f"other {number}") for number in range(MARKER_BURST + 10)))
-    await pay(web)
-    await lines(web, "k")
-    if after == "a takeover":
-        await sim.restart("a")
-    assert not warnings(sim, CHANGED)
-    sim.forget_message_ids()
-    await pay(web, "later")
-    await lines(web, "k")
-    assert len(warnings(sim, CHANGED)) == 1
 
 
 @simulated
