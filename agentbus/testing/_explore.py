@@ -29,6 +29,8 @@ def explore(
     shrunk until each remaining fault is needed. The scenario's own exception is then raised, with a note that lists
     these faults and the line that replays them.
 
+    A run also fails if agentbus stops work that it cannot repeat safely, even if the scenario handles that error.
+
     If Ctrl-C or a timeout interrupts the shrinking, a note on that exception shows how to replay the failure.
 
     Two of every five plans target the fake services that the agents have called in earlier runs. The time of a run
@@ -43,6 +45,7 @@ def explore(
         signed: Whether all messages are signed, as in a realm with identities. See `Simulation`.
 
     Raises:
+        SimulationFailed: agentbus has stopped work. The message shows the calls and the remedy.
         NotDeterministic: Two runs with the same seed and the same faults differed.
         ConfigurationError: The scenario has no chaos block.
     """
@@ -77,7 +80,7 @@ class Trial(Simulation):
     def __init__(
         self, scenario: Scenario, seed: int, plan: Sequence[PlannedFault], limit_s: float, *, signed: bool = False
     ) -> None:
-        super().__init__(seed, limit_s=limit_s, faults=plan, signed=signed)
+        super().__init__(seed, limit_s=limit_s, faults=plan, signed=signed, fail_on_stopped_work=True)
         self.plan = plan
         self.profile = self._chaos.profile
         self.injected = self._chaos.injected
@@ -111,13 +114,17 @@ class Trial(Simulation):
     def check_determinism(self) -> None:
         """Repeat this run, and raise `NotDeterministic` if its events or its outcome differ."""
         again = self.repeat(self.plan)
-        for first, second in zip_longest([self.outcome, *self.log], [again.outcome, *again.log]):
+        for first, second in zip_longest(self._course(), again._course()):
             if first != second:
                 raise NotDeterministic(
                     "the scenario is not deterministic, so its failures cannot be replayed. Create all of its state "
                     "inside the scenario, and use ctx.rng and ctx.clock() instead of uuid, secrets and time.\n"
                     f"Two runs of {self._constructor_call()} differ here:\n  {first}\n  {second}"
                 ) from self.failure or again.failure
+
+    def _course(self) -> list[object]:
+        """Return the outcome and the events. Their content is left out, because it may hold the time or a UUID."""
+        return [self.outcome, *(event._replace(size=0, digest=0) for event in self.log)]
 
     def explained(self, heading: str) -> BaseException:
         """Return the failure, with the fault report in place of the long note that `Simulation.run` has added."""
