@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, Generic, Literal, Protocol, TypeVar, cast
 
 from google.protobuf.message import Message
@@ -63,6 +63,10 @@ class Backoff:
     def delay_s(self, attempt: int) -> float:
         """Returns the seconds to wait after the given attempt. The first attempt is 1."""
         return backoff_s(min(attempt - 1, 64), self.first_s, self.max_s, factor=self.factor)
+
+
+DEFAULT_BACKOFF = Backoff(max_s=LONGEST_PAUSE_S)
+"""The delays of a behavior that sets neither `backoff` nor `max_deliver`. It is recognized by its identity."""
 
 
 def wrappers(given: object, where: str) -> tuple[upward.Middleware, ...]:
@@ -134,7 +138,7 @@ class OnSpec(Spec):
     max_deliver: int = MAX_DELIVER
     exact: bool = False
     ack_wait_s: float = 30.0
-    backoff: Backoff = field(default_factory=lambda: Backoff(max_s=LONGEST_PAUSE_S))
+    backoff: Backoff = DEFAULT_BACKOFF
     key: Callable[[Any], Hashable] | None = None
 
 

@@ -20,7 +20,7 @@ from ..errors import DefinitionError, SubjectError
 from ..limits import Rate
 from ._behavior_collection import MARK, Answer, Rpc, add, specs_of
 from ._behavior_specs import (
-    LONGEST_PAUSE_S,
+    DEFAULT_BACKOFF,
     MAILBOX,
     MAILBOX_BYTES,
     MAX_DELIVER,
@@ -138,7 +138,8 @@ def on(
         ack_wait_s: how long the broker waits for the node's automatic progress reports before it redelivers a durable
             event. The node sends three reports in this time.
         backoff: the delay between attempts. By default, it doubles from 0.2 s up to ten minutes, or up to 30 s with
-            `max_deliver`.
+            `max_deliver`. Without either option, the attempts after an error that agentbus does not recognize are
+            spread over three minutes.
         middleware: functions that wrap this handler.
         rate: the rate limit for each sender. It overrides the node's `Limits.per_sender`.
         unsigned: whether a node that verifies signatures accepts unsigned messages, whose `Context.sender` is empty.
@@ -208,7 +209,7 @@ def on(
             max_deliver=attempts,
             exact=exact,
             ack_wait_s=ack_wait_s,
-            backoff=backoff or (Backoff() if exact else Backoff(max_s=LONGEST_PAUSE_S)),
+            backoff=backoff or (Backoff() if exact else DEFAULT_BACKOFF),
             key=key_function(f"@on at {where}", kind, key),
             stuck_after_s=check_stuck_after(where, "on", stuck_after_s),
         )

@@ -9,7 +9,7 @@ from agentbus.errors import Refused
 from agentbus.testing import Simulation
 from tests.runtime.test_http_outages import Charge, agents_for
 
-KINDS = pytest.mark.parametrize("kind", ["ordinary", "singleton", "entity", "reminder"])
+KINDS = pytest.mark.parametrize("kind", ["ordinary", "singleton", "entity", "reminder", "request"])
 
 
 class VendorError(Exception):
@@ -44,6 +44,10 @@ def letters_and_pauses(kind, vendor, wait_s, **options):
 @KINDS
 def test_unrecognized_error_gets_five_attempts_in_three_minutes(kind):
     assert letters_and_pauses(kind, Vendor(VendorError), 180) == (1, [0.2, 10, 30, 130])
+
+
+def test_backoff_that_equals_the_default_counts_too():
+    assert letters_and_pauses("entity", Vendor(VendorError), 5, backoff=Backoff(max_s=600)) == (1, [0.2, 0.4, 0.8, 1.6])
 
 
 def test_unrecognized_outage_of_half_a_minute_makes_no_dead_letter():

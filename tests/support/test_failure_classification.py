@@ -22,6 +22,12 @@ def grouped(*members):
     return ExceptionGroup("tasks", members)
 
 
+def failed_job(error):
+    failed = errors.AllFailed(failures={"worker": behind_request(error)})
+    failed.retryable = False
+    return failed
+
+
 def caused(cause, kind=RuntimeError):
     error = kind("wrapped")
     error.__cause__ = cause
@@ -85,7 +91,14 @@ def test_refusals_and_bugs_are_not_waited_out(error, without_caller, with_caller
     ids=repr,
 )
 def test_unrecognized_error_stays_unrecognized(error):
-    wrappers = (grouped, caused, partial(caused, kind=ValueError), partial(grouped, TimeoutError()))
+    wrappers = (
+        grouped,
+        caused,
+        partial(caused, kind=ValueError),
+        partial(grouped, TimeoutError()),
+        behind_request,
+        failed_job,
+    )
     for wrapped in (error, *(outer(inner(error)) for outer in wrappers for inner in wrappers)):
         found = classify(wrapped)
         assert (found.kind, found.wait_out, found.unrecognized) == (BUG, False, True)

@@ -15,7 +15,7 @@ from google.protobuf.descriptor import Descriptor
 from google.protobuf.message import DecodeError, EncodeError, Message
 
 from ..._support._error_attributes import is_marked
-from ..._support._failure_classification import FATAL, REMOTE_REFUSAL, FailureKind, classify, is_fatal
+from ..._support._failure_classification import FATAL, REMOTE_REFUSAL, UNRECOGNIZED, FailureKind, classify, is_fatal
 from ..._support._repeatable_errors import HANDLER_STARTED, UNREPEATABLE
 from ..._support._retry_after import RetryAfter, retry_after_of
 from ..._support._unknown_outcomes import INCONCLUSIVE, UNKNOWN_OUTCOME, has_unknown_outcome, is_inconclusive
@@ -232,6 +232,8 @@ def to_failure(error: BaseException, room: int = 1 << 20) -> Failure:
         failure.outcome_unknown = True
     if not retryable and is_inconclusive(error):
         failure.inconclusive = True
+    if classify(error).unrecognized:
+        failure.unrecognized = True
     return failure
 
 
@@ -263,6 +265,8 @@ def as_error(payload: bytes) -> AgentBusError:
         setattr(error, UNKNOWN_OUTCOME, True)
     if failure.inconclusive:
         setattr(error, INCONCLUSIVE, True)
+    if failure.unrecognized:
+        setattr(error, UNRECOGNIZED, True)
     if failure.in_cycle:
         setattr(error, IN_CYCLE, True)
     if isinstance(error, SchemaMismatch):

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 from ..._support._failure_classification import classify
 from ..._support._retry_after import retry_after_of
-from ...agents._behavior_specs import LONGEST_PAUSE_S, Backoff
+from ...agents._behavior_specs import DEFAULT_BACKOFF, Backoff
 from ...messaging._durable._retry_policy import Attempts
 
 RETRY_AFTER_JITTER = 0.25
@@ -39,7 +39,7 @@ class RetryDelays:
     def after_failure(self, attempts: Attempts, remaining: Attempts, error: Exception, now_s: float) -> float:
         """Return the delay after a handler has raised. `remaining` is the result of `RetryPolicy.after`."""
         delay_s = self._scheduled_s(attempts, remaining, now_s)
-        if self.backoff == Backoff(max_s=LONGEST_PAUSE_S) and classify(error).unrecognized:
+        if self.backoff is DEFAULT_BACKOFF and classify(error).unrecognized:
             delay_s = spread_delay_s(remaining.charged)
         if asked_s := retry_after_of(error).wait_s(now_s):
             asked_s *= 1 + RETRY_AFTER_JITTER * self.random()
