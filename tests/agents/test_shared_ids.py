@@ -43,22 +43,19 @@ async def store_under(node, stable_id, debit, cause):
     await port.store_payload(port.durable_lane(debit, "", 1), serialize(debit, True), cause, 5, stable_id)
 
 
-@pytest.mark.parametrize(
-    ("strict", "pause_s", "expected"),
-    [(None, 0, (1, 1, 1)), (None, AFTER_THE_WINDOW_S, (1, 2, 2)), (True, AFTER_THE_WINDOW_S, (1, 2, 1))],
-)
-def test_takeover_by_another_name_repeats_the_event(strict, pause_s, expected):
+@pytest.mark.parametrize(("pause_s", "expected"), [(0, (1, 1, 1)), (AFTER_THE_WINDOW_S, (1, 2, 1))])
+def test_takeover_by_another_name_repeats_the_event(pause_s, expected):
     async def act(ctx):
         await publish(ctx)
         await asyncio.sleep(2)
 
     async def scenario(sim, bank):
-        await sim.node("a", agents={"anna": checkout(act, strict_idempotency=strict)})
+        await sim.node("a", agents={"anna": checkout(act)})
         await bank.publish(Order(), durable=True)
         await sim.sleep(1)
         sim.crash("a")
         await sim.sleep(pause_s)
-        await sim.node("b", agents={"bert": checkout(act, strict_idempotency=strict)})
+        await sim.node("b", agents={"bert": checkout(act)})
         await sim.sleep(40)
 
     assert outcome(scenario) == expected
@@ -85,7 +82,7 @@ def test_event_survives_another_event_under_its_id(sender, attempt, cents, user,
             await store_under(other, stable_id, Debit(wallet="ann", cents=cents), cause)
             await publish(ctx)
 
-        await sim.node("a", agents=[checkout(act, strict_idempotency=True)])
+        await sim.node("a", agents=[checkout(act)])
         await bank.publish(Order(), durable=True)
         await sim.sleep(30)
 

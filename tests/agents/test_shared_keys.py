@@ -1,117 +1,104 @@
-"""A receiver's key survives both the deployment that sets `strict_idempotency` and a takeover under another name."""
+"""Repeated work keeps its key under another agent's name, and different receivers have different keys."""
 
 import asyncio
 
 import pytest
 
-from agentbus.errors import StorageFull, Unauthorized
-from agentbus.runtime._durable import _shared_keys
-from agentbus.runtime._durable._shared_keys import DEPLOYMENT_S, SharedKeyRecord
+from agentbus import Agent, Busy, cooperative, rpc
+from agentbus.transports.memory._transport import MemoryTransport
 from tests.entities.journal import simulated
 
 from .test_shared_ids import AFTER_THE_WINDOW_S, outcome
-from .wallets import Order, checkout, publish
-
-pytestmark = pytest.mark.slow
+from .wallets import DEBIT, Debit, Order, checkout, publish
 
 CONSUMER = "checkout--attempts-Order"
-TWO_EVENTS_WITH_ONE_KEY = (1, 2, 1)
+ONE_KEY = (1, 1)
+FAR_FUTURE_S = 1e11
 
 
-async def start(sim, node, name="anna", *, strict=True):
+def cashier(keys, fails=False):
+    class Cashier(Agent):
+        @rpc(Debit, Debit)
+        async def pay(self, debit, ctx):
+            keys.append(ctx.idempotency_key)
+            if fails:
+                raise ConnectionError("the bank's reply is lost")
+            return debit
+
+    return Cashier()
+
+
+@pytest.mark.parametrize(("migrated_s", "different"), [(0, 1), (FAR_FUTURE_S, 2)], ids=["new", "older format"])
+@simulated
+async def test_request_to_any_agent_has_one_key_at_all_names(sim, monkeypatch, migrated_s, different):
+    monkeypatch.setattr(MemoryTransport, "_migration_time_s", migrated_s, raising=False)
+    keys = []
+    await sim.node("a", agents={"anna": cashier(keys, fails=True)})
+    shop = await sim.node("shop", agents=[checkout(lambda ctx: ctx.request(DEBIT, Debit))])
+    await shop.publish(Order(), durable=True)
+    await sim.until(lambda: keys)
+    await sim.stop("a")
+    failures = len(keys)
+    await sim.node("b", agents={"bert": cashier(keys)})
+    await sim.until(lambda: len(keys) > failures)
+    assert len(set(keys)) == different
+
+
+@pytest.mark.parametrize("to", [None, ["anna", "bert"]])
+@simulated
+async def test_receivers_of_one_request_have_different_keys(sim, to):
     async def act(ctx):
-        await publish(ctx)
-        await asyncio.sleep(2)
+        await ctx.gather(DEBIT, Debit, to=to, at_most=2)
+        if ctx.delivery.attempt == 1:
+            raise Busy("not yet")
 
-    return await sim.node(node, agents={name: checkout(act, strict_idempotency=strict)})
+    keys = []
+    shop = await sim.node("shop", agents={"anna": cashier(keys), "bert": cashier(keys), "checkout": checkout(act)})
+    await shop.publish(Order(), durable=True)
+    await sim.sleep(10)
+    assert (len(keys), len(set(keys))) == (4, 2)
 
 
-async def interrupt(sim, bank, node):
+@pytest.mark.slow
+def test_event_of_a_job_keeps_its_key_in_a_replacement():
+    class Worker(Agent):
+        @cooperative(Order, Order)
+        async def work(self, order, ctx):
+            await publish(ctx)
+            await asyncio.sleep(AFTER_THE_WINDOW_S)
+            return order
+
+        @work.cost
+        def cost(self, order):
+            return 1.0
+
+    async def scenario(sim, bank):
+        await sim.node("a", agents={"anna": Worker()})
+        job = asyncio.create_task(bank.delegate(Order(), Order, deadline_s=600))
+        await sim.sleep(AFTER_THE_WINDOW_S - 1)
+        await sim.node("b", agents={"bert": Worker()})
+        sim.crash("a")
+        await job
+
+    cents, _, keys = outcome(scenario)
+    assert (cents, keys) == ONE_KEY
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("record", "expected"), [(None, "shared"), (b"0", "strict"), (b"\xff", "shared")])
+@simulated
+async def test_event_from_before_the_migration_keeps_the_derivation_of_its_consumer(sim, monkeypatch, record, expected):
+    monkeypatch.setattr(MemoryTransport, "_migration_time_s", FAR_FUTURE_S, raising=False)
+    bank = await sim.node("bank")
+    if record is not None:
+        await bank.streams.ensure_seen()
+        await bank.transport.store(f"{bank.realm}.seen.old.reader.keys.{CONSUMER}", record, message_id="old")
+    kinds = []
+
+    async def act(ctx):
+        kinds.append("strict" if ctx._shares_keys() else "shared")
+
+    await sim.node("shop", agents=[checkout(act)])
     await bank.publish(Order(), durable=True)
-    await sim.sleep(1)
-    sim.crash(node)
-    await sim.sleep(AFTER_THE_WINDOW_S)
-
-
-@pytest.mark.parametrize("is_rolling", [False, True])
-def test_event_that_began_without_the_switch_keeps_its_receivers_keys(is_rolling):
-    async def scenario(sim, bank):
-        await start(sim, "old", strict=None)
-        if is_rolling:
-            await (await start(sim, "first")).stop()
-            await sim.sleep(10)
-        await interrupt(sim, bank, "old")
-        await start(sim, "new")
-        await sim.sleep(40)
-
-    assert outcome(scenario) == TWO_EVENTS_WITH_ONE_KEY
-
-
-def test_another_name_can_take_over_after_the_deployment(monkeypatch):
-    async def scenario(sim, bank):
-        await (await start(sim, "old", strict=None)).stop()
-        await start(sim, "new")
-        await sim.sleep(10)
-        await interrupt(sim, bank, "new")
-        await start(sim, "other", "bert")
-        await sim.sleep(40)
-
-    monkeypatch.setattr(_shared_keys, "DEPLOYMENT_S", 10)
-    assert outcome(scenario) == TWO_EVENTS_WITH_ONE_KEY
-
-
-def record_at(node):
-    return SharedKeyRecord(node._port().bus, node.streams, CONSUMER)
-
-
-async def time_of(record):
-    await record.begin()
-    record.stop()
-    return record.since_s
-
-
-@simulated
-async def test_node_adopts_the_time_of_a_node_that_writes_first(sim, monkeypatch):
-    record = record_at(await sim.node("late"))
-    choose = record._first_time_s
-
-    async def choose_after_another_start():
-        await start(sim, "early")
-        chosen_s = await choose()
-        assert chosen_s > DEPLOYMENT_S
-        return chosen_s
-
-    monkeypatch.setattr(record, "_first_time_s", choose_after_another_start)
-    assert await time_of(record) == 0
-
-
-@pytest.mark.parametrize("error", [StorageFull, Unauthorized])
-@simulated
-async def test_time_that_cannot_be_stored_is_not_used(sim, error, monkeypatch):
-    async def refuse(stored):
-        raise error("not stored")
-
-    record = record_at(await start(sim, "old", strict=None))
-    monkeypatch.setattr(record, "_renew", refuse)
-    assert await time_of(record) == 0
-
-
-@simulated
-async def test_malformed_record_does_not_prevent_a_start(sim):
-    node = await start(sim, "old", strict=None)
-    record = record_at(node)
-    await node.transport.store(record._subject("other"), b"\xff", message_id="malformed")
-    assert await time_of(record) == 0
-
-
-@simulated
-async def test_running_agent_renews_the_record_without_changing_its_time(sim, monkeypatch):
-    monkeypatch.setattr(_shared_keys, "CHECK_S", 5)
-    monkeypatch.setattr(_shared_keys, "RENEW_S", 10)
-    await start(sim, "old", strict=None)
-    record = record_at(await start(sim, "new"))
-    first = await record._read()
-    await sim.sleep(20)
-    renewed = await record._read()
-    assert renewed.sequence > first.sequence
-    assert renewed.body == first.body
+    await sim.until(lambda: kinds)
+    assert kinds == [expected]

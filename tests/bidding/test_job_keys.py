@@ -68,10 +68,8 @@ async def test_equal_jobs_have_different_keys(sim):
     assert len({key for _, _, key in runs}) == 2
 
 
-async def dispatch(sim, act, strict=True):
+async def dispatch(sim, act):
     class Dispatcher(Agent):
-        strict_idempotency = strict
-
         @on(Chore, durable="dispatch")
         async def take(self, chore, ctx):
             await act(ctx)
@@ -80,9 +78,8 @@ async def dispatch(sim, act, strict=True):
     await sim.sleep(20)
 
 
-@pytest.mark.parametrize(("strict", "expected"), [(True, ["a", "b"]), (None, ["a", "c"])])
 @simulated
-async def test_slow_winner_and_its_replacement_supply_one_result_to_a_strict_buyer(sim, strict, expected):
+async def test_slow_winner_and_its_replacement_supply_one_result(sim):
     async def work(job, ctx):
         await asyncio.sleep({"a": 3, "b": 10, "c": 3}[ctx.me])
         finished.append(ctx.me)
@@ -95,10 +92,10 @@ async def test_slow_winner_and_its_replacement_supply_one_result_to_a_strict_buy
     finished = []
     winners = []
     await add_workers(sim, "abc", runs, work)
-    await dispatch(sim, act, strict)
+    await dispatch(sim, act)
     keys = {name: key for name, _, key in runs}
     assert keys["c"] == keys["a"] != keys["b"]
-    assert winners == finished == expected
+    assert winners == finished == ["a", "b"]
 
 
 @simulated

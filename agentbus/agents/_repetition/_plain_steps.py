@@ -6,14 +6,17 @@ skip the items that it has finished. A second step with the same name therefore 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
-from contextlib import contextmanager, suppress
+from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import Any
+from inspect import isawaitable
+from typing import Any, TypeVar
 
+from ..._support._variable_block import VariableBlock
 from ...errors import ConfigurationError
 from ...messaging._encoding._idempotency import Attempt, hosted_work_key
+
+T = TypeVar("T")
 
 
 @dataclass(slots=True, eq=False)
@@ -48,20 +51,17 @@ _running: ContextVar[PlainStep | None] = ContextVar("agentbus_plain_step", defau
 running_plain_step = _running.get
 
 
-@contextmanager
-def plain_step(name: str, function: Callable[..., Any], args: tuple[Any, ...]) -> Generator[None]:
-    """Run a block as a step."""
+async def run_plain_step(name: str, function: Callable[..., Awaitable[T] | T], args: tuple[Any, ...]) -> T:
+    """Call a function as a step."""
     outer = _running.get()
     step = PlainStep((*(outer.names if outer else ()), name), function, args)
-    before = _running.set(step)
     try:
-        yield
+        with VariableBlock(_running, step):
+            result: Any = function(*args)
+            return await result if isawaitable(result) else result
     except BaseException:
         step.has_failed = True
         raise
-    finally:
-        with suppress(ValueError):  # The garbage collector closes an abandoned handler in another context.
-            _running.reset(before)
 
 
 def key_of_step(step: PlainStep, work_key: str, attempt: Attempt) -> str:

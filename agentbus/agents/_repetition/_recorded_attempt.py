@@ -16,8 +16,8 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Coroutine, Generator
-from contextlib import contextmanager, suppress
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import AbstractContextManager, suppress
 from functools import partial
 from typing import Any, TypeVar, cast
 
@@ -25,6 +25,7 @@ from google.protobuf.message import Message
 
 from ..._support._failure_classification import FailureKind, classify
 from ..._support._repeatable_errors import never_began
+from ..._support._variable_block import VariableBlock
 from ..._text._strings import clip
 from ...errors import error_text
 from ...messaging._encoding._serialization import as_error, serialize, to_failure
@@ -116,15 +117,9 @@ class RecordedAttempt:
         if self.record.undo:
             raise self.stop(undone_work(self.record.undo))
 
-    @contextmanager
-    def entered(self) -> Generator[None]:
+    def entered(self) -> AbstractContextManager[None]:
         """Record the calls of the block, and of the tasks and threads that it starts."""
-        before = RUNNING.set(self)
-        try:
-            yield
-        finally:
-            with suppress(ValueError):  # The garbage collector closes an abandoned handler in another context.
-                RUNNING.reset(before)
+        return VariableBlock(RUNNING, self)
 
     async def finish(self, error: Exception | None) -> None:
         """End the attempt with the error of its code, if any. Raises `stop_error`, and the errors of the store."""

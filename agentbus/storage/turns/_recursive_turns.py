@@ -17,11 +17,11 @@ from collections.abc import Collection, Generator
 from contextlib import contextmanager, suppress
 
 from ..._concurrency._tasks import cancel, spawn
+from ..._support._variable_block import VariableBlock
 from ...errors import AgentBusError
 from ...messaging._requests._request_call import ON_AWAITED_METHOD, DurableMethod
 from ...runtime._durable._durable_worker import DurableWorker
 from ._codec import TurnWoken, WakeTurn
-from ._variable_block import VariableBlock
 
 MAX_EXTRA_SLOTS = 4096
 """The most extra slots of one method in one process."""

@@ -8,10 +8,10 @@ from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from dataclasses import dataclass
 
+from ..._support._variable_block import VariableBlock
 from ...agents._attempts import CallKey, current_call
 from ...messaging._encoding._idempotency import Attempt
 from ._machine import StepId
-from ._variable_block import VariableBlock
 
 
 @dataclass(slots=True, eq=False)

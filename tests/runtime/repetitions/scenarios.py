@@ -1,19 +1,12 @@
-"""The kinds of repetition. Each scenario repeats one sender's orders for all routes in one simulation.
-
-As a program, this module prints the payments of one scenario without the switch:
-``python -m tests.runtime.repetitions.scenarios SCENARIO VARIANT``.
-"""
+"""The kinds of repetition. Each scenario repeats one sender's orders for all routes in one simulation."""
 
 import asyncio
-import json
-import sys
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import count
 
-import agentbus
 from agentbus import AgentBusError, Busy, Refused
 from agentbus.middleware import retry
 from agentbus.testing import Simulation
@@ -119,11 +112,10 @@ class Scenario:
     def payments(self, kind, variant):
         """Return the number of payments for each route.
 
-        `variant` consists of the words ``signed`` and ``reading``, and the names of class attributes to set.
+        `variant` consists of the words ``signed`` and ``reading``.
         """
         words = variant.split()
-        attributes = {name: True for name in ("stable_request_ids", "strict_idempotency") if name in words}
-        program = Program(attributes, reads_context="reading" in words)
+        program = Program({}, reads_context="reading" in words)
 
         async def run(sim):
             deployment = Deployment(sim, program, kind, "signed" in words)
@@ -285,11 +277,3 @@ async def receiver_crash(deployment):
     await deployment.add_receivers()
     await asyncio.sleep(35)  # The broker delivers the interrupted events again after 30 s.
     await deployment.finish()
-
-
-def payments_of_all_senders(name, variant):
-    return {kind.name: SCENARIOS[name].payments(kind, variant) for kind in SCENARIOS[name].senders}
-
-
-if __name__ == "__main__":
-    json.dump({"source": agentbus.__file__, "payments": payments_of_all_senders(*sys.argv[1:])}, sys.stdout)

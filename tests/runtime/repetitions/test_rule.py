@@ -1,8 +1,7 @@
-"""With `strict_idempotency`, each effect happens once, whether or not messages are signed or the context is read."""
+"""Each effect happens once, whether or not messages are signed or the context is read."""
 
 import pytest
 
-from ..durable_conformance.kinds import EVENT
 from .programs import PAYMENTS, ROUTES
 from .scenarios import SCENARIOS
 
@@ -28,9 +27,4 @@ def cases():
 
 @pytest.mark.parametrize(("scenario", "sender", "variant"), list(cases()))
 def test_each_effect_happens_once(scenario, sender, variant):
-    assert scenario.payments(sender, f"strict_idempotency {variant}") == dict.fromkeys(ROUTES, PAYMENTS)
-
-
-def test_repeated_effects_are_counted_without_the_switch():
-    payments = SCENARIOS["retry_middleware"].payments(EVENT, "plain")
-    assert payments["request"] == payments["entity_request"] == payments["entity_event"] == 2 * PAYMENTS
+    assert scenario.payments(sender, variant) == dict.fromkeys(ROUTES, PAYMENTS)

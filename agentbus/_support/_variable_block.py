@@ -9,7 +9,7 @@ T = TypeVar("T")
 
 
 class VariableBlock(Generic[T]):
-    """A context manager. Each step enters several of them, and a class is faster than `contextmanager`."""
+    """A context manager. `contextmanager` is slower, and fails if the block raises a frozen dataclass."""
 
     __slots__ = ("_token", "_value", "_variable")
 
@@ -21,4 +21,7 @@ class VariableBlock(Generic[T]):
         self._token = self._variable.set(self._value)
 
     def __exit__(self, *_: object) -> None:
-        self._variable.reset(self._token)
+        try:  # noqa: SIM105 - `suppress` is slower
+            self._variable.reset(self._token)
+        except ValueError:  # The garbage collector closes an abandoned handler in another context.
+            pass
