@@ -130,7 +130,7 @@ async def check_that_other_content_stops(sim, send, work):
 
     entries, reason = await run(sim, program, work)
     assert entries == ["try-1"]
-    assert "CannotRepeat" in reason or "not offered again" in reason
+    assert "CannotRepeat" in reason or "not be offered again" in reason
     assert "try-1" in reason
     assert "try-2" in reason
 
