@@ -19,6 +19,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractContextManager, suppress
 from functools import partial
+from itertools import count
 from typing import Any, TypeVar, cast
 
 from google.protobuf.message import Message
@@ -73,6 +74,7 @@ class RecordedAttempt:
         self.record = store.record(path)
         self.stop_error: Exception | None = None
         self._has_read_key = False
+        self._retried_numbers = count()
         self._made: dict[RecordedCall, None] = {}  # the calls of this attempt
         self._failed: set[RecordedCall] = set()  # those whose last try has ended with an error other than a refusal
         self._refusals: dict[RecordedCall, BaseException] = {}
@@ -89,6 +91,20 @@ class RecordedAttempt:
     def inner(self, path: str) -> RecordedAttempt:
         """Return an attempt at a step or a tool call within this work. The path must be unique in the whole work."""
         return RecordedAttempt(self._store, path, self._clock, self._remaining_s, self.stop)
+
+    def retried(self, function: Callable[[], Awaitable[T]]) -> Callable[[], Awaitable[T]]:
+        """Wrap code that this attempt may call several times. Each call is an attempt at the same inner work."""
+        path = f"{self.record.path}retry {next(self._retried_numbers)}/"
+
+        async def attempt() -> T:
+            inner = self.inner(path)
+            try:
+                return await inner.run(function)
+            finally:
+                if inner.record.has_effect:
+                    self._add_step(Route("step", path))
+
+        return attempt
 
     def stop(self, error: Exception) -> Exception:
         """Stop the work, and return the error to raise."""
@@ -150,6 +166,10 @@ class RecordedAttempt:
         route = Route("step", name)
         if not self._repeatable[route]:
             self._note_reaction(route, sys.exception())
+        self._add_step(route)
+
+    def _add_step(self, route: Route) -> None:
+        if not self._repeatable[route]:
             self._repeatable[route].append(self.record.add(route, b"", self._period()))
         self._made[self._repeatable[route][0]] = None
 
