@@ -11,6 +11,7 @@ from typing import Any
 
 from google.protobuf.message import DecodeError, Message
 
+from ..._support._simulation_hooks import system_time_spans
 from ._model import Period, RecordedCall
 
 TOLERANCE_S = 1.0
@@ -19,9 +20,12 @@ _TICKS_PER_SECOND = (1, 10**3, 10**6, 10**9)
 
 
 def is_current_time(value: object, period: Period) -> bool:
-    """Return whether a number, a date or a time lies within a period."""
-    start_s = period.start_s - TOLERANCE_S
-    end_s = period.end_s + TOLERANCE_S
+    """Return whether a number, a date or a time lies within a period. A simulation's system time counts too."""
+    spans = (period, *system_time_spans())
+    return any(_lies_between(value, start_s - TOLERANCE_S, end_s + TOLERANCE_S) for start_s, end_s in spans)
+
+
+def _lies_between(value: object, start_s: float, end_s: float) -> bool:
     if isinstance(value, datetime):
         return start_s <= value.timestamp() <= end_s
     if isinstance(value, date):

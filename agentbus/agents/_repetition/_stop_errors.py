@@ -6,6 +6,7 @@ from google.protobuf.message import Message
 from google.protobuf.text_format import MessageToString
 
 from ..._support._failure_classification import FATAL
+from ..._support._simulation_hooks import report_stop
 from ..._text._strings import clip
 from ...errors import HandlerFailed
 from ._comparison import recorded_message
@@ -20,6 +21,7 @@ def cannot_repeat(text: str) -> HandlerFailed:
     """Return the error of stopped work. No caller retries it."""
     error = HandlerFailed(text, error_type=CANNOT_REPEAT)
     setattr(error, FATAL, True)
+    report_stop(error)
     return error
 
 
