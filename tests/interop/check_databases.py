@@ -18,7 +18,7 @@ from bench import database_outage
 from bench._harness.nats_server import free_port
 from bench._harness.postgres import running_postgres
 from bench._harness.waiting import until
-from tests.support.failure_kinds import BUG, OUTAGE, raises_kind
+from tests.support.failure_kinds import BUG, OUTAGE, raises_kind, raises_mistake
 
 
 @pytest.fixture(scope="module")
@@ -81,6 +81,14 @@ async def test_wrong_sql_is_a_bug(server, connect, sql):
             await execute(sql)
 
 
+@pytest.mark.parametrize("values", ["(1), (1)", "(1 / 0)", "(missing)"])
+async def test_rejected_statement_is_a_mistake(server, connect, values):
+    async with connect(server.url()) as execute:
+        await execute("CREATE TEMPORARY TABLE orders (id int PRIMARY KEY)")
+        with raises_mistake():
+            await execute(f"INSERT INTO orders VALUES {values}")
+
+
 async def test_rejected_login_is_a_bug(server, connect):
     await assert_cannot_connect(connect, server.url(password="wrong"), BUG, "authentication failed")
     await assert_cannot_connect(connect, f"{server.url()}_missing", BUG, "does not exist")
@@ -118,6 +126,34 @@ async def test_server_that_shuts_down_or_starts_up_is_an_outage(server, connect,
     (server.data / "standby.signal").touch()  # The server stays in recovery.
     server.start("-c hot_standby=off")
     await assert_cannot_connect(connect, server.url(), OUTAGE, "starting up|accepting connections")
+
+
+async def test_standby_is_an_outage(server, connect, restarted):
+    server.stop()
+    (server.data / "standby.signal").touch()
+    server.start()
+    async with connect(server.url()) as execute:
+        with raises_kind(OUTAGE, "read-only"):
+            await execute("CREATE TABLE orders (id int)")
+
+
+@pytest.mark.parametrize(
+    ("message", "kind"),
+    [
+        ("server login has been failing, try again later (server_login_retry)", OUTAGE),
+        ("query_wait_timeout", OUTAGE),
+        ("SASL authentication failed", BUG),
+    ],
+)
+async def test_errors_with_the_code_of_pgbouncer(server, connect, message, kind):
+    async with connect(server.url()) as execute:
+        with raises_kind(kind):
+            await execute(f"DO $$ BEGIN RAISE '{message}' USING ERRCODE = '08P01'; END $$")
+
+
+def test_missing_parameter_is_a_bug_although_it_has_the_code_of_pgbouncer(server):
+    with psycopg.connect(server.url()) as connection, raises_kind(BUG, "bind message"):
+        psycopg.RawCursor(connection).execute("SELECT $1::int, $2::int", [1])
 
 
 async def test_exhausted_pool_is_an_outage(server):
@@ -186,6 +222,18 @@ def test_redis_errors(tmp_path):
                 client.delete("a")
             with raises_kind(OUTAGE, "Timeout"):
                 client.execute_command("BLPOP", "empty", 5)
+            client.config_set("min-replicas-to-write", 1)
+            with raises_kind(OUTAGE, "replicas"):
+                client.set("a", 1)
+            client.config_set("min-replicas-to-write", 0)
+            client.replicaof("127.0.0.1", free_port())
+            with raises_kind(OUTAGE, "read only replica"):
+                client.set("a", 1)
+            with raises_kind(OUTAGE, "read only replica"):
+                client.pipeline().set("a", 1).execute()
+            client.config_set("replica-serve-stale-data", "no")
+            with raises_kind(OUTAGE, "MASTER is down"):
+                client.get("a")
         finally:
             process.kill()
         process.wait()

@@ -73,8 +73,8 @@ kubernetes: $(KUBERNETES)/.wheels $(READY) $(PROMETHEUS)/.ready  ## builds the i
 	PATH="$(CURDIR)/$(PROMETHEUS)/usr/bin:$$PATH" bench/kubernetes/build-image $(KUBERNETES)
 	$(BIN)/python -m bench.kubernetes $(ARGS)
 
-databases: $(DATABASES)/.ready  ## the classification of errors, with PostgreSQL, Redis and their clients (needs micromamba)
-	$(WITH_DATABASES) -m pytest tests/interop/check_databases.py $(ARGS)
+databases: $(DATABASES)/.ready  ## the classification of errors, with real databases and clients (needs micromamba)
+	$(WITH_DATABASES) -m pytest $(addprefix tests/interop/check_,databases.py mysql_and_mongodb.py service_clients.py) $(ARGS)
 
 .PHONY: bench-database-outage
 bench-database-outage: $(DATABASES)/.ready  ## durable handlers while PostgreSQL stops for two minutes (needs micromamba)
@@ -209,8 +209,9 @@ $(KUBERNETES)/.wheels: $(KUBERNETES)/.ready pyproject.toml
 	@touch $@
 
 $(DATABASES)/.ready: | $(READY)
-	@$(call require_micromamba,PostgreSQL and Redis)
-	micromamba create --quiet --yes --prefix $(CURDIR)/$(DATABASES)/servers --channel conda-forge postgresql=18.6 redis-server=8.8.0
+	@$(call require_micromamba,the database servers)
+	micromamba create --quiet --yes --prefix $(CURDIR)/$(DATABASES)/servers --channel conda-forge \
+	    mongodb=8.3.7 mysql-server=9.6.0 postgresql=18.6 redis-server=8.8.0
 	$(call install_into,$(DATABASES)/python,databases)
 	@touch $@
 

@@ -28,7 +28,15 @@ def http_error(status, retry_after=""):
 def raises_kind(kind, match=None):
     """Expect an exception of this kind, which is waited out only if it is an outage, also behind a request."""
     with pytest.raises(Exception, match=match) as caught:
-        yield
+        yield caught
     for error in (caught.value, behind_request(caught.value)):
         assert classify(error).kind is kind, repr(error)
         assert classify(error).wait_out is (kind is OUTAGE), repr(error)
+
+
+@contextmanager
+def raises_mistake(match=None):
+    """Expect a bug that agentbus recognizes, so that its attempts follow each other quickly."""
+    with raises_kind(BUG, match) as caught:
+        yield caught
+    assert not classify(caught.value).unrecognized, repr(caught.value)

@@ -1,4 +1,4 @@
-"""The errors that real clients raise. tests/interop/check_databases.py covers PostgreSQL and Redis."""
+"""The errors that real clients raise. ``make databases`` covers the clients that need a server or a large package."""
 
 import asyncio
 import socket
