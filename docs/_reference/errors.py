@@ -38,6 +38,7 @@ The [guide to failures](../guides/failures.md#outages-refusals-and-bugs) explain
   occurs in an agent that the handler calls, it counts as a bug.
 * psycopg gives no error code for a rejected login. If PostgreSQL's messages are not in English, or psycopg's pool
   reports only a timeout, a wrong password is therefore retried like an outage. It is still logged as an error.
+* A write in a transaction that your own code has made read-only looks like a failover, and is retried like an outage.
 * In an event handler or a timer, `Unauthorized` is a bug if the broker has denied access to a bucket or a stream.
 * In a request handler, agentbus errors such as `SchemaMismatch` count as refusals, because the caller receives them.
   `ConfigurationError`, `PayloadTooLarge`, `HopLimitExceeded` and `NotSharing` remain bugs.
