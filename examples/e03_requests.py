@@ -33,7 +33,7 @@ async def main(url: str | None) -> None:
     """Call three thermostats that reply, and one that refuses."""
     targets = {"hall": 21.0, "cellar": 14.0, "attic": 17.5}
     agents = {"porch": Frozen(), **{name: Thermostat(target) for name, target in targets.items()}}
-    async with Node(url, realm="e03", agents=agents), Node(url, realm="e03") as node:
+    async with Node(url, realm="e03", agents=agents) as house, Node(url, realm="e03") as node:
         one = await node.request(Thermostat.tell_target, TargetRequest(), to="hall")
         print(f"hall says {one.celsius:g}")
 
@@ -52,18 +52,9 @@ async def main(url: str | None) -> None:
                 again = "a retry may help" if error.retryable else "a retry will not help"
                 print(f"{name}: {type(error).__name__}, {again}")
 
-        await ask_any(node, set(targets.values()))
-
-
-async def ask_any(node: Node, targets: set[float]) -> None:
-    """Without `to=`, the broker picks any agent that handles the type, which may be the frozen one."""
-    while True:
-        try:
-            anyone = await node.request(TargetRequest(), TargetReply)
-        except Refused:
-            continue
-        print(f"any: one agent answered, and the reply is one of the targets: {anyone.celsius in targets}")
-        return
+        await house.remove("porch")  # Without `to=`, the broker picks any agent that handles the type.
+        anyone = await node.request(TargetRequest(), TargetReply)
+        print(f"any: one agent answered, and the reply is one of the targets: {anyone.celsius in targets.values()}")
 
 
 if __name__ == "__main__":

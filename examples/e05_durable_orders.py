@@ -2,8 +2,8 @@
 
 ``publish(order, durable=True)`` returns after NATS JetStream has stored the order. ``@on(Order, durable="till")``
 receives the stored orders. Each order goes to one worker, and is acknowledged when the handler returns. If that worker
-stops responding for `ack_wait_s`, another worker gets the order. Each order is therefore handled *at least* once. A
-worker that is killed just before the acknowledgement causes a duplicate, so the receiver counts orders by number.
+stops responding for `ack_wait_s`, another worker gets the order. Each order is therefore handled *at least* once. The
+ledger's handler can run twice too, so it counts the orders by number.
 
 This program starts a worker in a separate process, kills the worker with SIGKILL, and starts another.
 """
@@ -40,8 +40,8 @@ class Clerk(Agent):
         attempt = ctx.delivery.attempt if ctx.delivery else 1
         await ctx.publish(Begun(run=order.run, number=order.number, attempt=attempt))
         await asyncio.sleep(0.1)
-        done = Done(run=order.run, number=order.number, worker=ctx.me, attempt=attempt)
-        await ctx.publish(done, durable=True)
+        # A durable event must be the same in each attempt, so only the live event above has the attempt's number.
+        await ctx.publish(Done(run=order.run, number=order.number), durable=True)
 
 
 class Ledger(Agent):
@@ -49,13 +49,16 @@ class Ledger(Agent):
 
     def __init__(self, this_run: str) -> None:
         self.run = this_run
-        self.done: dict[int, Done] = {}
+        self.done: set[int] = set()
+        self.repeated: set[int] = set()
         self.fatal_begun = asyncio.Event()
         self.all_done = asyncio.Event()
 
     @on(Begun)
     async def begun(self, begun: Begun, ctx: Context) -> None:
-        """Signal when the worker starts the order during which it will be killed."""
+        """Note a second attempt, and signal when the worker starts the order during which it will be killed."""
+        if begun.run == self.run and begun.attempt > 1:
+            self.repeated.add(begun.number)
         if begun.run == self.run and begun.number == FATAL:
             self.fatal_begun.set()
 
@@ -63,7 +66,7 @@ class Ledger(Agent):
     async def note(self, done: Done, ctx: Context) -> None:
         """Record an order by its number, so that a duplicate counts once."""
         if done.run == self.run:
-            self.done.setdefault(done.number, done)
+            self.done.add(done.number)
             if len(self.done) == ORDERS:
                 self.all_done.set()
 
@@ -97,8 +100,7 @@ async def main(url: str | None) -> None:
             with suppress(ProcessLookupError):
                 clerk.terminate()
             await clerk.wait()
-    again = sum(done.attempt > 1 for done in ledger.done.values())
-    print(f"{len(ledger.done)} of {ORDERS} orders are done, {again} of them at a second attempt")
+    print(f"{len(ledger.done)} of {ORDERS} orders are done, {len(ledger.repeated)} of them at a second attempt")
 
 
 def start() -> None:

@@ -1,13 +1,18 @@
 """Entities on real servers."""
 
+from contextlib import suppress
+
 import pytest
 
 from agentbus import Node
-from agentbus.errors import Unauthorized
+from agentbus._support._storage_defaults import default
+from agentbus.entities import _store
+from agentbus.errors import Busy, Unauthorized
 from agentbus.messaging._durable._restore_marks import with_mark
 from agentbus.testing import Cluster
 from bench._harness.waiting import poll_until
 from tests.entities.journal import Journal, lines, note, published, status
+from tests.entities.test_receipts import Counter, count
 from tests.security.realm.conftest import worlds  # noqa: F401
 
 pytestmark = pytest.mark.slow
@@ -58,3 +63,25 @@ async def test_positions_follow_a_log_that_uses_its_numbers_again(restored):
         for _ in range(2):
             async with Node(cluster.url, agents=[Journal()]):
                 assert await lines(client, "k") == ["old", *texts]
+
+
+@pytest.mark.parametrize("is_chosen", [False, True])
+async def test_receipts_enlarge_a_bucket_unless_its_size_is_chosen(monkeypatch, is_chosen):
+    size = 1 << 20
+    monkeypatch.setattr(_store, "ENTITY_BYTES", size)
+
+    class Small(Counter):
+        max_bytes = size if is_chosen else default(size)
+
+    async def fits():
+        with suppress(Busy):
+            return await count(node, size=500_000, id="last") == 3
+
+    async with Cluster(1) as cluster, Node(cluster.url, agents={"journal": Small()}) as node:
+        for name in "ab":
+            await count(node, size=300_000, id=name)
+        if is_chosen:
+            await node.cells["journal"].service._store.grow()
+            assert not await fits()
+        else:
+            await poll_until(fits)

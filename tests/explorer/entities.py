@@ -22,9 +22,7 @@ COMMITTED = Promise("entities.md", "A reply is sent after the commit.")
 SEES_EVENTS = Promise("entities.md", "A request sees every event whose `publish` had returned before the request was")
 INTERRUPTED = Promise("entities.md", "is interrupted by a stop or a quarantine is rolled back, and fails with `Busy`")
 SAME_KEY = Promise("entities.md", "`ctx.idempotency_key`, which is the same in every attempt")
-ONCE = Promise(
-    "../idempotency-rules.md", "A request with an id takes effect once, and a repetition gets the first reply"
-)
+ONCE = Promise("receipts.md", "A request with an id takes effect once, and a repetition gets the first reply")
 REMINDERS_S = {1: 0.1, 2: 3.0, 4: 10.0}
 """The delay of an event's reminder, by the variant of its call."""
 

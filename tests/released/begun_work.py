@@ -31,6 +31,7 @@ from tests.runtime.repetitions.programs import PAYMENTS, TURN, Program, guard, m
 
 from .facts import finish
 
+ATTRIBUTES = ("stable_request_ids", "strict_idempotency")
 EVENT_ROUTES = ("event", "entity_event", "event_to_entity_event")
 ROUTES = ("bank", "request", "entity_request", "step", "step_to_entity_request", *EVENT_ROUTES)
 RECEIVERS = (REQUEST, ENTITY_REQUEST, EVENT, ENTITY_EVENT, STEP)
@@ -106,7 +107,7 @@ class Run:
         self.url = url
         self.options = options
         self.orders = {order.name: order for order in all_orders()}
-        attributes = {name: True for name in ("stable_request_ids", "strict_idempotency") if name in options}
+        attributes = {name: True for name in ATTRIBUTES if name in options}
         self.program = Program(attributes, timeout_s=120)
         self.program.after_effect = self.note_receiver
         self.client = self.node("client", role="operator")

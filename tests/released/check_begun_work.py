@@ -4,6 +4,7 @@ The release leaves journals, receipts, dead letters, and waiting and half-handle
 and this version then each finish the work on their own copy of the server's files, and must see the same ids and keys.
 With ``short_window``, the broker has forgotten the events' ids, so only the receipts prevent a second effect.
 
+The attributes of the releases' classes are removed in the upgrade, because only the stored data may decide on a key.
 Unless its class sets an attribute, a handler of these releases sends its requests without ids. Such a request leaves no
 receipt, so every version repeats it once if its handler had not finished.
 """
@@ -21,7 +22,7 @@ from tests.cli.commands import ROOT
 from tests.runtime.repetitions.programs import PAYMENTS
 
 from . import begun_work
-from .begun_work import HANDLERS, TURNS, all_orders
+from .begun_work import ATTRIBUTES, HANDLERS, TURNS, all_orders
 from .releases import run_writer, source_of
 
 RELEASES = {"0.4.0": "9c994d1a", "0.5.0": "e9b7e353"}
@@ -50,30 +51,29 @@ def begin(tmp_path_factory):
         folder = tmp_path_factory.mktemp("begun")
         before = run(release, "begin", folder, options.split())
 
-        def finish(source, *added_options):
+        def finish(source, its_options):
             copy = shutil.copytree(folder, tmp_path_factory.mktemp("finished") / "copy")
-            after = run(source, "finish", copy, [*options.split(), *added_options])
+            after = run(source, "finish", copy, its_options)
             after.seen = {order: {*keys, *before.seen[order]} for order, keys in after.seen.items()}
             return after
 
-        return SimpleNamespace(finish=finish, reference=finish(release))
+        return SimpleNamespace(finish=finish, reference=finish(release, options.split()))
 
     return begin
 
 
 def cases():
     in_ci = [
-        ("0.4.0", "short_window", ""),
-        ("0.5.0", "short_window", "strict_idempotency"),
-        ("0.5.0", "signed short_window strict_idempotency", ""),
+        ("0.4.0", "short_window"),
+        ("0.5.0", "short_window"),
+        ("0.5.0", "signed short_window strict_idempotency"),
     ]
     for version in RELEASES:
         rules = ["", "stable_request_ids"] + ["strict_idempotency"] * (version == "0.5.0")
         for rule, realm in product(rules, ("short_window", "signed short_window")):
-            for added in ("",) if rule == "strict_idempotency" else ("", "strict_idempotency"):
-                case = version, f"{realm} {rule}".strip(), added
-                yield pytest.param(*case, marks=[] if case in in_ci else [pytest.mark.extended])
-        yield pytest.param(version, "signed", "strict_idempotency", marks=pytest.mark.extended)
+            case = version, f"{realm} {rule}".strip()
+            yield pytest.param(*case, marks=[] if case in in_ci else [pytest.mark.extended])
+        yield pytest.param(version, "signed", marks=pytest.mark.extended)
 
 
 def lacks_ids(order, version, options):
@@ -96,12 +96,13 @@ def correct_payments(order, version, options):
     return {(attempts + 1) * PAYMENTS}
 
 
-@pytest.mark.parametrize(("version", "options", "added"), list(cases()))
-def test_begun_work_keeps_its_ids_and_keys(begin, version, options, added):
+@pytest.mark.parametrize(("version", "options"), list(cases()))
+def test_begun_work_keeps_its_ids_and_keys(begin, version, options):
     begun = begin(version, options)
     # The operator must accept that the retry of a dead letter repeats its requests without ids.
     forcing = ["force"] if any(lacks_ids(order, version, options) for order in all_orders()) else []
-    upgraded = begun.finish(ROOT, *added.split(), *forcing)
+    realm = [option for option in options.split() if option not in ATTRIBUTES]
+    upgraded = begun.finish(ROOT, [*realm, *forcing])
     for order in all_orders():
         keys, expected = upgraded.seen[order.name], begun.reference.seen[order.name]
         payments = correct_payments(order, version, options)

@@ -25,13 +25,9 @@ class Begun(_message.Message):
     def __init__(self, run: _Optional[str] = ..., number: _Optional[int] = ..., attempt: _Optional[int] = ...) -> None: ...
 
 class Done(_message.Message):
-    __slots__ = ("run", "number", "worker", "attempt")
+    __slots__ = ("run", "number")
     RUN_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
-    WORKER_FIELD_NUMBER: _ClassVar[int]
-    ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     run: str
     number: int
-    worker: str
-    attempt: int
-    def __init__(self, run: _Optional[str] = ..., number: _Optional[int] = ..., worker: _Optional[str] = ..., attempt: _Optional[int] = ...) -> None: ...
+    def __init__(self, run: _Optional[str] = ..., number: _Optional[int] = ...) -> None: ...
