@@ -56,6 +56,11 @@ class Actor(Entity):
                 assert ctx.idempotency_key
             case "nested change" | "nested read":
                 await ctx.request(Act(key="other", action="state" if act.action == "nested change" else ""), Lines)
+            case "fallback":
+                try:
+                    raise ConnectionError(ctx.idempotency_key)
+                except ConnectionError:
+                    await ctx.request(Act(key="other", action="state"), Lines)
         if act.error:
             raise {"refusal": Refused, "outage": Busy}[act.error]("no")
         return Lines(lines=[str(self.runs)])
@@ -108,6 +113,13 @@ async def test_request_with_an_effect_runs_once(sim, action):
     first = await ask(node, Act(key="k", action=action))
     assert first[1] is ReplyEffect.POSSIBLE
     assert await ask(node, Act(key="k", action=action)) == first
+
+
+@simulated
+async def test_repetition_gets_the_reply_of_a_handler_that_has_fallen_back(sim):
+    node = await sim.node("a", agents={"journal": Actor()})
+    first = await ask(node, Act(key="k", action="fallback"))
+    assert await ask(node, Act(key="k", action="fallback")) == first
 
 
 @pytest.mark.parametrize("action", ["", "nested read"])

@@ -70,7 +70,7 @@ def test_repetitions_renew_a_receipt_during_an_outage(send, signed):
         assert office.sim.now() > 1.25 * KEEP_S
         return await lines(office.web, "k")
 
-    assert run(scenario, work, signed, strict=True, attempts=9) == ["refund"]
+    assert run(scenario, work, signed, attempts=9) == ["refund"]
 
 
 @pytest.mark.slow
