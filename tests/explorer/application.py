@@ -50,7 +50,7 @@ class Lines(Message, package="explorer"):
     lines: list[str]
 
 
-class Injected(Exception):
+class Injected(ValueError):
     """A bug in a handler."""
 
 

@@ -109,7 +109,7 @@ def test_group_of_agentbus_errors_is_treated_like_its_members(error, restarts, a
     [
         (ConnectionRefusedError(), True),
         (sqlite3.OperationalError("database is locked"), True),
-        (sqlite3.OperationalError("syntax error"), False),
+        (sqlite3.IntegrityError("UNIQUE constraint failed"), False),
         (FileNotFoundError(), False),
     ],
     ids=repr,

@@ -14,7 +14,7 @@ import sqlalchemy
 
 from agentbus._support._repeatable_errors import never_began
 from bench._harness.nats_server import free_port
-from tests.support.failure_kinds import BUG, OUTAGE, raises_kind
+from tests.support.failure_kinds import BUG, OUTAGE, raises_kind, raises_mistake
 
 
 async def get_with_httpx(url, timeout_s=30.0):
@@ -123,5 +123,5 @@ def test_sqlite_lock_is_an_outage_and_wrong_sql_is_a_bug(tmp_path):
             with raises_kind(OUTAGE):
                 execute("CREATE TABLE orders (id)")
             for sql in ("SELEC 1", "SELECT * FROM [database is locked]"):
-                with raises_kind(BUG):
+                with raises_mistake():
                     execute(sql)
