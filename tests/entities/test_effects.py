@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from contextlib import suppress
 
 import pytest
 
@@ -185,8 +186,8 @@ async def pay(web, key, refuses, timeout_s=30):
         return False
 
 
-async def balances(web, cents=0):
-    replies = await asyncio.gather(*(web.request(Debit(key=key, cents=-cents), Wallet, timeout_s=30) for key in KEYS))
+async def balances(web):
+    replies = await asyncio.gather(*(web.request(Debit(key=key), Wallet, timeout_s=30) for key in KEYS))
     return [each.cents for each in replies]
 
 
@@ -209,13 +210,24 @@ async def top_up_and_wake(sim, web):
 @pytest.mark.parametrize("refuses", [False, True])
 @simulated
 async def test_frozen_first_attempt_does_not_pay_after_its_resend_was_declined(sim, refuses):
+    declined = []
+
+    class Billing(Agent):
+        @on(Peek, durable="billing", concurrency=len(KEYS))
+        async def bill(self, order, ctx):
+            with suppress(Refused):
+                debit = Debit(key=order.key, cents=9, refuses=refuses)
+                assert not (await ctx.request(debit, Wallet, to="journal", timeout_s=120)).is_paid
+            declined.append(order.key)
+
     web = await two_copies(sim)
+    await sim.node("billing", agents=[Billing()])
     sim.pause("a")
-    assert not any(await asyncio.gather(*(pay(web, key, refuses, 120) for key in KEYS)))
-    await sim.node("other")
-    sim.crash("web")  # Its cancellations are lost.
-    await top_up_and_wake(sim, sim.running("other"))
-    assert await balances(sim.running("other")) == [10] * len(KEYS)
+    await asyncio.gather(*(web.publish(Peek(key=key), durable=True) for key in KEYS))
+    await sim.until(lambda: len(declined) == len(KEYS))
+    sim.crash("billing")  # Its cancellations are lost.
+    await top_up_and_wake(sim, web)
+    assert await balances(web) == [10] * len(KEYS)
 
 
 @pytest.mark.slow
