@@ -108,7 +108,7 @@ class RequestRouter:
             self._serve(request, partition)
             return
         target = self._target(number, request.inbound.frame.type)
-        if not request.forwarded and request.inbound.subject.split(".")[1] == "all":  # The holder has it too.
+        if not request.forwarded and request.is_broadcast:  # The holder has it too.
             self._pass_on(request)
         elif target and may_forward and not target.failed_probes and target.missed <= 2:
             self._forward(request, target.epoch)

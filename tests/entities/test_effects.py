@@ -132,6 +132,27 @@ async def test_request_without_an_effect_runs_again(sim, action):
     assert first[0] != second[0]
 
 
+@pytest.mark.parametrize("verb", ["stream", "gather"])
+@simulated
+async def test_reply_that_its_sender_does_not_record_is_stored_without_an_effect(sim, verb):
+    replies = []
+
+    class Asker(Agent):
+        @on(Ring, durable="asker", max_deliver=2)
+        async def ask(self, _, ctx):
+            if verb == "stream":
+                async with ctx.stream(Act(key="k"), Lines, to="journal") as answer:
+                    replies.extend([chunk async for chunk in answer])
+            else:
+                replies.extend(each.message for each in await ctx.gather(Act(key="k"), Lines, at_most=1))
+            raise KeyError
+
+    node = await sim.node("a", agents={"journal": Actor(), "asker": Asker()})
+    await node.publish(Ring(), durable=True)
+    await sim.until(lambda: len(replies) == 2)
+    assert replies[0] == replies[1]
+
+
 @pytest.mark.parametrize("error", ["refusal", "outage"])
 @simulated
 async def test_error_reports_only_the_effects_that_are_not_rolled_back(sim, error):
