@@ -9,7 +9,8 @@ retried or dismissed.
 turn that is listed as failed, it also prints the request, whose fields have names only while the agent runs.
 
 'retry' runs a failed turn again as a new turn. Finished steps keep their results, and the other steps keep their
-idempotency keys. Fix the cause first.
+idempotency keys. Fix the cause first. If agentbus has stopped the turn because a call differs from its record, pass
+--recorded or --as-new.
 
 'cancel' ends an unfinished turn without undoing its steps. 'retry' and 'cancel' need a running copy of the agent.
 
@@ -30,6 +31,7 @@ from google.protobuf.text_format import MessageToString
 from agentbus._inspection._turns import UNFINISHED, TurnFinder, TurnSummary
 from agentbus._support._subjects import check_name
 from agentbus._text._strings import abbreviated_list, clip
+from agentbus.agents._repetition._model import Resolution
 from agentbus.errors import AgentBusError, NoResponders, Refused
 from agentbus.runtime._node import Node
 from agentbus.storage.turns import TurnNotFound
@@ -89,6 +91,10 @@ def _configure_retry(parser: ArgumentParser) -> None:
         action="store_true",
         help="retry a turn even if it or a calling turn may have undone its steps, or if it began over a day ago",
     )
+    decisions = parser.add_mutually_exclusive_group()
+    decide = partial(decisions.add_argument, dest="resolution", action="store_const")
+    decide("--recorded", const=Resolution.RECORDED, help="continue a stopped turn with its recorded calls")
+    decide("--as-new", const=Resolution.NEW, help="treat the differing or undone calls of a stopped turn as new work")
     _configure_for_failed(parser)
 
 
@@ -174,7 +180,7 @@ async def _request_lines(node: Node, turn: TurnSummary, request: bytes) -> list[
 
 
 async def _retry(arguments: Namespace, node: Node, _: TurnFinder, turn: TurnSummary) -> None:
-    new_id = await request_retry(node, _record_of(turn), force=arguments.force)
+    new_id = await request_retry(node, _record_of(turn), force=arguments.force, resolution=arguments.resolution)
     if arguments.json:
         output.record({"id": turn.id, "outcome": "retried", "new_id": new_id})
     else:

@@ -15,7 +15,7 @@ from ...messaging._encoding._serialization import Signs
 from ...messaging._ports._port_replies import send_note
 from ...messaging._requests._request_call import ON_TURN
 from ._codec import decode_outcome
-from ._machine import ReplayState
+from ._replay_state import ReplayState
 from ._replaying_context import TurnContext
 
 

@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, fields
+from dataclasses import fields
 from typing import Any
 
 from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.message import DecodeError, Message
 
+from ...agents._repetition._codec import decode_resolution, encode_resolution
 from ...errors import AgentBusError, CheckpointInvalid
 from ...messaging._encoding._serialization import as_error, full_name, to_failure
 from ...wire.v1.failure_pb2 import Failure
-from ...wire.v1.tools_pb2 import FindTools
 from ...wire.v1.turns_pb2 import (
     CancelTurn,
     FailedTurn,
@@ -34,12 +34,14 @@ from ...wire.v1.turns_pb2 import (
     WithdrawTurn,
 )
 from ._machine import (
+    Arguments,
+    CallsChanged,
     ChunksAbandoned,
     Detail,
     Entry,
     HeldSession,
+    Outage,
     PartEntry,
-    Receiver,
     StepCalled,
     StepFailure,
     StepFinished,
@@ -57,7 +59,6 @@ __all__ = [
     "CancelTurn",
     "FailedTurn",
     "FailedTurnData",
-    "FindTools",
     "JoinTurn",
     "JournalUpdate",
     "KeptTurn",
@@ -129,32 +130,32 @@ def encode(entry: Entry) -> bytes:
 def _write_detail(wire: TurnRecord.Entry, entry: Detail) -> None:
     match entry:
         case StepCalled():
-            called = wire.called
-            called.step.name, called.step.number = entry.step
-            called.digest = entry.digest
-            called.overlaps = entry.overlaps
-            if entry.reused_key:
-                called.reused_key = entry.reused_key
-                called.id_salt = entry.id_salt
-            if entry.retries is not None:
-                called.retries = entry.retries
+            _write_call(wire.called, entry)
         case StepFailure():
-            wire.failed.step.CopyFrom(_step(entry.step))
-            wire.failed.is_unknown = entry.is_unknown
-            wire.failed.is_followed = entry.is_followed
-            wire.failed.needs_new_ids = entry.needs_new_ids
-            wire.failed.is_repeatable = entry.is_repeatable
-            for agent, type_name in entry.receivers:
-                wire.failed.receivers.add(agent=agent, type=type_name)
-            if entry.cause is not None:
-                wire.failed.cause.CopyFrom(_step(entry.cause))
+            cause = entry.cause and _step(entry.cause)
+            values = _values(entry, step=_step(entry.step), cause=cause, resolution=encode_resolution(entry.resolution))
+            wire.failed.CopyFrom(TurnRecord.Failed(**values))
+        case Outage():
+            wire.outage.CopyFrom(TurnRecord.Outage(**_values(entry)))
+        case CallsChanged():
+            wire.calls.CopyFrom(entry.changes)
         case ToolCalled():
-            wire.tool_called.CopyFrom(TurnRecord.ToolCalled(**asdict(entry)))
+            wire.tool_called.CopyFrom(TurnRecord.ToolCalled(**_values(entry)))
         case TurnRetried():
-            values: dict[str, Any] = {**asdict(entry), "steps": map(_step, entry.steps)}
-            wire.retried.CopyFrom(TurnRecord.Retried(**values))
+            wire.retried.CopyFrom(TurnRecord.Retried(**_values(entry, steps=map(_step, entry.steps))))
         case ChunksAbandoned():
             wire.abandoned_chunks = entry.count
+
+
+def _write_call(wire: TurnRecord.Called, call: StepCalled) -> None:
+    arguments = call.arguments and TurnRecord.Arguments(**call.arguments._asdict())
+    resolution = encode_resolution(call.resolution)
+    wire.CopyFrom(TurnRecord.Called(**_values(call, step=_step(call.step), arguments=arguments, resolution=resolution)))
+
+
+def _values(entry: Detail, **converted: object) -> dict[str, Any]:
+    """Return the fields of an entry, which have the same names in turns.proto."""
+    return {name: getattr(entry, name) for name in entry.__slots__} | converted
 
 
 def encode_owner(owner: str, *, chosen: bool, turn: str = "", reader_inbox: str = "", receipt_key: str = "") -> bytes:
@@ -275,29 +276,37 @@ def _cause(wire: TurnRecord.Failed | TurnRecord.Ended) -> StepId | None:
     return _step_id(wire.cause) if wire.HasField("cause") else None
 
 
+def _present(wire: Message) -> dict[str, Any]:
+    return {field.name: value for field, value in wire.ListFields()}
+
+
+def _call(wire: TurnRecord.Called) -> StepCalled:
+    values = _present(wire)
+    values.update(step=_step_id(wire.step), digest=wire.digest, resolution=decode_resolution(wire.resolution))
+    if wire.HasField("arguments"):
+        stored = wire.arguments
+        values["arguments"] = Arguments(stored.digest, dict(stored.times), stored.function, stored.text)
+    return StepCalled(**values)
+
+
+def _failure(wire: TurnRecord.Failed) -> StepFailure:
+    values = _present(wire)
+    values.update(step=_step_id(wire.step), cause=_cause(wire), resolution=decode_resolution(wire.resolution))
+    return StepFailure(**values)
+
+
 def _entry(wire: TurnRecord.Entry, what: str) -> Entry:
     match wire.WhichOneof("detail") or wire.WhichOneof("kind"):
         case "called":
-            called = wire.called
-            retries = called.retries if called.HasField("retries") else None
-            return StepCalled(
-                _step_id(called.step), called.digest, called.overlaps, called.reused_key, retries, called.id_salt
-            )
+            return _call(wire.called)
         case "failed":
-            failed = wire.failed
-            return StepFailure(
-                _step_id(failed.step),
-                failed.is_unknown,
-                failed.is_followed,
-                _cause(failed),
-                failed.needs_new_ids,
-                failed.is_repeatable,
-                tuple(Receiver(each.agent, each.type) for each in failed.receivers),
-            )
+            return _failure(wire.failed)
+        case "outage":
+            return Outage(*(getattr(wire.outage, field.name) for field in fields(Outage)))
+        case "calls":
+            return CallsChanged(wire.calls)
         case "retried":
-            retry = wire.retried
-            steps = tuple(map(_step_id, retry.steps))
-            return TurnRetried(retry.number, retry.attempts, retry.first_s, retry.due_s, retry.error, steps)
+            return TurnRetried(wire.retried.number, wire.retried.error, tuple(map(_step_id, wire.retried.steps)))
         case "abandoned_chunks":
             return ChunksAbandoned(wire.abandoned_chunks)
         case "tool_called":

@@ -10,7 +10,8 @@ from hashlib import sha256
 from ...errors import TurnCancelled
 from .._bucket_reserve import using_reserve
 from .._key_value_bucket import Bucket
-from ._machine import ReplayState, StepId
+from ._machine import StepId
+from ._replay_state import ReplayState
 
 END_NOTICES = "*.ended-turns.*"
 """The pattern of the notices in the bucket of the journals."""

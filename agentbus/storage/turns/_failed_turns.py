@@ -34,8 +34,10 @@ from ._delivered_errors import is_error_delivered
 from ._failure_rules import is_deliberate, is_lost, may_have_compensated, may_have_had_effect
 from ._journal_store import BUCKET_BYTES, JournalStore
 from ._journal_writer import KEEP_S, key_of
-from ._machine import ReplayState, StepFinished
-from ._reopening import inherited_entries
+from ._machine import StepFinished
+from ._reopening import has_stopped, inherited_entries
+from ._replay_state import ReplayState
+from ._stop_errors import LISTED_TEXT
 
 RECORDS = "failed-turns"
 """The second token of a record's key."""
@@ -46,14 +48,20 @@ RECORD_BYTES = 2048
 MEASURE_S = 30.0
 """The least seconds between two measurements of the used room."""
 ERROR_LENGTH = 400
+STOP_LENGTH = 1200
+"""Replaces `ERROR_LENGTH` for a stopped turn, whose error shows two calls."""
+STOP_REMEDY = (
+    "Continue the turn with `agentbus turn retry`. Pass --recorded if the recorded calls stand, or --as-new if the "
+    "differing or undone calls are new work."
+)
 STEP_DEPTH = 8
 """The most levels of nested steps that are searched for an exception, because a chain of causes can be a cycle."""
 
 
-def describe_error(error: BaseException) -> str:
+def describe_error(error: BaseException, length: int = ERROR_LENGTH) -> str:
     """Return an error's type and the start of its message on one line."""
-    text = " ".join(f"{type(error).__name__}: {error_text(error)}".split())
-    return text[:ERROR_LENGTH].encode(errors="replace").decode()
+    text = " ".join(f"{type(error).__name__}: {vars(error).get(LISTED_TEXT) or error_text(error)}".split())
+    return text[:length].encode(errors="replace").decode()
 
 
 def _record_key(agent: str, turn: str) -> str:
@@ -121,7 +129,7 @@ async def report_failure(
         agent=ctx.me,
         behavior=behavior,
         failed_s=ctx.clock(),
-        error=describe_error(error),
+        error=f"{describe_error(error, STOP_LENGTH)} {STOP_REMEDY}" if has_stopped(end) else describe_error(error),
         had_effect=had_effect,
         may_have_compensated=may_have_compensated(replay, end),
         request_id=asked.receipt.request_id,
@@ -161,8 +169,8 @@ def _step_traceback(error: Exception) -> dict[str, str]:
 
 
 async def _is_unnoticed(ctx: Context, asked: TurnAsked) -> bool:
-    """Return whether nobody has received the error. Turns without `outlasts_outages` are left to their callers."""
-    return bool(asked.inherited) or (asked.outlasts_outages and not await is_error_delivered(ctx, asked.id))
+    """Return whether nobody has received the error. Turns without `confirms_errors` are left to their callers."""
+    return bool(asked.inherited) or (asked.confirms_errors and not await is_error_delivered(ctx, asked.id))
 
 
 async def _is_reopened(bucket: Bucket, receipt: TurnReceipt) -> bool:
@@ -180,7 +188,7 @@ def _retry_data(ctx: Context, asked: TurnAsked, replay: ReplayState) -> bytes:
     data = FailedTurnData(asked=asked, event=ctx.message_id, hops=ctx.hops)
     data.owner = bus_of(ctx).users.scope(inbound, 0).owner
     write_cause(data.cause, inbound.caused(0), 1)
-    data.asked.inherited = HEAD + b"".join(map(encode, inherited_entries(replay, is_strict=True)))
+    data.asked.inherited = HEAD + b"".join(map(encode, inherited_entries(replay)))
     data.asked.key_origin = asked.key_origin or ctx._key_source().origin  # pyright: ignore[reportPrivateUsage]
     data.asked.first_stored_s = asked.first_stored_s or ctx.delivery.stored_s or ctx.clock()
     errors = (StepFinished(step, replay.outcomes[step]) for step in replay.failures if step in replay.outcomes)

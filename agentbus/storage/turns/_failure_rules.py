@@ -1,25 +1,44 @@
-"""Decides which failed turns need an operator, and which of them are safe to retry. Does no I/O."""
+"""Decides how a turn ends, which failed turns need an operator, and which of them are safe to retry. Does no I/O."""
 
 from __future__ import annotations
 
-from traceback import walk_tb
+from contextlib import suppress
 
+from ..._support._error_attributes import is_marked
 from ..._support._failure_classification import FailureKind, classify
-from ...errors import HandlerFailed, Refused, TurnCancelled
-from ._fan_outs import is_application
-from ._machine import CALLED_TOOLS, HAD_EFFECT, ReplayState, TurnEnded
-from ._reopening import is_final
+from ..._support._repeatable_errors import HANDLER_STARTED
+from ...errors import HandlerFailed
+from ._machine import CALLED_TOOLS, HAD_EFFECT, TurnEnded
+from ._outage_waits import GIVEN_UP
+from ._reopening import has_stopped, is_final
+from ._replay_state import ReplayState
+from ._step_errors import reasons_of
 from ._step_outcomes import ChangedResultType
+from ._step_runner import StepRunner
+
+
+def end_of(steps: StepRunner, error: Exception | None) -> TurnEnded:
+    """Return the journal's last entry for a handler that has ended with this error."""
+    cause = steps.errors.step_of(error)
+    is_answer = error is None or is_deliberate(TurnEnded(error, cause), error)
+    if is_answer and steps.facts.stop_error is None:
+        with suppress(HandlerFailed):  # It becomes the turn's `stop_error`.
+            steps.lookup.check_end(steps.root)
+    if steps.facts.stop_error is not None:  # Any retry makes the same checks again.
+        return TurnEnded(steps.facts.stop_error, is_final=False)
+    if error is not None and not steps.errors.is_stored(error) and any(map(_is_given_up, reasons_of(error))):
+        return TurnEnded(error, is_final=False)  # A framework has called a model or a tool outside all steps.
+    return TurnEnded(error, cause)
+
+
+def _is_given_up(error: BaseException) -> bool:
+    return is_marked(error, GIVEN_UP)
 
 
 def is_deliberate(end: TurnEnded, error: Exception) -> bool:
     """Return whether the turn was cancelled, or whether its handler has answered by raising its own refusal."""
-    if end.cause is not None:
-        return False
-    frames = [frame for frame, _ in walk_tb(error.__traceback__)]
-    if not frames:  # The error comes from the journal.
-        return isinstance(error, Refused | TurnCancelled)
-    return _is_refusal(error) and is_application(frames[-1])
+    is_received = HANDLER_STARTED in vars(error) and error.__traceback__ is not None
+    return end.cause is None and classify(error).kind is FailureKind.REFUSAL and not is_received
 
 
 def may_have_had_effect(replay: ReplayState, error: Exception) -> bool:
@@ -27,12 +46,12 @@ def may_have_had_effect(replay: ReplayState, error: Exception) -> bool:
 
     We cannot know what a step does, so each step and each message counts, except for the call that was refused.
     """
-    calls = sum(map(len, replay.calls.values())) + replay.sent_messages
-    if CALLED_TOOLS in replay.outcomes or isinstance(error, ChangedResultType):
+    calls = sum(map(len, replay.calls.values()))
+    if CALLED_TOOLS in replay.outcomes or isinstance(error, ChangedResultType) or has_stopped(replay.ended):
         return True
     is_bug = isinstance(error, HandlerFailed) and classify(error).kind is FailureKind.BUG  # It may follow an effect.
-    if _is_refusal(error) and not is_bug:
-        return calls > 1
+    if classify(error, answered=True).kind is FailureKind.REFUSAL and not is_bug:
+        return calls > 1 or (calls == 1 and HAD_EFFECT in replay.outcomes)
     return calls > 0 or HAD_EFFECT in replay.outcomes
 
 
@@ -42,9 +61,5 @@ def is_lost(end: TurnEnded) -> bool:
 
 
 def may_have_compensated(replay: ReplayState, end: TurnEnded) -> bool:
-    """Return whether the handler has reacted to its error with work that a retry would not undo."""
+    """Return whether the handler may have reacted to its error with work that a retry would not undo."""
     return not is_lost(end) and is_final(replay, end)
-
-
-def _is_refusal(error: Exception) -> bool:
-    return classify(error, answered=True).kind is FailureKind.REFUSAL

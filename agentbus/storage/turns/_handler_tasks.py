@@ -1,4 +1,4 @@
-"""Finds the tasks of a turn's handler, because parking the turn for a sleep would stop all of them."""
+"""Finds the tasks of a turn's handler, because parking the turn for a sleep or an outage would stop all of them."""
 
 from __future__ import annotations
 
@@ -6,12 +6,17 @@ import asyncio
 import gc
 from collections.abc import Callable, Collection
 from contextvars import Context
+from types import FrameType
 from typing import Any
 
 from ..._concurrency._await_chains import awaited_tasks, suspended_frames
-from ._fan_outs import is_application
 
 Task = asyncio.Task[Any]
+
+
+def is_application(frame: FrameType) -> bool:
+    """Return whether a frame runs code from outside agentbus."""
+    return not str(frame.f_globals.get("__name__")).startswith("agentbus.")
 
 
 def handler_tasks(root: Task, is_inherited: Callable[[Context], bool]) -> dict[Task, list[Task]]:

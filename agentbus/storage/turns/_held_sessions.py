@@ -5,7 +5,7 @@ from __future__ import annotations
 from ... import _upward as upward
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, StorageFull
-from ._machine import ReplayState
+from ._replay_state import ReplayState
 
 
 async def release_sessions(ctx: Context, turn: str, replay: ReplayState) -> None:

@@ -13,6 +13,8 @@ from ..._support._message_limits import STREAMING_CONCURRENCY
 from ..._support._storage_defaults import STORAGE_S
 from ...agents._decorators import rpc
 from ...agents._handler_context import Context, bus_of, host_of
+from ...agents._repetition._codec import decode_resolution, encode_resolution
+from ...agents._repetition._model import Resolution
 from ...agents._request_and_gather import Speaker
 from ...errors import Refused, SchemaMismatch, Unauthorized
 from ...messaging._encoding._caller_scope import CallerScope
@@ -24,16 +26,19 @@ from ._codec import RETRY_FORMAT, FailedTurn, FailedTurnData, RetryStarted, Retr
 from ._failed_turns import read_data, read_failed, unlist
 from ._journal_store import JournalStore
 from ._journal_writer import KEEP_S
-from ._replaying_context import RECEIPTS_S
 from ._retry_links import link_retry
 
+RECEIPTS_S = 86400
+"""Seconds for which a receiver remembers an id by default."""
 RETRY_S = 6 * STORAGE_S
 """The timeout of a `RetryTurn`, which needs several reads and writes."""
 
 
-async def request_retry(speaker: Speaker, failed: FailedTurn, *, force: bool = False) -> str:
+async def request_retry(
+    speaker: Speaker, failed: FailedTurn, *, force: bool = False, resolution: Resolution | None = None
+) -> str:
     """Ask the agent of a failed turn to retry it, and return the id of the new turn. Raises `Refused`."""
-    request = RetryTurn(id=failed.id, force=force)
+    request = RetryTurn(id=failed.id, force=force, resolution=encode_resolution(resolution))
     try:
         return (await speaker.request(request, RetryStarted, to=failed.agent, timeout_s=RETRY_S)).id
     except SchemaMismatch:
@@ -57,7 +62,7 @@ async def _retry_turn(_: object, request: RetryTurn, ctx: Context) -> RetryStart
         _check_safe(failed, ctx.clock() - data.asked.first_stored_s, from_turn=data.asked.from_turn)
 
     cause = _verified_cause(ctx, data)
-    asked = _new_turn(ctx, data)
+    asked = _new_turn(ctx, data, request)
     revision = await _receipt_revision(bucket, asked.receipt) if asked.receipt.place else None
     await (await journals.journal(ctx.me, asked.id)).begin(data.owner, receipt_key=asked.receipt.place)
     if revision is not None:  # The caller's next repetition joins the new turn.
@@ -103,7 +108,7 @@ def _check_safe(failed: FailedTurn, age_s: float, *, from_turn: bool) -> None:
     if failed.had_effect and age_s > RECEIPTS_S:
         raise Refused(
             f"turn {failed.id!r} began over a day ago, so its receivers may have forgotten its ids. Pass --force if "
-            "its unfinished steps, and its messages outside steps, may take effect again."
+            "its unfinished steps may take effect again."
         )
 
 
@@ -119,7 +124,7 @@ def _verified_cause(ctx: Context, data: FailedTurnData) -> Cause:
     return cause
 
 
-def _new_turn(ctx: Context, data: FailedTurnData) -> TurnAsked:
+def _new_turn(ctx: Context, data: FailedTurnData, request: RetryTurn) -> TurnAsked:
     asked = TurnAsked()
     asked.CopyFrom(data.asked)
     asked.format = RETRY_FORMAT
@@ -130,6 +135,9 @@ def _new_turn(ctx: Context, data: FailedTurnData) -> TurnAsked:
     asked.receipt.turn = asked.id
     asked.receipt.reopens = data.asked.id
     asked.receipt.first_event = data.asked.receipt.first_event or data.event
+    resolution = decode_resolution(request.resolution)
+    asked.receipt.used_decision = data.asked.receipt.decision or data.asked.receipt.used_decision
+    asked.receipt.decision = resolution.value if resolution else ""
     return asked
 
 

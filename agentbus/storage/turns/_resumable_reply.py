@@ -15,6 +15,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 from google.protobuf.message import Message
 
@@ -34,7 +35,7 @@ from ._journal_writer import key_of
 from ._machine import PartEntry, TurnEnded
 from ._model import SILENT_S, TurnInterrupted
 from ._parked_turns import read_wait
-from ._waiting_callers import LEAVING_S, answering_retries
+from ._waiting_callers import LEAVING_S, watching_outages
 
 CONTINUE_S = 60.0
 """Seconds that a caller waits for another process to continue its turn."""
@@ -53,7 +54,7 @@ async def read_on(call: RequestCall, responder: Responder, lost: AgentBusError) 
     assert isinstance(call.port, Port)
     assert responder.turn is not None
     kind = responder.turn.type
-    reader = _ResumingReader(call.port, responder.source, responder.turn, lost)
+    reader = _ResumingReader(call.port, responder.source, responder.turn, lost, partial(setattr, call, "status"))
     try:
         if isinstance(call, StreamingCall) and isinstance(responder, ResponderStream):
             reader.parts, put = responder.got, call.reading.put
@@ -82,13 +83,19 @@ class _AnsweredPings(dict[str, float]):
 class _ResumingReader:
     """Reads one journal through outages of the broker.
 
+    Args:
+        report: Receives the outage for which the turn waits.
+
     Attributes:
         parts: how many parts the caller has received.
         interruption: the error that the reader returns if it gives up. Any other error is the turn's own outcome.
     """
 
-    def __init__(self, port: Port, agent: str, note: Signs.Turn, lost: AgentBusError) -> None:
+    def __init__(
+        self, port: Port, agent: str, note: Signs.Turn, lost: AgentBusError, report: Callable[[str], None]
+    ) -> None:
         self._port = port
+        self._report = report
         self._agent = agent
         self._note = note
         self._turn = note.id
@@ -124,7 +131,7 @@ class _ResumingReader:
         bucket = await self._port.bus.shared(JournalStore).bucket()
         feed = await self._feed_if_parked(bucket)
         journal = JournalReader(bucket, self._turn, Message, agent=self._agent, after=self.parts, feed=feed)
-        async with journal, answering_retries(journal, self._report_wait):
+        async with journal, watching_outages(journal, self._report, self._report_wait):
             while True:
                 left_s = self._alive_s + CONTINUE_S - self._now()
                 entry = await _next(journal, min(PING_S, max(RETRY_S, left_s)))
@@ -146,9 +153,9 @@ class _ResumingReader:
             return self._port.bus.shared(JournalFeeds).open(key_of(self._agent, self._turn), is_caller=True)
         return None
 
-    async def _report_wait(self, retry: int) -> None:
+    async def _report_wait(self, question: int) -> None:
         await asyncio.sleep(LEAVING_S)
-        await self._answers(WakeTurn(id=self._turn, retry=retry), TurnWoken)
+        await self._answers(WakeTurn(id=self._turn, question=question), TurnWoken)
 
     async def _check(self, values: int) -> AgentBusError | None:
         """Return the error that ends the call while a journal with this many values is silent, if any."""

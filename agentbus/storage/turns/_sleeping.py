@@ -5,8 +5,9 @@ that a race between a sleep and a step has the same winner in each replay. A sle
 as a step that follows an error (see `_reopening`).
 
 Sleeps have no names. A replayed call gets the next sleep with its duration, or else the next sleep by position, because
-the duration may be random. The positions restart after each failed step. If that step succeeds in a retry of the turn,
-the handler takes another path, whose sleeps must not be mistaken for the finished pauses of a retry loop.
+the duration may be random. A sleep that the replay has passed needs an equal duration, because the handler may have
+skipped that sleep once its time was up. The positions restart after each failed step. If that step succeeds in a retry
+of the turn, the handler takes another path, whose sleeps must not be mistaken for the finished pauses of a retry loop.
 """
 
 from __future__ import annotations
@@ -15,18 +16,15 @@ import asyncio
 from collections import defaultdict, deque
 from collections.abc import Callable
 from itertools import chain
+from math import inf
 
 from ...errors import ConfigurationError
 from ._codec import decode_outcome, encode_outcome
-from ._journal_writer import TurnJournal
-from ._machine import SLEEP, ReplayState, StepFinished, StepId
+from ._machine import SLEEP, StepFinished, StepId
+from ._replay_state import ReplayState
 from ._step_runner import StepRunner
-from ._waiting import TurnWaits, is_within_work
+from ._waiting import LONG_S, SHORT_S, is_within_work
 
-SHORT_S = 0.5
-"""A shorter sleep never parks its turn, because a replay would cost more than the slot."""
-LONG_S = 60.0
-"""A longer sleep parks its turn even if there are free slots."""
 FINISH_S = 60.0
 """The seconds of its lifetime that a turn must have left after a long sleep."""
 
@@ -40,13 +38,11 @@ def due_times_s(replay: ReplayState) -> list[float]:
 class TurnSleeps:
     """The sleeps of one run of a turn's handler. `clock` returns the Unix time."""
 
-    def __init__(
-        self, steps: StepRunner, journal: TurnJournal, replay: ReplayState, waits: TurnWaits, clock: Callable[[], float]
-    ) -> None:
+    def __init__(self, steps: StepRunner, clock: Callable[[], float]) -> None:
         self._steps = steps
-        self._journal = journal
-        self._replay = replay
-        self._waits = waits
+        self._journal = steps.facts.journal
+        self._replay = steps.facts.replay
+        self._waits = steps.facts.waits
         self._clock = clock
         self._recorded: dict[str, dict[float, deque[StepId]]] = {}  # the sleeps of earlier runs, by name and duration
 
@@ -54,6 +50,7 @@ class TurnSleeps:
         """See `Context.sleep`. `age_s` is the age of the turn."""
         self._raise_if_over()
         start = self._match(seconds)
+        self._steps.errors.sleep_called(self._steps.scope.path)
         end = StepId(f"{start.name}, ended", start.number)
         with self._waits.open_work():
             if self._replay.has_finished(end):
@@ -68,13 +65,10 @@ class TurnSleeps:
         await self._wait_until(due_s)
         with self._waits.open_work():
             await self._store(end, None)
-            if self._waits.open_work_count == 1:  # No earlier run has reached the code after this sleep.
-                self._steps.is_resuming = False
-                self._steps.is_late_replay = False
             await self._steps.order.finished(end, is_alone=False)
 
     def _raise_if_over(self) -> None:
-        self._steps.raise_if_over()
+        self._steps.facts.raise_if_over()
         self._steps.raise_if_stopped()
 
     def _match(self, seconds: float) -> StepId:
@@ -83,7 +77,12 @@ class TurnSleeps:
         # In an earlier run, the error of another task may have arrived on the other side of this call.
         others = (_sleep_name(scope.path, failure) for failure in (None, *self._replay.failures))
         equal = (self._next_equal(each, seconds) for each in chain([name], others))
-        step = next(filter(None, equal), None) or self._replay.unreached(name)
+        if (step := next(filter(None, equal), None)) is None:
+            step = self._replay.unreached(name)
+            while self._replay.ended_at.get(step, inf) < scope.replayed_until:
+                step = self._replay.unreached(name, step.number + 1)
+        elif asyncio.current_task() is scope.task:
+            self._steps.lookup.matcher(scope).passed_sleep(step)
         self._replay.reach(step)
         return step
 
@@ -124,7 +123,7 @@ class TurnSleeps:
         revision = None
         while (left_s := due_s - self._clock()) > 0.001:  # A timer can fire slightly early.
             if may_park:
-                revision = await self._waits.wait(revision, left_s, is_sleep=True, is_long=left_s > LONG_S)
+                revision = await self._waits.wait(revision, left_s, is_timer=True, is_long=left_s > LONG_S)
             else:
                 await asyncio.sleep(left_s)
 

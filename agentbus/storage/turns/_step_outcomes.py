@@ -13,7 +13,7 @@ from itertools import chain, islice
 from typing import Any
 
 from ...errors import CheckpointInvalid
-from ._call_equality import CallSource
+from ._call_arguments import CallSource
 from ._codec import StepOutcome, decode_outcome, encode_outcome
 from ._declared_classes import DeclaredClasses, needs_declaration
 from ._error_classes import describe_error, restore_error

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from ..._support._variable_block import VariableBlock
 from ...agents._attempts import CallKey, current_call
@@ -25,10 +26,12 @@ class StepScope:
         call: The tool call within which the step has started.
         task: The task that has started the step. Other tasks may reach inner steps in any order.
         earlier_paths: The paths of the earlier attempts, if this is a retry.
+        is_within_step: Whether the scope or an enclosing one belongs to a step of the application.
+        outer_error: The exception that was being handled when the scope started.
         read_key: The idempotency key, once the code has read it.
-        key_receiver: The latest inner step that has received `read_key` as an argument.
         reported_error: The argument of `TurnContext.step_failed`.
         last_failure: The latest inner step that has raised its error.
+        replayed_until: The `ReplayState.ended_at` of the latest inner step that this run has completed or started.
     """
 
     path: str
@@ -37,10 +40,12 @@ class StepScope:
     call: CallKey | None
     task: asyncio.Task[object] | None = None
     earlier_paths: Sequence[str] = ()
+    is_within_step: bool = False
+    outer_error: BaseException | None = field(default_factory=sys.exception)
     read_key: str = ""
-    key_receiver: str | None = None
     reported_error: BaseException | None = None
     last_failure: StepId | None = None
+    replayed_until: float = -1
 
     def current_attempt(self) -> Attempt:
         """Return the attempt of this step, or of the tool call that is running within it."""
@@ -50,7 +55,12 @@ class StepScope:
     def inner(self, path: str, key_path: str = "", earlier_paths: Sequence[str] = (), id_salt: str = "") -> StepScope:
         """Return a scope within this one, whose ordinals start from zero."""
         attempt = self.current_attempt().restarted(id_salt)
-        return StepScope(path, key_path or path, attempt, current_call(), earlier_paths=earlier_paths)
+        return StepScope(path, key_path or path, attempt, current_call(), None, earlier_paths, self.is_within_step)
+
+    def handled_error(self) -> BaseException | None:
+        """Return the exception to which the running code reacts, if it was raised within this scope."""
+        handled = sys.exception()
+        return None if handled is self.outer_error else handled
 
     def entered(self) -> AbstractContextManager[None]:
         return VariableBlock(_running, self)

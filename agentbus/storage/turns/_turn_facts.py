@@ -1,34 +1,95 @@
-"""Adds small entries to the journal of a running turn."""
+"""Adds small entries and the records of messages to the journal of a running turn."""
 
 from __future__ import annotations
 
 from contextlib import suppress
+from functools import partial
 
-from ...agents._cross_thread_calls import is_elsewhere
+from ...agents._cross_thread_calls import in_loop, is_elsewhere
+from ...agents._repetition._codec import encode_changes
+from ...agents._repetition._model import CallRecord
 from ...errors import PayloadTooLarge
 from ...messaging._ports._sending_port import Port
 from ._journal_writer import TurnJournal
-from ._machine import HAD_EFFECT, Entry, ReplayState, StepFinished, StepId
+from ._machine import HAD_EFFECT, CallsChanged, Entry, StepFinished, StepId
+from ._replay_state import ReplayState
+from ._waiting import ParkableContext, TurnWaits
 
 
 class TurnFacts:
-    """Records facts about a running turn. The parts of `StepRunner` refer to this object, which avoids a cycle."""
+    """One run of a turn. The parts of `StepRunner` refer to this object, which avoids a cycle.
 
-    def __init__(self, port: Port, journal: TurnJournal, replay: ReplayState) -> None:
-        self._port = port
-        self._journal = journal
-        self._replay = replay
+    Attributes:
+        stop_error: The error that ends the turn whatever the handler does, because it cannot be repeated safely.
+        stored_s: The Unix time at which the turn's event was stored.
+    """
+
+    def __init__(
+        self, port: Port, turn: str, journal: TurnJournal, replay: ReplayState, waits: TurnWaits, stored_s: float
+    ) -> None:
+        self.port = port
+        self.turn = turn
+        self.journal = journal
+        self.replay = replay
+        self.waits = waits
+        self.stored_s = stored_s
+        self.stop_error: Exception | None = None
+
+    def stop(self, error: Exception) -> Exception:
+        """Stop the turn, and return the error to raise."""
+        self.stop_error = self.stop_error or error
+        return self.stop_error
+
+    def raise_if_over(self) -> None:
+        """Raise an exception if this run may no longer start a step, or store a result or a chunk."""
+        self.waits.raise_if_over()
+        if self.stop_error is not None:
+            raise self.stop_error
+
+    def add(self, entry: Entry) -> None:
+        """Add an entry that the next step depends on. Raises `PayloadTooLarge`."""
+        self.journal.add(entry)
+        self.replay.read(entry)
 
     def record(self, entry: Entry) -> None:
         """Add a small entry to the journal from any thread, without waiting for the write."""
-        if is_elsewhere(self._port):
-            self._port.bus.loop.call_soon_threadsafe(self.record, entry)
-        elif self._replay.ended is None:  # A tool's thread may outlive the turn.
-            self._replay.read(entry)
+        if is_elsewhere(self.port):
+            self.port.bus.loop.call_soon_threadsafe(self.record, entry)
+        elif self.replay.ended is None:  # A tool's thread may outlive the turn.
+            self.replay.read(entry)
             with suppress(PayloadTooLarge):  # The next result reports the full journal.
-                self._journal.add(entry)
+                self.journal.add(entry)
 
     def record_effect(self, fact: StepId = HAD_EFFECT) -> None:
-        """Record that a repeated request must not run this turn again."""
-        if not self._replay.has_finished(fact):
+        """Record an effect that no step of the application covers, so that a failure of the turn is listed."""
+        if not self.replay.has_finished(fact):
             self.record(StepFinished(fact, b""))
+
+
+class JournalRecords:
+    """The `RecordStore` of a turn."""
+
+    def __init__(self, facts: TurnFacts) -> None:
+        self._facts = facts
+
+    def record(self, path: str) -> CallRecord:
+        """See `RecordStore`."""
+        return self._facts.replay.record(path)
+
+    async def save(self, record: CallRecord) -> None:
+        """See `RecordStore`. Also raises `PayloadTooLarge`."""
+        await in_loop(self._facts.port, partial(self._save, record))
+
+    async def _save(self, record: CallRecord) -> None:
+        if self._facts.waits.has_ended:  # A task that a step has left behind may still send messages.
+            return
+        self._facts.journal.add(CallsChanged(encode_changes(record)))
+        record.changed.clear()
+        await self._facts.journal.stored()
+
+
+class JournaledContext(ParkableContext):
+    """A context whose handler has a journal. It is the base of `TurnContext`."""
+
+    __slots__ = ("facts",)
+    facts: TurnFacts

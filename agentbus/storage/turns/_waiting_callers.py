@@ -1,27 +1,28 @@
-"""Finds out whether a caller still waits for a turn, and must therefore get the error of an outage.
+"""Reports the outages of a turn to its caller, and finds out whether that caller still waits.
 
-A caller that this process serves is found in memory. Any other caller is served by another host, or reads the journal
-itself. Its reader finds the `TurnRetried` entry, and answers by storing the entry's number beside the journal. The turn
-waits briefly for that answer. A later answer wakes the turn, and counts if the next attempt fails too.
+A person must not wait for a model through a long outage. The turn therefore stores a numbered question in its `Outage`
+entry. The reader that serves the caller finds the entry, and answers by storing the number beside the journal. The turn
+waits briefly for that answer. A later answer wakes the turn.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from typing import Any
 
 from ..._concurrency._tasks import cancel, spawn, wait_for_event
 from ...agents._handler_context import Context, bus_of, host_of
 from ...errors import AgentBusError
-from ...messaging._bus import Bus
-from ...messaging._encoding._serialization import Pace
+from ...messaging._encoding._serialization import Pace, Signs
+from ...messaging._ports._port_replies import send_note
 from .._bucket_reserve import using_reserve
 from .._store_access import get_confirmed
 from ._journal_reader import JournalReader
 from ._journal_store import ENDED_S, JournalStore
 from ._journal_writer import key_of
+from ._machine import Outage
 from ._parked_turns import wake_turn
 
 LEAVING_S = 0.2
@@ -31,107 +32,77 @@ ANSWER_PAUSES_S = (0.3, 0.3, 0.6, 0.8)
 """The pauses between the checks for an answer."""
 
 
-class _ServedCaller:
-    """A request whose handler streams a turn's reply from this process."""
+def serving_caller(ctx: Context, reader: JournalReader[Any]) -> AbstractAsyncContextManager[None]:
+    """Enclose the part of a request's handler that streams the reply of a turn."""
+    port = host_of(ctx).port
+    inbound = ctx._inbound  # pyright: ignore[reportPrivateUsage]
+    index = ctx._index  # pyright: ignore[reportPrivateUsage]
 
-    def __init__(self, ctx: Context) -> None:
-        self._ctx = ctx
-        self.has_left = asyncio.Event()
-
-    async def stays(self) -> bool:
-        """Return whether the caller is alive, and is not about to leave. Raises `NotConnected`."""
-        ctx = self._ctx
-        inbound = ctx._inbound  # pyright: ignore[reportPrivateUsage]
+    async def answer(question: int) -> None:
+        has_left = asyncio.Event()
         if inbound is not None and inbound.reply and not inbound.foreign:  # The handler outlives a dead caller.
-            host_of(ctx).port.notify(inbound.inbox, Pace(), self.has_left.set)
+            port.notify(inbound.inbox, Pace(), has_left.set)
         sent_s = ctx.now()
         await ctx.transport.flush()
-        return not await wait_for_event(self.has_left, LEAVING_S + LEAVING_ROUND_TRIPS * (ctx.now() - sent_s))
+        if not await wait_for_event(has_left, LEAVING_S + LEAVING_ROUND_TRIPS * (ctx.now() - sent_s)):
+            await store_answer(ctx, reader.turn, question)
 
-
-class _ServedCallers(dict[tuple[str, str], list[_ServedCaller]]):
-    """The callers that a node serves, by agent and turn."""
-
-    def __init__(self, _bus: Bus) -> None:
-        super().__init__()
+    return watching_outages(reader, lambda status: send_note(port, inbound, index, Signs.Note(status=status)), answer)
 
 
 @asynccontextmanager
-async def serving_caller(ctx: Context, reader: JournalReader[Any]) -> AsyncGenerator[None]:
-    """Enclose the part of a request's handler that streams the reply of a turn."""
-    served = bus_of(ctx).shared(_ServedCallers)
-    caller = _ServedCaller(ctx)
-    key = ctx.me, reader.turn
-
-    async def answer(retry: int) -> None:
-        if await caller.stays():
-            await store_answer(ctx, reader.turn, retry)
-
-    served.setdefault(key, []).append(caller)
-    try:
-        async with answering_retries(reader, answer):
-            yield
-    finally:
-        caller.has_left.set()
-        served[key].remove(caller)
-        if not served[key]:
-            del served[key]
-
-
-@asynccontextmanager
-async def answering_retries(
-    reader: JournalReader[Any], answer: Callable[[int], Awaitable[None]]
+async def watching_outages(
+    reader: JournalReader[Any], report: Callable[[str], None], answer: Callable[[int], Awaitable[None]]
 ) -> AsyncGenerator[None]:
-    """Call `answer` in the background with the number of the latest retry that the reader has found."""
-    task: asyncio.Task[None] | None = None
+    """Pass the latest open outage to `report`, and call `answer` in the background with each question."""
+    outages: dict[str, str] = {}
+    tasks: dict[str, asyncio.Task[None]] = {}  # by the name of the outage
 
-    async def send(retry: int) -> None:
-        with suppress(AgentBusError):  # The caller then waits for the retry.
-            await answer(retry)
+    async def send(question: int) -> None:
+        with suppress(AgentBusError):  # The caller then waits for the next attempt.
+            await answer(question)
 
-    def start(retry: int) -> None:
-        nonlocal task
-        cancel(task)
-        task = spawn(send(retry), "answer the retry of a turn")
+    def on_outage(outage: Outage) -> None:
+        outages.pop(outage.name, None)
+        if outage.attempts:
+            outages[outage.name] = outage.status
+        report(next(reversed(outages.values()), ""))
+        cancel(tasks.pop(outage.name, None))
+        if outage.question:
+            tasks[outage.name] = spawn(send(outage.question), "answer the question of a turn")
 
-    reader.on_retry = start
+    reader.on_outage = on_outage
     try:
         yield
     finally:
-        reader.on_retry = None
-        cancel(task)
+        reader.on_outage = None
+        cancel(*tasks.values())
 
 
-async def store_answer(ctx: Context, turn: str, retry: int) -> None:
-    """Store that a caller was waiting when it read this retry, and wake the turn."""
+async def store_answer(ctx: Context, turn: str, question: int) -> None:
+    """Store that a caller was waiting when it read this question, and wake the turn."""
     bucket = await bus_of(ctx).shared(JournalStore).bucket()
     with using_reserve():
-        await bucket.put(_answer_key(ctx.me, turn), b"%d" % retry, ttl_s=ENDED_S)
+        await bucket.put(_answer_key(ctx.me, turn), b"%d" % question, ttl_s=ENDED_S)
     await wake_turn(ctx, turn)
 
 
-async def has_local_caller(ctx: Context, turn: str) -> bool:
-    """Return whether this process serves a caller of the turn. Raises `NotConnected`."""
-    for caller in list(bus_of(ctx).shared(_ServedCallers).get((ctx.me, turn), ())):
-        if await caller.stays():
-            return True
+async def was_answered(ctx: Context, turn: str, question: int) -> bool:
+    """Return whether a caller has answered this question or a later one."""
+    with suppress(AgentBusError):
+        stored = await get_confirmed(await bus_of(ctx).shared(JournalStore).bucket(), _answer_key(ctx.me, turn))
+        return stored is not None and int(stored.value) >= question
     return False
 
 
-async def was_answered(ctx: Context, turn: str, retry: int) -> bool:
-    """Return whether a caller has answered this retry."""
-    stored = await get_confirmed(await bus_of(ctx).shared(JournalStore).bucket(), _answer_key(ctx.me, turn))
-    return stored is not None and stored.value == b"%d" % retry
-
-
-async def wait_for_answer(ctx: Context, turn: str, retry: int) -> bool:
-    """Return whether a caller answers a retry that has just been stored."""
+async def wait_for_answer(ctx: Context, turn: str, question: int) -> bool:
+    """Return whether a caller answers a question that has just been stored."""
     for pause_s in ANSWER_PAUSES_S:
         await asyncio.sleep(pause_s)
-        if await was_answered(ctx, turn, retry):
+        if await was_answered(ctx, turn, question):
             return True
     return False
 
 
 def _answer_key(agent: str, turn: str) -> str:
-    return f"{key_of(agent, turn)}-awaited"
+    return f"{key_of(agent, turn)}-waiting"

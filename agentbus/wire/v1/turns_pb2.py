@@ -22,75 +22,82 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from agentbus.wire.v1 import calls_pb2 as agentbus_dot_wire_dot_v1_dot_calls__pb2
 from agentbus.wire.v1 import failure_pb2 as agentbus_dot_wire_dot_v1_dot_failure__pb2
 from agentbus.wire.v1 import frame_pb2 as agentbus_dot_wire_dot_v1_dot_frame__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1c\x61gentbus/wire/v1/turns.proto\x12\x10\x61gentbus.wire.v1\x1a\x1e\x61gentbus/wire/v1/failure.proto\x1a\x1c\x61gentbus/wire/v1/frame.proto\"\x81\x03\n\tTurnAsked\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\n\n\x02id\x18\x02 \x01(\t\x12\x0f\n\x07request\x18\x03 \x01(\x0c\x12\x0e\n\x06sender\x18\x04 \x01(\t\x12\x12\n\nsender_key\x18\x05 \x01(\x0c\x12\x14\n\x0csender_epoch\x18\x06 \x01(\x04\x12\x16\n\x0erequest_prefix\x18\x07 \x01(\t\x12\x14\n\x0crequest_blob\x18\x08 \x01(\t\x12\x18\n\x10outlasts_outages\x18( \x01(\x08\x12\x11\n\tinherited\x18< \x01(\x0c\x12\x12\n\nkey_origin\x18= \x01(\t\x12\x16\n\x0e\x66irst_stored_s\x18> \x01(\x01\x12.\n\x07receipt\x18\t \x01(\x0b\x32\x1d.agentbus.wire.v1.TurnReceipt\x12\x17\n\x0freports_effects\x18\x14 \x01(\x08\x12\x14\n\x0creader_inbox\x18\x32 \x01(\t\x12\x14\n\x0c\x63\x61ller_inbox\x18\x33 \x01(\t\x12\x11\n\tfrom_turn\x18\x34 \x01(\x08\"\x98\x01\n\x0bTurnReceipt\x12\r\n\x05place\x18\x01 \x01(\t\x12\x0c\n\x04turn\x18\x02 \x01(\t\x12\x0f\n\x07\x63ontent\x18\x03 \x01(\x0c\x12\x0b\n\x03key\x18\x04 \x01(\t\x12\x0f\n\x07reopens\x18\x05 \x01(\t\x12\x13\n\x0b\x66irst_event\x18\x06 \x01(\t\x12\x14\n\x0cid_for_turns\x18\x07 \x01(\x08\x12\x12\n\nrequest_id\x18< \x01(\x0c\"7\n\x08KeptTurn\x12\x0c\n\x04turn\x18\x01 \x01(\t\x12\x0f\n\x07until_s\x18\x02 \x01(\x01\x12\x0c\n\x04size\x18\x03 \x01(\x04\"\xcf\x0e\n\nTurnRecord\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x33\n\x07\x65ntries\x18\x02 \x03(\x0b\x32\".agentbus.wire.v1.TurnRecord.Entry\x12\r\n\x05owner\x18\x03 \x01(\t\x12\x0e\n\x06\x63hosen\x18\x04 \x01(\x08\x12\n\n\x02id\x18< \x01(\t\x12\x0e\n\x06joined\x18\t \x01(\t\x12\x14\n\x0creader_inbox\x18\x32 \x01(\t\x12\x13\n\x0breceipt_key\x18\x33 \x01(\t\x1a\xfd\x03\n\x05\x45ntry\x12\x33\n\x05taken\x18\x01 \x01(\x0b\x32\".agentbus.wire.v1.TurnRecord.TakenH\x00\x12\x0e\n\x04part\x18\x02 \x01(\x0cH\x00\x12\x32\n\x05\x62\x65gun\x18\x03 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.StepH\x00\x12\x31\n\x04\x64one\x18\x04 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.DoneH\x00\x12\x33\n\x05\x65nded\x18\x05 \x01(\x0b\x32\".agentbus.wire.v1.TurnRecord.EndedH\x00\x12\x35\n\x06\x63\x61lled\x18\x06 \x01(\x0b\x32#.agentbus.wire.v1.TurnRecord.CalledH\x01\x12\x35\n\x06\x66\x61iled\x18\x07 \x01(\x0b\x32#.agentbus.wire.v1.TurnRecord.FailedH\x01\x12>\n\x0btool_called\x18\x08 \x01(\x0b\x32\'.agentbus.wire.v1.TurnRecord.ToolCalledH\x01\x12\x37\n\x07retried\x18( \x01(\x0b\x32$.agentbus.wire.v1.TurnRecord.RetriedH\x01\x12\x1a\n\x10\x61\x62\x61ndoned_chunks\x18) \x01(\rH\x01\x42\x06\n\x04kindB\x08\n\x06\x64\x65tail\x1a\xa2\x01\n\x06\x43\x61lled\x12/\n\x04step\x18\x01 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x12\x0e\n\x06\x64igest\x18\x02 \x01(\x0c\x12\x10\n\x08overlaps\x18\x03 \x01(\x08\x12\x12\n\nreused_key\x18\x04 \x01(\t\x12\x14\n\x07retries\x18\x05 \x01(\rH\x00\x88\x01\x01\x12\x0f\n\x07id_salt\x18\x06 \x01(\tB\n\n\x08_retries\x1a\xfc\x01\n\x06\x46\x61iled\x12/\n\x04step\x18\x01 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x12\x12\n\nis_unknown\x18\x02 \x01(\x08\x12\x13\n\x0bis_followed\x18\x03 \x01(\x08\x12\x30\n\x05\x63\x61use\x18\x04 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x12\x15\n\rneeds_new_ids\x18\x05 \x01(\x08\x12\x15\n\ris_repeatable\x18( \x01(\x08\x12\x38\n\treceivers\x18) \x03(\x0b\x32%.agentbus.wire.v1.TurnRecord.Receiver\x1a\'\n\x08Receiver\x12\r\n\x05\x61gent\x18\x01 \x01(\t\x12\x0c\n\x04type\x18\x02 \x01(\t\x1a\x8c\x01\n\x07Retried\x12\x0e\n\x06number\x18\x01 \x01(\r\x12\x10\n\x08\x61ttempts\x18\x02 \x01(\r\x12\x0f\n\x07\x66irst_s\x18\x03 \x01(\x01\x12\r\n\x05\x64ue_s\x18\x04 \x01(\x01\x12\r\n\x05\x65rror\x18\x05 \x01(\t\x12\x30\n\x05steps\x18\x06 \x03(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x1a\x9f\x01\n\nToolCalled\x12\x0f\n\x07own_key\x18\x01 \x01(\t\x12\x0c\n\x04path\x18\x02 \x01(\t\x12\x0e\n\x06\x64igest\x18\x03 \x01(\x0c\x12\x11\n\tfirst_key\x18\x04 \x01(\t\x12\x14\n\x0c\x61waits_retry\x18\x05 \x01(\x08\x12\x11\n\targuments\x18\x06 \x01(\t\x12\x0f\n\x07id_salt\x18\x07 \x01(\t\x12\x15\n\rneeds_new_ids\x18\x08 \x01(\x08\x1a\x62\n\x05Taken\x12\r\n\x05\x65vent\x18\x01 \x01(\t\x12\x0c\n\x04node\x18\x02 \x01(\t\x12\x14\n\x0creader_inbox\x18\x32 \x01(\t\x12\x14\n\x0c\x63\x61ller_inbox\x18\x33 \x01(\t\x12\x10\n\x08\x62\x65havior\x18< \x01(\t\x1a$\n\x04Step\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06number\x18\x02 \x01(\r\x1a\x81\x01\n\x04\x44one\x12/\n\x04step\x18\x01 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x12\x0f\n\x07outcome\x18\x02 \x01(\x0c\x12\x10\n\x08sub_turn\x18\x03 \x01(\t\x12\x0f\n\x07session\x18\x08 \x01(\t\x12\x14\n\x0csession_kind\x18\t \x01(\t\x1a\x89\x01\n\x05\x45nded\x12*\n\x07\x66\x61ilure\x18\x01 \x01(\x0b\x32\x19.agentbus.wire.v1.Failure\x12\x30\n\x05\x63\x61use\x18\x02 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x12\x15\n\x08is_final\x18\x03 \x01(\x08H\x00\x88\x01\x01\x42\x0b\n\t_is_final\"N\n\rJournalUpdate\x12\x0f\n\x07journal\x18\x01 \x01(\t\x12\r\n\x05\x66irst\x18\x02 \x01(\r\x12\x0e\n\x06number\x18\x03 \x01(\r\x12\r\n\x05value\x18\x04 \x01(\x0c\"\xb3\x02\n\x0bStepOutcome\x12\x0e\n\x04json\x18\x01 \x01(\tH\x00\x12\r\n\x03raw\x18\x02 \x01(\x0cH\x00\x12\x38\n\x07message\x18\x03 \x01(\x0b\x32%.agentbus.wire.v1.StepOutcome.WrittenH\x00\x12,\n\x07\x66\x61ilure\x18\x04 \x01(\x0b\x32\x19.agentbus.wire.v1.FailureH\x00\x12\x10\n\x06tagged\x18\n \x01(\tH\x00\x12\x13\n\x0b\x65rror_class\x18\x0b \x01(\t\x12\x17\n\x0f\x64\x65rived_numbers\x18\x0c \x03(\r\x12+\n\x08reported\x18\x05 \x01(\x0b\x32\x19.agentbus.wire.v1.Failure\x1a(\n\x07Written\x12\x0c\n\x04type\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\x0c\x42\x06\n\x04kind\"\x18\n\nCancelTurn\x12\n\n\x02id\x18\x01 \x01(\t\"\x1a\n\x0cWithdrawTurn\x12\n\n\x02id\x18\x01 \x01(\t\"\x15\n\rTurnCancelledJ\x04\x08\x01\x10\x02\"(\n\x08JoinTurn\x12\n\n\x02id\x18\x01 \x01(\t\x12\x10\n\x08\x62\x65havior\x18\x02 \x01(\t\"\x1c\n\nTurnJoined\x12\x0e\n\x06\x61nswer\x18\x01 \x01(\x0c\"M\n\x08WakeTurn\x12\n\n\x02id\x18\x01 \x01(\t\x12\x17\n\nawaited_by\x18\x02 \x01(\tH\x00\x88\x01\x01\x12\r\n\x05retry\x18( \x01(\rB\r\n\x0b_awaited_by\"g\n\tTurnWoken\x12\x33\n\x07\x61waited\x18\x01 \x03(\x0b\x32\".agentbus.wire.v1.TurnWoken.Method\x1a%\n\x06Method\x12\r\n\x05\x61gent\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\"\x94\x01\n\x0bWaitingTurn\x12\n\n\x02id\x18\x01 \x01(\t\x12\x10\n\x08\x62\x65havior\x18\x02 \x01(\t\x12\x10\n\x08sequence\x18\x03 \x01(\x04\x12\x12\n\ndeliveries\x18\x04 \x01(\r\x12\x0f\n\x07\x61\x64\x64ress\x18\x05 \x01(\t\x12\x0f\n\x07until_s\x18\x06 \x01(\x01\x12\r\n\x05woken\x18\x07 \x01(\x08\x12\x10\n\x08probed_s\x18\x08 \x01(\x01\"\xbc\x01\n\nFailedTurn\x12\n\n\x02id\x18\x01 \x01(\t\x12\r\n\x05\x61gent\x18\x02 \x01(\t\x12\x10\n\x08\x62\x65havior\x18\x03 \x01(\t\x12\x10\n\x08\x66\x61iled_s\x18\x04 \x01(\x01\x12\r\n\x05\x65rror\x18\x05 \x01(\t\x12\x12\n\nhad_effect\x18\x06 \x01(\x08\x12\x1c\n\x14may_have_compensated\x18\x07 \x01(\x08\x12\x12\n\nrequest_id\x18\x08 \x01(\x0c\x12\x0c\n\x04\x62lob\x18\t \x01(\t\x12\x0c\n\x04size\x18\n \x01(\x04\"\xa0\x01\n\x0e\x46\x61iledTurnData\x12*\n\x05\x61sked\x18\x01 \x01(\x0b\x32\x1b.agentbus.wire.v1.TurnAsked\x12\r\n\x05\x65vent\x18\x02 \x01(\t\x12&\n\x05\x63\x61use\x18\x03 \x01(\x0b\x32\x17.agentbus.wire.v1.Cause\x12\x0c\n\x04hops\x18\x04 \x01(\r\x12\r\n\x05owner\x18\x05 \x01(\t\x12\x0e\n\x06\x65rrors\x18\x06 \x01(\x0c\"&\n\tRetryTurn\x12\n\n\x02id\x18\x01 \x01(\t\x12\r\n\x05\x66orce\x18\x02 \x01(\x08\"\x1a\n\x0cRetryStarted\x12\n\n\x02id\x18\x01 \x01(\tb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1c\x61gentbus/wire/v1/turns.proto\x12\x10\x61gentbus.wire.v1\x1a\x1c\x61gentbus/wire/v1/calls.proto\x1a\x1e\x61gentbus/wire/v1/failure.proto\x1a\x1c\x61gentbus/wire/v1/frame.proto\"\xed\x02\n\tTurnAsked\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\n\n\x02id\x18\x02 \x01(\t\x12\x0f\n\x07request\x18\x03 \x01(\x0c\x12\x0e\n\x06sender\x18\x04 \x01(\t\x12\x12\n\nsender_key\x18\x05 \x01(\x0c\x12\x14\n\x0csender_epoch\x18\x06 \x01(\x04\x12\x16\n\x0erequest_prefix\x18\x07 \x01(\t\x12\x14\n\x0crequest_blob\x18\x08 \x01(\t\x12\x17\n\x0f\x63onfirms_errors\x18( \x01(\x08\x12\x11\n\tinherited\x18< \x01(\x0c\x12\x12\n\nkey_origin\x18= \x01(\t\x12\x16\n\x0e\x66irst_stored_s\x18> \x01(\x01\x12.\n\x07receipt\x18\t \x01(\x0b\x32\x1d.agentbus.wire.v1.TurnReceipt\x12\x14\n\x0creader_inbox\x18\x32 \x01(\t\x12\x14\n\x0c\x63\x61ller_inbox\x18\x33 \x01(\t\x12\x11\n\tfrom_turn\x18\x34 \x01(\x08J\x04\x08\x14\x10\x15\"\xcc\x01\n\x0bTurnReceipt\x12\r\n\x05place\x18\x01 \x01(\t\x12\x0c\n\x04turn\x18\x02 \x01(\t\x12\x0f\n\x07\x63ontent\x18\x03 \x01(\x0c\x12\x0b\n\x03key\x18\x04 \x01(\t\x12\x0f\n\x07reopens\x18\x05 \x01(\t\x12\x13\n\x0b\x66irst_event\x18\x06 \x01(\t\x12\x19\n\x11\x62\x65gan_in_format_8\x18\x08 \x01(\x08\x12\x10\n\x08\x64\x65\x63ision\x18\t \x01(\t\x12\x15\n\rused_decision\x18\n \x01(\t\x12\x12\n\nrequest_id\x18< \x01(\x0cJ\x04\x08\x07\x10\x08\"7\n\x08KeptTurn\x12\x0c\n\x04turn\x18\x01 \x01(\t\x12\x0f\n\x07until_s\x18\x02 \x01(\x01\x12\x0c\n\x04size\x18\x03 \x01(\x04\"\x95\x14\n\nTurnRecord\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x33\n\x07\x65ntries\x18\x02 \x03(\x0b\x32\".agentbus.wire.v1.TurnRecord.Entry\x12\r\n\x05owner\x18\x03 \x01(\t\x12\x0e\n\x06\x63hosen\x18\x04 \x01(\x08\x12\n\n\x02id\x18< \x01(\t\x12\x0e\n\x06joined\x18\t \x01(\t\x12\x14\n\x0creader_inbox\x18\x32 \x01(\t\x12\x13\n\x0breceipt_key\x18\x33 \x01(\t\x1a\xe9\x04\n\x05\x45ntry\x12\x33\n\x05taken\x18\x01 \x01(\x0b\x32\".agentbus.wire.v1.TurnRecord.TakenH\x00\x12\x0e\n\x04part\x18\x02 \x01(\x0cH\x00\x12\x32\n\x05\x62\x65gun\x18\x03 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.StepH\x00\x12\x31\n\x04\x64one\x18\x04 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.DoneH\x00\x12\x33\n\x05\x65nded\x18\x05 \x01(\x0b\x32\".agentbus.wire.v1.TurnRecord.EndedH\x00\x12\x35\n\x06\x63\x61lled\x18\x06 \x01(\x0b\x32#.agentbus.wire.v1.TurnRecord.CalledH\x01\x12\x35\n\x06\x66\x61iled\x18\x07 \x01(\x0b\x32#.agentbus.wire.v1.TurnRecord.FailedH\x01\x12>\n\x0btool_called\x18\x08 \x01(\x0b\x32\'.agentbus.wire.v1.TurnRecord.ToolCalledH\x01\x12\x37\n\x07retried\x18( \x01(\x0b\x32$.agentbus.wire.v1.TurnRecord.RetriedH\x01\x12\x1a\n\x10\x61\x62\x61ndoned_chunks\x18) \x01(\rH\x01\x12\x35\n\x06outage\x18* \x01(\x0b\x32#.agentbus.wire.v1.TurnRecord.OutageH\x01\x12\x33\n\x05\x63\x61lls\x18+ \x01(\x0b\x32\".agentbus.wire.v1.StoredCallRecordH\x01\x42\x06\n\x04kindB\x08\n\x06\x64\x65tail\x1a\xb9\x03\n\x06\x43\x61lled\x12/\n\x04step\x18\x01 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x12\x0e\n\x06\x64igest\x18\x02 \x01(\x0c\x12\x10\n\x08overlaps\x18\x03 \x01(\x08\x12\x12\n\nreused_key\x18\x04 \x01(\t\x12\x14\n\x07retries\x18\x05 \x01(\rH\x00\x88\x01\x01\x12\x0f\n\x07id_salt\x18\x06 \x01(\t\x12\x39\n\targuments\x18\x07 \x01(\x0b\x32&.agentbus.wire.v1.TurnRecord.Arguments\x12\r\n\x05scope\x18\x08 \x01(\t\x12\x11\n\tis_direct\x18\t \x01(\x08\x12\x13\n\x0bis_reaction\x18\n \x01(\x08\x12\x13\n\x0bis_optional\x18\x0b \x01(\x08\x12\x14\n\x07ordinal\x18\x0c \x01(\rH\x01\x88\x01\x01\x12\x14\n\x07payload\x18\r \x01(\x0cH\x02\x88\x01\x01\x12\x34\n\nresolution\x18\x0e \x01(\x0e\x32 .agentbus.wire.v1.CallResolution\x12\x14\n\x0cis_abandoned\x18\x0f \x01(\x08\x42\n\n\x08_retriesB\n\n\x08_ordinalB\n\n\x08_payload\x1a\xab\x01\n\tArguments\x12\x0e\n\x06\x64igest\x18\x01 \x01(\x0c\x12@\n\x05times\x18\x02 \x03(\x0b\x32\x31.agentbus.wire.v1.TurnRecord.Arguments.TimesEntry\x12\x10\n\x08\x66unction\x18\x03 \x01(\t\x12\x0c\n\x04text\x18\x04 \x01(\t\x1a,\n\nTimesEntry\x12\x0b\n\x03key\x18\x01 \x01(\r\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a\xba\x02\n\x06\x46\x61iled\x12/\n\x04step\x18\x01 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x12\x12\n\nis_unknown\x18\x02 \x01(\x08\x12\x13\n\x0bis_followed\x18\x03 \x01(\x08\x12\x30\n\x05\x63\x61use\x18\x04 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x12\x15\n\rneeds_new_ids\x18\x05 \x01(\x08\x12\x15\n\ris_key_unused\x18\x06 \x01(\x08\x12\x1e\n\x11\x63\x61ncelled_after_s\x18\x07 \x01(\x01H\x00\x88\x01\x01\x12\x34\n\nresolution\x18\x08 \x01(\x0e\x32 .agentbus.wire.v1.CallResolutionB\x14\n\x12_cancelled_after_sJ\x04\x08(\x10)J\x04\x08)\x10*\x1a\xaa\x01\n\x06Outage\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08\x61ttempts\x18\x02 \x01(\r\x12\x17\n\x0funsafe_attempts\x18\x03 \x01(\r\x12\x0f\n\x07\x66irst_s\x18\x04 \x01(\x01\x12\r\n\x05\x64ue_s\x18\x05 \x01(\x01\x12\x0e\n\x06status\x18\x06 \x01(\t\x12\x0f\n\x07outcome\x18\x07 \x01(\x0c\x12\x14\n\x0chas_used_key\x18\x08 \x01(\x08\x12\x10\n\x08question\x18\t \x01(\r\x1a`\n\x07Retried\x12\x0e\n\x06number\x18\x01 \x01(\r\x12\r\n\x05\x65rror\x18\x05 \x01(\t\x12\x30\n\x05steps\x18\x06 \x03(\x0b\x32!.agentbus.wire.v1.TurnRecord.StepJ\x04\x08\x02\x10\x05\x1a\x9f\x01\n\nToolCalled\x12\x0f\n\x07own_key\x18\x01 \x01(\t\x12\x0c\n\x04path\x18\x02 \x01(\t\x12\x0e\n\x06\x64igest\x18\x03 \x01(\x0c\x12\x11\n\tfirst_key\x18\x04 \x01(\t\x12\x14\n\x0c\x61waits_retry\x18\x05 \x01(\x08\x12\x11\n\targuments\x18\x06 \x01(\t\x12\x0f\n\x07id_salt\x18\x07 \x01(\t\x12\x15\n\rneeds_new_ids\x18\x08 \x01(\x08\x1a\x62\n\x05Taken\x12\r\n\x05\x65vent\x18\x01 \x01(\t\x12\x0c\n\x04node\x18\x02 \x01(\t\x12\x14\n\x0creader_inbox\x18\x32 \x01(\t\x12\x14\n\x0c\x63\x61ller_inbox\x18\x33 \x01(\t\x12\x10\n\x08\x62\x65havior\x18< \x01(\t\x1a$\n\x04Step\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06number\x18\x02 \x01(\r\x1a\x81\x01\n\x04\x44one\x12/\n\x04step\x18\x01 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x12\x0f\n\x07outcome\x18\x02 \x01(\x0c\x12\x10\n\x08sub_turn\x18\x03 \x01(\t\x12\x0f\n\x07session\x18\x08 \x01(\t\x12\x14\n\x0csession_kind\x18\t \x01(\t\x1a\x89\x01\n\x05\x45nded\x12*\n\x07\x66\x61ilure\x18\x01 \x01(\x0b\x32\x19.agentbus.wire.v1.Failure\x12\x30\n\x05\x63\x61use\x18\x02 \x01(\x0b\x32!.agentbus.wire.v1.TurnRecord.Step\x12\x15\n\x08is_final\x18\x03 \x01(\x08H\x00\x88\x01\x01\x42\x0b\n\t_is_final\"N\n\rJournalUpdate\x12\x0f\n\x07journal\x18\x01 \x01(\t\x12\r\n\x05\x66irst\x18\x02 \x01(\r\x12\x0e\n\x06number\x18\x03 \x01(\r\x12\r\n\x05value\x18\x04 \x01(\x0c\"\xb3\x02\n\x0bStepOutcome\x12\x0e\n\x04json\x18\x01 \x01(\tH\x00\x12\r\n\x03raw\x18\x02 \x01(\x0cH\x00\x12\x38\n\x07message\x18\x03 \x01(\x0b\x32%.agentbus.wire.v1.StepOutcome.WrittenH\x00\x12,\n\x07\x66\x61ilure\x18\x04 \x01(\x0b\x32\x19.agentbus.wire.v1.FailureH\x00\x12\x10\n\x06tagged\x18\n \x01(\tH\x00\x12\x13\n\x0b\x65rror_class\x18\x0b \x01(\t\x12\x17\n\x0f\x64\x65rived_numbers\x18\x0c \x03(\r\x12+\n\x08reported\x18\x05 \x01(\x0b\x32\x19.agentbus.wire.v1.Failure\x1a(\n\x07Written\x12\x0c\n\x04type\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\x0c\x42\x06\n\x04kind\"\x18\n\nCancelTurn\x12\n\n\x02id\x18\x01 \x01(\t\"\x1a\n\x0cWithdrawTurn\x12\n\n\x02id\x18\x01 \x01(\t\"\x15\n\rTurnCancelledJ\x04\x08\x01\x10\x02\"(\n\x08JoinTurn\x12\n\n\x02id\x18\x01 \x01(\t\x12\x10\n\x08\x62\x65havior\x18\x02 \x01(\t\"\x1c\n\nTurnJoined\x12\x0e\n\x06\x61nswer\x18\x01 \x01(\x0c\"P\n\x08WakeTurn\x12\n\n\x02id\x18\x01 \x01(\t\x12\x17\n\nawaited_by\x18\x02 \x01(\tH\x00\x88\x01\x01\x12\x10\n\x08question\x18( \x01(\rB\r\n\x0b_awaited_by\"g\n\tTurnWoken\x12\x33\n\x07\x61waited\x18\x01 \x03(\x0b\x32\".agentbus.wire.v1.TurnWoken.Method\x1a%\n\x06Method\x12\r\n\x05\x61gent\x18\x01 \x01(\t\x12\x0c\n\x04name\x18\x02 \x01(\t\"\x94\x01\n\x0bWaitingTurn\x12\n\n\x02id\x18\x01 \x01(\t\x12\x10\n\x08\x62\x65havior\x18\x02 \x01(\t\x12\x10\n\x08sequence\x18\x03 \x01(\x04\x12\x12\n\ndeliveries\x18\x04 \x01(\r\x12\x0f\n\x07\x61\x64\x64ress\x18\x05 \x01(\t\x12\x0f\n\x07until_s\x18\x06 \x01(\x01\x12\r\n\x05woken\x18\x07 \x01(\x08\x12\x10\n\x08probed_s\x18\x08 \x01(\x01\"\xbc\x01\n\nFailedTurn\x12\n\n\x02id\x18\x01 \x01(\t\x12\r\n\x05\x61gent\x18\x02 \x01(\t\x12\x10\n\x08\x62\x65havior\x18\x03 \x01(\t\x12\x10\n\x08\x66\x61iled_s\x18\x04 \x01(\x01\x12\r\n\x05\x65rror\x18\x05 \x01(\t\x12\x12\n\nhad_effect\x18\x06 \x01(\x08\x12\x1c\n\x14may_have_compensated\x18\x07 \x01(\x08\x12\x12\n\nrequest_id\x18\x08 \x01(\x0c\x12\x0c\n\x04\x62lob\x18\t \x01(\t\x12\x0c\n\x04size\x18\n \x01(\x04\"\xa0\x01\n\x0e\x46\x61iledTurnData\x12*\n\x05\x61sked\x18\x01 \x01(\x0b\x32\x1b.agentbus.wire.v1.TurnAsked\x12\r\n\x05\x65vent\x18\x02 \x01(\t\x12&\n\x05\x63\x61use\x18\x03 \x01(\x0b\x32\x17.agentbus.wire.v1.Cause\x12\x0c\n\x04hops\x18\x04 \x01(\r\x12\r\n\x05owner\x18\x05 \x01(\t\x12\x0e\n\x06\x65rrors\x18\x06 \x01(\x0c\"\\\n\tRetryTurn\x12\n\n\x02id\x18\x01 \x01(\t\x12\r\n\x05\x66orce\x18\x02 \x01(\x08\x12\x34\n\nresolution\x18\x03 \x01(\x0e\x32 .agentbus.wire.v1.CallResolution\"\x1a\n\x0cRetryStarted\x12\n\n\x02id\x18\x01 \x01(\tb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'agentbus.wire.v1.turns_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_TURNASKED']._serialized_start=113
-  _globals['_TURNASKED']._serialized_end=498
-  _globals['_TURNRECEIPT']._serialized_start=501
-  _globals['_TURNRECEIPT']._serialized_end=653
-  _globals['_KEPTTURN']._serialized_start=655
-  _globals['_KEPTTURN']._serialized_end=710
-  _globals['_TURNRECORD']._serialized_start=713
-  _globals['_TURNRECORD']._serialized_end=2584
-  _globals['_TURNRECORD_ENTRY']._serialized_start=899
-  _globals['_TURNRECORD_ENTRY']._serialized_end=1408
-  _globals['_TURNRECORD_CALLED']._serialized_start=1411
-  _globals['_TURNRECORD_CALLED']._serialized_end=1573
-  _globals['_TURNRECORD_FAILED']._serialized_start=1576
-  _globals['_TURNRECORD_FAILED']._serialized_end=1828
-  _globals['_TURNRECORD_RECEIVER']._serialized_start=1830
-  _globals['_TURNRECORD_RECEIVER']._serialized_end=1869
-  _globals['_TURNRECORD_RETRIED']._serialized_start=1872
-  _globals['_TURNRECORD_RETRIED']._serialized_end=2012
-  _globals['_TURNRECORD_TOOLCALLED']._serialized_start=2015
-  _globals['_TURNRECORD_TOOLCALLED']._serialized_end=2174
-  _globals['_TURNRECORD_TAKEN']._serialized_start=2176
-  _globals['_TURNRECORD_TAKEN']._serialized_end=2274
-  _globals['_TURNRECORD_STEP']._serialized_start=2276
-  _globals['_TURNRECORD_STEP']._serialized_end=2312
-  _globals['_TURNRECORD_DONE']._serialized_start=2315
-  _globals['_TURNRECORD_DONE']._serialized_end=2444
-  _globals['_TURNRECORD_ENDED']._serialized_start=2447
-  _globals['_TURNRECORD_ENDED']._serialized_end=2584
-  _globals['_JOURNALUPDATE']._serialized_start=2586
-  _globals['_JOURNALUPDATE']._serialized_end=2664
-  _globals['_STEPOUTCOME']._serialized_start=2667
-  _globals['_STEPOUTCOME']._serialized_end=2974
-  _globals['_STEPOUTCOME_WRITTEN']._serialized_start=2926
-  _globals['_STEPOUTCOME_WRITTEN']._serialized_end=2966
-  _globals['_CANCELTURN']._serialized_start=2976
-  _globals['_CANCELTURN']._serialized_end=3000
-  _globals['_WITHDRAWTURN']._serialized_start=3002
-  _globals['_WITHDRAWTURN']._serialized_end=3028
-  _globals['_TURNCANCELLED']._serialized_start=3030
-  _globals['_TURNCANCELLED']._serialized_end=3051
-  _globals['_JOINTURN']._serialized_start=3053
-  _globals['_JOINTURN']._serialized_end=3093
-  _globals['_TURNJOINED']._serialized_start=3095
-  _globals['_TURNJOINED']._serialized_end=3123
-  _globals['_WAKETURN']._serialized_start=3125
-  _globals['_WAKETURN']._serialized_end=3202
-  _globals['_TURNWOKEN']._serialized_start=3204
-  _globals['_TURNWOKEN']._serialized_end=3307
-  _globals['_TURNWOKEN_METHOD']._serialized_start=3270
-  _globals['_TURNWOKEN_METHOD']._serialized_end=3307
-  _globals['_WAITINGTURN']._serialized_start=3310
-  _globals['_WAITINGTURN']._serialized_end=3458
-  _globals['_FAILEDTURN']._serialized_start=3461
-  _globals['_FAILEDTURN']._serialized_end=3649
-  _globals['_FAILEDTURNDATA']._serialized_start=3652
-  _globals['_FAILEDTURNDATA']._serialized_end=3812
-  _globals['_RETRYTURN']._serialized_start=3814
-  _globals['_RETRYTURN']._serialized_end=3852
-  _globals['_RETRYSTARTED']._serialized_start=3854
-  _globals['_RETRYSTARTED']._serialized_end=3880
+  _globals['_TURNRECORD_ARGUMENTS_TIMESENTRY']._loaded_options = None
+  _globals['_TURNRECORD_ARGUMENTS_TIMESENTRY']._serialized_options = b'8\001'
+  _globals['_TURNASKED']._serialized_start=143
+  _globals['_TURNASKED']._serialized_end=508
+  _globals['_TURNRECEIPT']._serialized_start=511
+  _globals['_TURNRECEIPT']._serialized_end=715
+  _globals['_KEPTTURN']._serialized_start=717
+  _globals['_KEPTTURN']._serialized_end=772
+  _globals['_TURNRECORD']._serialized_start=775
+  _globals['_TURNRECORD']._serialized_end=3356
+  _globals['_TURNRECORD_ENTRY']._serialized_start=961
+  _globals['_TURNRECORD_ENTRY']._serialized_end=1578
+  _globals['_TURNRECORD_CALLED']._serialized_start=1581
+  _globals['_TURNRECORD_CALLED']._serialized_end=2022
+  _globals['_TURNRECORD_ARGUMENTS']._serialized_start=2025
+  _globals['_TURNRECORD_ARGUMENTS']._serialized_end=2196
+  _globals['_TURNRECORD_ARGUMENTS_TIMESENTRY']._serialized_start=2152
+  _globals['_TURNRECORD_ARGUMENTS_TIMESENTRY']._serialized_end=2196
+  _globals['_TURNRECORD_FAILED']._serialized_start=2199
+  _globals['_TURNRECORD_FAILED']._serialized_end=2513
+  _globals['_TURNRECORD_OUTAGE']._serialized_start=2516
+  _globals['_TURNRECORD_OUTAGE']._serialized_end=2686
+  _globals['_TURNRECORD_RETRIED']._serialized_start=2688
+  _globals['_TURNRECORD_RETRIED']._serialized_end=2784
+  _globals['_TURNRECORD_TOOLCALLED']._serialized_start=2787
+  _globals['_TURNRECORD_TOOLCALLED']._serialized_end=2946
+  _globals['_TURNRECORD_TAKEN']._serialized_start=2948
+  _globals['_TURNRECORD_TAKEN']._serialized_end=3046
+  _globals['_TURNRECORD_STEP']._serialized_start=3048
+  _globals['_TURNRECORD_STEP']._serialized_end=3084
+  _globals['_TURNRECORD_DONE']._serialized_start=3087
+  _globals['_TURNRECORD_DONE']._serialized_end=3216
+  _globals['_TURNRECORD_ENDED']._serialized_start=3219
+  _globals['_TURNRECORD_ENDED']._serialized_end=3356
+  _globals['_JOURNALUPDATE']._serialized_start=3358
+  _globals['_JOURNALUPDATE']._serialized_end=3436
+  _globals['_STEPOUTCOME']._serialized_start=3439
+  _globals['_STEPOUTCOME']._serialized_end=3746
+  _globals['_STEPOUTCOME_WRITTEN']._serialized_start=3698
+  _globals['_STEPOUTCOME_WRITTEN']._serialized_end=3738
+  _globals['_CANCELTURN']._serialized_start=3748
+  _globals['_CANCELTURN']._serialized_end=3772
+  _globals['_WITHDRAWTURN']._serialized_start=3774
+  _globals['_WITHDRAWTURN']._serialized_end=3800
+  _globals['_TURNCANCELLED']._serialized_start=3802
+  _globals['_TURNCANCELLED']._serialized_end=3823
+  _globals['_JOINTURN']._serialized_start=3825
+  _globals['_JOINTURN']._serialized_end=3865
+  _globals['_TURNJOINED']._serialized_start=3867
+  _globals['_TURNJOINED']._serialized_end=3895
+  _globals['_WAKETURN']._serialized_start=3897
+  _globals['_WAKETURN']._serialized_end=3977
+  _globals['_TURNWOKEN']._serialized_start=3979
+  _globals['_TURNWOKEN']._serialized_end=4082
+  _globals['_TURNWOKEN_METHOD']._serialized_start=4045
+  _globals['_TURNWOKEN_METHOD']._serialized_end=4082
+  _globals['_WAITINGTURN']._serialized_start=4085
+  _globals['_WAITINGTURN']._serialized_end=4233
+  _globals['_FAILEDTURN']._serialized_start=4236
+  _globals['_FAILEDTURN']._serialized_end=4424
+  _globals['_FAILEDTURNDATA']._serialized_start=4427
+  _globals['_FAILEDTURNDATA']._serialized_end=4587
+  _globals['_RETRYTURN']._serialized_start=4589
+  _globals['_RETRYTURN']._serialized_end=4681
+  _globals['_RETRYSTARTED']._serialized_start=4683
+  _globals['_RETRYSTARTED']._serialized_end=4709
 # @@protoc_insertion_point(module_scope)

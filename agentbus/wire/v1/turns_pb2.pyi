@@ -1,3 +1,4 @@
+from agentbus.wire.v1 import calls_pb2 as _calls_pb2
 from agentbus.wire.v1 import failure_pb2 as _failure_pb2
 from agentbus.wire.v1 import frame_pb2 as _frame_pb2
 from google.protobuf.internal import containers as _containers
@@ -8,7 +9,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class TurnAsked(_message.Message):
-    __slots__ = ("format", "id", "request", "sender", "sender_key", "sender_epoch", "request_prefix", "request_blob", "outlasts_outages", "inherited", "key_origin", "first_stored_s", "receipt", "reports_effects", "reader_inbox", "caller_inbox", "from_turn")
+    __slots__ = ("format", "id", "request", "sender", "sender_key", "sender_epoch", "request_prefix", "request_blob", "confirms_errors", "inherited", "key_origin", "first_stored_s", "receipt", "reader_inbox", "caller_inbox", "from_turn")
     FORMAT_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     REQUEST_FIELD_NUMBER: _ClassVar[int]
@@ -17,12 +18,11 @@ class TurnAsked(_message.Message):
     SENDER_EPOCH_FIELD_NUMBER: _ClassVar[int]
     REQUEST_PREFIX_FIELD_NUMBER: _ClassVar[int]
     REQUEST_BLOB_FIELD_NUMBER: _ClassVar[int]
-    OUTLASTS_OUTAGES_FIELD_NUMBER: _ClassVar[int]
+    CONFIRMS_ERRORS_FIELD_NUMBER: _ClassVar[int]
     INHERITED_FIELD_NUMBER: _ClassVar[int]
     KEY_ORIGIN_FIELD_NUMBER: _ClassVar[int]
     FIRST_STORED_S_FIELD_NUMBER: _ClassVar[int]
     RECEIPT_FIELD_NUMBER: _ClassVar[int]
-    REPORTS_EFFECTS_FIELD_NUMBER: _ClassVar[int]
     READER_INBOX_FIELD_NUMBER: _ClassVar[int]
     CALLER_INBOX_FIELD_NUMBER: _ClassVar[int]
     FROM_TURN_FIELD_NUMBER: _ClassVar[int]
@@ -34,26 +34,27 @@ class TurnAsked(_message.Message):
     sender_epoch: int
     request_prefix: str
     request_blob: str
-    outlasts_outages: bool
+    confirms_errors: bool
     inherited: bytes
     key_origin: str
     first_stored_s: float
     receipt: TurnReceipt
-    reports_effects: bool
     reader_inbox: str
     caller_inbox: str
     from_turn: bool
-    def __init__(self, format: _Optional[int] = ..., id: _Optional[str] = ..., request: _Optional[bytes] = ..., sender: _Optional[str] = ..., sender_key: _Optional[bytes] = ..., sender_epoch: _Optional[int] = ..., request_prefix: _Optional[str] = ..., request_blob: _Optional[str] = ..., outlasts_outages: bool = ..., inherited: _Optional[bytes] = ..., key_origin: _Optional[str] = ..., first_stored_s: _Optional[float] = ..., receipt: _Optional[_Union[TurnReceipt, _Mapping]] = ..., reports_effects: bool = ..., reader_inbox: _Optional[str] = ..., caller_inbox: _Optional[str] = ..., from_turn: bool = ...) -> None: ...
+    def __init__(self, format: _Optional[int] = ..., id: _Optional[str] = ..., request: _Optional[bytes] = ..., sender: _Optional[str] = ..., sender_key: _Optional[bytes] = ..., sender_epoch: _Optional[int] = ..., request_prefix: _Optional[str] = ..., request_blob: _Optional[str] = ..., confirms_errors: bool = ..., inherited: _Optional[bytes] = ..., key_origin: _Optional[str] = ..., first_stored_s: _Optional[float] = ..., receipt: _Optional[_Union[TurnReceipt, _Mapping]] = ..., reader_inbox: _Optional[str] = ..., caller_inbox: _Optional[str] = ..., from_turn: bool = ...) -> None: ...
 
 class TurnReceipt(_message.Message):
-    __slots__ = ("place", "turn", "content", "key", "reopens", "first_event", "id_for_turns", "request_id")
+    __slots__ = ("place", "turn", "content", "key", "reopens", "first_event", "began_in_format_8", "decision", "used_decision", "request_id")
     PLACE_FIELD_NUMBER: _ClassVar[int]
     TURN_FIELD_NUMBER: _ClassVar[int]
     CONTENT_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     REOPENS_FIELD_NUMBER: _ClassVar[int]
     FIRST_EVENT_FIELD_NUMBER: _ClassVar[int]
-    ID_FOR_TURNS_FIELD_NUMBER: _ClassVar[int]
+    BEGAN_IN_FORMAT_8_FIELD_NUMBER: _ClassVar[int]
+    DECISION_FIELD_NUMBER: _ClassVar[int]
+    USED_DECISION_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     place: str
     turn: str
@@ -61,9 +62,11 @@ class TurnReceipt(_message.Message):
     key: str
     reopens: str
     first_event: str
-    id_for_turns: bool
+    began_in_format_8: bool
+    decision: str
+    used_decision: str
     request_id: bytes
-    def __init__(self, place: _Optional[str] = ..., turn: _Optional[str] = ..., content: _Optional[bytes] = ..., key: _Optional[str] = ..., reopens: _Optional[str] = ..., first_event: _Optional[str] = ..., id_for_turns: bool = ..., request_id: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, place: _Optional[str] = ..., turn: _Optional[str] = ..., content: _Optional[bytes] = ..., key: _Optional[str] = ..., reopens: _Optional[str] = ..., first_event: _Optional[str] = ..., began_in_format_8: bool = ..., decision: _Optional[str] = ..., used_decision: _Optional[str] = ..., request_id: _Optional[bytes] = ...) -> None: ...
 
 class KeptTurn(_message.Message):
     __slots__ = ("turn", "until_s", "size")
@@ -78,7 +81,7 @@ class KeptTurn(_message.Message):
 class TurnRecord(_message.Message):
     __slots__ = ("format", "entries", "owner", "chosen", "id", "joined", "reader_inbox", "receipt_key")
     class Entry(_message.Message):
-        __slots__ = ("taken", "part", "begun", "done", "ended", "called", "failed", "tool_called", "retried", "abandoned_chunks")
+        __slots__ = ("taken", "part", "begun", "done", "ended", "called", "failed", "tool_called", "retried", "abandoned_chunks", "outage", "calls")
         TAKEN_FIELD_NUMBER: _ClassVar[int]
         PART_FIELD_NUMBER: _ClassVar[int]
         BEGUN_FIELD_NUMBER: _ClassVar[int]
@@ -89,6 +92,8 @@ class TurnRecord(_message.Message):
         TOOL_CALLED_FIELD_NUMBER: _ClassVar[int]
         RETRIED_FIELD_NUMBER: _ClassVar[int]
         ABANDONED_CHUNKS_FIELD_NUMBER: _ClassVar[int]
+        OUTAGE_FIELD_NUMBER: _ClassVar[int]
+        CALLS_FIELD_NUMBER: _ClassVar[int]
         taken: TurnRecord.Taken
         part: bytes
         begun: TurnRecord.Step
@@ -99,61 +104,109 @@ class TurnRecord(_message.Message):
         tool_called: TurnRecord.ToolCalled
         retried: TurnRecord.Retried
         abandoned_chunks: int
-        def __init__(self, taken: _Optional[_Union[TurnRecord.Taken, _Mapping]] = ..., part: _Optional[bytes] = ..., begun: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., done: _Optional[_Union[TurnRecord.Done, _Mapping]] = ..., ended: _Optional[_Union[TurnRecord.Ended, _Mapping]] = ..., called: _Optional[_Union[TurnRecord.Called, _Mapping]] = ..., failed: _Optional[_Union[TurnRecord.Failed, _Mapping]] = ..., tool_called: _Optional[_Union[TurnRecord.ToolCalled, _Mapping]] = ..., retried: _Optional[_Union[TurnRecord.Retried, _Mapping]] = ..., abandoned_chunks: _Optional[int] = ...) -> None: ...
+        outage: TurnRecord.Outage
+        calls: _calls_pb2.StoredCallRecord
+        def __init__(self, taken: _Optional[_Union[TurnRecord.Taken, _Mapping]] = ..., part: _Optional[bytes] = ..., begun: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., done: _Optional[_Union[TurnRecord.Done, _Mapping]] = ..., ended: _Optional[_Union[TurnRecord.Ended, _Mapping]] = ..., called: _Optional[_Union[TurnRecord.Called, _Mapping]] = ..., failed: _Optional[_Union[TurnRecord.Failed, _Mapping]] = ..., tool_called: _Optional[_Union[TurnRecord.ToolCalled, _Mapping]] = ..., retried: _Optional[_Union[TurnRecord.Retried, _Mapping]] = ..., abandoned_chunks: _Optional[int] = ..., outage: _Optional[_Union[TurnRecord.Outage, _Mapping]] = ..., calls: _Optional[_Union[_calls_pb2.StoredCallRecord, _Mapping]] = ...) -> None: ...
     class Called(_message.Message):
-        __slots__ = ("step", "digest", "overlaps", "reused_key", "retries", "id_salt")
+        __slots__ = ("step", "digest", "overlaps", "reused_key", "retries", "id_salt", "arguments", "scope", "is_direct", "is_reaction", "is_optional", "ordinal", "payload", "resolution", "is_abandoned")
         STEP_FIELD_NUMBER: _ClassVar[int]
         DIGEST_FIELD_NUMBER: _ClassVar[int]
         OVERLAPS_FIELD_NUMBER: _ClassVar[int]
         REUSED_KEY_FIELD_NUMBER: _ClassVar[int]
         RETRIES_FIELD_NUMBER: _ClassVar[int]
         ID_SALT_FIELD_NUMBER: _ClassVar[int]
+        ARGUMENTS_FIELD_NUMBER: _ClassVar[int]
+        SCOPE_FIELD_NUMBER: _ClassVar[int]
+        IS_DIRECT_FIELD_NUMBER: _ClassVar[int]
+        IS_REACTION_FIELD_NUMBER: _ClassVar[int]
+        IS_OPTIONAL_FIELD_NUMBER: _ClassVar[int]
+        ORDINAL_FIELD_NUMBER: _ClassVar[int]
+        PAYLOAD_FIELD_NUMBER: _ClassVar[int]
+        RESOLUTION_FIELD_NUMBER: _ClassVar[int]
+        IS_ABANDONED_FIELD_NUMBER: _ClassVar[int]
         step: TurnRecord.Step
         digest: bytes
         overlaps: bool
         reused_key: str
         retries: int
         id_salt: str
-        def __init__(self, step: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., digest: _Optional[bytes] = ..., overlaps: bool = ..., reused_key: _Optional[str] = ..., retries: _Optional[int] = ..., id_salt: _Optional[str] = ...) -> None: ...
+        arguments: TurnRecord.Arguments
+        scope: str
+        is_direct: bool
+        is_reaction: bool
+        is_optional: bool
+        ordinal: int
+        payload: bytes
+        resolution: _calls_pb2.CallResolution
+        is_abandoned: bool
+        def __init__(self, step: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., digest: _Optional[bytes] = ..., overlaps: bool = ..., reused_key: _Optional[str] = ..., retries: _Optional[int] = ..., id_salt: _Optional[str] = ..., arguments: _Optional[_Union[TurnRecord.Arguments, _Mapping]] = ..., scope: _Optional[str] = ..., is_direct: bool = ..., is_reaction: bool = ..., is_optional: bool = ..., ordinal: _Optional[int] = ..., payload: _Optional[bytes] = ..., resolution: _Optional[_Union[_calls_pb2.CallResolution, str]] = ..., is_abandoned: bool = ...) -> None: ...
+    class Arguments(_message.Message):
+        __slots__ = ("digest", "times", "function", "text")
+        class TimesEntry(_message.Message):
+            __slots__ = ("key", "value")
+            KEY_FIELD_NUMBER: _ClassVar[int]
+            VALUE_FIELD_NUMBER: _ClassVar[int]
+            key: int
+            value: str
+            def __init__(self, key: _Optional[int] = ..., value: _Optional[str] = ...) -> None: ...
+        DIGEST_FIELD_NUMBER: _ClassVar[int]
+        TIMES_FIELD_NUMBER: _ClassVar[int]
+        FUNCTION_FIELD_NUMBER: _ClassVar[int]
+        TEXT_FIELD_NUMBER: _ClassVar[int]
+        digest: bytes
+        times: _containers.ScalarMap[int, str]
+        function: str
+        text: str
+        def __init__(self, digest: _Optional[bytes] = ..., times: _Optional[_Mapping[int, str]] = ..., function: _Optional[str] = ..., text: _Optional[str] = ...) -> None: ...
     class Failed(_message.Message):
-        __slots__ = ("step", "is_unknown", "is_followed", "cause", "needs_new_ids", "is_repeatable", "receivers")
+        __slots__ = ("step", "is_unknown", "is_followed", "cause", "needs_new_ids", "is_key_unused", "cancelled_after_s", "resolution")
         STEP_FIELD_NUMBER: _ClassVar[int]
         IS_UNKNOWN_FIELD_NUMBER: _ClassVar[int]
         IS_FOLLOWED_FIELD_NUMBER: _ClassVar[int]
         CAUSE_FIELD_NUMBER: _ClassVar[int]
         NEEDS_NEW_IDS_FIELD_NUMBER: _ClassVar[int]
-        IS_REPEATABLE_FIELD_NUMBER: _ClassVar[int]
-        RECEIVERS_FIELD_NUMBER: _ClassVar[int]
+        IS_KEY_UNUSED_FIELD_NUMBER: _ClassVar[int]
+        CANCELLED_AFTER_S_FIELD_NUMBER: _ClassVar[int]
+        RESOLUTION_FIELD_NUMBER: _ClassVar[int]
         step: TurnRecord.Step
         is_unknown: bool
         is_followed: bool
         cause: TurnRecord.Step
         needs_new_ids: bool
-        is_repeatable: bool
-        receivers: _containers.RepeatedCompositeFieldContainer[TurnRecord.Receiver]
-        def __init__(self, step: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., is_unknown: bool = ..., is_followed: bool = ..., cause: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., needs_new_ids: bool = ..., is_repeatable: bool = ..., receivers: _Optional[_Iterable[_Union[TurnRecord.Receiver, _Mapping]]] = ...) -> None: ...
-    class Receiver(_message.Message):
-        __slots__ = ("agent", "type")
-        AGENT_FIELD_NUMBER: _ClassVar[int]
-        TYPE_FIELD_NUMBER: _ClassVar[int]
-        agent: str
-        type: str
-        def __init__(self, agent: _Optional[str] = ..., type: _Optional[str] = ...) -> None: ...
-    class Retried(_message.Message):
-        __slots__ = ("number", "attempts", "first_s", "due_s", "error", "steps")
-        NUMBER_FIELD_NUMBER: _ClassVar[int]
+        is_key_unused: bool
+        cancelled_after_s: float
+        resolution: _calls_pb2.CallResolution
+        def __init__(self, step: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., is_unknown: bool = ..., is_followed: bool = ..., cause: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., needs_new_ids: bool = ..., is_key_unused: bool = ..., cancelled_after_s: _Optional[float] = ..., resolution: _Optional[_Union[_calls_pb2.CallResolution, str]] = ...) -> None: ...
+    class Outage(_message.Message):
+        __slots__ = ("name", "attempts", "unsafe_attempts", "first_s", "due_s", "status", "outcome", "has_used_key", "question")
+        NAME_FIELD_NUMBER: _ClassVar[int]
         ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+        UNSAFE_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
         FIRST_S_FIELD_NUMBER: _ClassVar[int]
         DUE_S_FIELD_NUMBER: _ClassVar[int]
+        STATUS_FIELD_NUMBER: _ClassVar[int]
+        OUTCOME_FIELD_NUMBER: _ClassVar[int]
+        HAS_USED_KEY_FIELD_NUMBER: _ClassVar[int]
+        QUESTION_FIELD_NUMBER: _ClassVar[int]
+        name: str
+        attempts: int
+        unsafe_attempts: int
+        first_s: float
+        due_s: float
+        status: str
+        outcome: bytes
+        has_used_key: bool
+        question: int
+        def __init__(self, name: _Optional[str] = ..., attempts: _Optional[int] = ..., unsafe_attempts: _Optional[int] = ..., first_s: _Optional[float] = ..., due_s: _Optional[float] = ..., status: _Optional[str] = ..., outcome: _Optional[bytes] = ..., has_used_key: bool = ..., question: _Optional[int] = ...) -> None: ...
+    class Retried(_message.Message):
+        __slots__ = ("number", "error", "steps")
+        NUMBER_FIELD_NUMBER: _ClassVar[int]
         ERROR_FIELD_NUMBER: _ClassVar[int]
         STEPS_FIELD_NUMBER: _ClassVar[int]
         number: int
-        attempts: int
-        first_s: float
-        due_s: float
         error: str
         steps: _containers.RepeatedCompositeFieldContainer[TurnRecord.Step]
-        def __init__(self, number: _Optional[int] = ..., attempts: _Optional[int] = ..., first_s: _Optional[float] = ..., due_s: _Optional[float] = ..., error: _Optional[str] = ..., steps: _Optional[_Iterable[_Union[TurnRecord.Step, _Mapping]]] = ...) -> None: ...
+        def __init__(self, number: _Optional[int] = ..., error: _Optional[str] = ..., steps: _Optional[_Iterable[_Union[TurnRecord.Step, _Mapping]]] = ...) -> None: ...
     class ToolCalled(_message.Message):
         __slots__ = ("own_key", "path", "digest", "first_key", "awaits_retry", "arguments", "id_salt", "needs_new_ids")
         OWN_KEY_FIELD_NUMBER: _ClassVar[int]
@@ -303,14 +356,14 @@ class TurnJoined(_message.Message):
     def __init__(self, answer: _Optional[bytes] = ...) -> None: ...
 
 class WakeTurn(_message.Message):
-    __slots__ = ("id", "awaited_by", "retry")
+    __slots__ = ("id", "awaited_by", "question")
     ID_FIELD_NUMBER: _ClassVar[int]
     AWAITED_BY_FIELD_NUMBER: _ClassVar[int]
-    RETRY_FIELD_NUMBER: _ClassVar[int]
+    QUESTION_FIELD_NUMBER: _ClassVar[int]
     id: str
     awaited_by: str
-    retry: int
-    def __init__(self, id: _Optional[str] = ..., awaited_by: _Optional[str] = ..., retry: _Optional[int] = ...) -> None: ...
+    question: int
+    def __init__(self, id: _Optional[str] = ..., awaited_by: _Optional[str] = ..., question: _Optional[int] = ...) -> None: ...
 
 class TurnWoken(_message.Message):
     __slots__ = ("awaited",)
@@ -386,12 +439,14 @@ class FailedTurnData(_message.Message):
     def __init__(self, asked: _Optional[_Union[TurnAsked, _Mapping]] = ..., event: _Optional[str] = ..., cause: _Optional[_Union[_frame_pb2.Cause, _Mapping]] = ..., hops: _Optional[int] = ..., owner: _Optional[str] = ..., errors: _Optional[bytes] = ...) -> None: ...
 
 class RetryTurn(_message.Message):
-    __slots__ = ("id", "force")
+    __slots__ = ("id", "force", "resolution")
     ID_FIELD_NUMBER: _ClassVar[int]
     FORCE_FIELD_NUMBER: _ClassVar[int]
+    RESOLUTION_FIELD_NUMBER: _ClassVar[int]
     id: str
     force: bool
-    def __init__(self, id: _Optional[str] = ..., force: bool = ...) -> None: ...
+    resolution: _calls_pb2.CallResolution
+    def __init__(self, id: _Optional[str] = ..., force: bool = ..., resolution: _Optional[_Union[_calls_pb2.CallResolution, str]] = ...) -> None: ...
 
 class RetryStarted(_message.Message):
     __slots__ = ("id",)

@@ -6,16 +6,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from agentbus.storage.turns._codec import HEAD, decode, encode
-from agentbus.storage.turns._machine import (
-    Entry,
-    PartEntry,
-    ReplayState,
-    StepFinished,
-    StepId,
-    StepStarted,
-    TurnClaimed,
-    TurnEnded,
-)
+from agentbus.storage.turns._machine import Entry, PartEntry, StepFinished, StepId, StepStarted, TurnClaimed, TurnEnded
+from agentbus.storage.turns._replay_state import ReplayState
 
 Act = tuple[str, str]
 """What a handler does: ``part`` and its text, ``step`` and its name, or ``pieces`` and the name of such a step."""

@@ -1,0 +1,224 @@
+"""Makes the attempts at one step, and decides whether an error is waited out.
+
+Each attempt is a `RecordedAttempt` with the same key. Only the innermost step waits, because its enclosing steps would
+multiply its patience. The steps of agentbus itself make one attempt, and wait within their functions if they need to.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Generator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any
+
+from ..._support._error_attributes import is_marked
+from ..._support._failure_classification import classify, is_fatal
+from ..._support._http_errors import http_failure_of
+from ..._support._repeatable_errors import never_began
+from ..._support._unknown_outcomes import UNKNOWN_OUTCOME, has_unknown_outcome, is_inconclusive
+from ...agents._handler_context import Context
+from ...agents._repetition._recorded_attempt import RecordedAttempt
+from ...errors import Busy
+from ._machine import StepId
+from ._model import TurnInterrupted
+from ._outage_waits import GIVEN_UP, StepOutage, is_outage
+from ._step_errors import StepErrors, reasons_of
+from ._step_matching import Match, StepMatcher
+from ._step_outcomes import decode_typed, encode_typed
+from ._step_scope import StepScope
+from ._stop_errors import label_of
+from ._turn_facts import JournalRecords, TurnFacts
+from ._waiting import is_within_work
+
+_KEY_IN_USE = (409, 425)
+"""The statuses with which a server answers a retry while it still works on the earlier attempt."""
+_TURNED_AWAY = (429, 503, 529)
+
+
+@dataclass(slots=True, eq=False)
+class StepCall:
+    """One call of a step. The steps of agentbus itself are matched only by position, and have no `match`.
+
+    Attributes:
+        called_s: The loop time of the call.
+        has_outer_key: Whether the call has received the key of its handler or of its enclosing step.
+    """
+
+    step: StepId
+    outer: StepScope
+    match: Match | None = None
+    matcher: StepMatcher | None = None
+    called_s: float = 0.0
+    has_outer_key: bool = False
+
+    @property
+    def is_message(self) -> bool:
+        """Whether the step only sends a message of the handler."""
+        return self.match is not None and self.match.call.ordinal is not None
+
+
+class StepAttempt(RecordedAttempt):
+    """An attempt within a turn. Each replay gets a step's stored error again, so a reaction to it can be repeated."""
+
+    def __init__(self, facts: TurnFacts, errors: StepErrors, path: str, clock: Callable[[], float]) -> None:
+        super().__init__(JournalRecords(facts), path, clock, lambda: None, facts.stop)
+        self._errors = errors
+
+    def _is_refusal(self, error: BaseException) -> bool:
+        return self._errors.step_of(error) is not None or super()._is_refusal(error)
+
+
+class StepAttempts:
+    """Use it as in ``while await attempts.begin(): ...; await attempts.end(result_or_error)``.
+
+    Args:
+        rewind: Prepares the steps within a path for another attempt.
+
+    Attributes:
+        scope: The scope of the latest attempt.
+        value: The result or the error of the latest attempt.
+        has_used_key: Whether an attempt may have used the key, or sent a message.
+    """
+
+    scope: StepScope
+    _recorded: StepAttempt
+
+    def __init__(
+        self,
+        ctx: Context,
+        facts: TurnFacts,
+        errors: StepErrors,
+        call: StepCall,
+        patience_s: float | None,
+        rewind: Callable[[str], None],
+    ) -> None:
+        self._clock = ctx.clock
+        self._facts = facts
+        self._errors = errors
+        self._call = call
+        self._rewind = rewind
+        self._outage: StepOutage | None = None
+        self._is_over = False
+        self._is_retry = False  # whether an earlier attempt may have had the key
+        self._has_begun = False
+        self.value: Any = None
+        self.has_used_key = call.has_outer_key
+        if (match := call.match) is not None:
+            label = label_of(match.call)
+            self._outage = StepOutage(ctx, facts, label, call.step.path, patience_s, may_park=not is_within_work())
+            self._is_retry = match.is_recorded or bool(match.call.reused_key)
+            last = self._outage.last  # An attempt that was interrupted has left no trace of its key.
+            self.has_used_key |= last.has_used_key if last.attempts else self._is_retry
+
+    @property
+    def is_retry(self) -> bool:
+        """Whether an attempt has preceded the running one."""
+        return self._is_retry
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether an attempt has failed, and the step has not ended."""
+        return self._outage is not None and self._outage.attempts > 0
+
+    def stop_waiting(self) -> None:
+        """End the step with its present error, or else with the outcome of its running attempt."""
+        if self._outage is not None:
+            self._outage.interrupt()
+
+    def close(self) -> None:
+        """Record that the step has ended."""
+        if self._outage is not None:
+            self._outage.reset()
+
+    async def begin(self) -> bool:
+        """Wait until an attempt is due, and return False if the step ends with `value` instead."""
+        if self._is_over:
+            return False
+        self._rewind(self._call.step.path)
+        self._is_retry |= self._has_begun
+        self.scope = self._new_scope()
+        if self._outage is not None and self._outage.attempts and not await self._outage.wait():
+            if not self._has_begun:
+                assert self._call.match is not None
+                self.value = decode_typed(
+                    self._outage.last.outcome, "a step", self._call.match.source, None, lambda _: None
+                )
+            return False
+        self._has_begun = True
+        self._recorded = StepAttempt(self._facts, self._errors, self.scope.key_path, self._clock)
+        self._recorded.start()
+        return True
+
+    def _new_scope(self) -> StepScope:
+        """A retry that the handler has called uses the key of an earlier step."""
+        path, outer, match = self._call.step.path, self._call.outer, self._call.match
+        if match is not None and (key_path := match.call.reused_key):
+            retries = [each for each in self._facts.replay.reusing_paths.get(key_path, ()) if each != path]
+            scope = outer.inner(path, key_path, [key_path, *retries], match.call.id_salt)
+        else:
+            scope = outer.inner(path)
+        scope.task = asyncio.current_task()
+        scope.is_within_step |= match is not None
+        return scope
+
+    @contextmanager
+    def entered(self) -> Generator[None]:
+        """Enclose the code of the attempt."""
+        try:
+            with self.scope.entered(), self._recorded.entered():
+                yield
+        except asyncio.CancelledError:
+            self.has_used_key |= self._call.is_message or self._recorded.record.has_effect
+            raise
+
+    async def end(self, value: Any) -> None:
+        """End the attempt with its result or its error. Raises the error that stops the turn."""
+        self.value = value
+        error = value if isinstance(value, Exception) else None
+        self._is_over = True
+        self._facts.waits.hand_over_after(error)
+        self._facts.raise_if_over()
+        await self._recorded.finish(error)
+        record = self._recorded.record
+        if error is None:
+            self.has_used_key = True
+            return
+        self.has_used_key |= not never_began(error) if self._call.is_message else record.has_effect
+        if self._is_retry and is_inconclusive(error):
+            vars(error)[UNKNOWN_OUTCOME] = True
+        if self._outage is None or record.undo or self._is_passed_on(error):
+            return
+        is_known_outage = self._is_outage(error)
+        if is_known_outage or (classify(error).unrecognized and has_unknown_outcome(error) and not is_fatal(error)):
+            assert self._call.match is not None
+            has_key = record.has_read_key or any(each.route.verb != "step" for each in record.calls)
+            is_safe = has_key or self._call.has_outer_key or self._call.is_message or _is_turned_away(error)
+            self._is_over = not await self._outage.failed(
+                error,
+                encode_typed(error, self._call.match.source),
+                has_used_key=self.has_used_key,
+                is_bounded=not (is_known_outage and is_safe),
+            )
+
+    def _is_passed_on(self, error: Exception) -> bool:
+        """Return whether an inner step, a model call or a tool call has had the chance to wait for this error."""
+        has_given_up = any(is_marked(each, GIVEN_UP) for each in reasons_of(error))
+        return has_given_up or self._errors.is_stored(error, self.scope.path)
+
+    def _is_outage(self, error: Exception) -> bool:
+        if is_outage(error) or isinstance(error, TurnInterrupted):  # A repeated request joins the interrupted turn.
+            return True
+        return self._is_retry and any(_status(each) in _KEY_IN_USE for each in reasons_of(error))
+
+
+def _status(error: BaseException) -> int:
+    response = http_failure_of(error)
+    return response.status if response else 0
+
+
+def _is_turned_away(error: BaseException) -> bool:
+    """Return whether an outage has kept the failed call from starting."""
+    innermost = (each for each in reasons_of(error) if not isinstance(each, BaseExceptionGroup))
+    check = all if isinstance(error, BaseExceptionGroup) else any
+    return check(never_began(each) or isinstance(each, Busy) or _status(each) in _TURNED_AWAY for each in innermost)

@@ -1,0 +1,141 @@
+"""Finds the step of each call in a running turn, and holds back a new step until the replay has caught up."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import NamedTuple
+
+from ...agents._repetition._model import Period, Resolution
+from ...agents._repetition._recorded_attempt import RecordedAttempt
+from ...agents._repetition._running import RUNNING
+from ...messaging._durable._retry_policy import PATIENCE_S
+from ._call_arguments import CallArguments, CallSource
+from ._completion_order import CompletionOrder
+from ._machine import StepCalled, StepId
+from ._step_attempts import StepCall
+from ._step_matching import Match, StepMatcher
+from ._step_scope import StepScope
+from ._stop_errors import differing_step, uncancelled_step
+from ._turn_facts import TurnFacts
+
+WAIT_S = 60.0
+"""How long other tasks may take to reach a recorded step, or to cancel a step again."""
+POLL_S = 0.25
+
+
+class CallSite(NamedTuple):
+    """The task that has called a step, and the exception that it was handling. Another task may await the call."""
+
+    task: asyncio.Task[object] | None
+    handled: BaseException | None
+
+    @classmethod
+    def here(cls, scope: StepScope) -> CallSite:
+        try:
+            return cls(asyncio.current_task(), scope.handled_error())
+        except RuntimeError:  # The thread has no event loop.
+            return cls(None, scope.handled_error())
+
+
+class StepLookup:
+    """Matches the calls of one run of a handler.
+
+    Args:
+        clock: Returns the Unix time.
+        checks_keys: Whether two steps must not receive the same key as an argument.
+    """
+
+    def __init__(
+        self, facts: TurnFacts, order: CompletionOrder, agent: object, clock: Callable[[], float], *, checks_keys: bool
+    ) -> None:
+        self._facts = facts
+        self._order = order
+        self._agent = agent
+        self._clock = clock
+        self._checks_keys = checks_keys
+        self._started_s = clock()
+        self._matchers: dict[str, StepMatcher] = {}  # by the paths of their scopes
+        self._awaited_cancellations = 0
+
+    def matcher(self, scope: StepScope) -> StepMatcher:
+        """Return the matcher for the steps within a scope."""
+        if scope.path not in self._matchers:
+            self._matchers[scope.path] = StepMatcher(scope, self._facts, self._agent)
+        return self._matchers[scope.path]
+
+    def rewind(self, path: str) -> None:
+        """Match the calls within `path` from the start again."""
+        for each in [each for each in self._matchers if each.startswith(path)]:
+            del self._matchers[each]
+
+    def check_end(self, scope: StepScope) -> None:
+        """See `StepMatcher.check_end`."""
+        if scope.earlier_paths or scope.path in self._facts.replay.calls_by_scope:
+            self.matcher(scope).check_end()
+
+    def describe(self, name: str, source: CallSource, outer: StepScope, site: CallSite) -> Match:
+        """Describe a call, which has no step yet."""
+        arguments = CallArguments(source, self._agent, Period(self._started_s, self._clock()))
+        call = StepCalled(
+            StepId(outer.path + name, 0),
+            arguments.tie_breaker,
+            arguments=arguments.stored(),
+            scope=outer.path,
+            is_direct=asyncio.current_task() is outer.task,
+            is_reaction=site.handled is not None,
+        )
+        return Match(call, source, arguments, site.handled, site.task)
+
+    async def match(self, found: Match, outer: StepScope) -> StepCall:
+        """Give a call its recorded step, or else a new step. Raises the error that stops the turn."""
+        called_s = asyncio.get_running_loop().time()
+        matcher = self.matcher(outer)
+        if not matcher.find(found):
+            missing = await self._wait_for_missing(matcher, found) if matcher.missing(found) else []
+            if missing:
+                matcher.take(found, self._replaced_step(found, missing))
+            else:
+                matcher.add(found)
+        has_outer_key = bool(outer.read_key) and found.arguments.contains(outer.read_key)
+        if has_outer_key and self._checks_keys and found.call.ordinal is None:
+            matcher.receives_key(found)
+        if isinstance(attempt := RUNNING.get(), RecordedAttempt):
+            attempt.step_called(found.call.key_path)
+        return StepCall(found.call.step, outer, found, matcher, called_s, has_outer_key)
+
+    async def _wait_for_missing(self, matcher: StepMatcher, found: Match) -> list[StepCalled]:
+        """Give other tasks the time to reach the recorded steps, and return the steps that are still missing."""
+        with self._facts.waits.open_work():
+            await self._order.wait_to_start()
+            waited_s = 0.0
+            while (missing := matcher.missing(found)) and waited_s < WAIT_S:
+                if found.call.is_direct and missing[0].is_direct:
+                    break  # Only this task could reach it.
+                await asyncio.sleep(POLL_S)
+                waited_s = 0.0 if self._awaited_cancellations else waited_s + POLL_S
+                self._facts.raise_if_over()
+        return missing
+
+    def _replaced_step(self, found: Match, missing: list[StepCalled]) -> StepCalled:
+        """Return the recorded step that an operator has put in the place of a differing call."""
+        for call in missing:
+            if call.ordinal is None:
+                fits = found.call.ordinal is None
+            else:
+                is_known = call.payload is not None or self._facts.replay.has_finished(call.step)
+                fits = is_known and call.step.name == found.call.step.name
+            if fits and call.resolution is Resolution.RECORDED:
+                return call
+        raise self._facts.stop(differing_step(missing[0], found.call))
+
+    async def wait_for_cancellation(self, found: Match) -> None:
+        """Hold back a step without which the handler has continued, until the replay cancels the step again."""
+        after_s = self._facts.replay.failures[found.call.step].cancelled_after_s
+        self._awaited_cancellations += 1
+        try:
+            await asyncio.sleep(WAIT_S + (PATIENCE_S if after_s is None else after_s))
+        finally:
+            self._awaited_cancellations -= 1
+        if found.call.resolution is None:
+            raise self._facts.stop(uncancelled_step(found.call))
