@@ -2,21 +2,13 @@
 
 from __future__ import annotations
 
-from ..errors import AgentBusError, AnswerBroken, ModelUnavailable, NoBids, NoResponders, NotConnected
-from ._error_attributes import is_marked
+from ..errors import AgentBusError, NoBids, NoResponders, NotConnected
 from ._outage_errors import is_connect_error
 
 REPEATABLE = "__agentbus_repeatable__"
 """The attribute that marks the error of a model call, or of a tool call that may be repeated."""
-UNREPEATABLE = "__agentbus_unrepeatable__"
-"""The attribute that marks the error of a durable turn whose reopening may repeat an effect."""
 HANDLER_STARTED = "__agentbus_handler_started__"
 """The attribute of a received error that holds whether the receiver's handler may have started."""
-
-
-def is_repeatable(error: BaseException) -> bool:
-    """Return whether a model call or an idempotent tool has raised this error."""
-    return isinstance(error, ModelUnavailable | AnswerBroken) or is_marked(error, REPEATABLE)
 
 
 def never_began(error: BaseException) -> bool:

@@ -15,6 +15,7 @@ from ._fault_plans import PlannedFault
 from ._service_fault_plans import ServiceFaultPlanner
 from ._simulation import LIMIT_S, Simulation
 from ._simulation_errors import NotDeterministic
+from ._simulation_event_log import Event
 
 Scenario = Callable[[Simulation], Coroutine[Any, Any, object]]
 
@@ -114,17 +115,13 @@ class Trial(Simulation):
     def check_determinism(self) -> None:
         """Repeat this run, and raise `NotDeterministic` if its events or its outcome differ."""
         again = self.repeat(self.plan)
-        for first, second in zip_longest(self._course(), again._course()):
-            if first != second:
+        for first, second in zip_longest([self.outcome, *self.log], [again.outcome, *again.log]):
+            if _without_content(first) != _without_content(second):
                 raise NotDeterministic(
                     "the scenario is not deterministic, so its failures cannot be replayed. Create all of its state "
                     "inside the scenario, and use ctx.rng and ctx.clock() instead of uuid, secrets and time.\n"
                     f"Two runs of {self._constructor_call()} differ here:\n  {first}\n  {second}"
                 ) from self.failure or again.failure
-
-    def _course(self) -> list[object]:
-        """Return the outcome and the events. Their content is left out, because it may hold the time or a UUID."""
-        return [self.outcome, *(event._replace(size=0, digest=0) for event in self.log)]
 
     def explained(self, heading: str) -> BaseException:
         """Return the failure, with the fault report in place of the long note that `Simulation.run` has added."""
@@ -134,6 +131,11 @@ class Trial(Simulation):
         lines = [heading, *story, *(_hints(failure, self.injected) if self.injected else ()), "To replay it:"]
         failure.__notes__[-1] = "\n".join([*lines, f"  {self.replay_line}"])
         return failure
+
+
+def _without_content(entry: object) -> object:
+    """A message may hold the system time or a UUID, and a subject may hold a digest of such a message."""
+    return entry._replace(subject="", size=0, digest=0) if isinstance(entry, Event) else entry
 
 
 def _is_test_failure(error: BaseException) -> bool:

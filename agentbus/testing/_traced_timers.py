@@ -34,6 +34,7 @@ _HANDLER_MODULES = frozenset(
         "agentbus.conversations.tools._outages",
         "agentbus.runtime._work._work_executor",
         "agentbus.agents._handler_context",
+        "agentbus.storage.turns._outage_waits",
         "agentbus.storage.turns._sleeping",
     }
 )

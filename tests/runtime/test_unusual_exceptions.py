@@ -8,7 +8,7 @@ import pytest
 from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Agent, cooperative, on, rpc
-from agentbus._support._repeatable_errors import is_repeatable, never_began
+from agentbus._support._repeatable_errors import never_began
 from agentbus.entities import Entity
 from agentbus.errors import AgentBusError, Refused
 from agentbus.messaging._encoding._serialization import to_failure
@@ -158,7 +158,6 @@ def test_error_reply_equals_the_reply_for_an_ordinary_class(base, unusual):
     ordinary = type("ApiError", (base,), {})()
     assert to_failure(error) == to_failure(ordinary)
     assert never_began(error) == never_began(ordinary)
-    assert not is_repeatable(error)
 
 
 @pytest.mark.parametrize("error", [RaisingLookup, AnyAttribute, Frozen])

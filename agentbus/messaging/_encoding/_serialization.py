@@ -16,7 +16,7 @@ from google.protobuf.message import DecodeError, EncodeError, Message
 
 from ..._support._error_attributes import is_marked
 from ..._support._failure_classification import FATAL, REMOTE_REFUSAL, UNRECOGNIZED, FailureKind, classify, is_fatal
-from ..._support._repeatable_errors import HANDLER_STARTED, UNREPEATABLE
+from ..._support._repeatable_errors import HANDLER_STARTED
 from ..._support._retry_after import RetryAfter, retry_after_of
 from ..._support._unknown_outcomes import INCONCLUSIVE, UNKNOWN_OUTCOME, has_unknown_outcome, is_inconclusive
 from ..._text._strings import clip
@@ -226,8 +226,6 @@ def to_failure(error: BaseException, room: int = 1 << 20) -> Failure:
         failure.retry_at_s = wait.until_s
     if is_fatal(error):
         failure.fatal = True
-    if is_marked(error, UNREPEATABLE):
-        failure.unrepeatable = True
     if not retryable and has_unknown_outcome(error):
         failure.outcome_unknown = True
     if not retryable and is_inconclusive(error):
@@ -258,8 +256,6 @@ def as_error(payload: bytes) -> AgentBusError:
         setattr(error, ID_ACCEPTED, True)
     if failure.fatal:
         setattr(error, FATAL, True)
-    if failure.unrepeatable:
-        setattr(error, UNREPEATABLE, True)
     setattr(error, HANDLER_STARTED, not (isinstance(error, Busy) and is_rejected(payload)))
     if failure.outcome_unknown:
         setattr(error, UNKNOWN_OUTCOME, True)

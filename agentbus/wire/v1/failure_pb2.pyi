@@ -5,7 +5,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Failure(_message.Message):
-    __slots__ = ("kind", "text", "error_type", "retryable", "needs_stream", "not_started", "refusal", "in_cycle", "id_accepted", "retry_after_s", "retry_at_s", "fatal", "interrupted", "outcome_unknown", "inconclusive", "unrecognized", "unrepeatable")
+    __slots__ = ("kind", "text", "error_type", "retryable", "needs_stream", "not_started", "refusal", "in_cycle", "id_accepted", "retry_after_s", "retry_at_s", "fatal", "interrupted", "outcome_unknown", "inconclusive", "unrecognized")
     KIND_FIELD_NUMBER: _ClassVar[int]
     TEXT_FIELD_NUMBER: _ClassVar[int]
     ERROR_TYPE_FIELD_NUMBER: _ClassVar[int]
@@ -22,7 +22,6 @@ class Failure(_message.Message):
     OUTCOME_UNKNOWN_FIELD_NUMBER: _ClassVar[int]
     INCONCLUSIVE_FIELD_NUMBER: _ClassVar[int]
     UNRECOGNIZED_FIELD_NUMBER: _ClassVar[int]
-    UNREPEATABLE_FIELD_NUMBER: _ClassVar[int]
     kind: str
     text: str
     error_type: str
@@ -39,8 +38,7 @@ class Failure(_message.Message):
     outcome_unknown: bool
     inconclusive: bool
     unrecognized: bool
-    unrepeatable: bool
-    def __init__(self, kind: _Optional[str] = ..., text: _Optional[str] = ..., error_type: _Optional[str] = ..., retryable: bool = ..., needs_stream: bool = ..., not_started: bool = ..., refusal: bool = ..., in_cycle: bool = ..., id_accepted: bool = ..., retry_after_s: _Optional[int] = ..., retry_at_s: _Optional[int] = ..., fatal: bool = ..., interrupted: bool = ..., outcome_unknown: bool = ..., inconclusive: bool = ..., unrecognized: bool = ..., unrepeatable: bool = ...) -> None: ...
+    def __init__(self, kind: _Optional[str] = ..., text: _Optional[str] = ..., error_type: _Optional[str] = ..., retryable: bool = ..., needs_stream: bool = ..., not_started: bool = ..., refusal: bool = ..., in_cycle: bool = ..., id_accepted: bool = ..., retry_after_s: _Optional[int] = ..., retry_at_s: _Optional[int] = ..., fatal: bool = ..., interrupted: bool = ..., outcome_unknown: bool = ..., inconclusive: bool = ..., unrecognized: bool = ...) -> None: ...
 
 class AgentFailed(_message.Message):
     __slots__ = ("agent", "node", "behavior", "error_type", "text", "count", "decision")
