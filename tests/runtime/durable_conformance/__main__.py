@@ -4,20 +4,14 @@ import sys
 from collections import Counter
 
 from .columns import COLUMNS, PROMISES
-from .entries import Inherent, ReleasedRule
 from .kinds import ROWS
 from .table import CELLS
 
-MEANINGS = {"ok": "right", "inh": "inherent", "rel": "released rule"}
+MEANINGS = {"ok": "right", "inh": "inherent"}
 
 
 def mark_of(cell):
-    match cell.entry and cell.entry.cause:
-        case Inherent():
-            return "inh"
-        case ReleasedRule():
-            return "rel"
-    return "ok"
+    return "ok" if cell.entry is None else "inh"
 
 
 def table_lines():

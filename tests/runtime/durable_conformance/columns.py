@@ -325,7 +325,7 @@ async def sender_takeover(fleet):
 
 @column(6, Outcome.SAME_KEY, nested(HANDLERS, RECEIVERS))
 async def retry_middleware(fleet):
-    """A sender with `stable_request_ids` fails after it has sent the work, and `retry()` repeats its handler."""
+    """A sender fails after it has sent the work, and `retry()` repeats its handler."""
     attempts = []
 
     async def fail_once(ctx):
@@ -334,7 +334,6 @@ async def retry_middleware(fleet):
             raise Busy("the warehouse is busy")
 
     fleet.after_sending = fail_once
-    fleet.stable_request_ids = True
     fleet.sender_options = {"middleware": (retry(),)}
     await fleet.start(workers=1)
     fleet.submit("a")

@@ -40,15 +40,13 @@ class Run:
 class Fleet:
     """The nodes of one row. A scenario may change the settings before it calls `start`."""
 
-    def __init__(self, sim, row, *, strict=False):
+    def __init__(self, sim, row):
         self.sim = sim
         self.row = row
-        self.strict = strict  # whether all agents set `strict_idempotency`
         # Settings.
         self.deadline_s = None  # of live work
         self.after_sending = do_nothing  # The sender's handler ends by awaiting this function with its context.
         self.sender_options = {}
-        self.stable_request_ids = False
         # Observations.
         self.runs = []
         self.done = []  # the name of the work, for each run that has returned
@@ -84,12 +82,9 @@ class Fleet:
             await self.after_sending(ctx)
 
         sender_class = self.row.sender.define(Order, handle, **self.sender_options)
-        sender_class.stable_request_ids = self.stable_request_ids or self.strict
         self.sender = await self._add_node("sender", self.row.sender, sender_class())
 
     async def _add_node(self, role, kind, agent):
-        if self.strict:
-            type(agent).strict_idempotency = True
         name = f"{role}{next(self._node_numbers)}"
         await self.sim.node(name, agents={name if kind.named_by_node else role: agent})
         return name

@@ -136,7 +136,7 @@ def workflow(message_type, handle, **options):
             except HandlerFailed as error:
                 if error.error_type != "TimeoutError":
                     raise
-                await ctx.step("work", self.work, message, ctx)  # Programs repeat a step after a timeout.
+                await ctx.step("work", self.work, message, ctx)  # Only the releases in tests/released get here.
 
         async def work(self, message, ctx):
             await handle(message, ctx)

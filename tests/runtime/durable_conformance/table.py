@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from agentbus.testing import Simulation
 
 from .columns import COLUMNS, Column
-from .entries import ENTRIES, ReleasedRule
+from .entries import ENTRIES
 from .fleet import Fleet
 from .kinds import Row
 
@@ -24,23 +24,20 @@ class Cell:
     def entry(self):
         return next((each for each in ENTRIES if each.column is self.column and self.row in each.rows), None)
 
-    def recorded_outcome(self, strict=False):
-        """Return the cell's outcome. Pass `strict` only where `strict_idempotency` replaces the released rule."""
-        entry = self.entry
-        if entry is None or (strict and isinstance(entry.cause, ReleasedRule)):
-            return self.column.expected
-        return entry.outcome
+    @property
+    def recorded_outcome(self):
+        return self.column.expected if self.entry is None else self.entry.outcome
 
-    async def observe(self, sim, strict=False):
-        async with aclosing(Fleet(sim, self.row, strict=strict)) as fleet:
+    async def observe(self, sim):
+        async with aclosing(Fleet(sim, self.row)) as fleet:
             return await self.column.scenario(fleet)
 
-    def check(self, signed, strict=False):
+    def check(self, signed):
         """Run the cell. The comparison is inside the simulation, so that a failure shows the logged warnings."""
 
         async def scenario(sim):
-            outcome = await self.observe(sim, strict)
-            recorded = self.recorded_outcome(strict)
+            outcome = await self.observe(sim)
+            recorded = self.recorded_outcome
             assert outcome is recorded, (
                 f"{self.name} gives {outcome.name} ({outcome.value}) instead of {recorded.name}. "
                 "If you have fixed this cell, update entries.py."

@@ -5,8 +5,6 @@ from pathlib import Path
 import pytest
 
 from agentbus import Backoff
-from agentbus.errors import Busy
-from agentbus.middleware import retry
 from tests.entities.journal import simulated
 
 from .shop import KINDS, Invoice, Order, Shop, calls_in_state, invoice_ids, raising, sleeping
@@ -97,20 +95,6 @@ async def chosen_id(sim, kind):
     return {1: "one event", 2: "two events"}[len(ids)]
 
 
-async def events_of_repeated_calls(sim, kind):
-    """The calls share an attempt number. With equal ids, a call could not publish again what a failed call undid."""
-    fail = raising(Busy, times=1)
-
-    async def handler(order, ctx):
-        await ctx.publish(Invoice(), durable=True)
-        await fail(order, ctx)
-
-    ids = await invoice_ids(sim)
-    await Shop(kind, handler, middleware=(retry(2),)).start(sim)
-    await sim.sleep(5)
-    return {2: "for each call", 1: "once"}[len(ids)]
-
-
 async def late_duplicate(sim, kind):
     shop = Shop(kind, sleeping(0))
     client = await shop.start(sim, 0)
@@ -130,9 +114,6 @@ ROWS = {
     "When the node restarts, the remaining delay before a retry": delay_after_stop,
     "The number of crashes after which an event becomes a dead letter is": crashes_until_dead_letter,
     "Two handlers that publish with the same `id=` store": chosen_id,
-    "If the `retry` middleware repeats a handler without `strict_idempotency`, the handler's events are published": (
-        events_of_repeated_calls
-    ),
     "Without the `dedupe` middleware, an event whose id is repeated after the broker's duplicate window is": (
         late_duplicate
     ),

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from .columns import COLUMNS, PROMISES, crash, large_batch
-from .entries import ENTRIES, STEP_IS_NOT_REPEATED, Inherent, ReleasedRule
+from .entries import ENTRIES
 from .kinds import ENTITY_EVENT, ENTITY_REQUEST, EVENT, JOB, REQUEST, STEP, Row, direct
 from .table import CELLS, Cell
 
@@ -30,21 +30,6 @@ def test_cell(cell, signed):
     cell.check(signed)
 
 
-def strict_cases():
-    """CI runs only the cells that the switch changes, because tests/runtime/repetitions covers the others."""
-    for cell in CELLS:
-        if cell.column.promise == 6 or (cell.entry and cell.entry.cause is STEP_IS_NOT_REPEATED):
-            is_changed = cell.recorded_outcome(strict=True) is not cell.recorded_outcome()
-            yield pytest.param(cell, id=cell.name, marks=[] if is_changed else [pytest.mark.extended])
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("signed", [False, True], ids=["unsigned", "signed"])
-@pytest.mark.parametrize("cell", list(strict_cases()))
-def test_cell_with_strict_idempotency(cell, signed):
-    cell.check(signed, strict=True)
-
-
 def test_columns_cover_every_promise():
     assert {column.promise for column in COLUMNS} == set(PROMISES)
 
@@ -58,19 +43,12 @@ def test_entries_differ_from_the_expected_outcome():
     assert [entry.column.name for entry in ENTRIES if entry.outcome is entry.column.expected or not entry.rows] == []
 
 
-def test_released_rules_quote_the_manual():
-    rules = {entry.cause for entry in ENTRIES if isinstance(entry.cause, ReleasedRule)}
-    pages = {rule.page: " ".join((GUIDES / rule.page).read_text("utf-8").split()) for rule in rules}
-    assert [rule for rule in rules if rule.quote not in pages[rule.page]] == []
-
-
 def test_guide_to_failures_states_the_promises_with_exactly_their_inherent_exceptions():
     page = (GUIDES / "failures.md").read_text("utf-8")
     rows = re.findall(r"^\| (\d)\. (.+?) \| .+ \| (.+) \|$", page, re.MULTILINE)
     assert {int(number): title for number, title, _ in rows} == PROMISES
     for number, _, exceptions in rows:
-        causes = [entry.cause for entry in ENTRIES if entry.column.promise == int(number)]
-        reasons = dict.fromkeys(cause.reason for cause in causes if isinstance(cause, Inherent))
+        reasons = dict.fromkeys(entry.reason for entry in ENTRIES if entry.column.promise == int(number))
         assert exceptions == (" ".join(reasons) or "None.")
 
 
