@@ -20,7 +20,7 @@ from .shop import Shop, raising, sleeping
     [
         (KeyError, {}, [0.2, 0.4, 0.8, 1.6]),
         (Refused, {}, [0.2, 0.4, 0.8, 1.6]),
-        (asyncio.CancelledError, {}, [0.2, 0.4, 0.8, 1.6]),
+        (asyncio.CancelledError, {"backoff": Backoff()}, [0.2, 0.4, 0.8, 1.6]),
         (KeyError, {"backoff": Backoff(first_s=0.5, factor=3.0, max_s=2.0)}, [0.5, 1.5, 2.0, 2.0]),
         (KeyError, {"max_deliver": 1}, []),
         (ConnectionError, {"max_deliver": 3}, [0.2, 0.4]),

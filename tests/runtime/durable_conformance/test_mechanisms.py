@@ -6,7 +6,7 @@ from random import randbytes
 import pytest
 
 from agentbus import StreamLimits
-from agentbus._support import _failure_classification
+from agentbus._support._http_errors import HttpFailure
 from agentbus.entities import _entity
 from agentbus.entities._model import PARTITIONS
 from agentbus.entities._placement import CopyView
@@ -28,7 +28,7 @@ def node_options(**options):
 NO_REBALANCING = (CopyView, "share", lambda self: set(range(PARTITIONS)))
 NO_DRAINING = node_options(drain_s=0.001)
 NO_WAITING_FOR_OUTAGES = (_retry_policy.Attempts, "patient", lambda self, now_s: False)
-NO_HTTP_STATUSES = (_failure_classification, "http_failure_of", lambda error: None)
+NO_HTTP_STATUSES = (HttpFailure, "is_outage", False)
 NO_LIMIT_OF_ATTEMPTS = (_retry_policy.RetryPolicy, "spent", lambda self, attempts: False)
 NO_STORED_ATTEMPTS = (_delivery_attempt_store, "decode_page", lambda stored: {})
 NO_BACKLOG_IN_THE_LOG = node_options(durable=StreamLimits(max_messages=2))
