@@ -6,8 +6,6 @@ from dataclasses import dataclass
 from math import inf
 
 from ..messaging._durable._retry_policy import Attempts, RetryPolicy
-from ..messaging._encoding._sent._codec import decode_sent, encode_sent
-from ..messaging._encoding._sent._model import SentRecord
 
 FAILED_KEYS = 64
 FAILED_S = 60.0
@@ -24,7 +22,7 @@ class AttemptHistory:
         running: Whether the last attempt has no result yet.
         crashes: How many holders have ended without a release while the key was open.
         suspect_until: The key's last event at the takeover. Once it is handled, the key has caused no crash.
-        sent: The serialized record of the requests that `attempts` have sent.
+        sent: The requests that `attempts` have sent, if an earlier format has listed them. See `FormerSent`.
     """
 
     attempts: Attempts | None = None
@@ -66,13 +64,6 @@ class AttemptHistory:
         self._turn_to(sequence)
         self.attempts = attempts if attempts.begun else None
         self.running = False
-
-    def add_sent(self, sequence: int, record: SentRecord) -> bool:
-        """Record the requests of an attempt, and return whether any of them is new."""
-        self._turn_to(sequence)
-        before = self.sent
-        self.sent = encode_sent(decode_sent(before).merged(record))
-        return self.sent != before
 
     def _turn_to(self, sequence: int) -> None:
         if sequence != self.sequence:

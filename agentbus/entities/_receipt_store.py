@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from functools import partial
 
+from ..messaging._durable._receipt_expiry import RENEWAL_SHARE
 from ..storage import Put
 from ._codec import ReceiptDirectory, decode_receipts
 from ._large_replies import LargeReplies
@@ -16,8 +17,6 @@ from ._receipt_book import PageLimits, ReceiptBook, directory_key
 from ._store import EntityStore
 
 PAGE_BYTES = 2048
-RENEWAL_SHARE = 3 / 4
-"""A repetition renews a receipt that has less than this share of the retention left, which bounds its duplicates."""
 
 
 class ReceiptStore:

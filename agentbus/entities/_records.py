@@ -10,9 +10,6 @@ from ._machine import Partition
 from ._model import OutgoingEvent
 from ._partition_header import CommitFence
 
-MAX_SENT_BYTES = 64 << 10
-"""The space in a record for the requests of failed attempts. Requests that do not fit are kept only in memory."""
-
 
 def encode_record(partition: Partition, holder: EntityPartition) -> bytes:
     """Serialize a partition as it is without its waiting outcomes. `holder` has the fields that describe this copy."""
@@ -25,7 +22,6 @@ def encode_record(partition: Partition, holder: EntityPartition) -> bytes:
     wire.MergeFrom(holder)
     if partition.gives_up:
         wire.holder = ""
-    sent_bytes = 0
     for lane, first, attempts in partition.open_keys():
         added = wire.open.add(
             key=lane.key, first=first, last=lane.last, crashes=lane.history.crashes, time_s=lane.recorded_s
@@ -39,9 +35,7 @@ def encode_record(partition: Partition, holder: EntityPartition) -> bytes:
             added.attempts = attempts.begun
             added.charged = attempts.charged
             added.first_attempt_s = attempts.first_s
-            sent_bytes += len(lane.history.sent)
-            if sent_bytes <= MAX_SENT_BYTES:
-                added.sent = lane.history.sent
+            added.sent = lane.history.sent
     for subject, frame in partition.outbox:
         wire.outbox.add(subject=subject, frame=frame)
     return wire.SerializeToString()

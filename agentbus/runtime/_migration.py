@@ -21,7 +21,7 @@ from typing import Any
 from .._support._storage_defaults import STORAGE_S
 from .._version import __version__
 from ..errors import ConfigurationError, NotConnected, Unauthorized
-from ..messaging._durable._durable_streams import dead_spec, log_spec
+from ..messaging._durable._durable_streams import dead_spec, log_spec, seen_spec
 from ..messaging._durable._realm_event_history import history_spec
 from ..observability._loggers import get_logger
 from ..transports._format_version import (
@@ -168,6 +168,12 @@ async def _migrate_data(transport: NatsTransport, realm: str) -> None:
     dead = dead_spec(realm, StreamLimits()).name
     keeping_letters = partial(_keeping_dead_letters, log_config.get("max_age", 0))
     await jetstream_of(transport).change(dead, keeping_letters, STORAGE_S)
+    await jetstream_of(transport).change(seen_spec(realm, 1).name, _holding_records_of_calls, STORAGE_S)
+
+
+def _holding_records_of_calls(config: StreamConfig) -> StreamConfig:
+    """Return the configuration of a stream of seen events that accepts atomic batches and a time to live."""
+    return {**config, "allow_atomic": True, "allow_msg_ttl": True}
 
 
 def _keeping_dead_letters(log_age_ns: int, config: StreamConfig) -> StreamConfig:

@@ -41,6 +41,7 @@ from ._enrolment_signatures import Distrust, FormerIssuers, Issuers, NodeAtteste
 from ._graylist_flood_check import GraylistSampler
 from ._nkeys import SIGNATURE_BYTES, KeyPair, verified
 from ._pending_claim import PendingClaim
+from ._record_cipher import XChaChaCipher
 from ._replay_claim_store import ClaimStore
 from ._replay_protection import BEFORE_BOOT, CAPACITY, ReplayDetector, ReplayVerdict
 from ._shared_signatures import MAX_LEAVES, ROOT_DOMAIN, RootVerifier, merkle_tree
@@ -177,6 +178,8 @@ class Guard:
         Unauthorized: The enrolment is not valid, or is for another key.
         ConfigurationError: A duration is out of range.
     """
+
+    _record_cipher = XChaChaCipher()
 
     def __init__(
         self,

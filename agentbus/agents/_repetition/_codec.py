@@ -8,10 +8,13 @@ from __future__ import annotations
 from collections.abc import Iterable
 from operator import attrgetter
 
+from google.protobuf.message import DecodeError
+
 from ...errors import StorageFailed
 from ...wire.v1 import calls_pb2
-from ...wire.v1.calls_pb2 import CallResolution, StoredCallRecord
+from ...wire.v1.calls_pb2 import CallResolution, StoredCallRecord, WorkCalls
 from ._model import CallRecord, Period, RecordedCall, Resolution, Route
+from ._work_records import WorkRecords
 
 _WIRE_RESOLUTIONS = {
     None: calls_pb2.CALL_RESOLUTION_UNSPECIFIED,
@@ -66,6 +69,10 @@ def _encode(record: CallRecord, calls: Iterable[RecordedCall]) -> StoredCallReco
             refusal=call.refusal,
             is_undone=call.is_undone,
             resolution=encode_resolution(call.resolution),
+            receiver=call.receiver,
+            answered_s=call.answered_s,
+            stream=call.stream,
+            sequence=call.sequence,
         )
     return wire
 
@@ -106,4 +113,32 @@ def _decode_call(wire: StoredCallRecord.Call) -> RecordedCall:
         refusal=wire.refusal if wire.HasField("refusal") else None,
         is_undone=wire.is_undone,
         resolution=decode_resolution(wire.resolution),
+        receiver=wire.receiver,
+        answered_s=wire.answered_s,
+        stream=wire.stream,
+        sequence=wire.sequence,
     )
+
+
+def encode_work(work: WorkRecords, changed: Iterable[CallRecord] | None = None) -> bytes:
+    """Serialize all records of a piece of work, or else the changes to append to the previous result."""
+    records = map(encode_record, work.records.values()) if changed is None else map(encode_changes, changed)
+    wire = WorkCalls(records=records, is_stopped=work.is_stopped)
+    if changed is None:
+        wire.decision = work.decision
+        wire.forced_s = work.forced_s
+        wire.unverified_writer = work.unverified_writer
+        if work.former_letter is not None:
+            wire.former_letter = work.former_letter
+    return wire.SerializeToString()
+
+
+def decode_work(content: bytes) -> WorkRecords:
+    """Parse the concatenated results of `encode_work`. Raises `StorageFailed`."""
+    try:
+        wire = WorkCalls.FromString(content)
+        records = decode_records(wire.records)
+    except (DecodeError, UnicodeDecodeError):
+        raise StorageFailed("the stored record of an earlier attempt's calls is damaged. Restore a backup.") from None
+    former_letter = wire.former_letter if wire.HasField("former_letter") else None
+    return WorkRecords(records, wire.is_stopped, wire.decision, wire.forced_s, wire.unverified_writer, former_letter)

@@ -7,6 +7,7 @@ that holds the current time in both attempts therefore counts as equal.
 from __future__ import annotations
 
 from datetime import date, datetime
+from hashlib import blake2b
 from typing import Any
 
 from google.protobuf.message import DecodeError, Message
@@ -16,6 +17,9 @@ from ._model import Period, RecordedCall
 
 TOLERANCE_S = 1.0
 """A time may have been rounded to whole seconds."""
+WHOLE_BYTES = 64 << 10
+_EARLIEST_S = 1e9
+"""Smaller numbers are no times, which spares a vector the check of each element."""
 _TICKS_PER_SECOND = (1, 10**3, 10**6, 10**9)
 
 
@@ -35,8 +39,31 @@ def _lies_between(value: object, start_s: float, end_s: float) -> bool:
     return False
 
 
+def recorded_payload(message: Message, payload: bytes, period: Period) -> bytes:
+    """Return what a record stores for a serialized message. A large one without the current time gets a digest."""
+    return payload if len(payload) <= WHOLE_BYTES or _holds_time(message, period) else payload_digest(payload)
+
+
+def payload_digest(payload: bytes) -> bytes:
+    """Return the short form of a payload. No message starts with a zero byte, so it cannot be parsed."""
+    return b"\x00" + blake2b(payload, digest_size=32).digest()
+
+
+def _holds_time(value: Any, period: Period) -> bool:
+    if isinstance(value, Message):
+        if value.DESCRIPTOR.full_name == "google.protobuf.Timestamp":
+            return is_current_time(_seconds(value), period)
+        return any(_holds_time(each, period) for each in _fields(value).values())
+    if hasattr(value, "keys"):
+        return any(_holds_time(value[key], period) for key in value)
+    if hasattr(value, "extend"):
+        is_small = len(value) > 0 and isinstance(value[0], int | float) and max(value) < _EARLIEST_S
+        return not is_small and any(_holds_time(each, period) for each in value)
+    return is_current_time(value, period)
+
+
 def recorded_message(call: RecordedCall, like: Message) -> Message | None:
-    """Parse the content of a call, or return None if a release has changed its type too much."""
+    """Parse the content of a call, or return None if it is a digest, or if a release has changed its type too much."""
     try:
         return type(like).FromString(call.payload)
     except DecodeError:

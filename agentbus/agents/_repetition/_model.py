@@ -50,12 +50,15 @@ class RecordedCall:
 
     Attributes:
         number: The index in `CallRecord.calls`.
-        payload: The serialized message, or nothing if the call has no content to compare.
+        payload: The result of `recorded_payload`, or nothing if the call has no content to compare.
         has_effect: False once the reply or the error has proved that the call had no effect.
         reply: The serialized reply of a request without an effect, if a retry must get that reply again.
         refusal: The serialized `Failure` with which the receiver has refused the call, if a retry must get it again.
         is_undone: Whether a call with another chosen id has followed this one while an error was handled.
         resolution: An operator's decision. A retry need not repeat a call that has one.
+        receiver: The agent that has received a request, if that is known.
+        answered_s: The Unix time of the latest reply, which may have renewed the request's receipt.
+        stream, sequence: Where the broker has stored an event, if it has acknowledged that. A retry then skips it.
     """
 
     number: int
@@ -67,6 +70,10 @@ class RecordedCall:
     refusal: bytes | None = None
     is_undone: bool = False
     resolution: Resolution | None = None
+    receiver: str = ""
+    answered_s: float = 0.0
+    stream: str = ""
+    sequence: int = 0
 
     @property
     def must_be_repeated(self) -> bool:

@@ -31,10 +31,11 @@ from ..._text._strings import clip
 from ...errors import error_text
 from ...messaging._encoding._serialization import as_error, serialize, to_failure
 from ...messaging._requests._sent_call import SENT_CALL, ReplyEffect, SentCall
-from ._comparison import differs_only_in_time, recorded_message
+from ...transports._interface import Stored
+from ._comparison import WHOLE_BYTES, differs_only_in_time, payload_digest, recorded_message, recorded_payload
 from ._model import Period, RecordedCall, Resolution, Route
 from ._running import RUNNING, OutgoingCall
-from ._stop_errors import differing_call, skipped_call, undone_call, undone_work
+from ._stop_errors import differing_call, skipped_call, undone_call, undone_work, unreadable_call
 from ._stores import RecordStore
 
 T = TypeVar("T")
@@ -87,6 +88,15 @@ class RecordedAttempt:
         self._repeatable: defaultdict[Route, list[RecordedCall]] = defaultdict(list)
         for call in self.record.calls:
             self._repeatable[call.route].append(call)
+
+    def began_earlier(self, started_s: float) -> None:
+        """Register that the attempt's code has started before this object was created, outside any `except` block."""
+        self._started_s = started_s
+        self._outer_error = None
+
+    def key_was_read_earlier(self) -> None:
+        """Register that this code has read its key, while it handled no error."""
+        self._has_read_key = self.record.has_read_key = True
 
     def inner(self, path: str) -> RecordedAttempt:
         """Return an attempt at a step or a tool call within this work. The path must be unique in the whole work."""
@@ -187,18 +197,22 @@ class RecordedAttempt:
             return self._recorded_answer(call, outgoing, content)
         is_first = not self._is_earlier(call) and call not in self._failed
         had_effect = call.has_effect and not is_first
-        report = SentCall(is_first, outgoing.reply_type is not None, partial(self._note_failure, call))
+        report = SentCall(is_first, outgoing.reply_type is not None, partial(self._note_failure, call), content)
+        if call.sequence:
+            report.published = Stored(stream=call.stream, sequence=call.sequence, duplicate=True)
         before = SENT_CALL.set(report)
         try:
-            await self._record_start(call, is_reaction=handled is not None)
+            await self._record_start(call)
             result = await outgoing.send(content)
         except BaseException as error:
+            call.receiver = call.receiver or report.receiver
             call.has_effect = had_effect or (report.effect is ReplyEffect.POSSIBLE and not never_began(error))
             await self._record_error(call, error)
             raise
         finally:
             with suppress(ValueError):
                 SENT_CALL.reset(before)
+        call.receiver = report.receiver
         await self._record_result(call, result, report.effect)
         return result
 
@@ -240,13 +254,15 @@ class RecordedAttempt:
         self._note_reaction(route, handled)
         # The message is copied, because its sender may change it while the record is being stored.
         content = outgoing.message if route.id else type(outgoing.message).FromString(payload)
-        return self.record.add(route, payload, self._period()), content
+        period = self._period()
+        return self.record.add(route, recorded_payload(content, payload, period), period), content
 
     def _take_repeated(self, route: Route, payload: bytes, message: Message) -> tuple[RecordedCall, Message] | None:
         """Remove the recorded call that a message repeats from `_repeatable`, and return it with its content."""
         calls = self._repeatable[route]
+        forms = (payload, payload_digest(payload)) if calls and len(payload) > WHOLE_BYTES else (payload,)
         for call in calls:
-            if call.payload == payload:
+            if call.payload in forms:
                 calls.remove(call)
                 return call, message
         period = self._period()
@@ -260,6 +276,8 @@ class RecordedAttempt:
             if is_standing and (first := recorded_message(call, message)) is not None:
                 calls.remove(call)
                 return call, first
+            if is_standing:
+                self.stop(unreadable_call(call))
         return None
 
     async def _wait_for_missing(self, outgoing: OutgoingCall[T]) -> None:
@@ -289,11 +307,11 @@ class RecordedAttempt:
             outgoing.skip(content)
         return cast("T", outgoing.reply_type.FromString(call.reply))
 
-    async def _record_start(self, call: RecordedCall, *, is_reaction: bool) -> None:
+    async def _record_start(self, call: RecordedCall) -> None:
         if not call.has_effect:
             call.has_effect = True
             self.record.changed.add(call)
-        if self.record.changed and (is_reaction or not call.route.id):
+        if self.record.changed:
             await self._store.save(self.record)
 
     def _note_failure(self, call: RecordedCall) -> None:
@@ -313,10 +331,14 @@ class RecordedAttempt:
 
     async def _record_result(self, call: RecordedCall, result: object, effect: ReplyEffect) -> None:
         self._failed.discard(call)
+        self.record.changed.add(call)
+        call.answered_s = self._clock()
+        if isinstance(result, Stored):
+            call.stream = result.stream
+            call.sequence = result.sequence
         if effect is ReplyEffect.POSSIBLE:
             return
         call.has_effect = False
-        self.record.changed.add(call)
         if effect is ReplyEffect.NONE and isinstance(result, Message):
             call.reply = serialize(result)
             await self._store.save(self.record)  # The next effect may be a read of the key, which cannot wait.

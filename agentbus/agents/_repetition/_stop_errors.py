@@ -9,17 +9,20 @@ from ..._support._failure_classification import FATAL
 from ..._support._simulation_hooks import report_stop
 from ..._text._strings import clip
 from ...errors import HandlerFailed
+from ...messaging._durable._records._letters import Stop
 from ._comparison import recorded_message
 from ._model import RecordedCall, Route
 
 CANNOT_REPEAT = "CannotRepeat"
 """The `HandlerFailed.error_type` of stopped work."""
+RECEIPT_EXPIRED = "ReceiptExpired"
+"""That of work which has stopped because a receiver may no longer recognize a repetition."""
 SHOWN_CHARACTERS = 300
 
 
-def cannot_repeat(text: str) -> HandlerFailed:
+def cannot_repeat(text: str, error_type: str = CANNOT_REPEAT) -> HandlerFailed:
     """Return the error of stopped work. No caller retries it."""
-    error = HandlerFailed(text, error_type=CANNOT_REPEAT)
+    error = HandlerFailed(text, error_type=error_type)
     setattr(error, FATAL, True)
     report_stop(error)
     return error
@@ -56,6 +59,51 @@ def skipped_call(recorded: RecordedCall) -> HandlerFailed:
         f"the retry has ended without repeating {recorded.route}, with which an earlier attempt may have undone its "
         "work. Check the effects, and undo work in a durable turn."
     )
+
+
+def unreadable_call(recorded: RecordedCall) -> HandlerFailed:
+    """An operator has chosen a recorded call that cannot be sent again."""
+    return cannot_repeat(
+        f"the recorded call {recorded.route} cannot replace the new call, because it was too large to be stored whole, "
+        "or its type has changed. Let the handler send the earlier content, or make the new call as new work."
+    )
+
+
+def expired_receipt(call: str) -> HandlerFailed:
+    """The receiver of an earlier attempt's call may no longer recognize a repetition."""
+    return cannot_repeat(
+        f"an earlier attempt has made the call {call}, whose receipt may have expired, so a retry could repeat its "
+        "effect. Check whether a repetition is harmless.",
+        RECEIPT_EXPIRED,
+    )
+
+
+def unidentified_call(route: Route) -> HandlerFailed:
+    """The attempts of a dead letter may have made a call without an id."""
+    return cannot_repeat(
+        f"an earlier version of agentbus has stored this dead letter, and may have made the call {route} without an "
+        "id, so a retry could repeat its effect. Check whether a repetition is harmless.",
+        RECEIPT_EXPIRED,
+    )
+
+
+def unverified_record(writer: str, agent: str) -> HandlerFailed:
+    """A record would let another member choose what this agent receives or sends. `writer` is ``?`` if unknown."""
+    if writer == "?":
+        return cannot_repeat(
+            "the record of an earlier attempt's calls cannot be verified. Its writer's key may have been revoked. "
+            "Check the effects of that attempt."
+        )
+    return cannot_repeat(
+        f"the agent {writer!r} has recorded replies or decisions for this work, which {agent!r} cannot verify. Enroll "
+        "the nodes of both agents for both names."
+    )
+
+
+def stop_of(error: BaseException) -> Stop:
+    """Return why agentbus has stopped some work, or the work of one of its calls."""
+    error_type = error.error_type if isinstance(error, HandlerFailed) else ""
+    return "differs" if error_type == CANNOT_REPEAT else "expired" if error_type == RECEIPT_EXPIRED else ""
 
 
 def _shown(route: Route, message: Message | None) -> str:

@@ -4,14 +4,15 @@
 
 'retry' delivers each event again, but only to the durable subscription in which it failed. Fix the handler first. If
 the event's key has been cut or revoked, the letter is kept unless you pass --accept. Durable events that the handler
-has already published are skipped. If the receipt for one of the handler's requests may have expired, the letter is kept
-unless you pass --force. That request can then take effect twice. If a receipt expires while a retried event waits for
-its next attempt, the event becomes a dead letter again.
+has already published are skipped. If the receipt for one of the handler's messages may have expired, the letter is kept
+unless you pass --force. That message can then take effect twice. Receipts last for a day by default. --force is also
+needed if an earlier version of agentbus has stored the letter, and its handler has sent requests without an id.
 
-After a day, a letter also needs --force if its record of sent messages may be incomplete. This happens if the handler
-has published more than 512 events, if the broker has not acknowledged one of them, or if the receiver of a request with
-an id was unknown or unreachable. With strict_idempotency, it also happens after a job, a request to an ordinary agent,
-a failed request to an entity, or a possible crash during the first attempt.
+agentbus stops work whose retry differs from an earlier attempt, or that may have undone its own calls. The letter's
+reason shows the calls. Such work stops again unless its code has changed, or you decide how it continues. With
+--recorded, the recorded calls stand, and replace the calls that differ. With --as-new, the calls that differ take
+effect in addition to the recorded ones, and undone work starts again with a new idempotency key. Both options also
+reach stopped work behind the handler's requests and jobs.
 
 'drop' deletes dead letters permanently.
 
@@ -92,8 +93,15 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--force",
         action="store_true",
-        help="with retry: deliver events even if the receipts of their handlers' requests may have expired. Those "
-        "requests can take effect twice",
+        help="with retry: deliver events even if the receipts of their handlers' messages may have expired. Those "
+        "messages can take effect twice",
+    )
+    decision = parser.add_mutually_exclusive_group()
+    decision.add_argument(
+        "--recorded", action="store_true", help="with retry: continue stopped work with its recorded calls"
+    )
+    decision.add_argument(
+        "--as-new", action="store_true", help="with retry: treat the differing or undone calls of stopped work as new"
     )
     add_link(parser)
     add_types(parser)
@@ -116,8 +124,9 @@ def execute(arguments: Namespace) -> int:
         raise UsageError("--all goes with retry and drop")
     if arguments.accept and what != "retry":
         raise UsageError("--accept goes with retry: agentbus dead retry N --accept")
-    if arguments.force and what != "retry":
-        raise UsageError("--force applies only to retry. Run `agentbus dead retry N --force`.")
+    for option in ("force", "recorded", "as-new"):
+        if getattr(arguments, option.replace("-", "_")) and what != "retry":
+            raise UsageError(f"--{option} applies only to retry. Run `agentbus dead retry N --{option}`.")
     run_async({"ls": ls, "show": show, "retry": retry, "drop": drop}[what](arguments))
     return 0
 
@@ -208,7 +217,12 @@ async def retry(arguments: Namespace) -> None:
         for number in await _numbers(node, arguments):
             try:
                 await node.dead_letters.retry(
-                    number, durable=arguments.durable, accept=arguments.accept, force=arguments.force
+                    number,
+                    durable=arguments.durable,
+                    accept=arguments.accept,
+                    force=arguments.force,
+                    recorded=arguments.recorded,
+                    as_new=arguments.as_new,
                 )
             except Refused as error:
                 refusals.append(error)

@@ -11,7 +11,6 @@ from ...transports._interface import Job
 from .._bus import Bus
 from ._event_pages import EventPages, PageFormat, event_of
 from ._retry_policy import Attempts, decode_page, encode_page
-from ._sent_store import SentStore
 
 LONG_AGO = 50
 """After this many deliveries, an event without an entry is assumed to have been pushed off its page."""
@@ -27,14 +26,10 @@ class AttemptStore:
         stream: The stream's name.
         consumer: The consumer's name.
         ensure: Creates the stream if it does not exist.
-
-    Attributes:
-        sent: The store for the messages that the attempts have sent.
     """
 
     def __init__(self, bus: Bus, stream: str, consumer: str, ensure: Callable[[], Awaitable[None]]) -> None:
         self._pages = EventPages(bus, stream, consumer, ensure, PageFormat("attempts", encode_page, decode_page))
-        self.sent = SentStore(bus, stream, consumer, ensure)
 
     async def of(self, job: Job, limit: int) -> Attempts:
         """Return the attempts before this delivery. Raises `StorageFailed`, `NotConnected`.
@@ -77,4 +72,3 @@ class AttemptStore:
     def forget(self, job: Job) -> None:
         """Mark the event as settled, so that the next write of its page omits it."""
         self._pages.forget(job)
-        self.sent.forget(job)

@@ -1,9 +1,9 @@
 """The realm's streams for durable events.
 
-There are four: the event log (``{realm}.log.>``), the dead letters (``{realm}.dead.>``), the record of seen events and
-attempts (``{realm}.seen.>``), and the payloads of events above the broker's limit (``{realm}.content.>``). Each stream
-is named after the realm, and is created when it is first needed. In a realm with sites, the log and the content stream
-copy from outboxes, which `_site_streams` describes.
+There are four: the event log (``{realm}.log.>``), the dead letters (``{realm}.dead.>``), the records of seen events,
+attempts and calls (``{realm}.seen.>``), and the payloads of events above the broker's limit (``{realm}.content.>``).
+Each stream is named after the realm, and is created when it is first needed. In a realm with sites, the log and the
+content stream copy from outboxes, which `_site_streams` describes.
 """
 
 from __future__ import annotations
@@ -88,12 +88,14 @@ def dead_spec(realm: str, limits: StreamLimits) -> StreamSpec:
 
 
 def seen_spec(realm: str, replicas: int, age_s: float = SEEN_S) -> StreamSpec:
-    """Describe the stream that records which durable events nodes have seen. Each node writes under its own name."""
+    """Describe the stream that records seen events, attempts and calls. Each node writes under its own name."""
     return StreamSpec(
         name=f"agentbus_{realm}_seen",
         subjects=(f"{realm}.seen.>",),
         limits=StreamLimits(max_bytes=default(SEEN_BYTES), max_age_s=default(age_s), replicas=replicas),
         per_subject=1,
+        batches=True,
+        message_ttl=True,
         refuse_when_full=True,
         shrink=False,
     )

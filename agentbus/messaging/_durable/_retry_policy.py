@@ -73,10 +73,6 @@ class RetryPolicy:
         """Return whether the limit is reached."""
         return attempts.charged >= self.limit
 
-    def is_nearly_spent(self, attempts: Attempts) -> bool:
-        """Return whether a running attempt follows a charged attempt, and is one of the last two."""
-        return attempts.charged >= max(2, self.limit - 1)
-
     def after(self, attempts: Attempts, failure: Exception, now_s: float) -> Attempts | None:
         """Return the attempts to store after a failure, or None if the event must not be retried."""
         if is_fatal(failure):

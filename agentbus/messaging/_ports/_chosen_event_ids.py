@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 from ..._support._storage_defaults import IMPOSSIBLE_SEQUENCE
 from ...errors import AgentBusError, Conflict, PayloadTooLarge, SchemaMismatch, StorageFailed, Unauthorized
-from ...transports._interface import Stored, StoredMessage
+from ...transports._interface import Headers, Stored, StoredMessage
 from .._bus import Bus
 from .._encoding._caller_scope import CallerScope
 from .._encoding._idempotency import chosen_id, derived_id, scoped_event_id
@@ -61,9 +61,9 @@ class ChosenEvent(NamedTuple):
         """The id in the event's frame, which does not depend on the broker's id."""
         return scoped_event_id(self.shared_id, self.payload, self.scope)
 
-    async def store(self, bus: Bus, subject: str, body: bytes, timeout_s: float) -> Stored:
+    async def store(self, bus: Bus, subject: str, body: bytes, timeout_s: float, headers: Headers | None) -> Stored:
         """Store the event's frame `body` unless the event is a repetition."""
-        return await bus.track_write(_Write(self, bus, subject, body, bus.loop.time() + timeout_s).run())
+        return await bus.track_write(_Write(self, bus, subject, body, bus.loop.time() + timeout_s, headers or {}).run())
 
 
 def content_of(frame: Frame) -> Sequence[object]:
@@ -77,6 +77,7 @@ class _Write(NamedTuple):
     subject: str
     body: bytes
     deadline_s: float
+    headers: Headers
 
     async def run(self) -> Stored:
         has_owner = bool(self.event.scope.owner)
@@ -137,7 +138,12 @@ class _Write(NamedTuple):
     async def _store(self, broker_id: bytes, body: bytes, expected: int | None = None) -> Stored:
         # Headers force a separate acknowledgement. Only that shows whether the stream already has the id.
         return await self.bus.transport.store(
-            self.subject, body, message_id=broker_id.hex(), headers={}, expected=expected, timeout_s=self._left_s()
+            self.subject,
+            body,
+            message_id=broker_id.hex(),
+            headers=self.headers,
+            expected=expected,
+            timeout_s=self._left_s(),
         )
 
     async def _is_repetition(self, duplicate: Stored, *, by_content: bool) -> bool:

@@ -93,10 +93,12 @@ class DurableEventPort(PortBase):
         timeout_s: float,
         stable_id: bytes = b"",
         chosen: ChosenEvent | None = None,
+        headers: Headers | None = None,
     ) -> Stored:
         """Publish a durable event in a frame of its own, and return when the stream has stored it.
 
-        `lane` provides the subject, the type and the sender. `stable_id` comes from `_idempotency`.
+        `lane` provides the subject, the type and the sender. `stable_id` comes from `_idempotency`. Only an event
+        with such an id may have `headers`.
 
         Raises:
             StorageFailed, NotConnected, PayloadTooLarge, HopLimitExceeded.
@@ -117,13 +119,15 @@ class DurableEventPort(PortBase):
             if isinstance(known, Stored):
                 return known
             if chosen is not None:
-                return await chosen.store(bus, subject, known.body, timeout_s)
-            return await _store_again(bus, known, timeout_s, stable, any_sender=any_sender)
+                return await chosen.store(bus, subject, known.body, timeout_s, headers)
+            return await _store_again(bus, known, timeout_s, stable, headers, any_sender=any_sender)
         body = bus.seal_event(lane, payload, cause, number, stable_id)
         if chosen is not None:
-            return await chosen.store(bus, subject, body, timeout_s)
+            return await chosen.store(bus, subject, body, timeout_s, headers)
         message_id = stable or f"{self.source}:{bus.epoch}:{number}"
-        return await _store(bus, subject, body, message_id, timeout_s, stable=bool(stable), any_sender=any_sender)
+        return await _store(
+            bus, subject, body, message_id, timeout_s, headers, stable=bool(stable), any_sender=any_sender
+        )
 
     async def _make_streams(self, subject: str, timeout_s: float) -> float:
         """Create the realm's streams if they do not exist. Return the seconds that remain of `timeout_s`."""
@@ -170,7 +174,15 @@ class DurableEventPort(PortBase):
 
 
 async def _store(
-    bus: Bus, subject: str, body: bytes, message_id: str, timeout_s: float, *, stable: bool, any_sender: bool
+    bus: Bus,
+    subject: str,
+    body: bytes,
+    message_id: str,
+    timeout_s: float,
+    own_headers: Headers | None,
+    *,
+    stable: bool,
+    any_sender: bool,
 ) -> Stored:
     """Store one event. Only a `stable` id is reported as a duplicate, because other ids repeat only in retries.
 
@@ -179,7 +191,7 @@ async def _store(
     """
     transport, signed = bus.transport, bus.guard is not None
     # Headers force a separate acknowledgement. Only that shows whether the stream already has the id.
-    headers: Headers | None = {} if signed or stable else None
+    headers: Headers | None = (own_headers or {}) if signed or stable else None
     write = transport.store(subject, body, message_id=message_id, headers=headers, timeout_s=timeout_s)
     stored = await bus.track_write(write)
     if not stored.duplicate:
@@ -189,7 +201,7 @@ async def _store(
         kept = await transport.after(stored.stream, ">", stored.sequence - 1, timeout_s=timeout_s)
         if kept is None or kept.sequence != stored.sequence or not _is_same_event(bus, kept, subject, body, any_sender):
             new_id = secrets.token_hex(16)
-            stored = await transport.store(subject, body, message_id=new_id, headers={}, timeout_s=timeout_s)
+            stored = await transport.store(subject, body, message_id=new_id, headers=headers, timeout_s=timeout_s)
             return replace(stored, duplicate=False)
     return replace(stored, duplicate=stable)
 
@@ -217,13 +229,19 @@ def _is_same_event(bus: Bus, kept: StoredMessage, subject: str, body: bytes, any
 
 
 async def _store_again(
-    sender: Bus, event: UnsequencedMessage, timeout_s: float, stable_id: str = "", *, any_sender: bool = False
+    sender: Bus,
+    event: UnsequencedMessage,
+    timeout_s: float,
+    stable_id: str = "",
+    headers: Headers | None = None,
+    *,
+    any_sender: bool = False,
 ) -> Stored:
     """Store an event of a batch on its own. `timeout_s` counts from the first attempt."""
     left_s = max(0.0, event.sent_s + timeout_s - sender.loop.time())
     message_id = stable_id or event.message_id
     return await _store(
-        sender, event.subject, event.body, message_id, left_s, stable=bool(stable_id), any_sender=any_sender
+        sender, event.subject, event.body, message_id, left_s, headers, stable=bool(stable_id), any_sender=any_sender
     )
 
 

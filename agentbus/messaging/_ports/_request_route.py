@@ -63,6 +63,6 @@ class RequestRoute(Generic[R]):
         self.probe: ResendProbe | None = None
         self.sampler: ResponderSampler | None = None
 
-    def destination(self) -> tuple[str, str]:
-        """Return the receiver of the request that has just ended, which may be unknown, and the request's type."""
-        return self.to or self.outcomes.responder, self.lane.type_name
+    def destination(self) -> str:
+        """Return the receiver of the request that has just ended, or an empty string if it is unknown."""
+        return self.to or self.outcomes.responder

@@ -7,6 +7,10 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from enum import IntEnum
 
+from google.protobuf.message import Message
+
+from ...transports._interface import Headers, Stored
+
 
 class ReplyEffect(IntEnum):
     """What the handler of a request has done. The values are those of `Signs.Note.effect`."""
@@ -27,13 +31,23 @@ class SentCall:
         is_first: Whether the record proves that the call has never been sent before.
         has_one_reply: Whether a single receiver replies, so that its report describes the whole call.
         failed_later: Registers that a streaming reply has failed after it had started.
+        message: The content, if the record may set the attributes for an event.
         effect: The receiver's report, which is set before the call returns its reply or raises its error.
+        receiver: The agent that has received a request. It is set at the same time, if it is known.
+        published: Where an earlier attempt has stored the event, which is then not stored again.
+        find_published: Returns that position for an event's id, in a dead letter of an earlier format.
+        headers: The headers with which the event must be stored.
     """
 
     is_first: bool
     has_one_reply: bool
     failed_later: Callable[[], None]
+    message: Message | None = None
     effect: ReplyEffect = ReplyEffect.POSSIBLE
+    receiver: str = ""
+    published: Stored | None = None
+    find_published: Callable[[bytes], Stored | None] | None = None
+    headers: Headers | None = None
 
 
 SENT_CALL: ContextVar[SentCall | None] = ContextVar("agentbus_sent_call", default=None)

@@ -22,8 +22,8 @@ Invariants:
   permissions. In a shared account, an agent could have a reply overwrite another agent's entry in a bucket.
 * No stream allows rollups or message schedules, with which a write reaches other subjects.
 * Data that only one node may write has that node's name in its subject, because the broker cannot check payloads.
-* A node writes its claims on durable events, the content of large events, and its history under its own name. Only
-  `operator` reads the history.
+* A node writes its claims on durable events, its records of calls, the content of large events, and its history under
+  its own name. Only `operator` reads the history.
 * Only `operator` and `enroller` read the register of members, and only `enroller` writes the records of nodes.
 * Only nodes that are enrolled for a job may use its streams and leases. Only nodes that are enrolled for an agent with
   an escrow ledger's name may write that ledger's bucket.
@@ -293,6 +293,7 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
                 f"{realm}.log.>",
                 f"{realm}.dead.>",
                 f"{realm}.content.>",
+                *(f"{realm}.seen.{NODE}.{kind}.>" for kind in ("calls", "piece")),
                 *(f"$KV.{realm}_{bucket}.*.{key}" for bucket in layout.buckets for key in _CHECKPOINT_KEYS),
                 own_history,
                 *_streams(every, _READ, _CONSUME, _MAKE, _RULE),

@@ -52,7 +52,7 @@ from .._interface import (
 from ._broker_url import Endpoint, servers
 from ._connection import NatsConnection, too_large
 from ._domain_access import DomainAccess
-from ._jetstream import JetStream
+from ._jetstream import ApiError, JetStream
 from ._jetstream_api_requests import ACK, Question
 from ._ordered_consumer import OrderedConsumer
 from ._ordered_pull_consumer import OrderedPullConsumer, may_pull
@@ -210,6 +210,18 @@ class NatsTransport(DomainAccess):
     def _has_custom_permissions(self) -> bool:
         """Whether the broker may apply permissions that agentbus has not generated."""
         return not self._restricted and bool(self._links.info.get("auth_required"))
+
+    async def _may_read(self, stream: str) -> bool:
+        """Return whether the broker lets this user read a stream. Raises `StorageFailed`, `NotConnected`."""
+        deadline = asyncio.get_running_loop().time() + STORAGE_S
+        try:
+            with suppress(ApiError):
+                await self._stream.api_if_permitted(
+                    f"STREAM.MSG.GET.{stream}", {"seq": 1}, f"{stream!r} could not be read", deadline
+                )
+        except Unauthorized:
+            return False
+        return True
 
     @property
     def refusal(self) -> Unauthorized | None:

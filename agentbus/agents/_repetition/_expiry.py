@@ -1,0 +1,57 @@
+"""Finds the time after which a repetition of recorded calls could take effect again, because a receipt has expired.
+
+An ordinary request handler or a job keeps no receipt, but its own messages leave receipts, and its record expires too.
+Such receivers therefore count as having the default retention. So does an event whose position is not recorded.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from ...messaging._durable._receipt_expiry import RENEWAL_SHARE, RetentionProbe
+from ...messaging._durable._records._codec import DEFAULT_RECEIPT_S, decode_former_sent
+from ...messaging._encoding._serialization import Pace
+from ...messaging._ports._sending_port import Port
+from ._model import RecordedCall
+from ._work_records import WorkRecords
+
+MESSAGE_VERBS = frozenset({"request", "stream", "gather", "delegate", "publish"})
+
+
+class Expiry(NamedTuple):
+    """The Unix time at which a receipt expires, and a description of its call."""
+
+    time_s: float
+    call: str
+
+
+async def first_expiry(port: Port, work: WorkRecords) -> Expiry | None:
+    """Return the expiry of the first receipt, or None if no repetition depends on a receipt."""
+    calls = [
+        call for call in work.calls() if call.has_effect and not call.sequence and call.route.verb in MESSAGE_VERBS
+    ]
+    reports = await port.bus.shared(RetentionProbe).reports(port, {_receiver(call) for call in calls} - {""})
+    expiries = [_expiry(call, reports.get(_receiver(call)), work.forced_s) for call in calls]
+    for time_s in decode_former_sent(work.former_letter or b"").expiries_s:
+        renewed_s = time_s if time_s > work.forced_s else work.forced_s + DEFAULT_RECEIPT_S
+        expiries.append(Expiry(renewed_s, "a message of an earlier version of agentbus"))
+    return min(expiries, default=None)
+
+
+def _receiver(call: RecordedCall) -> str:
+    return call.receiver or (call.route.to if call.route.verb in ("request", "stream") else "")
+
+
+def _expiry(call: RecordedCall, report: Pace.Receipts | None, forced_s: float) -> Expiry:
+    keep_s = DEFAULT_RECEIPT_S
+    renewed_until_s = 0.0
+    if report is not None and call.route.name in report.entity_types:
+        # A failed handler of an entity leaves no receipt, and its own requests are not rolled back.
+        keep_s = report.entity_s if call.answered_s else min(keep_s, report.entity_s)
+        if call.answered_s and not call.route.id:
+            renewed_until_s = call.answered_s + RENEWAL_SHARE * keep_s
+    time_s = max(call.period.end_s + keep_s, renewed_until_s)
+    return Expiry(
+        time_s if time_s > forced_s else forced_s + keep_s,
+        str(call.route._replace(to=_receiver(call) or call.route.to)),
+    )
