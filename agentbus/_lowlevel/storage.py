@@ -22,17 +22,21 @@ from ..storage.turns._awaited_turns import awaiting_turns
 from ..storage.turns._call_equality import call_digest
 from ..storage.turns._journal_store import JournalStore
 from ..storage.turns._machine import HeldSession, ToolCalled
+from ..storage.turns._outage_waits import GIVEN_UP, OutageWait, is_outage
 from ..storage.turns._parked_turns import wake_turn
 from ..storage.turns._replaying_context import TurnContext, positional_pieces, positional_step
 from ..storage.turns._step_scope import step_path
 from ..storage.turns._turn_runner import fail_if_stranded
-from ..storage.turns._waiting import TurnWaiter, is_parking, pause_turn, working
+from ..storage.turns._waiting import TurnWaiter, is_parking, working
 from ..transports._domains import DomainTransport
 from ..transports._interface import last_confirmed, makes_streams
 from ..transports._unguessable_ids import unguessable_id
 
 __all__ = [
+    "GIVEN_UP",
     "REFUSALS",
+    "OutageWait",
+    "is_outage",
     "DomainTransport",
     "DurableStreams",
     "HeldSession",
@@ -67,7 +71,6 @@ __all__ = [
     "step_path",
     "unguessable_id",
     "TurnWaiter",
-    "pause_turn",
     "wake_turn",
     "working",
     "fail_if_stranded",

@@ -17,7 +17,7 @@ from ..conversations import Ask
 from ..conversations.sessions._open_and_list import LIMIT, LONGEST, ONCE_S
 from ..conversations.sessions._supplied_history import adapted, check_declared, check_history, has_history
 from ..conversations.tools._codec import CallTool
-from ..errors import AgentBusError, Busy, Refused
+from ..errors import AgentBusError, Refused
 from ..users import User
 from ._clients import Client
 from ._draining import Drain, interrupted
@@ -174,8 +174,8 @@ class _RepeatableCall(Call[R]):
     """A call whose `answer` has a required id, which proves that the agent will recognize a retry.
 
     An idempotency key must not cause a refusal. So if the first attempt is refused because of its id, the call is sent
-    again as `fallback`, and then may not be repeated. An entity without room for a receipt refuses an id. So does a
-    copy of the agent whose handler is not durable yet, while a release of the application replaces the copies.
+    again as `fallback`, and then may not be repeated. A copy of the agent whose handler is not durable yet refuses an
+    id, while a release of the application replaces the copies.
     """
 
     def __init__(
@@ -222,9 +222,7 @@ class _RepeatableCall(Call[R]):
         return Ending(error, self.started, text, self._is_resumable)
 
     def _refuses_id(self, error: AgentBusError) -> bool:
-        if refuses_id(error):
-            return not self.turn
-        return isinstance(error, Busy) and not self.started
+        return refuses_id(error) and not self.turn
 
 
 class _StorageUse:

@@ -188,11 +188,8 @@ class RecordedAttempt:
         return self._send(call, sys.exception())
 
     async def _send(self, outgoing: OutgoingCall[T], handled: BaseException | None) -> T:
-        call, content = await self._match(outgoing, handled)
-        self._made[call] = None
-        self._missing.pop(call, None)
-        if not self._missing and self._all_repeated is not None:
-            self._all_repeated.set()
+        call, content = await self._match(outgoing.route, outgoing.message, handled)
+        self._mark_made(call)
         if self._is_earlier(call) and call not in self._refusals and call.has_answer:
             return self._recorded_answer(call, outgoing, content)
         is_first = not self._is_earlier(call) and call not in self._failed
@@ -233,18 +230,57 @@ class RecordedAttempt:
             return all(map(self._is_refusal, cast("BaseExceptionGroup[BaseException]", error).exceptions))
         return any(error is refusal for refusal in tuple(self._refusals.values()))
 
+    # -- calls that their caller matches and makes, as for a model's tools --------------------------------------------
+
+    def unrepeated(self, verb: str) -> list[RecordedCall]:
+        """Return the calls with this verb that earlier attempts have made, and this attempt has not."""
+        earlier = self.record.calls[: self._earlier_count]
+        return [call for call in earlier if call.route.verb == verb and call not in self._made]
+
+    def is_missing(self, call: RecordedCall) -> bool:
+        """Return whether a new message has to wait for the repetition of this call."""
+        return call in self._missing
+
+    def excuse(self, call: RecordedCall) -> None:
+        """Let this attempt continue without repeating a call, because its code knows the call's result."""
+        self._missing.pop(call, None)
+        if not self._missing and self._all_repeated is not None:
+            self._all_repeated.set()
+            self._all_repeated = None
+
+    def require(self, call: RecordedCall) -> None:
+        """Take `excuse` back."""
+        if call.must_be_repeated:
+            self._missing[call] = None
+
+    async def claim(self, route: Route, message: Message) -> RecordedCall:
+        """Compare a call as `send` does, and return its record. Call `save` before the call is made."""
+        call, _ = await self._match(route, message, sys.exception())
+        self._mark_made(call)
+        return call
+
+    async def save(self, *changed: RecordedCall) -> None:
+        """Store the record, including the changes to these calls."""
+        self.record.changed.update(changed)
+        await self._store.save(self.record)
+
     # -- matching ------------------------------------------------------------------------------------------------------
 
     def _period(self) -> Period:
         return Period(self._started_s, self._clock())
 
-    async def _match(self, outgoing: OutgoingCall[T], handled: BaseException | None) -> tuple[RecordedCall, Message]:
+    def _mark_made(self, call: RecordedCall) -> None:
+        self._made[call] = None
+        self.excuse(call)
+
+    async def _match(
+        self, route: Route, message: Message, handled: BaseException | None
+    ) -> tuple[RecordedCall, Message]:
         """Find or add the record of a call, and return it with the content to send."""
-        route = outgoing.route
-        payload = b"" if route.id else serialize(outgoing.message, True)
-        found = self._take_repeated(route, payload, outgoing.message)
+        payload = b"" if route.id else serialize(message, True)
+        found = self._take_repeated(route, payload, message)
         if found is None and self._missing and not route.id:
-            await self._wait_for_missing(outgoing)
+            await self._wait_for_missing(route, message)
         if found is not None and found[0].is_undone:
             self.stop(undone_call(route))
         if self.stop_error is not None:
@@ -253,7 +289,7 @@ class RecordedAttempt:
             return found
         self._note_reaction(route, handled)
         # The message is copied, because its sender may change it while the record is being stored.
-        content = outgoing.message if route.id else type(outgoing.message).FromString(payload)
+        content = message if route.id else type(message).FromString(payload)
         period = self._period()
         return self.record.add(route, recorded_payload(content, payload, period), period), content
 
@@ -280,7 +316,7 @@ class RecordedAttempt:
                 self.stop(unreadable_call(call))
         return None
 
-    async def _wait_for_missing(self, outgoing: OutgoingCall[T]) -> None:
+    async def _wait_for_missing(self, route: Route, message: Message) -> None:
         """Give other tasks the time to repeat the recorded messages, and stop the work if they do not."""
         latest_s = max(call.period.end_s - call.period.start_s for call in self._missing)
         wait_s = WAIT_S + max(0.0, self._started_s + latest_s - self._clock())
@@ -291,9 +327,9 @@ class RecordedAttempt:
             async with asyncio.timeout(wait_s):
                 await self._all_repeated.wait()
         if self._missing:
-            similar = (call for call in self._missing if call.route.name == outgoing.route.name)
+            similar = (call for call in self._missing if call.route.name == route.name)
             recorded = next(similar, None) or next(iter(self._missing))
-            self.stop(differing_call(recorded, outgoing.route, outgoing.message))
+            self.stop(differing_call(recorded, route, message))
 
     # -- outcomes ------------------------------------------------------------------------------------------------------
 

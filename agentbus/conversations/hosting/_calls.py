@@ -8,6 +8,7 @@ from dataclasses import astuple, dataclass, field
 from typing import Any, Self
 
 from ..._lowlevel import record_activity
+from ..._lowlevel.storage import is_outage
 from ..._model_and_tool_metrics import model_call, tool_call
 from ..._text._strings import clip
 from ...agents._handler_context import Context
@@ -60,6 +61,10 @@ class TurnCosts:
         text = f"{type(error).__name__}: {clip(error_text(error), 2000)}"
         kind = ENDINGS.get(type(error).__name__) or failure_type(status_of(error), getattr(error, "code", None), text)
         return kind(text)
+
+    def is_model_outage(self, error: Exception) -> bool:
+        """Return whether a model call has raised this error, and may succeed later."""
+        return is_outage(self.model_error(error) or error) and any(each in self.failures for each in causes(error))
 
 
 class FrameworkCall:

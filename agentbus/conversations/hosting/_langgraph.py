@@ -25,6 +25,7 @@ from ..tools._direct_call_approval import RECORD
 from ..tools._function_tool import Tool
 from ._langchain_callbacks import REMOTE
 from ._langchain_messages import FORMAT
+from ._langgraph_attempt import CALLER
 from ._langgraph_options import HostedGraph
 from ._langgraph_run import GraphRun
 from ._langgraph_tools import graph_call, record_tool_calls
@@ -132,7 +133,8 @@ def as_langchain_tool(name: str, tool: Tool) -> BaseTool:
             raise ConfigurationError(f"tool {name!r} is called over the bus. Run its graph with Hosted(graph)")
         if blocks and turn._in_loop():
             raise ConfigurationError(f"tool {name!r} would block the event loop. Use `await tool.ainvoke(...)`")
-        return turn._submit(partial(turn._call, box, name, arguments))
+        caller = CALLER.get()
+        return turn._submit(partial(turn._call, box, name, arguments, caller.call_id if caller else ""))
 
     def blocking(**arguments: Any) -> str:
         return start(arguments, blocks=True).result()

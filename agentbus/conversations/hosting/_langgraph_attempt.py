@@ -25,7 +25,7 @@ from langgraph.errors import GraphInterrupt
 
 from ._langgraph_interrupts import RESUME, ResponseMatcher, digest_of
 from ._langgraph_replay import ANSWERS, UNTRACED, RecordedAnswer
-from ._work_scopes import is_spawned
+from ._spawned_code import is_spawned
 
 
 @dataclass(slots=True)
@@ -34,12 +34,14 @@ class GraphCaller:
 
     Attributes:
         path: Identifies a tool call within its node. It is empty for the node itself.
+        call_id: The id that the model has given to the tool call.
         answers: The model answers that it has received.
         failed: The names of its failed tool calls by their ids, so that a retry keeps its key.
     """
 
     attempt: NodeAttempt
     path: str = ""
+    call_id: str = ""
     answers: list[RecordedAnswer] = field(default_factory=list[RecordedAnswer])
     failed: dict[tuple[str, str], str] = field(default_factory=dict[tuple[str, str], str])
 

@@ -19,14 +19,13 @@ from langgraph.graph import add_messages
 from langgraph.types import Command, StateSnapshot
 
 from .._chat_types import Said
-from ..sessions._history_trimming import NO_RESULT
+from ..sessions._history_trimming import NO_RESULT, UNDECIDED
 from ._langchain_messages import FORMAT, closing, in_form_of, is_json
 from ._langgraph_checkpointer import SessionCheckpointer, messages_in
 from ._langgraph_options import HostedGraph, call_option
 from ._langgraph_snapshots import (
     values_of,
 )
-from ._pauses import UNDECIDED
 from ._turn import HostedTurn
 
 FAILED_TURNS = 32

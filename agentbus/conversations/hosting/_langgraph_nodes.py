@@ -6,7 +6,8 @@ unsuitable, because it changes if a reopened turn starts the graph again, and in
 
 LangGraph's durability hook is the checkpointer, which sees only finished nodes, and a callback cannot enclose a node.
 Wrapping the nodes of the graph's copy would miss each ``@task``, and each graph that a node or a tool invokes. The two
-private functions that run a task are therefore wrapped. The wrappers do nothing outside a hosted graph.
+private functions that run a task are therefore wrapped, and so are the two that prepare the context of a node or a
+tool. The wrappers do nothing outside a hosted graph.
 """
 
 from __future__ import annotations
@@ -20,22 +21,28 @@ from concurrent.futures import Future
 from contextlib import asynccontextmanager, contextmanager
 from contextvars import ContextVar
 from dataclasses import replace
-from functools import wraps
+from functools import partial, wraps
+from itertools import count
 from typing import Any
 from uuid import UUID
 from weakref import WeakKeyDictionary
 
 from langchain_core.callbacks import BaseCallbackHandler
+from langchain_core.runnables import config as langchain_config
+from langgraph._internal import _runnable
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.errors import GraphInterrupt
 from langgraph.pregel import _runner
 
+from ..._lowlevel.attempts import running_attempt
 from ..._lowlevel.storage import TurnContext, positional_step
 from .._durable_steps import step_room
 from ._langgraph_attempt import CALLER, GraphCaller, NodeAttempt
 from ._langgraph_denials import DeniedCalls
+from ._own_tools import mark_if_keyed, outlasting_in
+from ._spawned_code import is_blocking, mark_start
 from ._turn import HostedTurn
-from ._work_scopes import SCOPE, WorkScope
+from ._work_scopes import SCOPE, WorkScope, fingerprint
 
 RECORDER: ContextVar[NodeRecorder | None] = ContextVar("agentbus_node_recorder", default=None)
 
@@ -106,7 +113,7 @@ class NodeRecorder:
             if its_graph == graph and its_step < step:  # The checkpoint has the node's result.
                 self._forget(other)
         scope = self._scope(config["metadata"])
-        with scope.entered():
+        with scope.entered(), self._comparing(scope):
             plans = self._plans()
             earlier = self._record(name) or (json.loads(zlib.decompress(plans[-1])) if plans else dict[str, Any]())
             attempt = NodeAttempt(earlier, config, subgraph_calls, approves=self._approves)
@@ -131,6 +138,22 @@ class NodeRecorder:
                 if outer:  # A subgraph without a checkpointer calls its models again in each run of the outer node.
                     outer.attempt.has_unrecorded |= attempt.has_new_answers or attempt.has_unrecorded
 
+    @contextmanager
+    def _comparing(self, scope: WorkScope) -> Generator[None]:
+        """Compare the messages of a durable turn's node with those of its earlier runs."""
+        ctx = self.turn.ctx
+        if not isinstance(ctx, TurnContext):
+            yield
+            return
+        attempt = ctx.recorded_attempt(f"node {scope.key}")
+        attempt.start()
+        with attempt.entered():
+            try:
+                yield
+            except Exception as error:
+                mark_if_keyed(error, attempt)
+                raise
+
     @asynccontextmanager
     async def planning(self, attempt: NodeAttempt) -> AsyncGenerator[None]:
         """Copy a node's model answers and tool results to the journal when the node ends.
@@ -141,10 +164,16 @@ class NodeRecorder:
         try:
             yield
         except Exception as error:
+            await self._finish_comparing(error)
             if attempt.follows_model and not isinstance(error, GraphInterrupt):
                 await self._store_plan(attempt)
             raise
+        await self._finish_comparing(None)
         await self._store_plan(attempt)
+
+    async def _finish_comparing(self, error: Exception | None) -> None:
+        if self.turn.durable and self.turn._in_loop() and (attempt := running_attempt()) is not None:
+            await attempt.finish(error)
 
     async def _store_plan(self, attempt: NodeAttempt) -> None:
         if not (self.turn.durable and self.turn._in_loop()):
@@ -215,32 +244,85 @@ class _RecordedNode:
         self._node = node
         self._recorder = recorder
         self._subgraph_calls = Counter[str]()
+        function = getattr(node, "steps", [node])[0]
+        self._is_blocking = bool(getattr(function, "func", None)) and isinstance(
+            getattr(function, "afunc", None), partial
+        )
 
     def invoke(self, given: Any, config: Any) -> Any:
+        mark_start(is_blocking=True)
         with self._recorder.running(config, self._subgraph_calls) as attempt:
             return self._node.invoke(given, attempt.config)
 
     async def ainvoke(self, given: Any, config: Any) -> Any:
+        mark_start(is_blocking=self._is_blocking)
         with self._recorder.running(config, self._subgraph_calls) as attempt:
             async with self._recorder.planning(attempt):
                 return await self._node.ainvoke(given, attempt.config)
 
     async def astream(self, given: Any, config: Any) -> AsyncIterator[Any]:
+        mark_start(is_blocking=self._is_blocking)
         with self._recorder.running(config, self._subgraph_calls) as attempt:
             async with self._recorder.planning(attempt):
                 async for chunk in self._node.astream(given, attempt.config):
                     yield chunk
 
 
+def _running_recorder() -> NodeRecorder | None:
+    recorder = RECORDER.get()
+    return None if recorder is None or recorder.turn._ended else recorder
+
+
 def _recording(run: Any) -> Any:
     @wraps(run)
     def recorded(task: Any, *args: Any, **options: Any) -> Any:
-        if (recorder := RECORDER.get()) is not None and not recorder.turn._ended:
+        if (recorder := _running_recorder()) is not None:
             task = replace(task, proc=_RecordedNode(task.proc, recorder))
         return run(task, *args, **options)
 
     return recorded
 
 
-for _name in ("run_with_retry", "arun_with_retry"):
-    setattr(_runner, _name, _recording(getattr(_runner, _name)))
+def _waiting_out_outages(run: Any) -> Any:
+    """Run a node again as a takeover does, once the graph's own retry policy has given up."""
+
+    @wraps(run)
+    async def waiting(task: Any, *args: Any, **options: Any) -> Any:
+        if (recorder := _running_recorder()) is None or not recorder.turn.durable:
+            return await run(task, *args, **options)
+
+        async def attempt() -> Any:
+            nonlocal task
+            try:
+                return await run(task, *args, **options)
+            except Exception:
+                # LangGraph finds a finished `@task` by its number, and resumes a subgraph only if it is told to.
+                object.__setattr__(task.config["configurable"]["__pregel_scratchpad"], "call_counter", count().__next__)
+                task = replace(
+                    task, config=langchain_config.patch_config(task.config, configurable={"__pregel_resuming": True})
+                )
+                raise
+
+        metadata = task.config["metadata"]
+        name = (
+            f"the node {task.name} in step {metadata['langgraph_step']} {fingerprint(metadata['langgraph_path'])[:8]}"
+        )
+        return await outlasting_in(recorder.turn, name, attempt)
+
+    return waiting
+
+
+def _marking_start(prepare: Any) -> Any:
+    @wraps(prepare)
+    def marked(*args: Any, **options: Any) -> Any:
+        if _running_recorder() is not None:
+            mark_start(is_blocking=is_blocking() or asyncio._get_running_loop() is None)
+        return prepare(*args, **options)
+
+    return marked
+
+
+_runnable._set_config_context = _marking_start(_runnable._set_config_context)
+langchain_config._set_config_context = _marking_start(langchain_config._set_config_context)
+_runner.run_with_retry = _recording(_runner.run_with_retry)
+_runner.arun_with_retry = _waiting_out_outages(_recording(_runner.arun_with_retry))

@@ -14,38 +14,43 @@ import asyncio
 from base64 import b64decode, b64encode
 from collections.abc import Generator
 from concurrent.futures import Future, wait
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial, wraps
 from typing import Any, cast
 
 from langchain_core.messages import ToolMessage
 from langchain_core.tools import BaseTool
-from langgraph.errors import GraphInterrupt
+from langgraph.errors import GraphBubbleUp, GraphInterrupt
 from langgraph.types import Command
 
 from ..._support._failure_classification import FailureKind, classify
 from ...errors import AgentBusError
 from ..tools._direct_call_approval import RecordedCall
+from ..tools._earlier_calls import reference_in_view
 from ..tools._outages import ToolOutage
+from ..tools._retried_calls import StartedCall, ToolRequest
+from ._langchain_callbacks import REMOTE
 from ._langgraph_attempt import CALLER, GraphCaller
 from ._langgraph_nodes import RECORDER, NodeRecorder
+from ._own_tools import BLOCKED_S, blocking_own_call, own_call
 from ._work_scopes import SCOPE, fingerprint
-
-SAVE_S = 1.0
-"""Seconds that a thread waits until a model's answer is stored. Its node may be blocking the event loop."""
 
 
 class _GraphToolCall:
-    """One attempt at a tool call."""
+    """One attempt at a tool call. `HostedTurn.call_tool` records the call of a tool that `is_remote`."""
 
-    def __init__(self, recorder: NodeRecorder, outer: GraphCaller, name: str, given: Any, call_id: str) -> None:
+    def __init__(
+        self, recorder: NodeRecorder, outer: GraphCaller, name: str, given: Any, call_id: str, *, is_remote: bool
+    ) -> None:
         self._recorder = recorder
         self._outer = outer
         self._attempt = outer.attempt
         self._id = call_id
-        self._request = f"{name} {fingerprint(given)}"
+        identity = fingerprint(given)
+        self._request = f"{name} {identity}"
+        self._own = None if is_remote else ToolRequest(name, identity, reference_in_view(name, call_id))
         self._name = outer.failed.pop((call_id, self._request), "") or SCOPE.get().numbered(self._request)
-        self._caller = GraphCaller(outer.attempt, f"{outer.path}{self._name}/")
+        self._caller = GraphCaller(outer.attempt, f"{outer.path}{self._name}/", call_id)
         self._denial: ToolMessage | None = None
         if call_id and recorder.denied.includes(name, given, call_id):
             text = f"{name} was not called: it was not approved"
@@ -59,8 +64,12 @@ class _GraphToolCall:
         turn = self._recorder.turn
         with self._running(None):
             if self._must_save_answers():
-                wait([turn._submit(self._recorder.save)], 0 if turn._in_loop() else SAVE_S)
-            result = call()
+                wait([turn._submit(self._recorder.save)], 0 if turn._in_loop() else BLOCKED_S)
+            with (
+                blocking_own_call(turn, self._own) if self._own else nullcontext() as started,
+                self._retryable(started),
+            ):
+                result = call()
             if self._record(result) and turn.durable and not turn._ended:
                 turn._submit(self._save_result)
             return result
@@ -74,7 +83,9 @@ class _GraphToolCall:
         with self._running(asyncio.current_task() if turn._in_loop() else None):
             if self._must_save_answers():
                 await turn._on_loop(self._recorder.save)
-            result = await call()
+            async with own_call(turn, self._own) if self._own else nullcontext() as started:
+                with self._retryable(started):
+                    result = await call()
             if self._record(result) and turn.durable:
                 await turn._on_loop(self._save_result)
             return result
@@ -94,7 +105,7 @@ class _GraphToolCall:
         try:
             if attempt.interruption:  # The node has ended, and its next run will make this call.
                 raise GraphInterrupt
-            with SCOPE.get().child(self._name).entered(), self._retryable():
+            with SCOPE.get().child(self._name).entered():
                 yield
             attempt.running.discard(path)
         except GraphInterrupt as error:
@@ -112,15 +123,14 @@ class _GraphToolCall:
             ended.set_result(None)
 
     @contextmanager
-    def _retryable(self) -> Generator[None]:
-        """A model repeats a call in another node. An outage that ends the turn repeats the same call instead."""
-        with self._recorder.turn._retries.attempt(self._request) as outcome:
-            try:
-                yield
-            except Exception as error:
-                if self._id and not self._is_outage(error):
-                    outcome.failed(error)
-                raise
+    def _retryable(self, started: StartedCall | None) -> Generator[None]:
+        """A model repeats a call in another node. An outage of a durable turn repeats the same call instead."""
+        try:
+            yield
+        except Exception as error:
+            if started and self._id and not self._is_outage(error) and not isinstance(error, GraphBubbleUp):
+                started.failed(error)
+            raise
 
     def _is_outage(self, error: Exception) -> bool:
         """Code that calls its own tool without a model may handle any error, for example with a fallback."""
@@ -179,17 +189,20 @@ def _readdress(result: Any, earlier_id: str, call_id: str) -> None:
             pass
 
 
-def graph_call(name: str, arguments: Any, call_id: str = "") -> RecordedCall | None:
+def graph_call(name: str, arguments: Any, call_id: str = "", *, is_remote: bool = False) -> RecordedCall | None:
     """Return the next call of the running node, or None outside a node of a hosted graph."""
     recorder = RECORDER.get()
     outer = CALLER.get()
     if recorder is None or outer is None or recorder.turn._ended:
         return None
-    return _GraphToolCall(recorder, outer, name, arguments, call_id)
+    return _GraphToolCall(recorder, outer, name, arguments, call_id, is_remote=is_remote)
 
 
 def _call_of(tool: BaseTool, given: Any, call_id: str | None) -> RecordedCall | None:
-    return graph_call(tool.name, _arguments(tool, given), call_id or "") if CALLER.get() else None
+    if CALLER.get() is None:
+        return None
+    is_remote = (tool.metadata or {}).get(REMOTE) == tool.name
+    return graph_call(tool.name, _arguments(tool, given), call_id or "", is_remote=is_remote)
 
 
 def record_tool_calls() -> None:

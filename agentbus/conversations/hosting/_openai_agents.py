@@ -18,10 +18,10 @@ from agents import Agent, FunctionTool, Handoff, RunConfig, RunHooks, Runner, Ru
 from .._chat_types import Said, ToolDefinition
 from .._history_repair import NO_ANSWER
 from .._paragraphs import Paragraphs
-from ..sessions._history_trimming import NO_RESULT
+from ..sessions._history_trimming import NO_RESULT, UNDECIDED
 from ..tools._result_formatting import whole_text_of
 from ._openai_model import FORMAT, ITEMS, ForwardingModel
-from ._pauses import UNDECIDED, decide, stored_pause
+from ._pauses import decide, stored_pause
 from ._turn import Adapter, HostedTurn
 
 Item = dict[str, Any]
@@ -214,8 +214,8 @@ def _arguments(item: Any) -> Item:
 
 
 def _tool(turn: HostedTurn, offer: ToolDefinition) -> FunctionTool:
-    async def call(_: object, arguments: str) -> str:
-        return await turn.call_tool(offer.name, arguments)
+    async def call(context: Any, arguments: str) -> str:
+        return await turn._call(turn._box, offer.name, arguments, context.tool_call_id)
 
     return FunctionTool(offer.name, offer.description, dict(offer.schema), call, strict_json_schema=False)
 

@@ -20,9 +20,9 @@ from typing import Any, Protocol, runtime_checkable
 
 from ..._concurrency._tasks import OwnedTasks
 from ..._lowlevel import Handling
-from ..._lowlevel.storage import positional_step
 from ...agents._handler_context import Context
 from ...errors import ConfigurationError, DeadlineExceeded, PayloadTooLarge, Refused
+from .._outages import patient_step
 from .._wire_messages import Ask
 from ..sessions import Session
 from ..sessions._supplied_history import chat_digest
@@ -30,8 +30,6 @@ from ..tools._tool_call_approval import ApprovalRule, unapproved_result, wait_fo
 from ._history import progress_in
 from ._turn import HostedTurn
 from ._work_scopes import next_scope
-
-UNDECIDED = "No result: the turn ended before this call was approved and had finished."
 
 REMEMBERED_ASKS = 64
 """The number of repetitions of a paused question whose approvals can be withdrawn. Older approvals expire."""
@@ -112,7 +110,7 @@ async def decide(
 
     async def wait(number: int) -> None:
         with next_scope(places[number] if places else "pause", calls[number]).entered():
-            decided[str(number)] = await positional_step(turn.ctx, "approve", _decision, turn, calls[number])
+            decided[str(number)] = await patient_step(turn.ctx, "approve", partial(_decision, turn, calls[number]))
         if len(decided) < len(calls) and not turn.durable:  # the desk gives each answer only once
             await history.store_progress()
 

@@ -33,9 +33,9 @@ from ..._lowlevel import call_scope
 from ..._lowlevel.storage import TurnContext, awaiting_turns, is_parking, working
 from ...errors import AgentBusError, BudgetExceeded, ConfigurationError, Refused
 from .._chat_types import Said, ToolDefinition
-from ..sessions._history_trimming import NO_RESULT
+from ..sessions._history_trimming import NO_RESULT, UNDECIDED
 from ..tools._result_formatting import whole_text_of
-from ._pauses import UNDECIDED, decide, stored_pause
+from ._pauses import decide, stored_pause
 from ._pydantic_inner import record_inner_runs
 from ._pydantic_messages import FORMAT, MESSAGES, Messages, closed, prompt_of, without_system_prompt
 from ._pydantic_model import AnsweringModel, TurnCapability
@@ -147,10 +147,10 @@ async def _approved(turn: HostedTurn, messages: Messages, calls: list[Any]) -> D
 
 
 def _tool(turn: HostedTurn, offer: ToolDefinition) -> Tool[Any]:
-    async def call(**arguments: Any) -> str:
-        return await turn.call_tool(offer.name, arguments)
+    async def call(ctx: RunContext[Any], /, **arguments: Any) -> str:
+        return await turn._call(turn._box, offer.name, arguments, ctx.tool_call_id or "")
 
-    return Tool[Any].from_schema(call, offer.name, offer.description, dict(offer.schema))
+    return Tool[Any].from_schema(call, offer.name, offer.description, dict(offer.schema), takes_ctx=True)
 
 
 @dataclass
@@ -272,7 +272,9 @@ class _RecordedTools(WrapperToolset[Any]):
         try:
             async with self.turn.tool_call(name, str(arguments), tool.tool_def.parameters_json_schema) as call:
                 run = partial(self.wrapped.call_tool, name, arguments, ctx, tool)
-                call.result = await retryable_call(self.turn, name, arguments, run, is_step=self.turn.durable)
+                call.result = await retryable_call(
+                    self.turn, name, arguments, ctx.tool_call_id, run, is_step=self.turn.durable
+                )
         except BudgetExceeded:
             raise
         except Refused as error:

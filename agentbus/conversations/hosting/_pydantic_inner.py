@@ -21,8 +21,9 @@ from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 from ._inner_steps import inner_step
 from ._pydantic_model import ChargedModel, ModelRequester, TurnCapability
 from ._pydantic_steps import recorded_answer, recorded_result, retryable_call
+from ._spawned_code import is_spawned
 from ._turn import CURRENT, HostedTurn
-from ._work_scopes import WorkScope, is_spawned, next_scope
+from ._work_scopes import WorkScope, next_scope
 
 
 @dataclass
@@ -60,7 +61,7 @@ class _InnerTools(WrapperToolset[Any]):
     ) -> Any:
         scope = self.scope.next_child(name, ctx.tool_call_id if self.turn.durable else tool_args)
         run = partial(self.wrapped.call_tool, name, tool_args, ctx, tool)
-        call = partial(retryable_call, self.turn, name, tool_args, run)
+        call = partial(retryable_call, self.turn, name, tool_args, ctx.tool_call_id, run)
         return await recorded_result(self.turn, partial(inner_step, self.turn, scope), call)
 
 

@@ -19,7 +19,9 @@ from pydantic_ai.settings import ModelSettings
 
 from ...errors import AnswerCutOff
 from .._chat_types import Said, bytes_of
+from .._outages import MODEL
 from ._calls import NO_FINISH, ModelCall
+from ._own_tools import outlasting_in
 from ._pydantic_messages import FORMAT, MESSAGES, Messages, merged, separated
 from ._pydantic_steps import recorded_answer
 from ._request_fitting import RequestFitter
@@ -51,7 +53,8 @@ class ChargedModel(WrapperModel):
         model_settings: ModelSettings | None,
         model_request_parameters: ModelRequestParameters,
     ) -> native.ModelResponse:
-        return await self._recorded(partial(self._charged, messages, model_settings or {}, model_request_parameters))
+        ask = partial(self._charged, messages, model_settings or {}, model_request_parameters)
+        return await self._recorded(partial(outlasting_in, self._turn, MODEL, ask))
 
     async def _recorded(self, ask: ModelRequester) -> native.ModelResponse:
         """Make the request. A subclass makes it as a step."""
@@ -159,6 +162,8 @@ class AnsweringModel(ChargedModel):
     async def _send(
         self, call: ModelCall, messages: list[native.ModelMessage], settings: ModelSettings, parameters: Any
     ) -> native.ModelResponse:
+        if self._chunks and self._streams:  # An outage has broken the answer off, and it starts again.
+            await self._turn.say("\n\n")
         self._chunks.clear()
         own = type(self.wrapped).request_stream is not Model.request_stream
         if not own or getattr(self.wrapped, "stream_function", True) is None:

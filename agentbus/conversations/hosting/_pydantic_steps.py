@@ -10,8 +10,14 @@ from pydantic import TypeAdapter
 from pydantic_ai import messages as native
 from pydantic_ai.exceptions import ApprovalRequired, ModelRetry, ToolFailed
 
+from ..._lowlevel import current_call
 from ..._lowlevel.storage import call_digest
+from .._outages import rewinding
+from ..tools._earlier_calls import reference_in_view
+from ..tools._retried_calls import ToolRequest
+from ._own_tools import outlasting_in, own_call
 from ._pydantic_messages import MESSAGES
+from ._spawned_code import mark_start
 from ._turn import HostedTurn
 
 RESULT = TypeAdapter[Any](native.ToolReturn)
@@ -75,14 +81,29 @@ async def recorded_result(turn: HostedTurn, step: RunStep, call: Callable[[], Aw
 
 
 async def retryable_call(
-    turn: HostedTurn, name: str, arguments: dict[str, Any], call: Callable[[], Awaitable[Any]], *, is_step: bool = False
+    turn: HostedTurn,
+    name: str,
+    arguments: dict[str, Any],
+    call_id: str | None,
+    call: Callable[[], Awaitable[Any]],
+    *,
+    is_step: bool = False,
 ) -> Any:
-    """Call an agent's own tool within `RetriedCalls.attempt`. Pydantic AI reports its timeouts as `ModelRetry` too."""
-    if not (digest := call_digest(dict, (arguments,), agent=None)):
-        return await call()
-    with turn._retries.attempt(f"{name} {digest.hex()}", is_step=is_step) as outcome:
-        try:
-            return await call()
-        except (ModelRetry, ToolFailed) as error:
-            outcome.failed(error.__cause__ or error.__context__ or error)
-            raise
+    """Call an agent's own tool. Pydantic AI reports its timeouts as `ModelRetry` too."""
+    key = current_call()
+    assert key is not None
+    identity = call_digest(dict, (arguments,), agent=None).hex() or key.key  # Other arguments cannot be compared.
+    request = ToolRequest(name, identity, reference_in_view(name, call_id or ""), is_step=is_step)
+
+    async def attempt() -> Any:
+        async with own_call(turn, request) as started:
+            mark_start()
+            try:
+                return await call()
+            except (ModelRetry, ToolFailed) as error:
+                started.failed(error.__cause__ or error.__context__ or error)
+                raise
+
+    return await outlasting_in(
+        turn, f"the tool {name}", rewinding(turn.ctx, attempt), excluded=(ModelRetry, ToolFailed)
+    )

@@ -22,8 +22,7 @@ from typing import Any, ClassVar, TypeVar
 from ..._concurrency._abandoned_tasks import let_go
 from ..._concurrency._tasks import cancel_and_wait, spawn
 from ..._lowlevel import call_scope
-from ..._lowlevel.storage import TurnContext, positional_pieces, positional_step
-from ..._support._repeatable_errors import REPEATABLE
+from ..._lowlevel.storage import TurnContext, positional_pieces
 from ..._text._strings import clip
 from ...approvals import asks_for, question_of
 from ...errors import (
@@ -36,6 +35,7 @@ from ...errors import (
 )
 from .._chat_types import AROUND, IMAGE, Call, Image, ToolDefinition, bytes_of
 from .._durable_steps import goes_on
+from .._outages import outlasting, patient_step, rewinding
 from .._paragraphs import Paragraphs
 from .._remote_errors import own_errors
 from .._wire_messages import Ask, Part
@@ -43,6 +43,7 @@ from ..models._context_overflow_errors import causes, overflow_in
 from ..sessions import Session, SessionFull
 from ..tools import Toolbox
 from ..tools._direct_call_approval import GATE
+from ..tools._earlier_calls import reference_in_view
 from ..tools._outages import raise_if_desk_is_unavailable
 from ..tools._result_formatting import has_secrets, whole_text_of
 from ..tools._retried_calls import RetriedCalls
@@ -121,7 +122,7 @@ class HostedTurn:
         self._history = history
         self._costs = costs
         self._box = box
-        self._retries = RetriedCalls(self.ctx)
+        self._retries = RetriedCalls(self.ctx, session.said)
         self._loop = asyncio.get_running_loop()
         self._thread = threading.get_ident()
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -149,7 +150,7 @@ class HostedTurn:
     async def save(self, messages: Sequence[StoredMessage], state: Any = None) -> None:
         """Store the whole history, and a `state` of JSON values. Above the size limit, the oldest turns are dropped."""
         with own_errors():
-            await positional_step(self.ctx, "store messages", self._store_once, messages, state)
+            await patient_step(self.ctx, "store messages", partial(self._store_once, messages, state))
 
     async def say(self, output: object) -> None:
         """Send the next chunk of the answer. A value that is not a string is sent as JSON."""
@@ -186,7 +187,7 @@ class HostedTurn:
         """Await ``work()``, which makes one model call or tool call, and return its result of JSON values.
 
         A resumed durable turn replays the stored result and chunks instead. `name` and `again` work as in
-        `step_in_pieces`.
+        `step_in_pieces`. The work is repeated while its `model_call` meets an outage.
         """
         ctx = self.ctx
         if not isinstance(ctx, TurnContext):
@@ -194,12 +195,8 @@ class HostedTurn:
         results: list[Any] = []
 
         async def run() -> None:
-            try:
-                results.extend(await packed(ctx, await work()))
-            except Exception as error:
-                if self._costs.model_error(error) is not None:
-                    vars(error)[REPEATABLE] = True
-                raise
+            value = await outlasting(ctx, name, rewinding(ctx, work), self._costs.is_model_outage)
+            results.extend(await packed(ctx, value))
 
         async def recorded() -> AsyncGenerator[Any, None]:
             async with aclosing(streamed(run)) as parts:
@@ -312,11 +309,12 @@ class HostedTurn:
         """Await `work` in the node's event loop, from any event loop."""
         return await (work() if self._in_loop() else asyncio.wrap_future(self._submit(work)))
 
-    async def _call(self, box: Toolbox, name: str, arguments: str | Mapping[str, Any]) -> str:
+    async def _call(self, box: Toolbox, name: str, arguments: str | Mapping[str, Any], call_id: str = "") -> str:
         await self._send(Part(tool=name))
         written = arguments if isinstance(arguments, str) else json.dumps(arguments)
+        reference = reference_in_view(name, call_id)
         with next_scope(name, written).entered():
-            return await self._reporting_waits(self._retries.call(box, Call("", name, written)))
+            return await self._reporting_waits(self._retries.call(box, Call("", name, written), reference))
 
     async def _reporting_waits(self, work: Coroutine[Any, Any, Any], scope: str = "") -> Any:
         """Await `work`. An approval that it requests counts for a repeated call with the same session and `scope`."""
@@ -343,7 +341,7 @@ class HostedTurn:
 
         async def approve() -> str | None:
             with next_scope(f"approve {name}", arguments).entered():
-                text = await positional_step(self.ctx, "approve", refusal)
+                text = await patient_step(self.ctx, "approve", refusal)
             if text and not answers:
                 raise Refused(text)
             return text

@@ -8,14 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import json
-import sys
 from collections import defaultdict
 from collections.abc import Generator, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
 from hashlib import sha256
-from itertools import count, dropwhile
-from traceback import walk_stack
+from itertools import count
 from typing import cast
 
 from pydantic_core import to_jsonable_python
@@ -25,9 +23,6 @@ from ..._lowlevel.storage import TurnContext, awaiting_turns, step_path
 from ...agents._handler_context import Context
 
 SCOPE: ContextVar[WorkScope] = ContextVar("agentbus_hosted_scope")
-
-_FRAMEWORKS = {"langchain", "langchain_core", "langgraph", "pydantic_ai"}
-_LIBRARIES = {*_FRAMEWORKS, "agentbus", "asyncio", "contextlib"}
 
 
 class WorkScope:
@@ -105,15 +100,3 @@ def _canonical(value: object) -> object:
             with suppress(ValueError):
                 return to_jsonable_python(value, fallback=lambda each: type(each).__name__, bytes_mode="base64")
             return type(value).__name__
-
-
-def is_spawned() -> bool:
-    """Return whether the calling code runs in a task or thread that the user has started.
-
-    Such code may run in another order when its node or tool is repeated. The stack of any other code leads back into
-    the framework, except for the method ``_arun`` of a LangChain tool, which is a task of its own.
-    """
-    frames = (frame for frame, _ in walk_stack(sys._getframe()))  # pyright: ignore[reportPrivateUsage]
-    places = ((frame.f_globals.get("__name__", "").partition(".")[0], frame.f_code.co_name) for frame in frames)
-    callers = dropwhile(lambda place: place[0] in _LIBRARIES, places)
-    return not any(package in _FRAMEWORKS or function == "_arun" for package, function in callers)

@@ -14,6 +14,7 @@ from .._chat_types import Call, Said
 from .._surrogates import without_surrogates
 
 NO_RESULT = "No result: the turn ended before this tool did. The tool may have done its work."
+UNDECIDED = "No result: the turn ended before this call was approved and had finished."
 
 
 def open_calls(messages: Sequence[Said]) -> list[str]:

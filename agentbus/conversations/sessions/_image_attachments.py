@@ -16,11 +16,12 @@ import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from hashlib import sha256
 
 from ..._concurrency._tasks import cancel_and_wait, spawn
 from ..._lowlevel import Bus, Handling
-from ..._lowlevel.storage import TurnContext, positional_step
+from ..._lowlevel.storage import TurnContext
 from ..._support._state_folders import content_folder
 from ..._support._validation import Lifetime, shown
 from ...agents._handler_context import Context
@@ -31,6 +32,7 @@ from ...content.store import BlockStore, Tree
 from ...errors import AgentBusError, ContentNotFound, PayloadTooLarge, SchemaMismatch, Unauthorized
 from ...storage._store_interface import Store
 from .._chat_types import Image, Said
+from .._outages import patient_step
 from .._wire_messages import Attachment
 from ._history_store import HistoryStore, MemoryHistory
 from ._model import FileEntry
@@ -83,7 +85,7 @@ class Attachments:
         if len(attachments) > MOST:
             raise PayloadTooLarge(f"a question has {len(attachments)} attachments. Send at most {MOST}")
         kinds = [media_type_of(each) for each in attachments]
-        cids = await positional_step(self._ctx, "store attachments", self._copy, attachments)
+        cids = await patient_step(self._ctx, "store attachments", partial(self._copy, attachments))
         for cid, each in zip(cids, attachments, strict=True):
             if cid not in self._data:  # another process has made the copy, and its store may be gone with it
                 with suppress(AgentBusError, OSError):

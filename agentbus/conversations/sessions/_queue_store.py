@@ -9,7 +9,7 @@ from weakref import WeakValueDictionary
 
 from ..._concurrency._tasks import OwnedTasks, cancel_and_wait
 from ..._lowlevel import Bus, node_local
-from ..._lowlevel.storage import OutcomeUnknown, TurnContext, backend_of, wake_turn
+from ..._lowlevel.storage import OutcomeUnknown, backend_of, wake_turn
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, Busy, Conflict
 from ...storage import Bucket
@@ -80,16 +80,11 @@ class QueueStore:
         if delayed := self._local.delayed.get((self._key, turn)):
             delayed.cancel()
 
-    def remove_later(self, turn: QueuedTurn, delay_s: float = 0.0, *, has_failed: bool = False) -> None:
-        """Remove a turn in the background, unless it has opened the session again by then.
-
-        A turn that `has_failed` within its session stays if it is retried.
-        """
+    def remove_later(self, turn: QueuedTurn, delay_s: float = 0.0) -> None:
+        """Remove a turn in the background, unless it has opened the session again by then."""
 
         async def remove() -> None:
             await asyncio.sleep(delay_s)
-            if has_failed and isinstance(self._ctx, TurnContext) and self._ctx.keeps_sessions:
-                return
             with suppress(AgentBusError):  # The waiting turns remove a turn that has ended.
                 await self.remove(lambda each: each == turn)
 

@@ -50,7 +50,6 @@ async def queued_turn(ctx: Context, bucket: Bucket, key: str, name: str) -> Asyn
     """
     place = _QueuePlace(ctx, bucket, key, name)
     must_leave = True
-    has_failed = True
     try:
         await place.wait()
         async with turn(ctx, bucket, f"{key}.turn", name) as lease:
@@ -59,14 +58,13 @@ async def queued_turn(ctx: Context, bucket: Bucket, key: str, name: str) -> Asyn
                     await place.queue.remove(place.me.is_same)
                     must_leave = False
             yield lease
-        has_failed = False
     except (asyncio.CancelledError, GeneratorExit):
         if place.me.durable:  # The turn is parked or handed over. Otherwise its end releases the session.
             must_leave = False
         raise
     finally:
         if must_leave:
-            place.queue.remove_later(place.me, LINGER_S if place.me.durable else 0.0, has_failed=has_failed)
+            place.queue.remove_later(place.me, LINGER_S if place.me.durable else 0.0)
 
 
 class _QueuePlace:

@@ -13,6 +13,7 @@ from ...storage.turns import TurnInterrupted, sub_turn
 from .._chat_types import DEFAULTS, AnswerPiece, Options, Said, ToolDefinition
 from .._context_window import ContextWindow
 from .._handled_request import retry_suffix
+from .._outages import MODEL, outage_wait
 from .._remote_errors import own_errors
 from ._codec import AskModel, AskModelOnce, ModelPiece, decode, encode_question
 
@@ -62,7 +63,11 @@ class SharedModel:
             options=self.options,
             context=self.window.tokens,
         )
-        with own_errors(), sub_turn(self.ctx, f"ask {self.to}{retry_suffix(self.ctx)}") as once:
+        wait = outage_wait(self.ctx, MODEL)
+        attempt = (
+            f" attempt {wait.attempts}" if wait and wait.attempts else ""
+        )  # The host has stored the earlier errors.
+        with own_errors(), sub_turn(self.ctx, f"ask {self.to}{retry_suffix(self.ctx)}{attempt}") as once:
             answer = self._once(AskModelOnce(id=once, question=question)) if once else self._now(question)
             async with aclosing(answer) as pieces:
                 async for piece in pieces:

@@ -8,10 +8,28 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, cast
 
-from ...wire.v1.tools_pb2 import CallTool, FindTools, FoundTools, OfferedTool, ToolApproval, ToolResult
+from ...wire.v1.tools_pb2 import (
+    CallTool,
+    FindTools,
+    FoundTools,
+    OfferedTool,
+    RecordedToolCall,
+    ToolApproval,
+    ToolResult,
+)
 from .._chat_types import ToolDefinition
 
-__all__ = ["CallTool", "FindTools", "FoundTools", "OfferedTool", "ToolApproval", "ToolResult", "decode", "encode"]
+__all__ = [
+    "CallTool",
+    "FindTools",
+    "FoundTools",
+    "OfferedTool",
+    "RecordedToolCall",
+    "ToolApproval",
+    "ToolResult",
+    "decode",
+    "encode",
+]
 
 NAME = re.compile(r"[A-Za-z0-9_-]{1,64}")
 """The tool names that model servers accept."""

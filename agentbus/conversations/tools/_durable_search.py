@@ -11,11 +11,13 @@ import asyncio
 from base64 import b64decode, b64encode
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 
 from ..._concurrency._retry import retry
 from ..._lowlevel import Bus, node_local
-from ..._lowlevel.storage import JournalStore, TurnContext, positional_step
+from ..._lowlevel.storage import JournalStore, TurnContext
 from ...errors import NotConnected
+from .._outages import outlasting, patient_step
 from ._codec import FoundTools
 from ._outages import ToolOutage
 
@@ -91,9 +93,11 @@ async def search_in_step(
         room = (await node_local(ctx, JournalStore).bucket()).max_value // 2
         return encoded if sum(map(len, encoded.values())) <= room else {}
 
-    if stored := await positional_step(ctx, f"find tools {agent or ''} {text[:200]!a}", record):
+    if stored := await patient_step(ctx, f"find tools {agent or ''} {text[:200]!a}", record):
         return {name: FoundTools.FromString(b64decode(found)) for name, found in stored.items()}
-    return await _search_patiently(ctx, text, agent, search) if offers is None else offers
+    if offers is None:
+        return await outlasting(ctx, "find tools", partial(_search_patiently, ctx, text, agent, search))
+    return offers
 
 
 async def _search_patiently(

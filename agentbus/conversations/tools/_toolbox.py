@@ -15,8 +15,9 @@ from ..._model_and_tool_metrics import tool_call
 from ..._text._strings import clip
 from ...agents._handler_context import Context
 from .._chat_types import Call, ToolDefinition
+from ._call_attempt import ToolFailed
 from ._codec import NAME
-from ._function_tool import FunctionTool, Tool, ToolFailed, as_tool
+from ._function_tool import FunctionTool, Tool, as_tool
 from ._remote_tools import AgentTool, ToolQuery, find
 from ._result_formatting import SECRET, FailureText, has_secrets
 from ._tool_call_approval import desk_for

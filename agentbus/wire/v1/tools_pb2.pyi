@@ -38,7 +38,7 @@ class OfferedTool(_message.Message):
     def __init__(self, name: _Optional[str] = ..., description: _Optional[str] = ..., schema: _Optional[str] = ..., timeout_s: _Optional[float] = ..., annotations: _Optional[str] = ..., output_schema: _Optional[str] = ..., approval_s: _Optional[float] = ...) -> None: ...
 
 class CallTool(_message.Message):
-    __slots__ = ("name", "arguments", "session", "user", "key", "durable", "turn", "turn_event", "was_submitted", "turn_age_s", "shared_key", "stable_ids", "id_salt")
+    __slots__ = ("name", "arguments", "session", "user", "key", "durable", "turn", "turn_event", "was_submitted", "turn_age_s", "shared_key", "id_salt")
     class User(_message.Message):
         __slots__ = ("issuer", "subject")
         ISSUER_FIELD_NUMBER: _ClassVar[int]
@@ -57,7 +57,6 @@ class CallTool(_message.Message):
     WAS_SUBMITTED_FIELD_NUMBER: _ClassVar[int]
     TURN_AGE_S_FIELD_NUMBER: _ClassVar[int]
     SHARED_KEY_FIELD_NUMBER: _ClassVar[int]
-    STABLE_IDS_FIELD_NUMBER: _ClassVar[int]
     ID_SALT_FIELD_NUMBER: _ClassVar[int]
     name: str
     arguments: str
@@ -70,12 +69,11 @@ class CallTool(_message.Message):
     was_submitted: bool
     turn_age_s: int
     shared_key: bool
-    stable_ids: bool
     id_salt: str
-    def __init__(self, name: _Optional[str] = ..., arguments: _Optional[str] = ..., session: _Optional[str] = ..., user: _Optional[_Union[CallTool.User, _Mapping]] = ..., key: _Optional[str] = ..., durable: bool = ..., turn: _Optional[str] = ..., turn_event: _Optional[str] = ..., was_submitted: bool = ..., turn_age_s: _Optional[int] = ..., shared_key: bool = ..., stable_ids: bool = ..., id_salt: _Optional[str] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., arguments: _Optional[str] = ..., session: _Optional[str] = ..., user: _Optional[_Union[CallTool.User, _Mapping]] = ..., key: _Optional[str] = ..., durable: bool = ..., turn: _Optional[str] = ..., turn_event: _Optional[str] = ..., was_submitted: bool = ..., turn_age_s: _Optional[int] = ..., shared_key: bool = ..., id_salt: _Optional[str] = ...) -> None: ...
 
 class ToolResult(_message.Message):
-    __slots__ = ("text", "waits_for", "failed", "question_id", "structured", "not_called", "outcome_unknown", "needs_new_ids", "inconclusive", "pending_s", "pending_approval")
+    __slots__ = ("text", "waits_for", "failed", "question_id", "structured", "not_called", "outcome_unknown", "inconclusive", "pending_s", "pending_approval", "has_no_effect")
     TEXT_FIELD_NUMBER: _ClassVar[int]
     WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
     FAILED_FIELD_NUMBER: _ClassVar[int]
@@ -83,10 +81,10 @@ class ToolResult(_message.Message):
     STRUCTURED_FIELD_NUMBER: _ClassVar[int]
     NOT_CALLED_FIELD_NUMBER: _ClassVar[int]
     OUTCOME_UNKNOWN_FIELD_NUMBER: _ClassVar[int]
-    NEEDS_NEW_IDS_FIELD_NUMBER: _ClassVar[int]
     INCONCLUSIVE_FIELD_NUMBER: _ClassVar[int]
     PENDING_S_FIELD_NUMBER: _ClassVar[int]
     PENDING_APPROVAL_FIELD_NUMBER: _ClassVar[int]
+    HAS_NO_EFFECT_FIELD_NUMBER: _ClassVar[int]
     text: str
     waits_for: str
     failed: bool
@@ -94,11 +92,23 @@ class ToolResult(_message.Message):
     structured: str
     not_called: bool
     outcome_unknown: bool
-    needs_new_ids: bool
     inconclusive: bool
     pending_s: float
     pending_approval: str
-    def __init__(self, text: _Optional[str] = ..., waits_for: _Optional[str] = ..., failed: bool = ..., question_id: _Optional[str] = ..., structured: _Optional[str] = ..., not_called: bool = ..., outcome_unknown: bool = ..., needs_new_ids: bool = ..., inconclusive: bool = ..., pending_s: _Optional[float] = ..., pending_approval: _Optional[str] = ...) -> None: ...
+    has_no_effect: bool
+    def __init__(self, text: _Optional[str] = ..., waits_for: _Optional[str] = ..., failed: bool = ..., question_id: _Optional[str] = ..., structured: _Optional[str] = ..., not_called: bool = ..., outcome_unknown: bool = ..., inconclusive: bool = ..., pending_s: _Optional[float] = ..., pending_approval: _Optional[str] = ..., has_no_effect: bool = ...) -> None: ...
+
+class RecordedToolCall(_message.Message):
+    __slots__ = ("arguments", "key", "digest", "reference")
+    ARGUMENTS_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    DIGEST_FIELD_NUMBER: _ClassVar[int]
+    REFERENCE_FIELD_NUMBER: _ClassVar[int]
+    arguments: str
+    key: str
+    digest: str
+    reference: str
+    def __init__(self, arguments: _Optional[str] = ..., key: _Optional[str] = ..., digest: _Optional[str] = ..., reference: _Optional[str] = ...) -> None: ...
 
 class ToolApproval(_message.Message):
     __slots__ = ("origin", "arguments")

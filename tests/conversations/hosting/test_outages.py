@@ -7,14 +7,18 @@ import pytest
 from langchain_core.language_models import BaseChatModel
 from langchain_core.messages import AIMessage
 from langchain_core.outputs import ChatGeneration, ChatResult
+from langgraph.func import task
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode, tools_condition
+from langgraph.runtime import get_runtime
 from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 from agentbus import Node
 from agentbus.conversations import Ask, Part
 from agentbus.conversations.hosting import Hosted
+from agentbus.conversations.hosting._turn import CURRENT
 from agentbus.conversations.sessions import read_session
+from agentbus.testing import Simulation
 
 pytestmark = pytest.mark.slow
 
@@ -82,3 +86,57 @@ async def test_turn_continues_without_repeating_its_tool(build, payments_before,
             assert "".join([part.text async for part in parts]) == "Done."
         history = [each.text for each in await read_session(node, "shop", "ann") if each.role != "system"]
     assert (history, payments) == ([*earlier.values(), "Pay.", "", "paid", "Done."], [1])
+
+
+async def left_alone(sim, agent):
+    """Start a turn whose caller leaves, and return its status a while later."""
+    node = await sim.node("ai", agents={"shop": Hosted(agent, durable=True, deps=lambda _, ctx: ctx)})
+    async with node.stream(Ask(text="Pay.", session="ann"), Part, to="shop") as answer:
+        await sim.sleep(0.5)
+    await sim.sleep(3000)
+    return (await node.turn_state(answer.id, Part)).status
+
+
+@pytest.mark.parametrize("build", [pydantic_agent, graph])
+@pytest.mark.parametrize(
+    ("error", "has_key", "calls"),
+    [(TimeoutError, True, 13), (ConnectionRefusedError, False, 13), (TimeoutError, False, 1)],
+)
+def test_own_tool_is_repeated_only_if_that_cannot_repeat_an_effect(build, error, has_key, calls):
+    keys = []
+
+    async def pay() -> str:
+        """Pays."""
+        keys.append(CURRENT.get().ctx.idempotency_key if has_key else "")
+        await asyncio.sleep(1)
+        if len(keys) < 13:
+            raise error
+        return "paid"
+
+    async def wants_tool():
+        return len(keys) < 13
+
+    status = Simulation(seed=1).run(lambda sim: left_alone(sim, build(pay, wants_tool)))
+    assert (status == "failed", keys) == (calls == 1, keys[:1] * calls)
+
+
+@pytest.mark.parametrize("form", ["task", "subgraph"])
+def test_node_that_waits_does_not_repeat_its_finished_work(form):
+    keys = []
+    errors = [ConnectionRefusedError() for _ in range(3)]
+
+    async def pay(state=None):
+        keys.append(get_runtime().context.idempotency_key)
+
+    inner = StateGraph(MessagesState).add_node(pay).add_edge(START, "pay").compile()
+
+    async def work(state):
+        await (task(pay)() if form == "task" else inner.ainvoke(state))
+        await asyncio.sleep(1)
+        if errors:
+            raise errors.pop()
+        return {"messages": [AIMessage("Done.")]}
+
+    outer = StateGraph(MessagesState).add_node(work).add_edge(START, "work").compile()
+    assert Simulation(seed=1).run(lambda sim: left_alone(sim, outer)) != "failed"
+    assert (len(keys), errors) == (1, [])

@@ -1,12 +1,13 @@
-"""A tool that strict stored work calls has each effect once, whether the model or the handler repeats the call."""
+"""A tool that stored work calls has each effect once, whether the model or the handler repeats the call."""
 
 import asyncio
 
 import pytest
 
-from agentbus import Agent, Context, cooperative, rpc
+from agentbus import Agent, Context, Refused, cooperative, on_start, rpc
 from agentbus.conversations import Model, tool
 from agentbus.conversations.tools._argument_equality import canonical_arguments
+from agentbus.conversations.tools._decorator import tools_of
 from agentbus.entities import Entity
 from tests.agents.wallets import Order, Wallets, balance, checkout, publish, request
 from tests.entities.journal import simulated
@@ -22,6 +23,7 @@ class Cashier(Agent):
     def __init__(self, timeouts=0):
         self.timeouts = timeouts
         self.calls = []
+        self.cards = []
 
     @tool
     async def refund(self, payee: str, amount: float, ctx: Context, currency: str = "EUR") -> str:
@@ -34,14 +36,57 @@ class Cashier(Agent):
             raise TimeoutError
         return "done"
 
+    @tool(annotations={"readOnlyHint": True})
+    async def look(self) -> str:
+        """Finds an order."""
+        return "found"
 
-async def make_calls(ctx, calls, local=None):
+    @tool
+    async def think(self) -> str:
+        """Has no effect, and does not declare that."""
+        return "thought"
+
+    @tool
+    async def card(self, ctx: Context) -> str:
+        """Refunds to a card, which is declined once."""
+        self.cards.append(ctx.idempotency_key)
+        if len(self.cards) == 1:
+            raise Refused("declined")
+        return "done"
+
+
+async def make_calls(ctx, calls, local=None, session=""):
     def script(messages, tools):
-        number = sum(message["role"] == "assistant" for message in messages)
-        yield {"name": "refund", "arguments": calls[number]} if number < len(calls) else "Done."
+        question = max(at for at, message in enumerate(messages) if message["role"] == "user")
+        left = calls[sum(message["role"] == "assistant" for message in messages[question:]) :]
+        if not left:
+            yield "Done."
+        elif isinstance(left[0], str):
+            yield {"name": left[0], "arguments": {}}
+        else:
+            yield {"name": "refund", "arguments": left[0]}
 
-    async with ctx.session("") as session:
-        await Model(script).ask(session, "Refund.", tools=[local.refund] if local else ctx.tools(agent="cashier"))
+    tools = list(tools_of(local)) if local else ctx.tools(agent="cashier")
+    async with ctx.session(session) as opened:
+        await Model(script).ask(opened, "Refund.", tools=tools)
+
+
+async def retried(sim, attempts, *, is_local=True, base=Agent, session=""):
+    """Make one list of calls in each attempt at an event. Return the cashier, the debits, and why the work stopped.
+
+    A debit is a request and an event, of which a failed entity sends only the request.
+    """
+
+    async def act(ctx):
+        await make_calls(ctx, attempts[ctx.delivery.attempt - 1], cashier if is_local else None, session)
+        if ctx.delivery.attempt < len(attempts):
+            raise ConnectionError
+
+    cashier = Cashier()
+    node = await sim.node("bank", agents=[Wallets(), cashier, checkout(act, base=base)])
+    await node.publish(Order(wallet="ann"), durable=True)
+    await sim.sleep(40)
+    return cashier, (await balance(node) + 1) // 2, "".join(letter.reason for letter in await node.dead_letters.ls())
 
 
 @simulated
@@ -51,7 +96,7 @@ async def test_call_that_the_next_attempt_spells_differently_has_the_same_key(si
         raise ConnectionError
 
     cashier = Cashier()
-    node = await sim.node("bank", agents=[Wallets(), cashier, checkout(act, strict_idempotency=True)])
+    node = await sim.node("bank", agents=[Wallets(), cashier, checkout(act)])
     await node.publish(Order(), durable=True)
     await sim.until(lambda: len(cashier.calls) == 2)
     assert cashier.calls[0] == cashier.calls[1]
@@ -59,7 +104,9 @@ async def test_call_that_the_next_attempt_spells_differently_has_the_same_key(si
 
 @pytest.mark.parametrize(("base", "is_local"), [(Agent, True), (Agent, False), (Entity, False)])
 @pytest.mark.parametrize(
-    ("attempts", "timeouts"), [([[ANN, BOB], [BOB, ANN]], 0), ([[ANN, BOB, RESPELLED]], 1)], ids=["handler", "model"]
+    ("attempts", "timeouts"),
+    [([[ANN, BOB], [BOB, RESPELLED]], 0), ([[ANN, RESPELLED, BOB]], 1)],
+    ids=["handler", "model"],
 )
 @simulated
 async def test_repeated_call_has_the_same_key_and_ids(sim, base, is_local, attempts, timeouts):
@@ -69,7 +116,7 @@ async def test_repeated_call_has_the_same_key_and_ids(sim, base, is_local, attem
             raise ConnectionError
 
     cashier = Cashier(timeouts)
-    node = await sim.node("bank", agents=[Wallets(), cashier, checkout(act, base=base, strict_idempotency=True)])
+    node = await sim.node("bank", agents=[Wallets(), cashier, checkout(act, base=base)])
     await node.publish(Order(wallet="ann"), durable=True)
     await sim.sleep(15)
     assert len(cashier.calls) == sum(map(len, attempts))
@@ -116,10 +163,74 @@ async def test_repeated_call_delegates_its_job_with_the_same_key(sim):
             raise TimeoutError
 
     keys = []
-    caller = checkout(lambda ctx: make_calls(ctx, [{}, {}], Buyer()), strict_idempotency=True)
+    caller = checkout(lambda ctx: make_calls(ctx, [{}, {}], Buyer()))
     await (await sim.node("bank", agents=[Worker(), caller])).publish(Order(), durable=True)
     await sim.until(lambda: len(keys) == 2)
     assert keys[0] == keys[1]
+
+
+@pytest.mark.parametrize(("base", "is_local"), [(Agent, True), (Agent, False), (Entity, True)])
+@simulated
+async def test_model_that_decides_differently_in_a_retry_stops_the_work(sim, base, is_local):
+    cashier, debits, error = await retried(sim, [[ANN], [BOB]], is_local=is_local, base=base)
+    assert (len(cashier.calls), debits) == (1, 1)
+    assert "ann" in error.partition("New:")[0]
+    assert "bob" in error.partition("New:")[2]
+
+
+@pytest.mark.parametrize("is_local", [True, False])
+@pytest.mark.parametrize(
+    ("attempts", "refunds"),
+    [
+        ([[ANN], ["look", ANN]], 1),
+        ([["think"], [BOB]], 1),
+        ([["think", ANN], ["think", ANN, BOB]], 2),
+        ([[ANN], [RESPELLED, RESPELLED]], 2),
+        ([[ANN, RESPELLED], [RESPELLED, RESPELLED]], 2),
+    ],
+)
+@simulated
+async def test_retry_that_repeats_the_calls_with_effects_may_add_others(sim, attempts, refunds, is_local):
+    cashier, debits, error = await retried(sim, attempts, is_local=is_local)
+    assert (len({key for _, key in cashier.calls}), debits, error) == (refunds, refunds, "")
+
+
+@pytest.mark.parametrize("is_local", [True, False])
+@simulated
+async def test_refusal_that_an_effect_has_followed_is_repeated_from_the_record(sim, is_local):
+    cashier, debits, error = await retried(sim, [["card", ANN], ["card", ANN]], is_local=is_local)
+    assert (len(cashier.cards), debits, error) == (1, 1, "")
+
+
+@pytest.mark.parametrize(
+    ("attempts", "base", "refunds", "reason"),
+    [
+        ([[ANN], [BOB]], Agent, 2, ""),
+        ([[ANN, BOB], [ANN, BOB]], Agent, 2, ""),
+        ([[ANN], [BOB, ANN]], Agent, 2, "may have undone it"),
+        ([[ANN, BOB], [ANN]], Agent, 2, "ended without repeating"),
+        ([[ANN], [BOB]], Entity, 1, "makes a new call"),
+    ],
+)
+@simulated
+async def test_model_need_not_repeat_a_call_whose_result_is_in_its_session(sim, attempts, base, refunds, reason):
+    _, debits, error = await retried(sim, attempts, base=base, session="ann")
+    assert (debits, bool(error)) == (refunds, bool(reason))
+    assert reason in error
+
+
+@simulated
+async def test_repeated_call_without_a_message_has_the_same_ids(sim):
+    class Night(Agent):
+        @on_start
+        async def keep(self, ctx):
+            self.ctx = ctx
+
+    night = Night()
+    node = await sim.node("bank", agents=[Wallets(), night])
+    await make_calls(night.ctx, [ANN, ANN], Cashier(timeouts=1))
+    await sim.sleep(1)
+    assert await balance(node) == 2
 
 
 def test_arguments_with_other_values_differ():

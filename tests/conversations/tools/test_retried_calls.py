@@ -5,7 +5,7 @@ from urllib.error import HTTPError
 
 import pytest
 
-from agentbus import Agent, Context, Refused, rpc
+from agentbus import Agent, AgentBusError, Context, Refused, rpc
 from agentbus.conversations import Ask, Model, Part, tool
 from agentbus.testing import Simulation
 from tests.storage.turns.banking import Bank, Wallets, credit
@@ -21,7 +21,7 @@ class Cashier(Agent):
         """Refunds an order."""
         await credit(ctx, 1)
         if self.in_step:
-            return await ctx.step("pay", self.bank.pay, ctx, payee)
+            return await ctx.step("pay", self.bank.pay, ctx, payee, patience_s=0)
         return await self.bank.pay(ctx, payee)
 
     @tool
@@ -30,23 +30,55 @@ class Cashier(Agent):
         await asyncio.sleep(5)
         return "voided"
 
+    @tool(annotations={"readOnlyHint": True})
+    async def look(self, payee: str) -> str:
+        """Finds a refund."""
+        return "unknown"
 
-def refund(bank, rounds, *, form="local", crash_at_call=0, strict=True):
-    """Let the model refund each letter of each round, and return the number of credits. A dash calls `void`."""
+    @tool
+    async def reserve(self, payee: str, ctx: Context) -> str:
+        """Credits a wallet, and takes the credit back if the bank fails."""
+        await credit(ctx, 1)
+        try:
+            return await self.bank.pay(ctx, "a")
+        except TimeoutError:
+            await credit(ctx, -1)
+            raise
+
+    @tool
+    async def vary(self, payee: str, ctx: Context) -> str:
+        """Credits another amount in each attempt."""
+        await credit(ctx, 1 + len(self.bank.calls))
+        return await self.bank.pay(ctx, "a")
+
+    @tool
+    async def check(self, payee: str) -> str:
+        """Fails without using its key."""
+        raise ValueError("no such order")
+
+
+TOOLS = {"-": "void", "?": "look", "r": "reserve", "v": "vary", "c": "check"}
+
+
+def refund(bank, rounds, *, form="local", crash_at_call=0):
+    """Let the model refund each letter of each round, unless it is in `TOOLS`.
+
+    Return the number of credits, or that number and the error that has ended the turn.
+    """
 
     async def script(messages, tools):
         number = sum(message["role"] == "assistant" for message in messages)
         yield "Well."
         for payee in [*rounds, ""][number]:
-            yield {"name": "void" if payee == "-" else "refund", "arguments": {"payee": payee}}
+            yield {"name": TOOLS.get(payee, "refund"), "arguments": {"payee": payee}}
 
     class Assistant(Cashier):
         model = Model(script)
-        strict_idempotency = strict
 
-        @rpc(Ask, Part, durable=form != "live")
+        @rpc(Ask, Part, durable=not form.startswith("live"))
         async def chat(self, ask, ctx):
-            tools = ctx.tools(agent="cashier") if form == "remote" else [self.refund, self.void]
+            own = [getattr(self, name) for name in ("refund", *TOOLS.values())]
+            tools = ctx.tools(agent="cashier") if form.endswith("remote") else own
             async with ctx.session("one") as session:
                 async for part in self.model.talk(session, ask.text, tools=tools):
                     yield part
@@ -60,33 +92,35 @@ def refund(bank, rounds, *, form="local", crash_at_call=0, strict=True):
                 await asyncio.sleep(0.5)
                 sim.crash("old")
                 await sim.node("new", agents=[Assistant(bank, form == "step")])
-            async for _ in parts:
-                pass
+            try:
+                async for _ in parts:
+                    pass
+            except AgentBusError as error:
+                return await credit(web, 0), str(error)
         return await credit(web, 0)
 
     return Simulation(seed=1).run(scenario)
 
 
 @pytest.mark.parametrize("form", ["local", "remote", "step"])
-@pytest.mark.parametrize("crash_at_call", [0, 2, 4])
+@pytest.mark.parametrize("crash_at_call", [0, 3, 4])
 def test_only_equal_calls_after_an_unknown_outcome_share_a_key(form, crash_at_call):
     bank = Bank(a=[TimeoutError, ConnectionError])
-    assert refund(bank, "abaaa", form=form, crash_at_call=crash_at_call) == 3
+    assert refund(bank, "aaaba", form=form, crash_at_call=crash_at_call) == 3
     assert bank.paid == list("aab")
 
 
-@pytest.mark.parametrize(("error", "paid"), [(TimeoutError, "a"), (Refused, "aa")])
-def test_turn_that_is_not_durable_follows_the_same_rule(error, paid):
+FORMS = ["local", "remote", "live", "live remote"]
+
+
+@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize(
+    ("error", "paid"), [(TimeoutError, "a"), (KeyError, "a"), (Refused, "aa"), (HTTPError("", 402, "", {}, None), "aa")]
+)
+def test_only_a_refusal_or_a_4xx_status_makes_the_next_call_new_work(form, error, paid):
     bank = Bank(a=[error])
-    refund(bank, "aa", form="live")
+    assert refund(bank, "aa", form=form) == len(paid)
     assert bank.paid == list(paid)
-
-
-@pytest.mark.parametrize("form", ["local", "remote", "step"])
-def test_retry_without_strict_idempotency_keeps_its_key_but_sends_new_requests(form):
-    bank = Bank(a=[TimeoutError])
-    assert refund(bank, "aa", form=form, strict=None, crash_at_call=2) == 2
-    assert bank.paid == ["a"]
 
 
 @pytest.mark.parametrize("form", ["local", "remote"])
@@ -103,16 +137,32 @@ def test_concurrent_equal_call_does_not_become_the_retry_after_a_takeover():
     assert bank.paid == ["a", "a"]
 
 
-@pytest.mark.parametrize("form", ["local", "remote"])
-@pytest.mark.parametrize(("rounds", "strict", "paid"), [("a-a", None, "aa"), ("a-a", True, "a"), ("aba", None, "ab")])
-def test_call_after_another_tool_has_a_new_key_unless_strict(form, rounds, strict, paid):
+@pytest.mark.parametrize(("form", "crash_at_call"), [*((form, 0) for form in FORMS), ("local", 2), ("remote", 2)])
+def test_retry_after_another_call_stops_the_turn(form, crash_at_call):
     bank = Bank(a=[TimeoutError])
-    refund(bank, rounds, form=form, strict=strict, crash_at_call=2)
-    assert bank.paid == list(paid)
+    credited, error = refund(bank, "aba" if crash_at_call else "a-a", form=form, crash_at_call=crash_at_call)
+    assert "may have undone it" in error
+    assert (credited, bank.calls.count("a")) == (len(bank.paid), 1)
+
+
+@pytest.mark.parametrize("form", ["local", "remote"])
+@pytest.mark.parametrize(("rounds", "credited"), [("a?a", 1), ("c-c", 0), (["ab", "ba"], 2)])
+def test_read_unused_key_and_other_retry_do_not_stop_a_retry(form, rounds, credited):
+    assert refund(Bank(a=[TimeoutError], b=[TimeoutError]), rounds, form=form) == credited
+
+
+@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize(
+    ("rounds", "credited", "reason"), [("rr", 0, "may have undone"), ("vv", 1, "makes a new call")]
+)
+def test_retry_is_compared_with_the_record_of_the_first_call(form, rounds, credited, reason):
+    found, error = refund(Bank(a=[TimeoutError]), rounds, form=form)
+    assert found == credited
+    assert reason in error
 
 
 @pytest.mark.parametrize("takes_s", [0, 0.1])
 def test_concurrent_call_of_another_tool_is_not_a_compensation_after_a_takeover(takes_s):
     bank = Bank(takes_s, a=[TimeoutError])
-    refund(bank, ["a-", "a"], strict=None, crash_at_call=1)
+    refund(bank, ["a-", "a"], crash_at_call=1)
     assert bank.paid == ["a"]

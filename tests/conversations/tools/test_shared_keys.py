@@ -1,7 +1,5 @@
 """Another agent's tool gets the same key when an agent with another name repeats the calling work."""
 
-import pytest
-
 from agentbus import Agent, Context, cooperative, on
 from agentbus.conversations import Model, tool
 from agentbus.conversations.tools._codec import CallTool, ToolResult
@@ -35,12 +33,9 @@ class Clerk(Agent):
             raise ConnectionError
 
 
-@pytest.mark.parametrize(("strict", "keys"), [(True, 1), (None, 2)])
 @simulated
-async def test_durable_handler_is_taken_over(sim, strict, keys):
+async def test_durable_handler_is_taken_over(sim):
     class Subscriber(Clerk):
-        strict_idempotency = strict
-
         @on(Order, durable="refunds")
         async def take(self, order, ctx):
             await self.refund(ctx)
@@ -53,7 +48,7 @@ async def test_durable_handler_is_taken_over(sim, strict, keys):
     await first.stop()
     await sim.node("b", agents={"bert": Subscriber()})
     await sim.until(lambda: "bert" in cashier.keys)
-    assert len(set(cashier.keys.values())) == keys
+    assert len(set(cashier.keys.values())) == 1
 
 
 @simulated
