@@ -5,8 +5,6 @@ from __future__ import annotations
 from ..errors import AgentBusError, NoBids, NoResponders, NotConnected
 from ._outage_errors import is_connect_error
 
-REPEATABLE = "__agentbus_repeatable__"
-"""The attribute that marks the error of a model call, or of a tool call that may be repeated."""
 HANDLER_STARTED = "__agentbus_handler_started__"
 """The attribute of a received error that holds whether the receiver's handler may have started."""
 

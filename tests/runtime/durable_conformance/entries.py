@@ -39,20 +39,16 @@ ASSIGNED_WHEN_SENT = "The broker assigns a plain request to a worker when the re
 LOOKS_LIKE_AN_OUTAGE = "A request whose receiver dies looks like an outage to its caller."
 CLIENT_REPEATS = "If a client repeats a request without an id, agentbus cannot tell it from new work."
 TOOL_MAY_BE_UNSAFE = (
-    "agentbus cannot know whether a tool is safe to repeat, so the model receives its errors, unless the tool declares "
-    "`idempotentHint` or `readOnlyHint`."
+    "A tool without `idempotentHint` or `readOnlyHint` may be unsafe to repeat, so the model gets its errors."
 )
-MODEL_CORRECTS_CALLS = (
-    "A tool may have failed because of its arguments, which only the model can correct, so the model receives the "
-    "error."
-)
+MODEL_CORRECTS_CALLS = "The model also gets a tool's bugs, because only the model can correct the arguments."
 
 PLAIN_REQUESTS = (REQUEST, STREAM)
 
 ENTRIES = [
     Entry(columns.added_worker, direct(SINGLETON_EVENT), Outcome.NOT_SHARED, ONE_ACTIVE_COPY),
     Entry(columns.added_worker, direct(*PLAIN_REQUESTS), Outcome.NOT_SHARED, ASSIGNED_WHEN_SENT),
-    Entry(columns.http_503, direct(TOOL) + nested([TOOL], CALLS), Outcome.LEFT_TO_MODEL, TOOL_MAY_BE_UNSAFE),
+    Entry(columns.http_503, direct(TOOL) + nested([TOOL], REQUESTS + JOBS), Outcome.LEFT_TO_MODEL, TOOL_MAY_BE_UNSAFE),
     Entry(
         columns.crash,
         direct(*REQUESTS) + nested((*HANDLERS, STEP), REQUESTS),
@@ -60,7 +56,7 @@ ENTRIES = [
         LOOKS_LIKE_AN_OUTAGE,
     ),
     Entry(columns.crash, nested([TOOL], [ENTITY_REQUEST]), Outcome.NOT_GIVEN_UP, LOOKS_LIKE_AN_OUTAGE),
-    Entry(columns.crash, nested([TOOL], (*PLAIN_REQUESTS, *JOBS, STEP)), Outcome.LEFT_TO_MODEL, MODEL_CORRECTS_CALLS),
+    Entry(columns.crash, nested([TOOL], (*PLAIN_REQUESTS, *JOBS, STEP)), Outcome.LEFT_TO_MODEL, TOOL_MAY_BE_UNSAFE),
     Entry(columns.bug, direct(TOOL, IDEMPOTENT_TOOL), Outcome.LEFT_TO_MODEL, MODEL_CORRECTS_CALLS),
     Entry(columns.bug, nested([TOOL], CALLS), Outcome.LEFT_TO_MODEL, MODEL_CORRECTS_CALLS),
     Entry(columns.lost_response, direct(*PLAIN_REQUESTS), Outcome.NEW_KEY, CLIENT_REPEATS),
