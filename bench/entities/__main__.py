@@ -30,7 +30,7 @@ from agentbus.observability._log_setup import configure as configure_logs
 from .._harness.processes import ROOT
 from ..failover.parts import Part, run_parts
 from .exact import exact, without_marker
-from .id_rates import id_rates, strict_rates
+from .id_rates import id_rates, recording_rates
 from .rates import against_baseline, against_restate, request_time, with_identities
 from .resent import frozen, resent
 from .restate_server import INSTALL
@@ -50,7 +50,7 @@ PARTS = {
     "resent": "requests with ids through faults, each sent until it is answered",
     "frozen": "requests with ids while one of two copies is frozen",
     "ids": "rates with and without ids, and against an earlier version",
-    "strict": "entities and turns without and with strict_idempotency, against an earlier version",
+    "recording": "entities, durable handlers and turns on one server, against a version that records no calls",
     "rate": "events a second on one server, against nats-py",
     "cluster": "events a second on three servers, against nats-py",
     "signed": "events a second on three servers, with and without identities",
@@ -61,7 +61,7 @@ PARTS = {
     "copies": "CPU time for an event in its holder and in another copy, with identities",
     "idle": "CPU time and writes of an idle node",
 }
-_OPTIONALLY_SIGNED = ("exact", "no-marker", "strict")
+_OPTIONALLY_SIGNED = ("exact", "no-marker", "recording")
 _RESTATE = ".venv-restate"
 
 
@@ -75,13 +75,13 @@ def arguments(argv: Sequence[str] | None) -> argparse.Namespace:
     )
     add = parser.add_argument
     add("parts", nargs="*", metavar="PART", help="the parts to run (default: all)")
-    add("--identities", action="store_true", help="run 'exact', 'no-marker' and 'strict' with identities")
+    add("--identities", action="store_true", help="run 'exact', 'no-marker' and 'recording' with identities")
     add("--ordinary", action="store_true", help="feed 'rate' and 'cluster' with ordinary publishes instead of batches")
     add("--check", action="store_true", help="exit with status 1 if a figure misses its limit")
     add("--json", action="store_true", help="print JSON")
     add("--orders", type=int, default=20_000, help="orders, or requests in 'resent' (default: %(default)s)")
     add("--faults", type=int, default=30, help="faults in 'exact', 'no-marker', 'resent' (default: %(default)s)")
-    add("--commit", help="the earlier version or commit (default: 0.3.0 in 'ids' and 'copies', 0.4.0 in 'strict')")
+    add("--commit", help="the earlier version or commit (default: 0.3.0 in 'ids' and 'copies', else 0.5.0)")
     add("--seeds", type=int, default=200, help="number of seeds in 'simulation' (default: %(default)s)")
     add("--first-seed", type=int, default=0, metavar="SEED", help="the first of these seeds (default: %(default)s)")
     add("--keys", type=int, default=10_000, help="keys; times ten in 'takeover', 'growth', 'states' (default: 10000)")
@@ -112,8 +112,8 @@ def main(argv: Sequence[str] | None = None) -> int:
         "resent": partial(resent, requests=asked.orders, faults=asked.faults),
         "frozen": frozen,
         "ids": partial(id_rates, commit=asked.commit or "0.3.0", keys=keys, rounds=rounds),
-        "strict": partial(
-            strict_rates, commit=asked.commit or "0.4.0", identities=asked.identities, keys=keys, rounds=rounds
+        "recording": partial(
+            recording_rates, commit=asked.commit or "0.5.0", identities=asked.identities, keys=keys, rounds=rounds
         ),
         "rate": partial(against_baseline, servers=1, batched=not asked.ordinary, keys=keys, rounds=rounds),
         "cluster": partial(against_baseline, servers=3, batched=not asked.ordinary, keys=keys, rounds=rounds),

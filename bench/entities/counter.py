@@ -72,13 +72,9 @@ class Counters(Entity):
         return ctx.state
 
 
-class StrictCounters(Counters):
-    strict_idempotency = True
-
-
-async def serve(channel: Channel, url: str, name: str, identity: str | None, strict: bool) -> NoReturn:
+async def serve(channel: Channel, url: str, name: str, identity: str | None) -> NoReturn:
     """Host the entity, and answer each message of the parent once the given number of events has been handled."""
-    agent = StrictCounters() if strict else Counters()
+    agent = Counters()
     agents = {NAME: agent}
     node = Node(identity=Identity.load(identity), agents=agents) if identity else Node(url, name=name, agents=agents)
     async with AsyncExitStack() as stack:
@@ -106,9 +102,9 @@ async def status(host: Child, *, handled: int = 0, memory: bool = False) -> dict
 
 
 @asynccontextmanager
-async def copy(place: Fleet, name: str, source: Path = ROOT, *, strict: bool = False) -> AsyncGenerator[Child]:
+async def copy(place: Fleet, name: str, source: Path = ROOT) -> AsyncGenerator[Child]:
     """Run one copy of the entity class in its own process."""
-    options = {"url": place.server.url, "name": name, "identity": place.identity(name), "strict": strict}
+    options = {"url": place.server.url, "name": name, "identity": place.identity(name)}
     async with child(f"{__name__}:serve", options, deadline_s=LIFETIME_S, packages=source) as host:
         await host.expect("ready")
         yield host

@@ -1,4 +1,4 @@
-"""Measures what ids and `strict_idempotency` cost, on three servers.
+"""Measures what ids and the records of calls cost.
 
 This checkout and an earlier commit each have their own servers, one copy of the entity class, and one sender. The
 sides of each comparison take turns in short rounds, and the first round is not counted.
@@ -19,11 +19,15 @@ from .contender import LIFETIME_S, for_each
 from .counter import NAME, EntityClient, Publisher, copy, status
 from .rates import alternating, compared
 
+BATCHED_EVENTS = "batched events"
+"""Events in atomic batches. A single server flushes each ordinary publish, which would hide an entity's speed."""
+
 
 class _Version:
     """The sender and the entity of one version of agentbus."""
 
-    def __init__(self, client: EntityClient, sending: Child) -> None:
+    def __init__(self, client: EntityClient, sending: Child, batches: Publisher) -> None:
+        self._batches = batches
         self._client = client
         self._sending = sending
         self._events = 0
@@ -32,9 +36,13 @@ class _Version:
     async def rate(self, workload: str, count: int, keys: int) -> float:
         """Return the messages a second, from the first message to the last commit."""
         started_s = time.perf_counter()
-        self._sending.tell(workload=workload, count=count, keys=keys)
-        await self._sending.expect("sent")
-        if workload in (sender.EVENTS, sender.RELAYED_EVENTS):
+        if workload == BATCHED_EVENTS:
+            await self._batches.publish([number % keys for number in range(count)])
+        else:
+            self._sending.tell(workload=workload, count=count, keys=keys)
+            if "took_s" in (sent := await self._sending.expect("sent")):
+                return round(count / sent["took_s"])
+        if workload in (BATCHED_EVENTS, sender.EVENTS, sender.RELAYED_EVENTS):
             self._events += count
             await for_each((await status(self._client.host, handled=self._events))["last_keys"], self._client.read)
         self._added_to_first_key += count // keys
@@ -46,18 +54,20 @@ class _Version:
 
 @asynccontextmanager
 async def _version(
-    folder: Path, commit: str | None, *, identities: bool = True, strict: bool = False
+    folder: Path, commit: str | None, *, identities: bool = True, servers: int = 3
 ) -> AsyncGenerator[_Version]:
     source = source_of(commit, folder)
-    setup = Setup(servers=3, entities=(NAME,), agents=("relay",))
+    setup = Setup(servers=servers, sync=True, entities=(NAME,), agents=("relay",))
     async with (
         fleet(folder, identities=identities, setup=setup) as place,
-        copy(place, "a", source, strict=strict) as host,
+        copy(place, "a", source) as host,
     ):
-        options = {"url": place.server.url, "identity": place.identity("b"), "strict": strict}
+        options = {"url": place.server.url, "identity": place.identity("b")}
         async with child(f"{sender.__name__}:serve", options, deadline_s=LIFETIME_S, packages=source) as sending:
             await sending.expect("ready")
-            yield _Version(EntityClient(place, host, Publisher(place, batched=False)), sending)
+            yield _Version(
+                EntityClient(place, host, Publisher(place, batched=False)), sending, Publisher(place, batched=True)
+            )
             await sending.kill()
 
 
@@ -94,26 +104,24 @@ async def id_rates(folder: Path, *, commit: str, keys: int, rounds: int) -> list
         return [*figures, Figure("wrong counts", await current.is_wrong() + await earlier.is_wrong(), at_most=0)]
 
 
-async def strict_rates(folder: Path, *, commit: str, identities: bool, keys: int, rounds: int) -> list[Figure]:
-    """Compare this checkout with an earlier version, both without and with `strict_idempotency`."""
+async def recording_rates(folder: Path, *, commit: str, identities: bool, keys: int, rounds: int) -> list[Figure]:
+    """Compare this checkout with a version that records no calls, each on one server that syncs every write."""
     workloads = [
-        ("events", sender.EVENTS, keys // 4),
-        ("requests with ids", sender.REQUESTS_WITH_IDS, keys // 4),
-        ("events from a durable handler", sender.RELAYED_EVENTS, keys // 4),
-        ("requests from durable handlers", sender.RELAYED_REQUESTS, keys // 10),
-        ("turns with three steps", sender.TURNS, keys // 50),
+        ("events to entities", sender.EVENTS if identities else BATCHED_EVENTS, keys, 0.95),
+        ("requests with ids to entities", sender.REQUESTS_WITH_IDS, keys // 4, 0.95),
+        ("a durable handler that publishes one event", sender.FORWARDED_EVENTS, keys // 10, 0.85),
+        ("turns with three steps", sender.TURNS, keys // 50, 0.85),
+        ("64 durable handlers that each send one request", sender.RELAYED_REQUESTS, keys // 10, None),
     ]
     async with (
-        _version(folder, None, identities=identities) as default,
-        _version(folder, commit, identities=identities) as earlier,
-        _version(folder, None, identities=identities, strict=True) as strict,
+        _version(folder, None, identities=identities, servers=1) as current,
+        _version(folder, commit, identities=identities, servers=1) as earlier,
     ):
-        versions = {"default": default, commit: earlier, "strict": strict}
         figures: list[Figure] = []
-        for title, workload, share in workloads:
+        for title, workload, share, limit in workloads:
             count = max(1, share)
-            rates = await _rates({name: (each, workload) for name, each in versions.items()}, count, count, rounds)
-            for name, limit in (("default", 0.95), ("strict", None)):
-                pair = {"this checkout": rates[name], commit: rates[commit]}
-                figures += compared(f"{title} ({name})", "a second", pair, at_least=limit)
-        return [*figures, Figure("wrong counts", sum([await each.is_wrong() for each in versions.values()]), at_most=0)]
+            rates = await _rates(
+                {"this checkout": (current, workload), commit: (earlier, workload)}, count, count, rounds
+            )
+            figures += compared(title, "a second", rates, at_least=limit)
+        return [*figures, Figure("wrong counts", await current.is_wrong() + await earlier.is_wrong(), at_most=0)]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 from typing import NoReturn
@@ -22,6 +23,7 @@ REQUESTS_WITH_IDS = "requests with ids"
 EVENTS = "events"
 RELAYED_EVENTS = "relayed events"
 RELAYED_REQUESTS = "relayed requests"
+FORWARDED_EVENTS = "forwarded events"
 TURNS = "turns"
 
 
@@ -30,6 +32,14 @@ class Burst(Message, package="bench.entities"):
 
 
 class Sale(Message, package="bench.entities"):
+    key: int
+
+
+class Parcel(Message, package="bench.entities"):
+    key: int
+
+
+class Shipped(Message, package="bench.entities"):
     key: int
 
 
@@ -46,6 +56,14 @@ class Relay(Agent):
 
     def __init__(self) -> None:
         self.finished_sales = asyncio.Semaphore(0)
+        self.may_ship = asyncio.Event()
+        self.shipped_parcels = asyncio.Semaphore(0)
+
+    @on(Parcel, durable="parcels")
+    async def ship(self, parcel: Parcel, ctx: Context) -> None:
+        await self.may_ship.wait()
+        await ctx.publish(Shipped(key=parcel.key), durable=True)
+        self.shipped_parcels.release()
 
     @on(Burst, durable="relay")
     async def relay(self, burst: Burst, ctx: Context) -> None:
@@ -63,8 +81,15 @@ class Relay(Agent):
         yield await ctx.step("book", _add_one, sale.key, ctx)
 
 
-class StrictRelay(Relay):
-    strict_idempotency = True
+async def _ship_backlog(node: Node, relay: Relay, keys: list[int]) -> float:
+    """Return the seconds in which a durable handler publishes one event for each event of a backlog."""
+    relay.may_ship.clear()
+    await for_each(keys, lambda key: node.publish(Parcel(key=key), durable=True))
+    started_s = time.perf_counter()
+    relay.may_ship.set()
+    for _ in keys:
+        await relay.shipped_parcels.acquire()
+    return time.perf_counter() - started_s
 
 
 async def _send(node: Node, relay: Relay, workload: str, keys: list[int]) -> None:
@@ -96,8 +121,8 @@ async def _send(node: Node, relay: Relay, workload: str, keys: list[int]) -> Non
         await for_each(keys, request)
 
 
-async def serve(channel: Channel, url: str, identity: str | None, strict: bool) -> NoReturn:
-    relay = StrictRelay() if strict else Relay()
+async def serve(channel: Channel, url: str, identity: str | None) -> NoReturn:
+    relay = Relay()
     agents = {"relay": relay}
     node = Node(identity=Identity.load(identity), agents=agents) if identity else Node(url, name="b", agents=agents)
     async with AsyncExitStack() as stack:
@@ -106,5 +131,9 @@ async def serve(channel: Channel, url: str, identity: str | None, strict: bool) 
         channel.ready()
         while True:
             asked = await channel.told(timeout_s=LIFETIME_S)
-            await _send(node, relay, asked["workload"], [number % asked["keys"] for number in range(asked["count"])])
-            channel.tell("sent")
+            keys = [number % asked["keys"] for number in range(asked["count"])]
+            if asked["workload"] == FORWARDED_EVENTS:
+                channel.tell("sent", took_s=await _ship_backlog(node, relay, keys))
+            else:
+                await _send(node, relay, asked["workload"], keys)
+                channel.tell("sent")

@@ -1,6 +1,6 @@
 """Simulate transfers whose callers have left, while the model, the database and the receiver are away in turn.
 
-Each transfer is a durable turn with `strict_idempotency`. It withdraws from one entity, deposits at another entity,
+Each transfer is a durable turn. It withdraws from one entity, deposits at another entity,
 writes a row, and asks a model for a confirmation. A third of the transfers start during each outage, at a constant
 rate. The database applies each write before it times out, and ignores a known idempotency key.
 """
@@ -66,7 +66,6 @@ async def add(sender: Context | Node, account: str, owner: str, cents: int) -> i
 
 def transfer_agent(services: Services) -> Agent:
     class Transfers(Agent):
-        strict_idempotency = True
         model = Model(services.answer)
 
         @rpc(Amount, Amount, durable=True)

@@ -44,8 +44,6 @@ async def print_label(kind: str, label: Label, ctx: Context) -> Label:
 
 
 class Printer(Agent):
-    strict_idempotency = True
-
     @on(Label, durable="printer", concurrency=1)
     async def event(self, label: Label, ctx: Context) -> None:
         await print_label("event", label, ctx)

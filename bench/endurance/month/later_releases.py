@@ -10,16 +10,13 @@ from agentbus.entities import Entity, EntityContext
 
 from .first_release import (
     Accounts,
-    Assistant,
     Balance,
-    Billing,
     Booking,
     Books,
     Lookup,
     Order,
     Orders,
     Placed,
-    Shipping,
 )
 
 PAGE_S = 0.25
@@ -32,25 +29,11 @@ class Catalog(Agent):
         return Balance(cents=100)
 
 
-class StrictOrders(Orders):
-    strict_idempotency = True
-
+class ConfirmingOrders(Orders):
     @rpc(Placed, Order, key="order")
     async def place_and_confirm(self, placed: Placed, ctx: EntityContext[Order]) -> Order:
         await self.place(placed, ctx)
         return ctx.state
-
-
-class StrictAssistant(Assistant):
-    strict_idempotency = True
-
-
-class StrictBilling(Billing):
-    strict_idempotency = True
-
-
-class StrictShipping(Shipping):
-    strict_idempotency = True
 
 
 class FineBalance(Message, package="month"):

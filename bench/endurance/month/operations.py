@@ -47,10 +47,7 @@ FIRST_RELEASE = _SENSOR | agents(
 )
 SECOND_RELEASE = {
     "catalog": "Catalog",
-    "orders": "StrictOrders",
-    "assistant": "StrictAssistant",
-    "billing": "StrictBilling",
-    "shipping": "StrictShipping",
+    "orders": "ConfirmingOrders",
 }
 _PRINTER = agents("labels", printer="Printer")
 _LOCAL_AGENTS = {
