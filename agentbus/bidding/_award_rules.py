@@ -147,9 +147,7 @@ def best(score: Callable[[Bid], float]) -> AwardRule:
 def lowest_bids(count: int) -> AwardRule:
     """Award the job to the `count` lowest bidders. Each winner does the job, and is paid its own bid.
 
-    If the buyer sets `strict_idempotency`, a winner and its replacement count as one result. Any other buyer takes the
-    first results, which can come from a slow winner and its replacement. If each result must represent a separate
-    effect, set that attribute or delegate separate jobs.
+    A winner and its replacement have the same idempotency key, and count as one result.
     """
     winners = whole(count)
     if winners is None or winners < 1:

@@ -106,8 +106,8 @@ class UserStatements:
         """Return the namespace of the ids that are chosen in or for an incoming message."""
         return CallerScope.of(inbound.caused(index), self.received(inbound, index))
 
-    def received_id(self, inbound: Inbound, index: int, *, is_turn: bool = False) -> ReceivedId | None:
-        """Return the id of the request at `index`, or None if it has no id for this kind of receiver."""
+    def received_id(self, inbound: Inbound, index: int) -> ReceivedId | None:
+        """Return the id of the request at `index`, or None if it has no id."""
         frame = inbound.frame
         if not frame.causes or not (cause := frame.cause(index)).request_id:
             return None
