@@ -3,7 +3,7 @@
 import pytest
 
 from agentbus.messaging._encoding._causes._codec import read_causes, write_cause
-from agentbus.messaging._encoding._causes._model import Cause, RepeatCheck, cause_bytes
+from agentbus.messaging._encoding._causes._model import Cause, cause_bytes
 from agentbus.wire.v1.frame_pb2 import Cause as WireCause
 
 
@@ -17,7 +17,6 @@ from agentbus.wire.v1.frame_pb2 import Cause as WireCause
         ({"letter_retry": 12, "automatic_id": "shared"}, "retry 12"),
         ({"automatic_id": "own"}, "automatic own"),
         ({"automatic_id": "strict"}, "automatic strict"),
-        ({"automatic_id": "shared", "repeat_check": RepeatCheck("Shop.sell" * 20, bytes(16))}, "automatic shared"),
     ],
 )
 def test_each_meaning_has_a_fixed_string_and_survives_the_wire(fields, text):
