@@ -152,6 +152,10 @@ class CallArguments:
             self._others.append(_OtherValue(value, name))
         elif is_captured and isinstance(value, _COLLECTIONS):
             self._add_other(cast("object", value), may_hold_item=True)
+        elif is_captured and (attributes := _attributes(value, type(value))) and id(value) not in self._seen:
+            self._seen.add(id(value))
+            for each in attributes.values():  # The object may collect the results of steps, as a list does.
+                self._add_argument(each, is_captured=True)
         else:
             self._add_safely(value)
 
@@ -294,7 +298,7 @@ def _captured(function: FunctionType) -> list[object]:
 def _attributes(value: Any, kind: type[object]) -> dict[str, object] | None:
     """Return the fields of a dataclass or a Pydantic model."""
     if is_dataclass(kind):
-        return {field.name: getattr(value, field.name) for field in fields(kind)} | getattr(value, "__dict__", {})
+        return {field.name: getattr(value, field.name, None) for field in fields(kind)} | getattr(value, "__dict__", {})
     if hasattr(kind, "__pydantic_fields_set__"):
         return {**value.__dict__, **(value.__pydantic_extra__ or {}), **(value.__pydantic_private__ or {})}
     return None

@@ -10,7 +10,8 @@ from __future__ import annotations
 
 from asyncio import CancelledError, current_task
 from collections import defaultdict
-from collections.abc import Callable, Coroutine
+from collections.abc import Coroutine
+from contextvars import ContextVar
 from dataclasses import fields, replace
 from functools import cached_property, partial
 from hashlib import blake2b
@@ -29,35 +30,48 @@ from ...bidding._awarded_jobs import Deal, Winner
 from ...messaging._encoding._idempotency import Attempt
 from ...messaging._encoding._serialization import as_error, serialize, to_failure
 from ...messaging._requests._gather_call import Replies, Reply
-from ...messaging._requests._sent_call import SENT_CALL, ReplyEffect, SentCall
 from ...peers import PeerId
 from ...transports._interface import Stored
 from ._model import TurnLost
-from ._step_attempts import StepAttempt, StepAttempts
-from ._step_lookup import CallSite
+from ._step_attempts import StepAttempt
 from ._step_matching import Match
 from ._step_runner import StepRunner
-from ._stop_errors import differing_step
 
 T = TypeVar("T")
 
-STORED_BYTES = 2048
-"""The journal keeps the content of a larger message only if the message has the current time."""
-MOST_STORED_BYTES = 256 << 10
+_numbered: ContextVar[tuple[bytes, int] | None] = ContextVar("agentbus_direct_message", default=None)
+"""The payload and the ordinal of the message that is being sent."""
+
+
+class HandlerIds(Attempt):
+    """The ids of a turn's handler. A message that `DirectMessages` sends has the ordinal that it was given."""
+
+    __slots__ = ()
+
+    def _take(self, step: str, destination: str, payload: bytes) -> bytes:
+        numbered_payload, ordinal = _numbered.get() or (None, 0)
+        if payload != numbered_payload:
+            return super()._take(step, destination, payload)
+        attempt = Attempt(self.origin)
+        return [attempt._take(step, destination, payload) for _ in range(ordinal + 1)][-1]
+
+    def release(self, stable_id: bytes) -> None:
+        """See `Attempt.release`. `DirectMessages` releases its own ordinals."""
+        if stable_id in self._taken:
+            super().release(stable_id)
 
 
 class DirectMessages:
-    """The `CallRecorder` of a turn's handler. `clock` returns the Unix time."""
+    """The `CallRecorder` of a turn's handler."""
 
-    def __init__(self, steps: StepRunner, clock: Callable[[], float]) -> None:
+    def __init__(self, steps: StepRunner) -> None:
         self._steps = steps
         self._facts = steps.facts
-        self._clock = clock
         self._ordinals: defaultdict[bytes, set[int]] = defaultdict(set)  # those of calls that have not failed
 
     @cached_property
     def _streams(self) -> StepAttempt:
-        return StepAttempt(self._facts, self._steps.errors, "", self._clock)
+        return StepAttempt(self._facts, self._steps.errors, "")
 
     def key_was_read(self) -> None:
         """See `CallRecorder`."""
@@ -69,55 +83,42 @@ class DirectMessages:
         if scope is not self._steps.root or current_call() is not None:  # The work of a framework has its own ids.
             return call.send(call.message)
         if call.route.verb == "stream":
-            return self._open_stream(cast("Any", call))
-        return in_loop(self._facts.port, partial(self._run_step, call, CallSite.here(scope)))
+            return cast("Any", self._open_stream(cast("Any", call)))
+        return in_loop(self._facts.port, partial(self._run_step, call, self._steps.note_reaction()))
 
-    async def _run_step(self, outgoing: OutgoingCall[T], site: CallSite) -> T:
+    async def _run_step(self, outgoing: OutgoingCall[T], handled: BaseException | None) -> T:
         route = outgoing.route
         payload = serialize(outgoing.message, True)
-        found = self._describe(outgoing, payload, site)
-        own = found.call
+        message = type(outgoing.message).FromString(payload)  # The sender may change its message meanwhile.
+        # A message with a chosen id is not compared, and a replay may leave it out.
+        found = self._steps.lookup.describe(
+            str(route), (_message, () if route.id else (message,)), self._steps.root, handled
+        )
+        found.call = replace(found.call, digest=_digest(route, payload), is_optional=bool(route.id), ordinal=0)
         is_sent = False
 
-        async def send(attempts: StepAttempts) -> Any:
+        async def send(content: Message) -> T:
             nonlocal is_sent
-            content = type(outgoing.message).FromString(payload if route.id else found.call.payload or payload)
-            report = SentCall(not attempts.is_retry, outgoing.reply_type is not None, lambda: None)
             is_sent = True
-            with VariableBlock(SENT_CALL, report):
-                result = await self._send(outgoing, content, found.call.ordinal or 0)
-            if report.effect is not ReplyEffect.POSSIBLE:
+            with self._steps.root.entered():
+                return await _send(outgoing, content, self._take_ordinal(found))
+
+        async def attempt(recorded: StepAttempt) -> Any:
+            result = await recorded.send(replace(outgoing, message=message, send=send, skip=None))
+            if not recorded.record.has_effect:
                 found.call = replace(found.call, is_optional=True)
                 self._facts.record(found.call)
             return _plain_result(result)
 
         try:
             call = await self._steps.reach(found, self._take_ordinal)
-            is_lost = found.call.payload is None and found.call.digest != own.digest and not route.id
-            if is_lost and not self._facts.replay.has_finished(call.step):  # Other content would get another id.
-                raise self._facts.stop(differing_step(found.call, own))
-            return _restored_result(await self._steps.complete(call, send), outgoing)
+            return _restored_result(await self._steps.complete(call, attempt), outgoing)
         except BaseException as error:
             if not is_sent and self._is_left_behind(error):
-                return await self._send(outgoing, outgoing.message, self._take_ordinal(found))
+                return await send(message)
             if found.has_ordinal:
                 self._ordinals[found.call.digest].discard(found.call.ordinal or 0)
             raise
-
-    def _describe(self, outgoing: OutgoingCall[Any], payload: bytes, site: CallSite) -> Match:
-        """A message with a chosen id is not compared, and a replay may leave it out."""
-        route = outgoing.route
-        source = _message, (() if route.id else (outgoing.message,))
-        found = self._steps.lookup.describe(str(route), source, self._steps.root, site)
-        is_kept = not route.id and len(payload) <= (MOST_STORED_BYTES if found.arguments.has_time else STORED_BYTES)
-        found.call = replace(
-            found.call,
-            digest=_digest(route, payload),
-            is_optional=bool(route.id),
-            ordinal=0,
-            payload=payload if is_kept else None,
-        )
-        return found
 
     def _take_ordinal(self, found: Match) -> int:
         if not found.has_ordinal:
@@ -137,18 +138,13 @@ class DirectMessages:
         is_over = self._facts.waits.has_ended and self._facts.stop_error is None
         return is_over and isinstance(error, CancelledError | TurnLost) and not is_cancelled
 
-    async def _send(self, outgoing: OutgoingCall[T], content: Message, ordinal: int) -> T:
-        root = self._steps.root
-        with replace(root, attempt=_AttemptFromOrdinal(root.attempt, ordinal)).entered():
-            return await outgoing.send(content)
-
     async def _open_stream(self, outgoing: OutgoingCall[OpenStream]) -> OpenStream:
         async def send(content: Message) -> OpenStream:
             digest = _digest(outgoing.route, serialize(content, True))
             ordinal = self._free_ordinal(digest)
             self._ordinals[digest].add(ordinal)
             try:
-                opened = await self._send(outgoing, content, ordinal)
+                opened = await _send(outgoing, content, ordinal)
             except BaseException:
                 self._ordinals[digest].discard(ordinal)
                 raise
@@ -167,20 +163,9 @@ class DirectMessages:
         return await self._streams.send(replace(outgoing, send=send))
 
 
-class _AttemptFromOrdinal(Attempt):
-    """Gives one message the id that it has in `attempt` after `ordinal` equal messages."""
-
-    __slots__ = ("_skipped",)
-
-    def __init__(self, attempt: Attempt, ordinal: int) -> None:
-        super().__init__(attempt.origin)
-        self._skipped = ordinal
-
-    def _take(self, step: str, destination: str, payload: bytes) -> bytes:
-        for _ in range(self._skipped):
-            super()._take(step, destination, payload)
-        self._skipped = 0
-        return super()._take(step, destination, payload)
+async def _send(outgoing: OutgoingCall[T], content: Message, ordinal: int) -> T:
+    with VariableBlock(_numbered, (serialize(content, True), ordinal)):
+        return await outgoing.send(content)
 
 
 def _message() -> None:
@@ -224,9 +209,11 @@ def _restored_result(value: Any, outgoing: OutgoingCall[Any]) -> Any:
         replies += (Reply(*each) for each in value[0])
         replies.failures = _restored_errors(value[1])
         return replies
-    winners = tuple(Winner[Message](**(each | {"peer": PeerId(*each["peer"])})) for each in value["winners"])
+    winners: tuple[Winner[Message], ...] = tuple(
+        Winner(**(each | {"peer": PeerId(*each["peer"])})) for each in value["winners"]
+    )
     errors = {name: _restored_errors(value[name]) for name in ("refusals", "failures")}
-    return Deal[Message](**(value | errors | {"winners": winners}))
+    return cast("Any", Deal)(**(value | errors | {"winners": winners}))
 
 
 def _values(result: Any, **converted: object) -> dict[str, Any]:

@@ -21,6 +21,7 @@ from ..._support._error_attributes import define_notes
 from ..._support._storage_defaults import FORGOTTEN_S
 from ..._text._terminal_escaping import printable_lines
 from ...agents._handler_context import Context, bus_of
+from ...agents._repetition._stop_errors import stop_of
 from ...errors import AgentBusError, HandlerFailed, StorageFull, error_text
 from ...messaging._bus import Bus
 from ...messaging._encoding._causes._codec import write_cause
@@ -31,11 +32,11 @@ from .._store_access import get_confirmed, read_confirmed
 from .._store_interface import Delete
 from ._codec import HEAD, FailedTurn, FailedTurnData, TurnAsked, TurnReceipt, encode
 from ._delivered_errors import is_error_delivered
-from ._failure_rules import is_deliberate, is_lost, may_have_compensated, may_have_had_effect
+from ._failure_rules import is_deliberate, may_have_had_effect
 from ._journal_store import BUCKET_BYTES, JournalStore
 from ._journal_writer import KEEP_S, key_of
 from ._machine import StepFinished
-from ._reopening import has_stopped, inherited_entries
+from ._reopening import inherited_entries, is_final, is_lost
 from ._replay_state import ReplayState
 from ._stop_errors import LISTED_TEXT
 
@@ -50,10 +51,11 @@ MEASURE_S = 30.0
 ERROR_LENGTH = 400
 STOP_LENGTH = 1200
 """Replaces `ERROR_LENGTH` for a stopped turn, whose error shows two calls."""
-STOP_REMEDY = (
-    "Continue the turn with `agentbus turn retry`. Pass --recorded if the recorded calls stand, or --as-new if the "
-    "differing or undone calls are new work."
-)
+REMEDIES = {
+    "differs": "Continue the turn with `agentbus turn retry`. Pass --recorded if the recorded calls stand, or --as-new "
+    "if the differing or undone calls are new work.",
+    "expired": "If it is, continue the turn with `agentbus turn retry --force`.",
+}
 STEP_DEPTH = 8
 """The most levels of nested steps that are searched for an exception, because a chain of causes can be a cycle."""
 
@@ -124,14 +126,15 @@ async def report_failure(
     had_effect = may_have_had_effect(replay, error)
     if not (had_effect or is_lost(end) or await _is_unnoticed(ctx, asked)):
         return
+    stop = stop_of(error)
     failed = FailedTurn(
         id=asked.id,
         agent=ctx.me,
         behavior=behavior,
         failed_s=ctx.clock(),
-        error=f"{describe_error(error, STOP_LENGTH)} {STOP_REMEDY}" if has_stopped(end) else describe_error(error),
+        error=f"{describe_error(error, STOP_LENGTH)} {REMEDIES[stop]}" if stop else describe_error(error),
         had_effect=had_effect,
-        may_have_compensated=may_have_compensated(replay, end),
+        may_have_compensated=is_final(replay, end),
         request_id=asked.receipt.request_id,
     )
     bus = bus_of(ctx)

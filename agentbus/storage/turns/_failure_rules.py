@@ -1,4 +1,4 @@
-"""Decides how a turn ends, which failed turns need an operator, and which of them are safe to retry. Does no I/O."""
+"""Decides how a turn ends, and which failed turns need an operator. Does no I/O."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from ..._support._repeatable_errors import HANDLER_STARTED
 from ...errors import HandlerFailed
 from ._machine import CALLED_TOOLS, HAD_EFFECT, TurnEnded
 from ._outage_waits import GIVEN_UP
-from ._reopening import has_stopped, is_final
+from ._reopening import has_stopped
 from ._replay_state import ReplayState
 from ._step_errors import reasons_of
 from ._step_outcomes import ChangedResultType
@@ -53,13 +53,3 @@ def may_have_had_effect(replay: ReplayState, error: Exception) -> bool:
     if classify(error, answered=True).kind is FailureKind.REFUSAL and not is_bug:
         return calls > 1 or (calls == 1 and HAD_EFFECT in replay.outcomes)
     return calls > 0 or HAD_EFFECT in replay.outcomes
-
-
-def is_lost(end: TurnEnded) -> bool:
-    """Return whether agentbus has ended the turn without its handler, for example after too many crashes."""
-    return end.cause is None and isinstance(end.failure, HandlerFailed) and end.failure.error_type == "Lost"
-
-
-def may_have_compensated(replay: ReplayState, end: TurnEnded) -> bool:
-    """Return whether the handler may have reacted to its error with work that a retry would not undo."""
-    return not is_lost(end) and is_final(replay, end)

@@ -14,6 +14,7 @@ from ..._support._storage_defaults import STORAGE_S
 from ...agents._decorators import rpc
 from ...agents._handler_context import Context, bus_of, host_of
 from ...agents._repetition._codec import decode_resolution, encode_resolution
+from ...agents._repetition._decisions import Decision
 from ...agents._repetition._model import Resolution
 from ...agents._request_and_gather import Speaker
 from ...errors import Refused, SchemaMismatch, Unauthorized
@@ -137,7 +138,7 @@ def _new_turn(ctx: Context, data: FailedTurnData, request: RetryTurn) -> TurnAsk
     asked.receipt.first_event = data.asked.receipt.first_event or data.event
     resolution = decode_resolution(request.resolution)
     asked.receipt.used_decision = data.asked.receipt.decision or data.asked.receipt.used_decision
-    asked.receipt.decision = resolution.value if resolution else ""
+    asked.receipt.decision = str(Decision(resolution, request.force, asked.id)) if resolution or request.force else ""
     return asked
 
 

@@ -54,7 +54,8 @@ async def read_on(call: RequestCall, responder: Responder, lost: AgentBusError) 
     assert isinstance(call.port, Port)
     assert responder.turn is not None
     kind = responder.turn.type
-    reader = _ResumingReader(call.port, responder.source, responder.turn, lost, partial(setattr, call, "status"))
+    reader = _ResumingReader(call.port, responder.source, responder.turn, lost)
+    reader.report = partial(setattr, call, "status")
     try:
         if isinstance(call, StreamingCall) and isinstance(responder, ResponderStream):
             reader.parts, put = responder.got, call.reading.put
@@ -83,19 +84,15 @@ class _AnsweredPings(dict[str, float]):
 class _ResumingReader:
     """Reads one journal through outages of the broker.
 
-    Args:
-        report: Receives the outage for which the turn waits.
-
     Attributes:
+        report: receives the outage for which the turn waits.
         parts: how many parts the caller has received.
         interruption: the error that the reader returns if it gives up. Any other error is the turn's own outcome.
     """
 
-    def __init__(
-        self, port: Port, agent: str, note: Signs.Turn, lost: AgentBusError, report: Callable[[str], None]
-    ) -> None:
+    def __init__(self, port: Port, agent: str, note: Signs.Turn, lost: AgentBusError) -> None:
         self._port = port
-        self._report = report
+        self.report: Callable[[str], None] = lambda _: None
         self._agent = agent
         self._note = note
         self._turn = note.id
@@ -131,7 +128,7 @@ class _ResumingReader:
         bucket = await self._port.bus.shared(JournalStore).bucket()
         feed = await self._feed_if_parked(bucket)
         journal = JournalReader(bucket, self._turn, Message, agent=self._agent, after=self.parts, feed=feed)
-        async with journal, watching_outages(journal, self._report, self._report_wait):
+        async with journal, watching_outages(journal, self.report, self._report_wait):
             while True:
                 left_s = self._alive_s + CONTINUE_S - self._now()
                 entry = await _next(journal, min(PING_S, max(RETRY_S, left_s)))

@@ -15,10 +15,14 @@ from typing import Any
 from ..._support._error_attributes import is_marked
 from ..._support._failure_classification import classify, is_fatal
 from ..._support._http_errors import http_failure_of
-from ..._support._repeatable_errors import never_began
+from ..._support._repeatable_errors import HANDLER_STARTED, never_began
 from ..._support._unknown_outcomes import UNKNOWN_OUTCOME, has_unknown_outcome, is_inconclusive
 from ...agents._handler_context import Context
+from ...agents._repetition._decisions import DECISION
+from ...agents._repetition._expiry import first_expiry
 from ...agents._repetition._recorded_attempt import RecordedAttempt
+from ...agents._repetition._stop_errors import expired_receipt
+from ...agents._repetition._work_records import WorkRecords
 from ...errors import Busy
 from ._machine import StepId
 from ._model import TurnInterrupted
@@ -31,6 +35,8 @@ from ._stop_errors import label_of
 from ._turn_facts import JournalRecords, TurnFacts
 from ._waiting import is_within_work
 
+LONGEST_WAIT_S = 120.0
+"""Takes the place of a deadline, which bounds how long a new message waits for the recorded messages."""
 _KEY_IN_USE = (409, 425)
 """The statuses with which a server answers a retry while it still works on the earlier attempt."""
 _TURNED_AWAY = (429, 503, 529)
@@ -61,8 +67,9 @@ class StepCall:
 class StepAttempt(RecordedAttempt):
     """An attempt within a turn. Each replay gets a step's stored error again, so a reaction to it can be repeated."""
 
-    def __init__(self, facts: TurnFacts, errors: StepErrors, path: str, clock: Callable[[], float]) -> None:
-        super().__init__(JournalRecords(facts), path, clock, lambda: None, facts.stop)
+    def __init__(self, facts: TurnFacts, errors: StepErrors, path: str) -> None:
+        super().__init__(JournalRecords(facts), path, facts.clock, lambda: LONGEST_WAIT_S, facts.stop)
+        self._started_s = facts.started_s  # The handler may have passed the current time as an argument.
         self._errors = errors
 
     def _is_refusal(self, error: BaseException) -> bool:
@@ -76,13 +83,13 @@ class StepAttempts:
         rewind: Prepares the steps within a path for another attempt.
 
     Attributes:
-        scope: The scope of the latest attempt.
+        scope, recorded: The scope and the messages of the latest attempt.
         value: The result or the error of the latest attempt.
         has_used_key: Whether an attempt may have used the key, or sent a message.
     """
 
     scope: StepScope
-    _recorded: StepAttempt
+    recorded: StepAttempt
 
     def __init__(
         self,
@@ -93,7 +100,6 @@ class StepAttempts:
         patience_s: float | None,
         rewind: Callable[[str], None],
     ) -> None:
-        self._clock = ctx.clock
         self._facts = facts
         self._errors = errors
         self._call = call
@@ -111,16 +117,6 @@ class StepAttempts:
             last = self._outage.last  # An attempt that was interrupted has left no trace of its key.
             self.has_used_key |= last.has_used_key if last.attempts else self._is_retry
 
-    @property
-    def is_retry(self) -> bool:
-        """Whether an attempt has preceded the running one."""
-        return self._is_retry
-
-    @property
-    def is_waiting(self) -> bool:
-        """Whether an attempt has failed, and the step has not ended."""
-        return self._outage is not None and self._outage.attempts > 0
-
     def stop_waiting(self) -> None:
         """End the step with its present error, or else with the outcome of its running attempt."""
         if self._outage is not None:
@@ -135,8 +131,9 @@ class StepAttempts:
         """Wait until an attempt is due, and return False if the step ends with `value` instead."""
         if self._is_over:
             return False
-        self._rewind(self._call.step.path)
-        self._is_retry |= self._has_begun
+        if self._has_begun:
+            self._rewind(self._call.step.path)
+            self._is_retry = True
         self.scope = self._new_scope()
         if self._outage is not None and self._outage.attempts and not await self._outage.wait():
             if not self._has_begun:
@@ -146,9 +143,20 @@ class StepAttempts:
                 )
             return False
         self._has_begun = True
-        self._recorded = StepAttempt(self._facts, self._errors, self.scope.key_path, self._clock)
-        self._recorded.start()
+        self.recorded = StepAttempt(self._facts, self._errors, self.scope.key_path)
+        self.recorded.start()
+        await self._check_receipts()
         return True
+
+    async def _check_receipts(self) -> None:
+        """Stop the turn if a receiver may have forgotten a message that the attempt would repeat."""
+        record = self.recorded.record
+        if record.calls:
+            is_forced = (decision := DECISION.get()) is not None and decision.is_forced
+            work = WorkRecords({record.path: record}, forced_s=self._facts.stored_s if is_forced else 0.0)
+            expiry = await first_expiry(self._facts.port, work)
+            if expiry is not None and expiry.time_s <= self._facts.clock():
+                raise self._facts.stop(expired_receipt(expiry.call))
 
     def _new_scope(self) -> StepScope:
         """A retry that the handler has called uses the key of an earlier step."""
@@ -166,10 +174,10 @@ class StepAttempts:
     def entered(self) -> Generator[None]:
         """Enclose the code of the attempt."""
         try:
-            with self.scope.entered(), self._recorded.entered():
+            with self.scope.entered(), self.recorded.entered():
                 yield
         except asyncio.CancelledError:
-            self.has_used_key |= self._call.is_message or self._recorded.record.has_effect
+            self.has_used_key |= self.recorded.record.has_effect
             raise
 
     async def end(self, value: Any) -> None:
@@ -179,12 +187,12 @@ class StepAttempts:
         self._is_over = True
         self._facts.waits.hand_over_after(error)
         self._facts.raise_if_over()
-        await self._recorded.finish(error)
-        record = self._recorded.record
+        await self.recorded.finish(error)
+        record = self.recorded.record
         if error is None:
             self.has_used_key = True
             return
-        self.has_used_key |= not never_began(error) if self._call.is_message else record.has_effect
+        self.has_used_key |= record.has_effect
         if self._is_retry and is_inconclusive(error):
             vars(error)[UNKNOWN_OUTCOME] = True
         if self._outage is None or record.undo or self._is_passed_on(error):
@@ -193,7 +201,8 @@ class StepAttempts:
         if is_known_outage or (classify(error).unrecognized and has_unknown_outcome(error) and not is_fatal(error)):
             assert self._call.match is not None
             has_key = record.has_read_key or any(each.route.verb != "step" for each in record.calls)
-            is_safe = has_key or self._call.has_outer_key or self._call.is_message or _is_turned_away(error)
+            is_reply = HANDLER_STARTED in vars(error)  # A record forgets the messages without an effect.
+            is_safe = has_key or is_reply or self._call.has_outer_key or _is_turned_away(error)
             self._is_over = not await self._outage.failed(
                 error,
                 encode_typed(error, self._call.match.source),

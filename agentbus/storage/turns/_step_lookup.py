@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from typing import NamedTuple
 
 from ...agents._repetition._model import Period, Resolution
 from ...agents._repetition._recorded_attempt import RecordedAttempt
@@ -24,37 +22,18 @@ WAIT_S = 60.0
 POLL_S = 0.25
 
 
-class CallSite(NamedTuple):
-    """The task that has called a step, and the exception that it was handling. Another task may await the call."""
-
-    task: asyncio.Task[object] | None
-    handled: BaseException | None
-
-    @classmethod
-    def here(cls, scope: StepScope) -> CallSite:
-        try:
-            return cls(asyncio.current_task(), scope.handled_error())
-        except RuntimeError:  # The thread has no event loop.
-            return cls(None, scope.handled_error())
-
-
 class StepLookup:
     """Matches the calls of one run of a handler.
 
     Args:
-        clock: Returns the Unix time.
         checks_keys: Whether two steps must not receive the same key as an argument.
     """
 
-    def __init__(
-        self, facts: TurnFacts, order: CompletionOrder, agent: object, clock: Callable[[], float], *, checks_keys: bool
-    ) -> None:
+    def __init__(self, facts: TurnFacts, order: CompletionOrder, agent: object, *, checks_keys: bool) -> None:
         self._facts = facts
         self._order = order
         self._agent = agent
-        self._clock = clock
         self._checks_keys = checks_keys
-        self._started_s = clock()
         self._matchers: dict[str, StepMatcher] = {}  # by the paths of their scopes
         self._awaited_cancellations = 0
 
@@ -74,18 +53,18 @@ class StepLookup:
         if scope.earlier_paths or scope.path in self._facts.replay.calls_by_scope:
             self.matcher(scope).check_end()
 
-    def describe(self, name: str, source: CallSource, outer: StepScope, site: CallSite) -> Match:
+    def describe(self, name: str, source: CallSource, outer: StepScope, handled: BaseException | None) -> Match:
         """Describe a call, which has no step yet."""
-        arguments = CallArguments(source, self._agent, Period(self._started_s, self._clock()))
+        arguments = CallArguments(source, self._agent, Period(self._facts.started_s, self._facts.clock()))
         call = StepCalled(
             StepId(outer.path + name, 0),
             arguments.tie_breaker,
             arguments=arguments.stored(),
             scope=outer.path,
             is_direct=asyncio.current_task() is outer.task,
-            is_reaction=site.handled is not None,
+            is_reaction=handled is not None,
         )
-        return Match(call, source, arguments, site.handled, site.task)
+        return Match(call, source, arguments, handled)
 
     async def match(self, found: Match, outer: StepScope) -> StepCall:
         """Give a call its recorded step, or else a new step. Raises the error that stops the turn."""
@@ -120,11 +99,7 @@ class StepLookup:
     def _replaced_step(self, found: Match, missing: list[StepCalled]) -> StepCalled:
         """Return the recorded step that an operator has put in the place of a differing call."""
         for call in missing:
-            if call.ordinal is None:
-                fits = found.call.ordinal is None
-            else:
-                is_known = call.payload is not None or self._facts.replay.has_finished(call.step)
-                fits = is_known and call.step.name == found.call.step.name
+            fits = found.call.ordinal is None if call.ordinal is None else call.step.name == found.call.step.name
             if fits and call.resolution is Resolution.RECORDED:
                 return call
         raise self._facts.stop(differing_step(missing[0], found.call))

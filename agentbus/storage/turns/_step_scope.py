@@ -32,6 +32,7 @@ class StepScope:
         reported_error: The argument of `TurnContext.step_failed`.
         last_failure: The latest inner step that has raised its error.
         replayed_until: The `ReplayState.ended_at` of the latest inner step that this run has completed or started.
+        is_moving_on: Whether `task` is about to start an inner step.
     """
 
     path: str
@@ -46,6 +47,7 @@ class StepScope:
     reported_error: BaseException | None = None
     last_failure: StepId | None = None
     replayed_until: float = -1
+    is_moving_on: bool = False
 
     def current_attempt(self) -> Attempt:
         """Return the attempt of this step, or of the tool call that is running within it."""
@@ -56,11 +58,6 @@ class StepScope:
         """Return a scope within this one, whose ordinals start from zero."""
         attempt = self.current_attempt().restarted(id_salt)
         return StepScope(path, key_path or path, attempt, current_call(), None, earlier_paths, self.is_within_step)
-
-    def handled_error(self) -> BaseException | None:
-        """Return the exception to which the running code reacts, if it was raised within this scope."""
-        handled = sys.exception()
-        return None if handled is self.outer_error else handled
 
     def entered(self) -> AbstractContextManager[None]:
         return VariableBlock(_running, self)

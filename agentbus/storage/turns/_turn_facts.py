@@ -7,13 +7,17 @@ from functools import partial
 
 from ...agents._cross_thread_calls import in_loop, is_elsewhere
 from ...agents._repetition._codec import encode_changes
+from ...agents._repetition._comparison import payload_digest
 from ...agents._repetition._model import CallRecord
 from ...errors import PayloadTooLarge
 from ...messaging._ports._sending_port import Port
-from ._journal_writer import TurnJournal
+from ._journal_writer import LARGEST, TurnJournal
 from ._machine import HAD_EFFECT, CallsChanged, Entry, StepFinished, StepId
 from ._replay_state import ReplayState
 from ._waiting import ParkableContext, TurnWaits
+
+WHOLE_MESSAGES_BYTES = LARGEST // 4
+"""A larger journal records only the digests of further messages, so that it has room for the results."""
 
 
 class TurnFacts:
@@ -21,6 +25,7 @@ class TurnFacts:
 
     Attributes:
         stop_error: The error that ends the turn whatever the handler does, because it cannot be repeated safely.
+        started_s: The Unix time at which this run has started.
         stored_s: The Unix time at which the turn's event was stored.
     """
 
@@ -32,8 +37,13 @@ class TurnFacts:
         self.journal = journal
         self.replay = replay
         self.waits = waits
+        self.started_s = self.clock()
         self.stored_s = stored_s
         self.stop_error: Exception | None = None
+
+    def clock(self) -> float:
+        """Return the Unix time."""
+        return self.port.bus.clock_us() / 1e6
 
     def stop(self, error: Exception) -> Exception:
         """Stop the turn, and return the error to raise."""
@@ -83,6 +93,9 @@ class JournalRecords:
     async def _save(self, record: CallRecord) -> None:
         if self._facts.waits.has_ended:  # A task that a step has left behind may still send messages.
             return
+        if self._facts.journal.stored_bytes > WHOLE_MESSAGES_BYTES:
+            for call in record.changed:
+                call.payload = min(call.payload, payload_digest(call.payload), key=len)
         self._facts.journal.add(CallsChanged(encode_changes(record)))
         record.changed.clear()
         await self._facts.journal.stored()

@@ -108,7 +108,7 @@ class TurnRecord(_message.Message):
         calls: _calls_pb2.StoredCallRecord
         def __init__(self, taken: _Optional[_Union[TurnRecord.Taken, _Mapping]] = ..., part: _Optional[bytes] = ..., begun: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., done: _Optional[_Union[TurnRecord.Done, _Mapping]] = ..., ended: _Optional[_Union[TurnRecord.Ended, _Mapping]] = ..., called: _Optional[_Union[TurnRecord.Called, _Mapping]] = ..., failed: _Optional[_Union[TurnRecord.Failed, _Mapping]] = ..., tool_called: _Optional[_Union[TurnRecord.ToolCalled, _Mapping]] = ..., retried: _Optional[_Union[TurnRecord.Retried, _Mapping]] = ..., abandoned_chunks: _Optional[int] = ..., outage: _Optional[_Union[TurnRecord.Outage, _Mapping]] = ..., calls: _Optional[_Union[_calls_pb2.StoredCallRecord, _Mapping]] = ...) -> None: ...
     class Called(_message.Message):
-        __slots__ = ("step", "digest", "overlaps", "reused_key", "retries", "id_salt", "arguments", "scope", "is_direct", "is_reaction", "is_optional", "ordinal", "payload", "resolution", "is_abandoned")
+        __slots__ = ("step", "digest", "overlaps", "reused_key", "retries", "id_salt", "arguments", "scope", "is_direct", "is_reaction", "is_optional", "ordinal", "resolution", "is_abandoned")
         STEP_FIELD_NUMBER: _ClassVar[int]
         DIGEST_FIELD_NUMBER: _ClassVar[int]
         OVERLAPS_FIELD_NUMBER: _ClassVar[int]
@@ -121,7 +121,6 @@ class TurnRecord(_message.Message):
         IS_REACTION_FIELD_NUMBER: _ClassVar[int]
         IS_OPTIONAL_FIELD_NUMBER: _ClassVar[int]
         ORDINAL_FIELD_NUMBER: _ClassVar[int]
-        PAYLOAD_FIELD_NUMBER: _ClassVar[int]
         RESOLUTION_FIELD_NUMBER: _ClassVar[int]
         IS_ABANDONED_FIELD_NUMBER: _ClassVar[int]
         step: TurnRecord.Step
@@ -136,10 +135,9 @@ class TurnRecord(_message.Message):
         is_reaction: bool
         is_optional: bool
         ordinal: int
-        payload: bytes
         resolution: _calls_pb2.CallResolution
         is_abandoned: bool
-        def __init__(self, step: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., digest: _Optional[bytes] = ..., overlaps: bool = ..., reused_key: _Optional[str] = ..., retries: _Optional[int] = ..., id_salt: _Optional[str] = ..., arguments: _Optional[_Union[TurnRecord.Arguments, _Mapping]] = ..., scope: _Optional[str] = ..., is_direct: bool = ..., is_reaction: bool = ..., is_optional: bool = ..., ordinal: _Optional[int] = ..., payload: _Optional[bytes] = ..., resolution: _Optional[_Union[_calls_pb2.CallResolution, str]] = ..., is_abandoned: bool = ...) -> None: ...
+        def __init__(self, step: _Optional[_Union[TurnRecord.Step, _Mapping]] = ..., digest: _Optional[bytes] = ..., overlaps: bool = ..., reused_key: _Optional[str] = ..., retries: _Optional[int] = ..., id_salt: _Optional[str] = ..., arguments: _Optional[_Union[TurnRecord.Arguments, _Mapping]] = ..., scope: _Optional[str] = ..., is_direct: bool = ..., is_reaction: bool = ..., is_optional: bool = ..., ordinal: _Optional[int] = ..., resolution: _Optional[_Union[_calls_pb2.CallResolution, str]] = ..., is_abandoned: bool = ...) -> None: ...
     class Arguments(_message.Message):
         __slots__ = ("digest", "times", "function", "text")
         class TimesEntry(_message.Message):

@@ -3,7 +3,9 @@
 import asyncio
 
 from agentbus import Agent, AgentBusError, Message, cooperative, rpc
+from agentbus._inspection._turns import TurnFinder
 from agentbus.entities import Entity
+from agentbus.storage.turns._manual_retry import request_retry
 from agentbus.testing import Simulation
 
 
@@ -57,6 +59,10 @@ class Transfer(Message, package="banking"):
     payee: str
 
 
+class Stamped(Message, package="banking"):
+    at_s: float
+
+
 class Teller(Agent):
     def __init__(self, bank):
         self.bank = bank
@@ -64,6 +70,10 @@ class Teller(Agent):
     @rpc(Payout, Payout)
     async def pay(self, payout, ctx):
         return Payout(text=await self.bank.pay(ctx, payout.text))
+
+    @rpc(Stamped, Payout)
+    async def pay_stamped(self, stamped, ctx):
+        return Payout(text=await self.bank.pay(ctx, str(stamped.at_s)))
 
     @cooperative(Transfer, Payout)
     async def transfer(self, transfer, ctx):
@@ -86,10 +96,13 @@ async def by_step(ctx, pay, payee):
     return await ctx.step(payee, pay, ctx, payee)
 
 
-def office(work, bank, strict=None):
-    class Office(Agent):
-        strict_idempotency = strict
+async def at_once(ctx, pay, payee):
+    """A step that does not wait out an outage."""
+    return await ctx.step(payee, pay, ctx, payee, patience_s=0)
 
+
+def office(work, bank):
+    class Office(Agent):
         def __init__(self):
             self.bank = bank
 
@@ -100,31 +113,45 @@ def office(work, bank, strict=None):
     return Office()
 
 
-def run(work, bank, *, strict=None, crash_at_call=0, requests=1, teller=False):
-    """Repeat a request until it succeeds. Return the last reply or error, and the warnings about steps.
+def run(work, bank, *, crash_at_call=0, requests=1, teller=False, retries=()):
+    """Repeat a request until it succeeds. Return the last reply or error, and the errors that are listed in the end.
 
-    The node "old" crashes during the bank's call number `crash_at_call`, and the node "new" takes over.
+    The node "old" crashes during the bank's call number `crash_at_call`, and the node "new" takes over. An operator
+    then retries the failed turn with each of the options in `retries`.
     """
-
-    async def take_over(sim):
-        await sim.until(lambda: len(bank.calls) >= crash_at_call)
-        await sim.node("new", agents=[office(work, bank, strict)])
 
     async def request(web):
         for _ in range(requests):
             try:
-                return (await web.request(Payout(), Payout, to="office", id="may", timeout_s=200)).text
+                return (await web.request(Payout(), Payout, to="office", id="may", timeout_s=400)).text
             except AgentBusError as error:
                 failure = error
         return failure
 
+    async def listed(web):
+        await asyncio.sleep(1)
+        return await (await TurnFinder.open(web)).failed()
+
     async def scenario(sim):
         web = await sim.node("web", agents=[Teller(bank) if teller else Wallets()])
-        await sim.node("old", agents=[office(work, bank, strict)])
+        await sim.node("old", agents=[office(work, bank)])
         bank.on_call = lambda: len(bank.calls) == crash_at_call and sim.crash("old")
-        reply = asyncio.create_task(request(web))
+        requesting = asyncio.create_task(request(web))
         if crash_at_call:
-            await take_over(sim)
-        return await reply, [entry for entry in sim.logs if "step" in entry]
+            await sim.until(lambda: len(bank.calls) >= crash_at_call, timeout_s=400)
+            await sim.node("new", agents=[office(work, bank)])
+        reply = await requesting
+        for options in retries:
+            (turn,) = await listed(web)
+            await request_retry(web, turn.failed, **options)
+            reply = await request(web)
+        return reply, [turn.error for turn in await listed(web)]
 
     return Simulation(seed=1).run(scenario)
+
+
+def has_stopped(outcome, reason):
+    """Return whether the result of `run` is a turn that agentbus has stopped and listed for this reason."""
+    error, listed = outcome
+    is_stop = getattr(error, "error_type", "") == "CannotRepeat" and not error.retryable
+    return is_stop and reason in str(error) and len(listed) == 1 and reason in listed[0]

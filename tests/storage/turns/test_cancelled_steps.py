@@ -43,9 +43,24 @@ async def stream_cancelled_after_several_steps(ctx, book):
     booking.cancel()
 
 
+async def timeout(ctx, book):
+    with suppress(TimeoutError):
+        async with asyncio.timeout(1):
+            await ctx.step("book", book)
+
+
+async def cancelled_by_a_timer(ctx, book):
+    booking = asyncio.create_task(ctx.step("book", book))
+    await asyncio.sleep(1)
+    booking.cancel()
+
+
 @pytest.mark.parametrize("fault", ["stop", "crash"])
-@pytest.mark.parametrize("work", [lost_race, failed_group, stream_cancelled_after_several_steps])
-def test_cancelled_step_does_not_start_again_after_it_was_undone(work, fault):
+@pytest.mark.parametrize("last_step", [True, False])
+@pytest.mark.parametrize(
+    "work", [lost_race, failed_group, stream_cancelled_after_several_steps, timeout, cancelled_by_a_timer]
+)
+def test_cancelled_step_does_not_start_again_after_it_was_undone(work, last_step, fault):
     calls = []
 
     async def book():
@@ -57,7 +72,7 @@ def test_cancelled_step_does_not_start_again_after_it_was_undone(work, fault):
         async def plan(self, request, ctx):
             await work(ctx, book)
             await ctx.step("undo", calls.append, "undo")
-            await ctx.step("notify", asyncio.sleep, 20)
+            await (ctx.step("notify", asyncio.sleep, 20) if last_step else asyncio.sleep(20))
             yield StringValue(value="not booked")
 
     async def scenario(sim):

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from google.protobuf.wrappers_pb2 import StringValue
 
-from agentbus import Agent, rpc
+from agentbus import Agent, HandlerFailed, rpc
 from agentbus.testing import Simulation
 
 
@@ -53,8 +53,12 @@ def test_changed_chunks_cause_one_warning(new, warnings):
     assert deploy(["a", "b"], new) == ([], warnings)
 
 
-@pytest.mark.parametrize(
-    ("new", "further"), [(["step 1", "step 2"], []), (["step 2"], []), (["step 0", "step 1", "step 2"], ["step 0"])]
-)
-def test_only_steps_with_new_names_run(new, further):
-    assert deploy(["step 1", "step 2"], new) == (["step 1", "step 2", *further], 0)
+@pytest.mark.parametrize("new", [["step 1", "step 2"], ["step 2"], ["step 1"], ["step 2", "step 1"]])
+def test_release_may_remove_and_reorder_finished_steps(new):
+    assert deploy(["step 1", "step 2"], new) == (["step 1", "step 2"], 0)
+
+
+@pytest.mark.parametrize("new", [["step 0", "step 1", "step 2"], ["step 1", "step 3"], ["step 1", "step 2", "step 3"]])
+def test_release_that_inserts_or_renames_a_step_stops_the_turn(new):
+    with pytest.raises(HandlerFailed, match="before it has repeated a recorded one"):
+        deploy(["step 1", "step 2"], new)

@@ -1,4 +1,4 @@
-"""A turn with `strict_idempotency` is reopened after a failure, unless it may have compensated for that failure."""
+"""A turn is reopened after a failure, unless it may have compensated for that failure."""
 
 import asyncio
 from contextlib import AsyncExitStack, suppress
@@ -7,11 +7,11 @@ import pytest
 
 from agentbus import AgentBusError
 
-from .banking import Bank, Payout, by_job, by_request, by_step, run
+from .banking import Bank, Payout, at_once, by_job, by_request, by_step, run
 
 
 def run_twice(work, bank):
-    return run(work, bank, strict=True, requests=2, teller=True)[0]
+    return run(work, bank, requests=2, teller=True)[0]
 
 
 async def directly(ctx, pay, payee):
@@ -49,7 +49,7 @@ def test_fan_out_behind_a_semaphore_is_completed(join, send):
 
         await join(map(branch, "abcde"))
 
-    bank = Bank(b=[ConnectionError])
+    bank = Bank(b=[KeyError])
     assert run_twice(work, bank) == "None"
     assert bank.paid == list("abcde")
 
@@ -96,8 +96,8 @@ async def undo_in_step(ctx, pay):
     [undo_in_same_code, undo_in_older_task, undo_in_group, undo_after_except_block, undo_in_exit_stack, undo_in_step],
 )
 def test_indirect_compensation_is_final(work):
-    bank = Bank(ship=[ConnectionError])
-    assert not run_twice(work, bank).retryable
+    bank = Bank(ship=[KeyError])
+    run_twice(work, bank)
     assert bank.calls == ["ship", "undo"]
 
 
@@ -118,24 +118,35 @@ def test_compensation_is_final_however_the_calls_are_made(ship, undo):
     assert bank.calls.count("ship") == 1
 
 
-@pytest.mark.parametrize(("ship", "error"), [(by_request, TimeoutError), (by_job, TimeoutError), (directly, KeyError)])
-def test_uncaught_failure_between_steps_is_not_final(ship, error):
+@pytest.mark.parametrize(("ship", "error"), [(by_request, KeyError), (by_job, KeyError), (at_once, TimeoutError)])
+def test_uncaught_error_of_a_step_or_a_message_is_not_final(ship, error):
     async def work(ctx, pay):
         await by_step(ctx, pay, "debit")
-        async with asyncio.timeout(60):
-            await ship(ctx, pay, "ship")
+        await ship(ctx, pay, "ship")
 
     bank = Bank(ship=[error])
     assert run_twice(work, bank) == "None"
     assert (bank.calls, bank.paid) == (["debit", "ship", "ship"], ["debit", "ship"])
 
 
-def test_other_turn_warns_if_it_repeats_a_step_that_it_has_cancelled_and_undone():
-    async def work(ctx, pay):
-        try:
-            await asyncio.wait_for(by_step(ctx, pay, "ship"), 0.5)
-        finally:
-            await by_step(ctx, pay, "undo")
+@pytest.mark.parametrize("error", [ConnectionError, KeyError])
+@pytest.mark.parametrize(("payees", "expected_runs"), [("a", 1), ("", 2)])
+def test_error_outside_the_steps_is_final_after_a_step(payees, expected_runs, error):
+    runs = []
 
-    _, (warning,) = run(work, Bank(), requests=2)
-    assert warning["step"] == "ship"
+    async def work(ctx, pay):
+        runs.append([await ctx.step("pay", pay, ctx, payee) for payee in payees])
+        raise error
+
+    run_twice(work, Bank())
+    assert len(runs) == expected_runs
+
+
+def test_cancelled_step_that_was_undone_does_not_run_in_a_reopened_turn():
+    async def work(ctx, pay):
+        with suppress(TimeoutError):
+            await asyncio.wait_for(by_step(ctx, pay, "ship"), 0.5)
+        await by_step(ctx, pay, "undo")
+
+    bank = Bank(undo=[KeyError])
+    assert (run_twice(work, bank), bank.calls) == ("None", ["ship", "undo", "undo"])

@@ -131,7 +131,7 @@ def test_error_that_another_host_has_delivered_is_not_listed():
     run(scenario)
 
 
-def test_turn_in_an_outage_is_shown_as_retrying_instead_of_failed(monkeypatch):
+def test_turn_in_an_outage_is_shown_as_retrying_instead_of_failed():
     async def scenario(office):
         office.teller.error = TimeoutError("the bank is away")
         async with office.web.stream(Transfer(), Done, to="teller") as reply:
@@ -141,7 +141,6 @@ def test_turn_in_an_outage_is_shown_as_retrying_instead_of_failed(monkeypatch):
         assert (turn.id, turn.state, await office.listed()) == (reply.id, "retrying", [])
         assert "the bank is away" in turn.error
 
-    monkeypatch.setattr(Teller, "strict_idempotency", True, raising=False)
     run(scenario)
 
 
@@ -231,8 +230,7 @@ def test_turn_whose_calling_turn_has_handled_the_error_needs_force():
     run(scenario)
 
 
-@pytest.mark.parametrize("strict", [None, True])
-def test_retry_of_the_calling_turn_finishes_both_turns(monkeypatch, strict):
+def test_retry_of_the_calling_turn_finishes_both_turns():
     async def scenario(office):
         await office.sim.node("shop", agents=[Shop()])
         with pytest.raises(HandlerFailed):
@@ -240,7 +238,6 @@ def test_retry_of_the_calling_turn_finishes_both_turns(monkeypatch, strict):
         await office.fix_and_retry(*[each for each in await office.listed() if each.agent == "shop"])
         assert (office.teller.calls, await office.listed()) == (["withdraw", "deposit"], [])
 
-    monkeypatch.setattr(Shop, "strict_idempotency", strict, raising=False)
     run(scenario)
 
 
@@ -257,9 +254,12 @@ def test_timeout_does_not_promise_a_turn_whose_request_is_not_stored(monkeypatch
     run(scenario)
 
 
-def test_fixed_bug_outside_steps_needs_no_force():
+def test_error_outside_the_steps_needs_force_after_a_step():
     async def scenario(office):
-        await office.fix_and_retry(*await office.fail("bug"))
+        [failed] = await office.fail("bug")
+        with pytest.raises(Refused, match="pass --force"):
+            await office.fix_and_retry(failed)
+        await office.fix_and_retry(failed, force=True)
         assert office.teller.calls == ["withdraw", "deposit"]
 
     run(scenario)

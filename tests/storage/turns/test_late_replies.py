@@ -27,7 +27,7 @@ class Shop(Agent):
         yield order
         await ctx.step("reserve", asyncio.sleep, 1.0)
         await asyncio.sleep(self.think_s)
-        await ctx.step("charge", self.charges.append, ctx.node)
+        await ctx.step("charge", lambda: self.charges.append(ctx.node))
 
 
 async def order(client: Node) -> None:

@@ -1,25 +1,21 @@
-"""A turn whose caller has left is retried after an outage, unless that could repeat or contradict an effect."""
+"""A step waits out its own outage, whether or not a caller waits."""
 
 import asyncio
 from contextlib import suppress
+from urllib.error import HTTPError
 
 import pytest
 
-from agentbus import Agent, AgentBusError, DeadlineExceeded, HandlerFailed, Node, NoResponders, on, rpc
-from agentbus.entities import Entity
-from agentbus.storage.turns import _outage_retries
+from agentbus import Agent, AgentBusError, DeadlineExceeded, HandlerFailed, Node, Refused, on, rpc
+from agentbus.errors import ConfigurationError
+from agentbus.storage.turns import _outage_waits, step_in_pieces
 from agentbus.testing import Cluster, Simulation
 
-from .banking import Bank, Credit, Payout, Teller, Wallets, by_job, by_request, by_step, credit
-
-pytestmark = pytest.mark.slow
-both_rules = pytest.mark.parametrize("strict", [None, True])
+from .banking import Bank, Credit, Payout, Teller, Wallets, by_job, by_request, by_step, credit, run
 
 
-def office(work, bank, strict=None, durable=True):
+def office(work, bank, durable=True):
     class Office(Agent):
-        strict_idempotency = strict
-
         @rpc(Payout, Payout, durable=durable, join=lambda parts: parts[-1], concurrency=1)
         async def pay(self, _, ctx):
             yield Payout(text="accepted")
@@ -35,12 +31,12 @@ async def leave(node, **options):
     return answer.id
 
 
-def status_after(work, bank, *, strict=None, durable=True, present=(), late=()):
+def status_after(work, bank, *, durable=True, present=(), late=()):
     """Return the status of an abandoned turn. The `late` agents start after five seconds."""
 
     async def scenario(sim):
         web = await sim.node("web", agents=present)
-        await sim.node("office", agents=[office(work, bank, strict, durable)])
+        await sim.node("office", agents=[office(work, bank, durable)])
         turn = await leave(web)
         await sim.sleep(5)
         await sim.node("late", agents=late)
@@ -55,23 +51,111 @@ async def pay_both(ctx, pay):
     await by_step(ctx, pay, "b")
 
 
+def http(status):
+    return HTTPError("", status, "", {}, None)
+
+
 @pytest.mark.parametrize(
-    ("error", "strict", "calls", "status"),
+    ("errors", "calls"),
     [
-        (TimeoutError, True, "abbb", "completed"),
-        (TimeoutError, None, "ab", "failed"),
-        (ConnectionRefusedError, None, "abbb", "completed"),
-        (KeyError, True, "ab", "failed"),
+        ([TimeoutError] * 6, 7),
+        ([http(500), http(409)], 3),
+        ([http(409)], 1),
+        ([TimeoutError, KeyError], 2),
+        ([Refused("closed")], 1),
     ],
 )
-def test_step_runs_again_with_its_key_only_if_that_is_safe(error, strict, calls, status):
-    bank = Bank(takes_s=0, b=[error(), error()])
-    assert status_after(pay_both, bank, strict=strict) == status
-    assert (bank.calls, bank.paid) == (list(calls), ["a", "b"])
+def test_only_the_step_with_the_outage_runs_again_and_keeps_its_key(errors, calls):
+    runs = []
+
+    async def work(ctx, pay):
+        runs.append(ctx.node)
+        await pay_both(ctx, pay)
+
+    bank = Bank(takes_s=0, b=list(errors))
+    run(work, bank)
+    assert (bank.calls, bank.paid, len(runs)) == (["a", *"b" * calls], ["a", "b"], 1)
 
 
-def test_turn_with_a_chosen_id_is_not_retried():
-    assert status_after(pay_both, Bank(b=[TimeoutError()]), strict=True, durable=lambda _: "may") == "failed"
+@pytest.mark.parametrize("durable", [True, lambda _: "may"])
+def test_turn_without_a_caller_outlasts_an_outage(durable):
+    assert status_after(pay_both, Bank(b=[TimeoutError()]), durable=durable) == "completed"
+
+
+def wrapped_timeout():
+    error = RuntimeError("the client has failed")
+    error.__context__ = TimeoutError()
+    return error
+
+
+@pytest.mark.parametrize(
+    ("error", "attempts"),
+    [(TimeoutError(), 5), (http(502), 5), (wrapped_timeout(), 5), (ConnectionRefusedError(), 8), (http(503), 8)],
+)
+def test_step_without_a_key_gets_five_attempts_if_each_may_have_had_an_effect(error, attempts):
+    mails = []
+
+    def mail():
+        mails.append("mail")
+        if len(mails) < 8:
+            raise error
+
+    run(lambda ctx, _: ctx.step("mail", mail), Bank())
+    assert len(mails) == attempts
+
+
+@pytest.mark.parametrize(("patience_s", "crash_at_call"), [(0, 0), (20, 0), (300, 8)])
+def test_fallback_runs_after_the_patience_which_a_crash_does_not_restart(patience_s, crash_at_call):
+    async def work(ctx, pay):
+        began_s = await ctx.step("now", ctx.clock)
+        try:
+            await ctx.step("pay", pay, ctx, "a", patience_s=patience_s)
+        except ConnectionError:
+            return round(ctx.clock() - began_s)
+
+    bank = Bank(takes_s=0, a=[ConnectionError] * 99)
+    assert run(work, bank, crash_at_call=crash_at_call) == (str(patience_s), [])
+
+
+@pytest.mark.parametrize("patience_s", [-1, float("nan"), "1"])
+def test_invalid_patience_is_refused(patience_s):
+    async def work(ctx, pay):
+        with pytest.raises(ConfigurationError, match="0 or more seconds"):
+            await ctx.step("pay", pay, ctx, "a", patience_s=patience_s)
+
+    assert run(work, Bank()) == ("None", [])
+
+
+@pytest.mark.parametrize("wraps", [False, True])
+def test_only_the_innermost_step_waits(wraps):
+    attempts = []
+
+    async def outer(ctx, pay):
+        attempts.append("outer")
+        try:
+            await ctx.step("inner", pay, ctx, "a", patience_s=10)
+        except ConnectionError as error:
+            raise TimeoutError if wraps else error from error
+
+    run(lambda ctx, pay: ctx.step("outer", outer, ctx, pay), Bank(a=[ConnectionError] * 99))
+    assert attempts == ["outer"]
+
+
+def test_further_attempt_keeps_its_inner_steps_and_sends_its_messages_once():
+    async def outer(ctx, pay):
+        await credit(ctx, 5)
+        try:
+            await by_step(ctx, pay, "a")
+        except KeyError:
+            await by_step(ctx, pay, "fallback")
+        await pay(ctx, "b")
+
+    async def work(ctx, pay):
+        await ctx.step("outer", outer, ctx, pay)
+        return await credit(ctx, 0)
+
+    bank = Bank(a=[KeyError], b=[TimeoutError] * 2)
+    assert (run(work, bank), bank.calls) == (("5", []), ["a", "fallback", "b", "b", "b"])
 
 
 @pytest.mark.parametrize("send", [by_request, by_job])
@@ -86,204 +170,98 @@ def test_absent_receiver_is_awaited(send, in_step):
     assert bank.calls == ["a", "b"]
 
 
-def test_error_that_a_receiver_passes_on_does_not_prove_that_it_never_began():
-    bank = Bank(a=[NoResponders("the teller's own request has failed")])
-    status = status_after(lambda ctx, pay: ctx.step("a", by_request, ctx, pay, "a"), bank, present=[Teller(bank)])
-    assert (status, bank.calls) == ("failed", ["a"])
-
-
-@pytest.mark.parametrize("in_step", [False, True])
-@pytest.mark.parametrize(
-    ("send", "status"),
-    [
-        (lambda ctx: credit(ctx, 5), "completed"),
-        (lambda ctx: ctx.request(Credit(owner="ann"), Credit), "completed"),
-        (lambda ctx: by_request(ctx, None, "a"), "failed"),
-        (lambda ctx: by_job(ctx, None, "a"), "failed"),
-        (lambda ctx: ctx.publish(Payout(), durable=True), "failed"),
-    ],
-    ids=["entity", "any entity", "request", "job", "event"],
-)
-def test_earlier_message_is_repeated_only_with_a_receipt(send, status, in_step):
-    async def send_and_pay(ctx, pay):
-        await send(ctx)
-        await by_step(ctx, pay, "b")
-
-    work = (lambda ctx, pay: ctx.step("both", send_and_pay, ctx, pay)) if in_step else send_and_pay
-    bank = Bank(b=[ConnectionRefusedError()])
-    assert status_after(work, bank, present=[Teller(bank), Wallets()]) == status
-
-
-@pytest.mark.parametrize(
-    ("base", "keep_s", "status"), [(Entity, 86400, "completed"), (Entity, 60, "failed"), (Agent, 0, "failed")]
-)
-def test_receiver_that_has_died_gets_the_request_again_only_with_receipts(base, keep_s, status):
-    class Receiver(base):
-        state = Credit
-        keep_receipts_s = keep_s
-
-        @rpc(Credit, Credit, **{"key": "owner"} if base is Entity else {})
-        async def credit(self, message, ctx):
-            await bank.pay(ctx, "a")
-            return message
-
-    async def scenario(sim):
-        node = await sim.node("office", agents=[office(lambda ctx, _: ctx.step("a", credit, ctx, 5), bank)])
-        await sim.node("old", agents={"wallets": Receiver()})
-        turn = await leave(node)
-        await sim.until(lambda: bank.calls)
-        sim.crash("old")
-        await sim.sleep(80)
-        await sim.node("new", agents={"wallets": Receiver()})
-        await sim.sleep(80)
-        return (await node.turn_state(turn, Payout)).status
-
-    bank = Bank()
-    assert Simulation(seed=1).run(scenario) == status
-    assert (len(bank.calls), bank.paid) == (2 if status == "completed" else 1, ["a"])
-
-
-@both_rules
-@pytest.mark.parametrize("nested", [False, True])
-@pytest.mark.parametrize("undo", [by_step, lambda ctx, *_: credit(ctx, -5)], ids=["step", "message"])
-@pytest.mark.parametrize("call", [by_step, lambda ctx, pay, payee: pay(ctx, payee)], ids=["stored", "unstored"])
-def test_compensated_error_is_final(call, undo, nested, strict):
-    async def saga(ctx, pay):
-        try:
-            await call(ctx, pay, "b")
-        except Exception:
-            await undo(ctx, pay, "refund")
-            raise
-
-    bank = Bank(b=[ConnectionRefusedError()])
-    work = (lambda ctx, pay: ctx.step("saga", saga, ctx, pay)) if nested else saga
-    assert status_after(work, bank, strict=strict, present=[Wallets()]) == "failed"
-    assert bank.calls.count("b") == 1
-
-
-def test_step_that_has_undone_its_request_is_not_repeated():
+def test_step_that_has_undone_its_request_does_not_wait():
     async def saga(ctx, pay):
         await credit(ctx, -5)
-        [result] = await asyncio.gather(by_request(ctx, pay, "a"), return_exceptions=True)
-        if isinstance(result, Exception):
-            await credit(ctx, 5)
-            raise result
-
-    bank = Bank()
-    status = status_after(
-        lambda ctx, pay: ctx.step("saga", saga, ctx, pay), bank, present=[Wallets()], late=[Teller(bank)]
-    )
-    assert (status, bank.calls) == ("failed", [])
-
-
-@both_rules
-def test_compensation_outlasts_its_own_outage(strict):
-    async def work(ctx, pay):
         try:
-            await by_step(ctx, pay, "b")
-        except AgentBusError:
-            await by_step(ctx, pay, "refund")
+            await pay(ctx, "a")
+        except ConnectionError:
+            await credit(ctx, 5)
             raise
 
-    bank = Bank(b=[ConnectionRefusedError()], refund=[ConnectionRefusedError()])
-    assert status_after(work, bank, strict=strict) == "failed"
-    assert bank.calls == ["b", "refund", "refund"]
+    bank = Bank(a=[ConnectionError])
+    error, _ = run(lambda ctx, pay: ctx.step("saga", saga, ctx, pay), bank)
+    assert (error.error_type, bank.calls) == ("ConnectionError", ["a"])
 
 
-@pytest.mark.parametrize(
-    "first", [by_request, lambda *args: asyncio.wait_for(by_step(*args), 0.5)], ids=["request", "timeout"]
-)
-def test_fallback_after_an_error_that_is_not_stored_prevents_the_retry(first):
+@pytest.mark.parametrize("undo", [by_step, lambda *args: asyncio.gather(by_step(*args))], ids=["step", "gather"])
+def test_compensation_outlasts_its_own_outage(undo):
     async def work(ctx, pay):
-        with suppress(NoResponders, TimeoutError):
-            await first(ctx, pay, "a")
-        await by_step(ctx, pay, "b")
-
-    assert status_after(work, Bank(b=[TimeoutError()]), strict=True) == "failed"
-
-
-@both_rules
-def test_interrupted_branch_runs_again_only_with_the_switch(strict):
-    async def work(ctx, pay):
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(by_step(ctx, pay, "a"))
-            tasks.create_task(ctx.step("b", credit, ctx, 5))
-
-    bank = Bank()
-    assert status_after(work, bank, strict=strict, late=[Wallets()]) == ("completed" if strict else "failed")
-    assert bank.paid == ["a"]
-
-
-def test_fan_out_waits_for_its_receiver():
-    async def work(ctx, pay):
-        await asyncio.gather(*(ctx.step(payee, by_request, ctx, pay, payee) for payee in "abc"))
-
-    bank = Bank(takes_s=0)
-    assert status_after(work, bank, late=[Teller(bank)]) == "completed"
-    assert sorted(bank.calls) == list("abc")
-
-
-@pytest.mark.parametrize(("error", "calls"), [(ConnectionRefusedError, "abb"), (TimeoutError, "ab")])
-def test_called_turn_is_reopened_only_if_that_is_safe(error, calls):
-    bank = Bank(b=[error()])
-    inner = {"teller": office(pay_both, bank)}
-    status_after(lambda ctx, pay: ctx.step("ask", by_request, ctx, pay, ""), bank, present=inner)
-    assert bank.calls == list(calls)
-
-
-@pytest.mark.parametrize("signed", [False, True])
-@pytest.mark.parametrize("hosts", [1, 3])
-def test_waiting_caller_gets_the_first_error(hosts, signed):
-    async def scenario(sim):
-        web = await sim.node("web")
-        for number in range(hosts):
-            await sim.node(f"office{number}", agents=[office(pay_both, bank, True)])
-        requests = (web.request(Payout(), Payout, to="office", timeout_s=30) for _ in range(8))
-        errors = await asyncio.gather(*requests, return_exceptions=True)
-        assert {each.error_type for each in errors} == {"TimeoutError"}
-        await sim.sleep(5)
-
-    bank = Bank(a=[TimeoutError() for _ in range(8)])
-    Simulation(seed=1, signed=signed).run(scenario)
-    assert bank.calls == ["a"] * 8
-
-
-@pytest.mark.parametrize("signed", [False, True])
-@pytest.mark.parametrize("has_ended", [False, True])
-def test_repeated_request_starts_the_retry_and_gets_its_outcome(has_ended, signed):
-    async def scenario(sim):
-        web = await sim.node("web")
-        await sim.node("office", agents=[office(pay_both, bank, True)])
-        await leave(web, id="may")
-        await sim.until(lambda: len(bank.calls) == 10, timeout_s=200, every_s=1)
-        await sim.sleep(1)
         try:
-            return (await web.request(Payout(), Payout, to="office", id="may", timeout_s=3)).text
-        except HandlerFailed as error:
-            return error.error_type
+            await ctx.step("b", pay, ctx, "b", patience_s=0)
+        except AgentBusError:
+            await asyncio.gather(ctx.step("mail", pay, ctx, "mail"), undo(ctx, pay, "refund"), ctx.step("log", str))
+            raise
 
-    bank = Bank(takes_s=0, a=[TimeoutError() for _ in range(10 if has_ended else 99)])
-    assert Simulation(seed=1, signed=signed).run(scenario) == ("done" if has_ended else "TimeoutError")
+    bank = Bank(b=[ConnectionError], mail=[ConnectionError], refund=[ConnectionError])
+    run(work, bank)
+    assert sorted(bank.calls) == ["b", "mail", "mail", "refund", "refund"]
+
+
+@pytest.mark.parametrize("refuses_after_s", [2, 100])
+@pytest.mark.parametrize("error_in_step", [True, False])
+def test_waiting_step_gives_up_once_the_handler_reacts_to_another_branch(refuses_after_s, error_in_step):
+    def refuse():
+        raise Refused("not insurable")
+
+    async def insure(ctx):
+        await ctx.sleep(refuses_after_s)
+        await ctx.step("insure", refuse) if error_in_step else refuse()
+
+    async def work(ctx, pay):
+        try:
+            await asyncio.gather(by_step(ctx, pay, "ship"), insure(ctx))
+        except Refused:
+            await by_step(ctx, pay, "refund")
+            await ctx.sleep(120)
+
+    bank = Bank(takes_s=0, ship=[ConnectionError] * 99)
+    assert (run(work, bank), bank.calls[-1]) == (("None", []), "refund")
+
+
+def test_fallback_within_one_branch_lets_the_other_branch_wait():
+    async def with_fallback(ctx, pay):
+        try:
+            await by_step(ctx, pay, "a")
+        except KeyError:
+            await by_step(ctx, pay, "fallback")
+
+    async def work(ctx, pay):
+        await asyncio.gather(by_step(ctx, pay, "ship"), with_fallback(ctx, pay))
+
+    assert run(work, Bank(a=[KeyError], ship=[ConnectionError] * 3)) == ("None", [])
+
+
+def test_timeout_around_a_waiting_step_expires():
+    async def work(ctx, pay):
+        with suppress(TimeoutError):
+            async with asyncio.timeout(100):
+                await ctx.step("a", pay, ctx, "a")
+        return await by_step(ctx, pay, "b")
+
+    bank = Bank(takes_s=0, a=[HTTPError("", 429, "", {"Retry-After": "70"}, None)] * 9)
+    assert (run(work, bank), bank.calls) == (("b", []), ["a", "a", "b"])
+
+
+def test_called_turn_waits_and_its_caller_joins_it():
+    bank = Bank(b=[TimeoutError] * 4)
+    inner = {"teller": office(pay_both, bank)}
+    assert status_after(lambda ctx, pay: by_request(ctx, pay, ""), bank, present=inner) == "completed"
+    assert (bank.calls, bank.paid) == (list("abbbbb"), ["a", "b"])
 
 
 @pytest.mark.parametrize("signed", [False, True])
-@pytest.mark.parametrize("dies", [False, True])
-def test_caller_that_has_just_timed_out_or_died_is_not_waiting(dies, signed):
+@pytest.mark.parametrize("retry_after", ["1", "100"], ids=["in its handler", "parked"])
+def test_timeout_of_a_waiting_caller_names_the_step_and_its_error(retry_after, signed):
     async def scenario(sim):
         web = await sim.node("web")
-        await sim.node("office", agents=[office(pay_both, bank, True)])
-        if dies:
-            async with web.stream(Payout(), Payout, to="office") as answer:
-                await anext(answer)
-                sim.crash("web")
-        else:
-            with pytest.raises(DeadlineExceeded):
-                await web.request(Payout(), Payout, to="office", timeout_s=0.9)
-        await sim.sleep(10)
+        await sim.node("office", agents=[office(pay_both, bank)])
+        for _ in range(2):
+            with pytest.raises(DeadlineExceeded, match=r"step 'b' waits out an outage, after HTTPError: .* 503"):
+                await web.request(Payout(), Payout, to="office", id="may", timeout_s=10)
 
-    bank = Bank(a=[TimeoutError()])
+    bank = Bank(takes_s=0, b=[HTTPError("", 503, "", {"Retry-After": retry_after}, None)] * 99)
     Simulation(seed=1, signed=signed).run(scenario)
-    assert bank.calls == list("aab")
 
 
 def test_waiting_turn_frees_its_slot_and_can_be_cancelled():
@@ -296,39 +274,59 @@ def test_waiting_turn_frees_its_slot_and_can_be_cancelled():
         await sim.sleep(20)
         assert [(await node.turn_state(turn, Payout)).status for turn in turns] == ["cancelled", *["completed"] * 2]
         assert await credit(node, 0) == 10
-        assert sum("will be retried" in each["event"] and each["node"] == "office" for each in sim.logs) == 1
+        assert sum("waits out an outage" in each["event"] and each["node"] == "office" for each in sim.logs) == 1
 
     Simulation(seed=1).run(scenario)
 
 
-def test_chunk_about_the_outage_hides_no_later_chunk():
+@pytest.mark.parametrize("concurrency", [1, 8], ids=["parked", "in its handler"])
+@pytest.mark.parametrize(("again", "expected"), [("again", ["a", "again", "a", "b"]), (None, ["a", "b"])])
+def test_streaming_step_restarts_after_an_outage(again, expected, concurrency):
+    async def pieces(ctx):
+        yield "a"
+        yield await bank.pay(ctx, "b")
+
     class Office(Agent):
-        @rpc(Payout, Payout, durable=True)
+        @rpc(Payout, Payout, durable=True, concurrency=concurrency)
         async def pay(self, _, ctx):
-            yield Payout(text="accepted")
-            for payee in "ab":
-                try:
-                    yield Payout(text=await by_step(ctx, bank.pay, payee))
-                except AgentBusError:
-                    yield Payout(text="sorry")
-                    raise
+            async for piece in step_in_pieces(ctx, "words", pieces, ctx, again=again):
+                yield Payout(text=piece)
 
     async def scenario(sim):
         node = await sim.node("office", agents=[Office()])
-        async with node.follow(await leave(node), Payout) as parts:
+        async with node.stream(Payout(), Payout, to="office") as parts:
             return [part.text async for part in parts]
 
-    bank = Bank(a=[ConnectionRefusedError(), ConnectionRefusedError()], b=[ConnectionRefusedError()])
-    assert Simulation(seed=1).run(scenario) == ["accepted", "sorry", "a", "sorry", "b"]
+    bank = Bank(b=[HTTPError("", 503, "", {"Retry-After": "5"}, None)])
+    assert Simulation(seed=1).run(scenario) == expected
 
 
+@pytest.mark.slow
+def test_step_makes_no_attempt_after_its_receipts_have_expired():
+    async def scenario(sim):
+        web = await sim.node("web")
+        await sim.node("old", agents=[office(pay_both, bank)])
+        turn = await leave(web)
+        await sim.until(lambda: len(bank.calls) == 2)
+        await sim.sleep(0.1)
+        sim.crash("old")
+        await sim.skip(25 * 3600)
+        await sim.node("new", agents=[office(pay_both, bank)])
+        await sim.sleep(20)
+        return (await web.turn_state(turn, Payout)).error.error_type
+
+    bank = Bank(takes_s=0, b=[TimeoutError])
+    assert (Simulation(seed=1).run(scenario), bank.calls) == ("TimeoutError", ["a", "b"])
+
+
+@pytest.mark.slow
 def test_each_outage_has_its_own_time_and_growing_delays(monkeypatch):
     async def scenario(sim):
         async def status_in(seconds):
             await sim.skip(seconds)
             return (await node.turn_state(turn, Payout)).status
 
-        node = await sim.node("office", agents=[office(pay_both, bank, True)])
+        node = await sim.node("office", agents=[office(pay_both, bank)])
         turn = await leave(node)
         await sim.skip(200)
         bank.errors["a"].clear()
@@ -336,7 +334,7 @@ def test_each_outage_has_its_own_time_and_growing_delays(monkeypatch):
         assert await status_in(120) == "failed"
 
     bank = Bank(takes_s=0, a=[TimeoutError() for _ in range(99)], b=[TimeoutError() for _ in range(99)])
-    monkeypatch.setattr(_outage_retries, "PATIENCE_S", _outage_retries.MARGIN_S + 1200)
+    monkeypatch.setattr(_outage_waits, "PATIENCE_S", _outage_waits.MARGIN_S + 1200)
     Simulation(seed=1).run(scenario)
     assert 30 < bank.calls.count("b") < 50
 
@@ -366,12 +364,13 @@ def test_generator_exit_is_a_bug_in_other_work():
         with pytest.raises(HandlerFailed, match="GeneratorExit"):
             await credit(node, 5)
         await node.publish(Payout(), durable=True)
-        await sim.sleep(10)
+        await sim.sleep(200)
         assert len(await node.dead_letters.ls()) == 1
 
     Simulation(seed=1).run(scenario)
 
 
+@pytest.mark.slow
 async def test_turn_outlasts_an_outage_on_a_real_server():
     async def work(ctx, pay):
         await has_left.wait()
@@ -379,7 +378,7 @@ async def test_turn_outlasts_an_outage_on_a_real_server():
 
     has_left = asyncio.Event()
     bank = Bank(takes_s=0, b=[TimeoutError(), TimeoutError()])
-    async with Cluster(1) as cluster, Node(cluster.url, agents=[office(work, bank, True)]) as node:
+    async with Cluster(1) as cluster, Node(cluster.url, agents=[office(work, bank)]) as node:
         async with Node(cluster.url) as web:
             turn = await leave(web)
         has_left.set()

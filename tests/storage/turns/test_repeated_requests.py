@@ -1,4 +1,4 @@
-"""Requests with explicit and automatic ids join, reopen or restart durable turns."""
+"""Requests with explicit and automatic ids join or reopen durable turns."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -11,7 +11,6 @@ import pytest
 
 from agentbus import Agent, AgentBusError, Context, Message, Node, on, rpc
 from agentbus._lowlevel import with_request_id
-from agentbus.entities import Entity, EntityContext
 from agentbus.errors import DeadlineExceeded, HandlerFailed, Refused, TurnCancelled
 from agentbus.storage import Bucket
 from agentbus.storage.turns import _kept_turns
@@ -47,7 +46,7 @@ class Script:
                 raise ConnectionError("down")
             return len(self.ran)
 
-        return await ctx.step(name, run)
+        return await ctx.step(name, run, patience_s=0)
 
 
 def shop(work: Work) -> Agent:
@@ -59,15 +58,6 @@ def shop(work: Work) -> Agent:
     return Shop()
 
 
-class Stock(Entity):
-    state = Order
-
-    @rpc(Order, Reply, key="item")
-    async def reserve(self, order: Order, ctx: EntityContext[Order]) -> Reply:
-        ctx.state.amount += order.amount
-        return Reply(text=str(ctx.state.amount))
-
-
 async def order(speaker: Any, amount: int = 0, to: str = "shop", **options: Any) -> str:
     return (await speaker.request(Order(item="boat", amount=amount), Reply, to=to, **options)).text
 
@@ -77,12 +67,10 @@ async def streamed(speaker: Any) -> str:
         return "".join([part.text async for part in parts])
 
 
-async def handle(sim: Simulation, work: Work, receiver: Agent, *, stable: bool = False) -> Node:
+async def handle(sim: Simulation, work: Work, receiver: Agent) -> Node:
     """Let a durable handler do the work, with its retries."""
 
     class Clerk(Agent):
-        stable_request_ids = stable
-
         @on(Reply, durable="clerk")
         async def take(self, _: Reply, ctx: Context) -> None:
             await work(ctx)
@@ -125,10 +113,7 @@ def test_reopened_turn_repeats_only_the_step_that_ended_it_under_the_same_key() 
             await script.step(ctx, "first bank")
         except HandlerFailed:
             await script.step(ctx, "second bank")
-        try:
-            await ctx.step("outer", script.step, ctx, "ship")
-        finally:
-            await script.step(ctx, "notify")
+        await ctx.step("outer", script.step, ctx, "ship")
 
     async def scenario(sim: Simulation) -> None:
         node = await sim.node("a", agents=[shop(work)])
@@ -139,8 +124,8 @@ def test_reopened_turn_repeats_only_the_step_that_ended_it_under_the_same_key() 
         await order(node, id="7")
 
     Simulation().run(scenario)
-    assert script.ran == ["first bank", "second bank", "ship", "notify", "ship", "ship"]
-    assert len(set(script.keys)) == 4
+    assert script.ran == ["first bank", "second bank", "ship", "ship", "ship"]
+    assert len(set(script.keys)) == 3
 
 
 def test_cancelled_turn_is_not_reopened() -> None:
@@ -183,40 +168,6 @@ def test_results_last_a_day_within_their_room_and_a_later_process_removes_them(m
     Simulation(limit_s=2 * 86400).run(scenario)
 
 
-@pytest.mark.parametrize("ask", [order, streamed, partial(order, amount=1, to="stock")])
-def test_handler_that_fails_until_a_reply_shows_a_condition_gets_new_replies(ask: Work) -> None:
-    seen: list[str] = []
-
-    async def work(ctx: Context) -> None:
-        seen.append(await ask(ctx))
-        if seen[-1] != "3":
-            raise ConnectionError("not yet")
-
-    polled = shop(lambda ctx: ctx.step("count", lambda: len(seen) + 1))
-    Simulation().run(lambda sim: handle(sim, work, Stock() if isinstance(ask, partial) else polled))
-    assert seen == ["1", "2", "3"]
-
-
-@pytest.mark.parametrize("stable", [False, True])
-def test_retried_handler_reserves_again_unless_its_ids_are_stable(stable: bool) -> None:
-    script = Script(["pay"])
-
-    async def work(ctx: Context) -> None:
-        await order(ctx, 1, "stock")
-        try:
-            await script.step(ctx)
-        except ConnectionError:
-            if not stable:
-                await order(ctx, -1, "stock")
-            raise
-
-    async def scenario(sim: Simulation) -> str:
-        return await order(await handle(sim, work, Stock(), stable=stable), 0, "stock")
-
-    assert Simulation().run(scenario) == "1"
-    assert script.keys == [script.keys[0]] * 2
-
-
 @pytest.mark.parametrize("releases", [False, True])
 def test_retried_handler_reopens_a_turn_unless_the_turn_has_undone_its_work(releases: bool) -> None:
     script = Script(["pay"])
@@ -231,7 +182,7 @@ def test_retried_handler_reopens_a_turn_unless_the_turn_has_undone_its_work(rele
             raise
 
     Simulation().run(lambda sim: handle(sim, order, shop(work)))
-    assert script.ran == ["reserve", "pay", *(["release", "reserve"] if releases else []), "pay"]
+    assert script.ran == ["reserve", "pay", "release" if releases else "pay"]
 
 
 @pytest.mark.parametrize("takes_s", [6, 30])
@@ -258,7 +209,7 @@ def test_equal_request_is_a_retry_only_after_a_failure(ask: Work) -> None:
             with suppress(AgentBusError):
                 await ask(ctx)
 
-    Simulation().run(lambda sim: handle(sim, work, shop(script.step), stable=True))
+    Simulation().run(lambda sim: handle(sim, work, shop(script.step)))
     assert script.keys[0] == script.keys[1] != script.keys[2]
 
 

@@ -147,8 +147,7 @@ async def test_concurrent_sleeps_keep_their_due_times_in_any_order(sim):
     assert ends == [(10, 10), (20, 20)]
 
 
-@pytest.mark.parametrize("strict", [True, None])
-def test_reopened_turn_does_not_mistake_a_pause_for_its_next_sleep(strict):
+def test_reopened_turn_does_not_mistake_a_pause_for_its_next_sleep():
     async def work(ctx, pay):
         try:
             await ctx.step("pay", pay, ctx, "ann")
@@ -159,11 +158,24 @@ def test_reopened_turn_does_not_mistake_a_pause_for_its_next_sleep(strict):
         await ctx.sleep(30)
         return round(ctx.clock() - paid_s)
 
-    assert run(work, Bank(ann=[Refused("closed")]), strict=strict, requests=2) == ("30", [])
+    assert run(work, Bank(ann=[Refused("closed")]), requests=2) == ("30", [])
+
+
+@pytest.mark.parametrize("step", [lambda call: call, lambda call: asyncio.wait_for(call, 5), asyncio.gather])
+def test_skipped_sleep_does_not_end_the_next_one(step):
+    async def work(ctx, pay):
+        ends_s = await ctx.step("end", lambda: ctx.clock() + 70)
+        if ctx.clock() < ends_s:
+            await ctx.sleep(ends_s - ctx.clock())
+        await step(ctx.step("remind", str))
+        await ctx.sleep(100)
+        return round(ctx.clock() - ends_s)
+
+    assert run(work, Bank()) == ("100", [])
 
 
 @simulated
-async def test_automatic_retry_neither_repeats_nor_skips_a_sleep(sim):
+async def test_outage_neither_repeats_nor_skips_a_sleep(sim):
     async def work(ctx):
         await ctx.sleep(30)
         await ctx.step("pay", by_request, ctx, None, "ann")

@@ -1,4 +1,4 @@
-"""A replayed call finds its own step by its arguments, or else by its position."""
+"""A replayed call finds its own step by its name and its arguments, and a replay that differs stops."""
 
 import asyncio
 import contextvars
@@ -7,11 +7,10 @@ from functools import partial
 
 import pytest
 
-from agentbus import AgentBusError
+from agentbus import AgentBusError, Refused
 from agentbus.storage.turns import step_in_pieces
-from agentbus.testing import Simulation
 
-from .banking import Bank, Payout, credit, office, run
+from .banking import Bank, by_step, credit, has_stopped, run
 
 PAYEES = list("abcdef")
 
@@ -30,6 +29,10 @@ def with_time(ctx, pay, payee):
 
 def with_object(ctx, pay, payee):
     return ctx.step("pay", pay, ctx, payee, object())
+
+
+def with_own_name(ctx, pay, payee):
+    return ctx.step(f"pay {payee}", pay, ctx, payee)
 
 
 def nested(ctx, pay, payee):
@@ -58,9 +61,10 @@ async def fan_out(ctx, pay, step=with_arguments, slots=6, replayed=PAYEES):
 @pytest.mark.parametrize(
     ("step", "slots", "replayed", "crash_at_call"),
     [
-        *((step, 6, "fedcba", 1) for step in (with_arguments, with_closure, nested, streamed)),
+        *((step, 6, "fedcba", 1) for step in (with_arguments, with_closure, with_time, with_object, nested, streamed)),
         (with_arguments, 2, "abcdef", 3),
-        (with_arguments, 2, "dfcbae", 5),
+        (with_own_name, 2, "fedcba", 2),
+        (with_own_name, 1, "fedcba", 3),
         (with_arguments, 2, "fedcba", 6),
         (with_arguments, 1, "cbadef", 3),
     ],
@@ -68,80 +72,141 @@ async def fan_out(ctx, pay, step=with_arguments, slots=6, replayed=PAYEES):
 def test_fan_out_pays_each_payee_once_in_another_order(step, slots, replayed, crash_at_call):
     bank = Bank()
     work = partial(fan_out, step=step, slots=slots, replayed=replayed)
-    assert run(work, bank, strict=True, crash_at_call=crash_at_call) == ("True", [])
+    assert run(work, bank, crash_at_call=crash_at_call) == ("True", [])
     assert bank.paid == PAYEES
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("step", [with_time, with_object])
-def test_sequential_calls_that_are_not_equal_are_matched_by_position(step):
-    bank = Bank()
-    assert run(partial(fan_out, step=step, slots=1), bank, strict=True, crash_at_call=3) == ("True", [])
-    assert (bank.calls, bank.paid) == (list("abccdef"), PAYEES)
-
-
-@pytest.mark.parametrize("step", [with_time, with_object])
-def test_overlapping_calls_that_are_not_equal_are_matched_by_position_with_one_warning(step):
-    bank = Bank()
-    reply, (warning,) = run(partial(fan_out, step=step, slots=2), bank, crash_at_call=4)
-    assert (reply, bank.paid) == ("True", PAYEES)
-    assert (warning["behavior"], warning["step"]) == ("pay", "pay")
-
-
-def test_call_whose_step_was_given_to_another_call_fails_a_strict_turn_or_causes_a_warning():
+@pytest.mark.parametrize("step", [with_arguments, with_closure, with_time, with_object])
+def test_loop_gets_its_own_results_in_another_order(step):
     async def work(ctx, pay):
-        for payee in "abc" if ctx.node == "old" else "cab":
-            await with_arguments(ctx, pay, payee)
+        return {payee: await step(ctx, pay, payee) for payee in ("abc" if ctx.node == "old" else "cba")}
 
     bank = Bank()
-    error, _ = run(work, bank, strict=True, crash_at_call=2, requests=2)
-    assert "in another order" in str(error)
+    assert run(work, bank, crash_at_call=3) == (str({payee: payee for payee in "cba"}), [])
+    assert bank.calls == list("abcc")
+
+
+class Customer:
+    def __init__(self, name):
+        self.name = name
+
+
+async def pay_customer(ctx, pay, customer):
+    return await pay(ctx, customer.name)
+
+
+@pytest.mark.parametrize(("slots", "stops"), [(1, False), (2, True)])
+def test_calls_with_only_opaque_arguments_are_matched_by_position_unless_they_have_overlapped(slots, stops):
+    def step(ctx, pay, payee):
+        return ctx.step("pay", pay_customer, ctx, pay, Customer(payee))
+
+    bank = Bank()
+    outcome = run(partial(fan_out, step=step, slots=slots), bank, crash_at_call=4)
+    assert has_stopped(outcome, "Name each step") if stops else (outcome, bank.paid) == (("True", []), PAYEES)
+
+
+def test_call_whose_step_was_given_to_another_call_stops_the_turn():
+    async def work(ctx, pay):
+        for name in "abc" if ctx.node == "old" else "cab":
+            item = {"name": name}
+            await ctx.step("pay", lambda: pay(ctx, item["name"]))  # noqa: B023
+
+    bank = Bank()
+    assert has_stopped(run(work, bank, crash_at_call=2), "Name each step")
     assert bank.calls == ["a", "b"]
-    _, (warning,) = run(work, Bank(), crash_at_call=2)
-    assert "in another order" in warning["event"]
 
 
-def loop(recorded, replayed, *, strict, pauses):
-    """Return the number of the step whose result each replayed call gets, and the warnings."""
+def changed(ctx, old, new):
+    return old if ctx.node == "old" else new
+
+
+CHANGES = {
+    "argument": lambda ctx, pay: ctx.step("pay", pay, ctx, changed(ctx, "a", "b")),
+    "captured value": lambda ctx, pay: with_closure(ctx, pay, changed(ctx, "a", "b")),
+    "formatted time": lambda ctx, pay: ctx.step("pay", pay, ctx, "a", f"{ctx.clock():.3f}"),
+    "name": lambda ctx, pay: ctx.step(changed(ctx, "pay", "charge"), pay, ctx, "a"),
+    "name and argument": lambda ctx, pay: ctx.step(*changed(ctx, ("a", pay, ctx, "a"), ("b", transfer, ctx, pay, "b"))),
+}
+
+
+@pytest.mark.parametrize("place", [lambda call: call, asyncio.gather], ids=["direct", "task"])
+@pytest.mark.parametrize("change", CHANGES)
+def test_changed_call_stops_the_turn_even_if_the_error_is_caught(change, place):
+    async def work(ctx, pay):
+        with suppress(AgentBusError):
+            await place(CHANGES[change](ctx, pay))
+        with suppress(AgentBusError):
+            await by_step(ctx, pay, "fallback")
+
+    bank = Bank()
+    assert has_stopped(run(work, bank, crash_at_call=1), "before it has repeated a recorded one")
+    assert bank.calls == ["a"]
+
+
+def test_renamed_step_that_has_moved_behind_a_recorded_step_stops_the_turn():
+    async def work(ctx, pay):
+        for name, payee in changed(ctx, [("pay", "a"), ("mail", "b")], [("mail", "b"), ("charge", "a")]):
+            await ctx.step(name, pay, ctx, payee)
+
+    assert has_stopped(run(work, Bank(), crash_at_call=2), "Recorded: step 'pay'")
+
+
+async def skip_a_compensation(ctx, pay):
+    try:
+        if ctx.node == "old":
+            raise ConnectionError
+    except ConnectionError:
+        await by_step(ctx, pay, "refund")
+    await by_step(ctx, pay, "report")
+
+
+async def return_early(ctx, pay):
+    if ctx.node == "old":
+        await by_step(ctx, pay, "a")
+        await by_step(ctx, pay, "b")
+
+
+async def refuse_early(ctx, pay):
+    await return_early(ctx, pay)
+    raise Refused("the offer has expired")
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+@pytest.mark.parametrize("work", [skip_a_compensation, return_early])
+def test_replay_that_ends_without_a_recorded_step_is_listed(work, is_nested):
+    outer = (lambda ctx, pay: ctx.step("outer", work, ctx, pay)) if is_nested else work
+    assert has_stopped(run(outer, Bank(), crash_at_call=2), "has ended without a recorded call")
+
+
+def test_replay_that_refuses_before_a_recorded_step_is_listed():
+    assert has_stopped(run(refuse_early, Bank(), crash_at_call=2), "has ended without a recorded call")
+
+
+def test_steps_of_a_background_task_need_not_be_repeated():
+    async def report(ctx):
+        while True:
+            await asyncio.sleep(0.3)
+            await ctx.step("report", credit, ctx, 1)
 
     async def work(ctx, pay):
-        results = ""
-        for argument in recorded if ctx.node == "old" else replayed:
-            results += str(await ctx.step("count", count_call, ctx, argument))
-            if pauses:
-                await ctx.step("pause", asyncio.sleep, 1)
-        await with_arguments(ctx, pay, "a")
-        return results
+        reporting = asyncio.create_task(report(ctx))
+        await by_step(ctx, pay, "a")
+        reporting.cancel()
+        await by_step(ctx, pay, "b")
+        await by_step(ctx, pay, "c")
 
-    return run(work, Bank(), strict=strict, crash_at_call=1)
+    assert run(work, Bank(), crash_at_call=2) == ("None", [])
 
 
-async def count_call(ctx, _):
-    return await ctx.step("credit", credit, ctx, 1)
+def test_replay_that_does_not_cancel_a_step_again_stops():
+    async def work(ctx, pay):
+        with suppress(TimeoutError):
+            await asyncio.wait_for(by_step(ctx, pay, "a"), changed(ctx, 0.5, 1000))
+        await by_step(ctx, pay, "b")
 
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("recorded", "replayed", "strict", "pauses", "results"),
-    [
-        ("abc", "ccc", None, False, "123"),
-        ("abcd", "cdcd", None, True, "1234"),
-        ("abb", "bbb", True, False, "123"),
-        ("abc", "cccc", True, True, "1234"),
-        ("abc", "cba", True, False, "321"),
-        ("abc", "bca", True, True, "231"),
-    ],
-)
-def test_loop_gets_its_own_results_if_a_call_equals_a_later_call(recorded, replayed, strict, pauses, results):
-    assert loop(recorded, replayed, strict=strict, pauses=pauses) == (results, [])
-
-
-@pytest.mark.slow
-def test_loop_that_has_skipped_calls_fails_a_strict_turn_or_causes_a_warning():
-    error, _ = loop("abc", "cd", strict=True, pauses=True)
-    assert "in another order" in str(error)
-    _, (warning,) = loop("abc", "bcd", strict=None, pauses=True)
-    assert "in another order" in warning["event"]
+    bank = Bank()
+    assert has_stopped(run(work, bank, crash_at_call=2), "does not cancel that step")
+    assert bank.calls == ["a", "b"]
 
 
 async def transfer(ctx, pay, payee):
@@ -162,87 +227,37 @@ def with_edited_lambda(ctx, pay, payee):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("step", [with_renamed_function, with_edited_lambda])
-def test_strict_fan_out_continues_with_a_changed_function(step):
+def test_fan_out_continues_with_a_changed_function(step):
     bank = Bank()
-    assert run(partial(fan_out, step=step, slots=2), bank, strict=True, crash_at_call=4) == ("True", [])
+    assert run(partial(fan_out, step=step, slots=2), bank, crash_at_call=4) == ("True", [])
     assert bank.paid == PAYEES
 
 
-def test_strict_fan_out_fails_if_only_the_changed_functions_distinguish_its_calls():
-    async def work(ctx, pay):
-        old = (lambda: pay(ctx, "a"), lambda: pay(ctx, "b"))
-        new = (lambda: pay(ctx, "b", "EUR"), lambda: pay(ctx, "a", "EUR"))
-        await asyncio.gather(*(ctx.step("pay", each) for each in (old if ctx.node == "old" else new)))
-
-    assert "Name each step" in str(run(work, Bank(), strict=True, crash_at_call=2)[0])
-
-
-def test_message_outside_a_step_causes_a_warning_in_a_replay_after_a_day():
-    async def work(ctx, pay):
-        await ctx.publish(Payout(), durable=True)
-        await with_arguments(ctx, pay, "a")
-
-    async def scenario(sim):
-        bank = Bank()
-        node = await sim.node("old", agents=[office(work, bank)])
-        with suppress(AgentBusError):
-            await node.request(Payout(), Payout, to="office", timeout_s=0.5)
-        sim.crash("old")
-        await sim.skip(25 * 3600)
-        await sim.node("new", agents=[office(work, bank)])
-        await sim.until(lambda: len(bank.calls) == 2)
-        return sum("outside its steps" in entry["event"] for entry in sim.logs)
-
-    assert Simulation(seed=1).run(scenario) == 1
-
-
-def test_strict_fan_out_that_cannot_be_replayed_causes_a_warning_in_its_first_run():
-    _, (warning,) = run(partial(fan_out, step=with_object), Bank(), strict=True)
-    assert "will fail if it is replayed" in warning["event"]
-
-
-def test_key_of_the_turn_in_a_closure_causes_a_warning():
-    async def work(ctx, pay):
-        key = ctx.idempotency_key
-        await ctx.step("a", lambda: key)
-        await ctx.step("b", lambda key=key: key)
-
-    assert len(run(work, Bank())[1]) == 1
-
-
-def test_strict_step_cannot_read_its_key_without_its_context_variables():
+def test_step_cannot_read_its_key_without_its_context_variables():
     async def work(ctx, pay):
         await ctx.step("pay", contextvars.Context().run, lambda: ctx.idempotency_key)
 
-    assert "asyncio.to_thread" in str(run(work, Bank(), strict=True)[0])
-    assert run(work, Bank())[0] == "None"
+    assert "asyncio.to_thread" in str(run(work, Bank())[0])
 
 
-def test_strict_turn_fails_if_a_semaphore_holds_back_the_recorded_calls_even_if_the_error_is_caught():
-    async def work(ctx, pay):
-        with suppress(AgentBusError):
-            await fan_out(ctx, pay, slots=2, replayed="fedcba")
-        with suppress(AgentBusError):
-            await ctx.step("fall back", pay, ctx, "z")
-
-    bank = Bank()
-    error, _ = run(work, bank, strict=True, crash_at_call=2)
-    assert "Name each step after its item" in str(error)
-    assert bank.calls == ["a", "b"]
+def captured_headers(ctx, key, payee):
+    headers = {"Idempotency-Key": key}
+    return ctx.step(payee, lambda: len(headers))
 
 
 @pytest.mark.parametrize(
-    ("argument", "strict", "warnings"),
+    ("step", "stops"),
     [
-        (lambda key, payee: key, None, 1),
-        (lambda key, payee: {"Idempotency-Key": key}, True, 1),
-        (lambda key, payee: key, False, 0),
-        (lambda key, payee: key + payee, None, 0),
+        (lambda ctx, key, payee: ctx.step(payee, str, key), True),
+        (lambda ctx, key, payee: ctx.step("pay", lambda: key + payee), True),
+        (lambda ctx, key, payee: ctx.step(payee, str, {"Idempotency-Key": key}), True),
+        (captured_headers, True),
+        (lambda ctx, key, payee: ctx.step(payee, str, key + payee), False),
     ],
 )
-def test_key_of_the_turn_as_an_argument_of_several_steps_causes_a_warning(argument, strict, warnings):
+def test_two_steps_must_not_receive_the_key_of_the_turn(step, stops):
     async def work(ctx, pay):
-        for payee in "abc":
-            await ctx.step("pay", str, argument(ctx.idempotency_key, payee))
+        for payee in "ab":
+            await step(ctx, ctx.idempotency_key, payee)
 
-    assert len(run(work, Bank(), strict=strict)[1]) == warnings
+    assert has_stopped(run(work, Bank()), "the same idempotency key") == stops

@@ -21,6 +21,7 @@ from agentbus.errors import AgentBusError
 from agentbus.storage.turns import step_in_pieces
 from agentbus.storage.turns._codec import encode_outcome
 from agentbus.storage.turns._step_outcomes import ChangedResultType, decode_typed, encode_typed
+from agentbus.testing import Simulation
 from tests.entities.journal import simulated
 
 from .banking import Bank, Payout, office, run
@@ -170,8 +171,13 @@ def test_declared_class_that_json_loses_is_reported_once(value, hint, lost):
         return await ctx.step("first", find) == await ctx.step("second", find)
 
     find.__annotations__["return"] = hint
-    reply, warnings = run(work, Bank())
-    assert (reply, [each["result_class"] for each in warnings]) == ("True", lost)
+
+    async def scenario(sim):
+        node = await sim.node("a", agents=[office(work, Bank())])
+        reply = await node.request(Payout(), Payout, to="office")
+        return reply.text, [each["result_class"] for each in sim.logs if "result_class" in each]
+
+    assert Simulation(seed=1).run(scenario) == ("True", lost)
 
 
 def find_seat(row) -> Seat:
@@ -304,10 +310,10 @@ async def test_unreadable_result_of_the_only_step_counts_as_an_effect(sim):
         await asyncio.sleep(60)
 
     web = await sim.node("web")
-    await sim.node("old", agents=[office(work, Bank(), True)], drain_s=0.1)
+    await sim.node("old", agents=[office(work, Bank())], drain_s=0.1)
     reply = asyncio.create_task(web.request(Payout(), Payout, to="office", id="may", timeout_s=200))
     await sim.sleep(10)
-    await sim.node("new", agents=[office(work, Bank(), True)])
+    await sim.node("new", agents=[office(work, Bank())])
     await sim.stop("old")
     with pytest.raises(AgentBusError, match="does not fit this release"):
         await reply

@@ -6,6 +6,7 @@ import pytest
 
 from agentbus import Agent, Message, NoResponders, Refused, rpc
 from agentbus.entities import Entity
+from agentbus.errors import DeadlineExceeded
 from agentbus.testing import Simulation
 
 
@@ -127,9 +128,11 @@ def test_refusal_during_a_stop_ends_the_turn():
     Simulation(seed=1).run(scenario)
 
 
-def test_absent_agent_fails_the_turn_of_a_running_node():
+def test_absent_agent_is_an_outage_for_the_turn_of_a_running_node():
     async def scenario(sim):
-        with pytest.raises(NoResponders):
-            await transfer(await sim.node("bank", agents=[Transfers(in_a_step)]))
+        node = await sim.node("bank", agents=[Transfers(in_a_step)])
+        with pytest.raises(DeadlineExceeded, match="after NoResponders"):
+            async with node.stream(Balance(), Balance, to="transfers", timeout_s=10) as answer:
+                await anext(answer)
 
     Simulation(seed=1).run(scenario)

@@ -8,6 +8,8 @@ from collections.abc import AsyncIterator
 from agentbus import Agent, Context, Message, rpc
 from agentbus.storage.turns import step_in_pieces
 
+STEPS = ("reserve", "pay", "send")
+
 
 class Ask(Message, package="tests.turns"):
     text: str
@@ -22,7 +24,7 @@ class Books:
 
     Attributes:
         called: the steps whose function was called, each time.
-        finished: the steps whose result the handler has got.
+        finished: the steps whose result the handler has got before it has started another step.
         sent: the nodes that ran the handler.
     """
 
@@ -48,17 +50,20 @@ class Clerk(Agent):
     async def sell(self, ask: Ask, ctx: Context) -> AsyncIterator[Part]:
         self.books.ran_on.append(ctx.node)
         yield Part(text=f"for {ctx.sender}")
-        for name in ("reserve", "pay", "send"):
+        for name in STEPS:
             yield Part(text=name)
-            yield Part(text=await ctx.step(name, self.books.do, f"{ask.text}: {name}", 0.5))
-            self.books.finished.add(f"{ask.text}: {name}")
+            yield Part(text=await ctx.step(name, self.do, ask.text, name))
         await asyncio.sleep(0.2)
         yield Part(text="bye")
+
+    async def do(self, what: str, name: str) -> str:
+        self.books.finished.update(f"{what}: {earlier}" for earlier in STEPS[: STEPS.index(name)])
+        return await self.books.do(f"{what}: {name}", 0.5)
 
 
 def whole(buyer: str, what: str) -> list[str]:
     """The parts of the answer."""
-    steps = (text for name in ("reserve", "pay", "send") for text in (name, f"{what}: {name} done"))
+    steps = (text for name in STEPS for text in (name, f"{what}: {name} done"))
     return [f"for {buyer}", *steps, "bye"]
 
 
@@ -91,11 +96,12 @@ class Poet(Agent):
     @rpc(Ask, Part, durable=True)
     async def rhyme(self, ask: Ask, ctx: Context) -> AsyncIterator[Part]:
         yield Part(text="listen")
-        async for word in step_in_pieces(ctx, "words", self.words, ctx.node, again="..."):
+        async for word in step_in_pieces(ctx, "words", self.words, ctx, again="..."):
             yield Part(text=word)
         yield Part(text=await ctx.step("title", lambda: f"{ask.text} by {ctx.node}"))
 
-    async def words(self, node: str) -> AsyncIterator[str]:
+    async def words(self, ctx: Context) -> AsyncIterator[str]:
+        node = ctx.node
         self.lives.append(node)
         for word in ("one", "two", "three"):
             await asyncio.sleep(1.0)

@@ -1,0 +1,130 @@
+"""An operator continues a turn that agentbus has stopped."""
+
+import asyncio
+from contextlib import suppress
+from urllib.error import HTTPError
+
+import pytest
+
+from agentbus import HandlerFailed
+from agentbus._inspection._turns import TurnFinder
+from agentbus.agents._repetition._model import Resolution
+from agentbus.storage.turns._manual_retry import request_retry
+from agentbus.testing import Simulation
+
+from .banking import Bank, Payout, Wallets, by_request, by_step, credit, has_stopped, office, run
+
+RECORDED = {"resolution": Resolution.RECORDED}
+AS_NEW = {"resolution": Resolution.NEW}
+
+CHANGES = {
+    "argument": lambda ctx, pay: ctx.step("pay", pay, ctx, ctx.node),
+    "name": lambda ctx, pay: ctx.step(ctx.node, pay, ctx, ctx.node),
+    "message": lambda ctx, pay: by_request(ctx, pay, ctx.node),
+    "message in a step": lambda ctx, pay: ctx.step("pay", lambda: by_request(ctx, pay, ctx.node)),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.parametrize(("options", "paid"), [(RECORDED, ["old"]), (AS_NEW, ["new", "old"])])
+def test_differing_call_keeps_its_record_or_is_new_work_also_in_later_replays(change, options, paid):
+    async def work(ctx, pay):
+        receipt = await CHANGES[change](ctx, pay)
+        await ctx.sleep(70)
+        return receipt
+
+    bank = Bank()
+    assert run(work, bank, teller=True, crash_at_call=1, retries=[options]) == (paid[0], [])
+    assert bank.paid == paid
+
+
+def test_listing_has_both_calls_and_the_remedy_but_the_caller_gets_no_arguments():
+    error, (listed,) = run(CHANGES["argument"], Bank(), crash_at_call=1)
+    assert "Recorded: step 'pay' with 'old'. New: step 'pay' with 'new'." in listed
+    assert all(option in listed for option in ("--recorded", "--as-new"))
+    assert "'old'" not in str(error)
+
+
+@pytest.mark.parametrize("options", [{}, {"force": True}])
+def test_retry_without_a_decision_stops_again(options):
+    bank = Bank()
+    assert has_stopped(run(CHANGES["argument"], bank, crash_at_call=1, retries=[options]), "before it has repeated")
+    assert bank.calls == ["old"]
+
+
+def test_inserted_step_does_not_make_a_recorded_step_run_twice():
+    async def work(ctx, pay):
+        if ctx.node == "new":
+            await by_step(ctx, pay, "inserted")
+        await by_step(ctx, pay, "a")
+        await by_step(ctx, pay, "b")
+
+    bank = Bank()
+    assert run(work, bank, crash_at_call=2, retries=[RECORDED, AS_NEW]) == ("None", [])
+    assert bank.paid == ["a", "b", "inserted"]
+
+
+@pytest.mark.parametrize(("options", "paid"), [(RECORDED, ["a", "void"]), (AS_NEW, ["a", "a", "void"])])
+def test_call_after_a_compensation_keeps_its_key_or_gets_a_new_one(options, paid):
+    async def work(ctx, pay):
+        with suppress(ValueError):
+            await by_step(ctx, pay, "a")
+        await by_step(ctx, pay, "void")
+        await by_step(ctx, pay, "a")
+
+    bank = Bank(a=[ValueError])
+    assert (run(work, bank, retries=[options]), bank.paid) == (("None", []), paid)
+
+
+@pytest.mark.parametrize(("options", "cents", "paid"), [(RECORDED, "0", ["a"]), (AS_NEW, "-5", ["a", "a"])])
+def test_undone_step_continues_or_starts_over(options, cents, paid):
+    async def sell(ctx, pay):
+        await credit(ctx, -5)
+        try:
+            await pay(ctx, "a")
+        except ConnectionError:
+            await credit(ctx, 5)
+            raise
+
+    async def work(ctx, pay):
+        await ctx.step("sell", sell, ctx, pay)
+        return await credit(ctx, 0)
+
+    bank = Bank(a=[ConnectionError])
+    assert (run(work, bank, requests=2, retries=[options]), bank.paid) == ((cents, []), paid)
+
+
+@pytest.mark.parametrize(("retries", "outcome"), [([], "ReceiptExpired"), ([{"force": True}], "None")])
+def test_step_stops_before_it_repeats_a_request_whose_receipt_has_expired(monkeypatch, retries, outcome):
+    async def sell(ctx, pay):
+        await credit(ctx, -5)
+        await pay(ctx, "a")
+
+    monkeypatch.setattr(Wallets, "keep_receipts_s", 60)
+    bank = Bank(a=[HTTPError("", 503, "", {"Retry-After": "100"}, None)])
+    reply, listed = run(lambda ctx, pay: ctx.step("sell", sell, ctx, pay), bank, retries=retries)
+    assert (getattr(reply, "error_type", reply), len(bank.calls)) == (outcome, 1 + len(retries))
+    assert ["--force" in each for each in listed] == [True] * (1 - len(retries))
+
+
+def test_decision_about_the_calling_turn_reaches_the_called_turn():
+    async def scenario(sim):
+        web = await sim.node("web", agents={"shop": office(call_office, Bank())})
+        await sim.node("old", agents=[office(CHANGES["argument"], bank)])
+        requesting = asyncio.create_task(web.request(Payout(), Payout, to="shop", timeout_s=100))
+        await sim.until(lambda: bank.calls)
+        sim.crash("old")
+        await sim.node("new", agents=[office(CHANGES["argument"], bank)])
+        with pytest.raises(HandlerFailed, match="before it has repeated"):
+            await requesting
+        await sim.sleep(1)
+        (turn,) = await (await TurnFinder.open(web, "shop")).failed()
+        await request_retry(web, turn.failed, **AS_NEW)
+        await sim.sleep(5)
+        return await (await TurnFinder.open(web)).failed()
+
+    def call_office(ctx, _):
+        return ctx.request(Payout(), Payout, to="office")
+
+    bank = Bank()
+    assert (Simulation(seed=1).run(scenario), bank.paid) == ([], ["new", "old"])
