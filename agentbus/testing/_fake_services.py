@@ -235,7 +235,7 @@ def _type_of(value: object) -> type[object]:
 
 def _behavior_functions(member: object) -> list[FunctionType]:
     """Return the methods inside a descriptor that ``@rpc`` or a bidding policy has created."""
-    if not type(member).__module__.startswith("agentbus.agents."):
+    if not any(base.__module__.startswith("agentbus.agents.") for base in type(member).__mro__):
         return []
     return [each for each in getattr(member, "__dict__", {}).values() if isinstance(each, FunctionType)]
 

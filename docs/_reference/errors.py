@@ -45,7 +45,7 @@ The [guide to failures](../guides/failures.md#outages-refusals-and-bugs) explain
 * If a durable turn takes its id from `durable=lambda ...`, its failure is final, so a library's error is not
   `retryable`. To try again, send a request that gives the turn a new id.
 * The `retry` middleware repeats a handler only after a `retryable` agentbus error, and not after `Closed` or a
-  library's error. It follows `Retry-After` up to its longest delay, and a tool's retries follow it for up to 10 s.
+  library's error. It follows `Retry-After` up to its longest delay.
 * A dead letter is logged as a warning, whatever its cause. An entity also warns while a retry blocks a key."""
 
 

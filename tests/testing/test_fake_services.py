@@ -278,7 +278,7 @@ def test_service_fails_in_each_kind_of_work_but_not_in_the_scenario():
         @rpc(Invoice, Invoice, durable=True)
         async def turn(self, invoice, ctx):
             try:
-                await ctx.step("charge", bank.charge)
+                await ctx.step("charge", bank.charge, patience_s=0)
             except (ConnectionError, AgentBusError):
                 failed["step"] = True
             yield invoice
@@ -316,3 +316,23 @@ def test_service_fails_in_each_kind_of_work_but_not_in_the_scenario():
 
     Simulation(faults=OUTAGE).run(scenario)
     assert failed == dict.fromkeys(["event", "job", "tool", "step", "timer", "entity", "reminder"], True)
+
+
+def test_block_waits_for_the_last_attempt_of_a_step_without_a_key():
+    charged = []
+    bank = Bank()
+
+    class Shop(Agent):
+        @rpc(Invoice, Invoice, durable=True)
+        async def turn(self, invoice, ctx):
+            yield invoice
+            await ctx.step("charge", bank.charge)
+            charged.append(invoice)
+
+    async def scenario(sim):
+        node = await sim.node("a", agents=[Shop()])
+        async with sim.chaos(), node.stream(Invoice(), Invoice, to="shop") as chunks:
+            await anext(chunks)
+        assert charged
+
+    Simulation(faults=[(0.0, "service_outage", "*", 41.0)]).run(scenario)
