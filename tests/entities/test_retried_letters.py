@@ -1,6 +1,7 @@
 """A dead letter records what its attempts have sent, so that a retry repeats no effect in silence."""
 
 import asyncio
+import re
 from contextlib import suppress
 from functools import partial
 
@@ -9,15 +10,7 @@ import pytest
 from agentbus import Agent, HandlerFailed, Message, Refused, on, rpc
 from agentbus.entities import Entity, reminder
 from agentbus.errors import NoResponders
-from agentbus.messaging._encoding._sent._codec import SENT_HEADER, encode_sent, sent_header, sent_in
-from agentbus.messaging._encoding._sent._model import (
-    CONSTANT,
-    MAX_EVENTS,
-    NOTHING_SENT,
-    UNLISTED,
-    SentEvent,
-    SentRecord,
-)
+from agentbus.messaging._durable._records._letters import DECISION_HEADER, FORMER_HEADER, RECEIPTS_HEADER
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Simulation
 
@@ -30,18 +23,18 @@ class Claim(Message, package="journal"):
     key: str
 
 
+class Stamp(Message, package="journal"):
+    at_s: float
+
+
 class Brief(Journal):
     keep_receipts_s = KEEP_S
-
-    @rpc(Claim, Claim, key="key")
-    async def fail(self, claim, ctx):
-        raise KeyError("a bug")
 
 
 class Desk(Agent):
     @rpc(Ring, Ring)
     async def plain(self, ring, ctx):
-        return ring
+        return Ring(text=ring.text and ctx.idempotency_key)
 
     @rpc(Cancel, Cancel, durable=True, join=lambda parts: parts[-1])
     async def turn(self, cancel, ctx):
@@ -83,12 +76,12 @@ def clerk_class(kind, handle, attempts):
 class Office:
     """Runs `work(ctx, run)` in a handler that fails until `retry`. `run` counts the calls without using the context."""
 
-    def __init__(self, sim, work, kind="agent", attempts=3, strict=False):
+    def __init__(self, sim, work, kind="agent", attempts=3):
         self.sim = sim
         self.work = work
         self.runs = 0
         self.fixed = False
-        self.clerk = type("Clerk", (clerk_class(kind, self.handle, attempts),), {"strict_idempotency": strict})
+        self.clerk = type("Clerk", (clerk_class(kind, self.handle, attempts),), {})
 
     async def handle(self, ctx):
         self.runs += 1
@@ -143,7 +136,7 @@ async def late_retry(office):
     return await office.retry()
 
 
-async def refused_retry(office, match=r"journal\.Read to 'journal'.*--force"):
+async def refused_retry(office, match=r"journal\.Read.*--force"):
     await office.expire()
     with pytest.raises(Refused, match=match):
         await office.retry()
@@ -203,7 +196,7 @@ def test_event_of_a_task_that_outlives_its_failed_handler_is_skipped():
         if number in (1, 4):
             await publish_refund(ctx, number)
 
-    assert run(late_retry, partial(fail_meanwhile, work), strict=True) == ["refund"]
+    assert run(late_retry, partial(fail_meanwhile, work)) == ["refund"]
 
 
 def test_event_without_an_acknowledgement_is_published_again_and_makes_the_letter_expire():
@@ -269,7 +262,7 @@ def test_letter_knows_what_an_attempt_in_another_process_has_sent(kind):
         await office.restart_after(1)
         return await refused_retry(office)
 
-    assert run(scenario, work, kind=kind, strict=True) == ["refund"]
+    assert run(scenario, work, kind=kind) == ["refund"]
 
 
 @pytest.mark.parametrize("kind", KINDS[:3])
@@ -284,25 +277,12 @@ def test_letter_knows_what_was_sent_if_each_attempt_kills_its_process(kind):
         await office.restart_after(2)
         return await refused_retry(office)
 
-    assert run(scenario, work, kind=kind, attempts=2, strict=True) == ["refund"]
-
-
-@pytest.mark.parametrize("retry", [Office.retry, late_retry])
-@pytest.mark.parametrize(("signed", "strict"), [(False, False), (True, False), (False, True)])
-def test_only_events_that_differed_between_attempts_are_new(retry, signed, strict):
-    async def work(ctx, _):
-        await note(ctx, "k", f"reserve {ctx.delivery.attempt}")
-        await note(ctx, "k", "refund")
-        if ctx.delivery.attempt == 1:
-            await ctx.publish(Cancel(key="k"), durable=True)
-
-    again = [] if strict else ["reserve 1", "cancel"]
-    assert run(retry, work, signed, attempts=2, strict=strict) == ["reserve 1", "refund", "cancel", "reserve 2", *again]
+    assert run(scenario, work, kind=kind, attempts=2) == ["refund"]
 
 
 def test_event_with_a_timestamp_does_not_make_other_events_new():
     async def work(ctx, number):
-        await ctx.publish(Ring(text=str(ctx.clock())), durable=True)
+        await ctx.publish(Stamp(at_s=ctx.clock()), durable=True)
         if number >= 3:
             await note(ctx, "k", "refund")
 
@@ -316,22 +296,22 @@ def test_retry_needs_force_only_after_a_receipt_has_expired(kind, signed):
         assert await office.retry(fixed=False) == ["refund"]
         return await refused_retry(office)
 
-    assert run(scenario, request_refund, signed, kind=kind, strict=True) == ["refund", "refund"]
+    assert run(scenario, request_refund, signed, kind=kind) == ["refund", "refund"]
 
 
 @pytest.mark.parametrize(
-    ("work", "strict"),
+    "work",
     [
-        (lambda ctx, _: lines(ctx, "k", "refund", id=ctx.idempotency_key), False),
-        (lambda ctx, _: ctx.request(Read(key="k", text="refund"), Lines), True),
-        (stream_refund, True),
-        (lambda ctx, _: ctx.gather(Read(key="k", text="refund"), Lines, to=["journal"]), True),
-        (partial(fail_meanwhile, request_refund), True),
+        lambda ctx, _: lines(ctx, "k", "refund", id=ctx.idempotency_key),
+        lambda ctx, _: ctx.request(Read(key="k", text="refund"), Lines),
+        stream_refund,
+        lambda ctx, _: ctx.gather(Read(key="k", text="refund"), Lines, to=["journal"]),
+        partial(fail_meanwhile, request_refund),
     ],
     ids=["chosen id", "any receiver", "stream", "gather", "in transit"],
 )
-def test_other_forms_of_requests_need_force_too(work, strict):
-    assert run(refused_retry, work, strict=strict) == ["refund", "refund"]
+def test_other_forms_of_requests_need_force_too(work):
+    assert run(refused_retry, work) == ["refund", "refund"]
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -342,15 +322,15 @@ def test_retried_letter_returns_if_a_receipt_expires_before_its_attempt(kind):
         await office.web.dead_letters.retry(letter.number)
         await office.sim.sleep(KEEP_S + 5)
         await office.sim.node("successor", agents=[office.clerk()])
-        assert "expired before the retry" in (await office.letter()).reason
+        assert re.search(r"receipt may have expired.*dead retry 2 --force", (await office.letter()).reason)
         assert await lines(office.web, "k") == ["refund"]
         return await office.retry(force=True)
 
-    assert run(scenario, request_refund, kind=kind, attempts=None, strict=True) == ["refund", "refund"]
+    assert run(scenario, request_refund, kind=kind, attempts=None) == ["refund", "refund"]
 
 
 @pytest.mark.parametrize("kind", ["agent", "entity"])
-def test_letter_expires_if_its_first_attempt_has_died_without_a_record(kind):
+def test_letter_expires_if_its_first_attempt_has_died(kind):
     async def work(ctx, number):
         if number == 1:
             await request_refund(ctx, number)
@@ -360,7 +340,7 @@ def test_letter_expires_if_its_first_attempt_has_died_without_a_record(kind):
         await office.restart_after(1)
         return await office.letter()
 
-    assert run(scenario, work, kind=kind, attempts=None, strict=True).receipts_until_s
+    assert run(scenario, work, kind=kind, attempts=None).receipts_until_s
 
 
 def test_forced_retry_leaves_new_receipts():
@@ -369,7 +349,7 @@ def test_forced_retry_leaves_new_receipts():
         await office.retry(fixed=False, force=True)
         return await office.retry()
 
-    assert run(scenario, request_refund, strict=True) == ["refund", "refund"]
+    assert run(scenario, request_refund) == ["refund", "refund"]
 
 
 async def ask(message, to, ctx, _):
@@ -378,19 +358,17 @@ async def ask(message, to, ctx, _):
 
 
 @pytest.mark.parametrize(
-    ("work", "strict", "hours"),
+    ("work", "hours"),
     [
-        (request_refund, False, None),
-        (partial(ask, Ring(), "desk"), False, None),
-        (partial(ask, Ring(), "desk"), True, 24),
-        (partial(ask, Ring(), "nobody"), True, None),
-        (partial(ask, Cancel(), "desk"), False, 24),
-        (partial(ask, Claim(key="k"), "journal"), True, 24),
+        (partial(ask, Ring(), "desk"), None),
+        (partial(ask, Ring(text="key"), "desk"), 24),
+        (partial(ask, Ring(), "nobody"), None),
+        (partial(ask, Cancel(), "desk"), 24),
     ],
-    ids=["no id", "ordinary rpc", "ordinary rpc that may pass its key on", "absent agent", "turn", "failed entity"],
+    ids=["rpc without an effect", "rpc that may pass its key on", "absent agent", "turn"],
 )
-def test_letter_expires_only_if_its_request_may_have_left_a_receipt(work, strict, hours):
-    letter = run(Office.letter, work, strict=strict)
+def test_letter_expires_only_if_its_request_may_have_left_a_receipt(work, hours):
+    letter = run(Office.letter, work)
     assert (round((letter.receipts_until_s - letter.time_s) / 3600) if letter.receipts_until_s else None) == hours
 
 
@@ -400,34 +378,16 @@ def test_receiver_that_has_stopped_is_assumed_to_keep_receipts_for_a_day():
         office.sim.crash("bank")
         return await office.letter()
 
-    letter = run(scenario, request_refund, strict=True)
+    letter = run(scenario, request_refund)
     assert letter.receipts_until_s - letter.stored_s == pytest.approx(86400, abs=5)
 
 
 def test_publisher_cannot_supply_the_record_of_a_letter():
     async def scenario(office):
         await office.web.dead_letters.drop((await office.letter()).number)
-        headers = sent_header(SentRecord({b"a": SentEvent(1, 1, 1)}).limited(0, 0), 1 << 20)
+        headers = {RECEIPTS_HEADER: "1.0 forged", FORMER_HEADER: "=", DECISION_HEADER: "new force 1"}
         subject = office.web.subjects.durable("journal.Claim")
         await office.web.transport.store(subject, b"", message_id="plain", headers=headers)
         return await office.letter()
 
     assert not run(scenario, publish_refund).receipts_until_s
-
-
-def test_record_is_bounded_and_expires_if_it_is_incomplete():
-    events = {number.to_bytes(8): SentEvent(1, 1, 1 << 40) for number in range(MAX_EVENTS + 1)}
-    record = NOTHING_SENT.merged(SentRecord(events, started_s=5.0))
-    assert (len(record.events), record.expires_s) == (MAX_EVENTS, 86405.0)
-    assert sent_in(sent_header(record, 1 << 20)) == record
-    assert len(encode_sent(record, 500)) <= 500
-    assert sent_in({SENT_HEADER: "é"}) == sent_in({SENT_HEADER: "/w=="}) == NOTHING_SENT
-
-
-def test_record_of_a_long_outage_keeps_room_for_constant_events():
-    record = NOTHING_SENT
-    for attempt in range(1, 1000):
-        names = [attempt.to_bytes(8), *[b"refund"] * (attempt > 900)]
-        record = record.merged(SentRecord(dict.fromkeys(names, SentEvent(1, attempt, 1))))
-    assert record.events[b"refund"].attempt == CONSTANT
-    assert UNLISTED not in record.requests

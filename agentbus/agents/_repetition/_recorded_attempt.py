@@ -32,7 +32,7 @@ from ...errors import error_text
 from ...messaging._encoding._serialization import as_error, serialize, to_failure
 from ...messaging._requests._sent_call import SENT_CALL, ReplyEffect, SentCall
 from ...transports._interface import Stored
-from ._comparison import WHOLE_BYTES, differs_only_in_time, payload_digest, recorded_message, recorded_payload
+from ._comparison import differs_only_in_time, payload_digest, recorded_message, recorded_payload
 from ._model import Period, RecordedCall, Resolution, Route
 from ._running import RUNNING, OutgoingCall
 from ._stop_errors import differing_call, skipped_call, undone_call, undone_work, unreadable_call
@@ -296,7 +296,7 @@ class RecordedAttempt:
     def _take_repeated(self, route: Route, payload: bytes, message: Message) -> tuple[RecordedCall, Message] | None:
         """Remove the recorded call that a message repeats from `_repeatable`, and return it with its content."""
         calls = self._repeatable[route]
-        forms = (payload, payload_digest(payload)) if calls and len(payload) > WHOLE_BYTES else (payload,)
+        forms = (payload, payload_digest(payload)) if calls else (payload,)
         for call in calls:
             if call.payload in forms:
                 calls.remove(call)

@@ -223,10 +223,10 @@ class StoredRecords:
             self.work.former_letter = await self._read_former()
         if job is not None and self._scope.notices is not None:
             since_s = self._created_s if self._inherited is None else self._inherited.since_s
-            if event := await self._scope.notices.find(job.sequence, self._address, since_s):
-                self._add_noticed(event)
+            if found := await self._scope.notices.find(job.sequence, self._address, since_s):
+                self._add_noticed(*found)
 
-    def _add_noticed(self, event: StoredMessage) -> None:
+    def _add_noticed(self, stream: str, event: StoredMessage) -> None:
         try:
             frame, opened = self._bus.reading.open(event.subject, event.body, "", "", True)
         except (SchemaMismatch, Unauthorized):
@@ -237,7 +237,7 @@ class StoredRecords:
         sent_s = frame.time_us / 1e6
         call = self.record("").add(route, b"" if is_chosen else frame.payloads[0], Period(sent_s - 2 * BUSY_S, sent_s))
         if not is_chosen:  # The chosen id itself is unknown, so no call of a retry can be skipped for it.
-            call.stream = self._bus.shared(RecordStream).streams.log
+            call.stream = stream
             call.sequence = event.sequence
         if opened is not None and not opened.speaks_as(self._port.source):
             self.work.distrust(opened.source, self._now_s())

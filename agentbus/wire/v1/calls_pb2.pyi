@@ -107,9 +107,11 @@ class SealedCalls(_message.Message):
     def __init__(self, head: _Optional[bytes] = ..., signature: _Optional[bytes] = ...) -> None: ...
 
 class PublishingNotice(_message.Message):
-    __slots__ = ("type", "after")
+    __slots__ = ("type", "after", "is_in_outbox")
     TYPE_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
+    IS_IN_OUTBOX_FIELD_NUMBER: _ClassVar[int]
     type: str
     after: int
-    def __init__(self, type: _Optional[str] = ..., after: _Optional[int] = ...) -> None: ...
+    is_in_outbox: bool
+    def __init__(self, type: _Optional[str] = ..., after: _Optional[int] = ..., is_in_outbox: bool = ...) -> None: ...

@@ -8,8 +8,8 @@ event is a complete record of the call, if a successor can find it in the log:
 2. A covered event has a header with its cause's sequence number, and the address of the missing record.
 3. A successor that finds no record reads the notices of its event's block, and searches the log for that header.
 
-An attempt that fails, or that makes a second call, writes its record as usual. With sites, an event reaches the log
-only later, so each call is recorded.
+An attempt that fails, or that makes a second call, writes its record as usual. With sites, the outbox takes the place
+of the log.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from ...._support._storage_defaults import STORAGE_S
-from ....errors import StorageFailed, SubjectError
-from ....transports._interface import Stored, StoredMessage, has_custom_permissions
+from ....errors import SubjectError
+from ....transports._interface import Stored, StoredMessage
 from ..._bus import Bus
+from ..._sites._site_placement import outbox_name
 from ._codec import PublishingNotice
 from ._stream import RecordStream
 from ._sweeper import Leftovers, RecordSweeper
@@ -40,6 +40,8 @@ LONGEST_WRITE_S = 60.0
 SEARCH_S = NOTICE_S + 2 * LONGEST_WRITE_S
 """How long after its notice an event can be stored, even if the broker is slow."""
 KEPT_SEARCHES = 8
+SEGMENT = 32
+SEGMENTS = 16
 
 
 class _Notice(NamedTuple):
@@ -48,13 +50,24 @@ class _Notice(NamedTuple):
     stored: asyncio.Future[int]
 
 
+class _Source(NamedTuple):
+    stream: str
+    pattern: str
+
+
 @dataclass(slots=True)
 class _Search:
-    """What a worker has found for one block. `reached` has the position up to which each type has been searched."""
+    """What a worker has found for one block. `found` has the positions of the events, by their `WORK_HEADER`."""
 
+    block: int
     began_s: float = -inf
-    found: dict[str, int] = field(default_factory=dict[str, int])
-    reached: dict[str, int] = field(default_factory=dict[str, int])
+    found: dict[str, Stored] = field(default_factory=dict[str, Stored])
+    reached: dict[_Source, int] = field(default_factory=dict[_Source, int])
+
+    def add(self, stream: str, message: StoredMessage) -> None:
+        cause, _, rest = (message.headers or {}).get(WORK_HEADER, "").partition(" ")
+        if cause.isascii() and cause.isdecimal() and len(cause) < 20 and int(cause) // BLOCK == self.block:
+            self.found.setdefault(f"{cause} {rest.partition(' ')[0]}", Stored(stream=stream, sequence=message.sequence))
 
 
 def block_token(sequence: int) -> str:
@@ -75,7 +88,7 @@ class PublishingNotices:
         self._stream = bus.shared(RecordStream)
         self._scope = scope
         self._consumer = consumer
-        self._position = 0  # that of the last event that a handler has published
+        self._last: Stored | None = None  # the last event that a handler has published
         self._published_s = -inf
         self._notices: dict[str, _Notice] = {}  # by type
         self._searches: dict[int, _Search] = {}  # by block
@@ -85,19 +98,17 @@ class PublishingNotices:
 
     def published(self, stored: Stored) -> None:
         """Register an event that a handler has just published."""
-        # The documented permissions of a durable handler do not allow the ordered consumer of a search.
-        if stored.stream == self._stream.streams.log and not has_custom_permissions(self._bus.transport):
-            self._position = stored.sequence
-            self._published_s = self._bus.loop.time()
+        self._last = stored
+        self._published_s = self._bus.loop.time()
 
     async def cover(self, sequence: int, type_name: str) -> bool:
         """Return whether the handler of the event `sequence` may now publish this type with `WORK_HEADER`."""
         now = self._bus.loop.time()
-        if now - self._published_s > BUSY_S:
+        if self._last is None or now - self._published_s > BUSY_S:
             return False
         notice = self._notices.get(type_name)
         if notice is None or notice.block != sequence // BLOCK or notice.until_s < now:
-            notice = self._notices[type_name] = self._store_notice(sequence, type_name, now)
+            notice = self._notices[type_name] = self._store_notice(sequence, type_name, self._last, now)
         if not notice.stored.done():
             await asyncio.wait([notice.stored])
         if notice.stored.exception() is not None:
@@ -105,12 +116,15 @@ class PublishingNotices:
             return False
         return self._bus.loop.time() - now < BUSY_S
 
-    def _store_notice(self, sequence: int, type_name: str, now: float) -> _Notice:
+    def _store_notice(self, sequence: int, type_name: str, last: Stored, now: float) -> _Notice:
         subject = self._stream.subject(
             self._bus.node, "calls", self._scope, block_token(sequence), secrets.token_hex(8)
         )
         block = sequence // BLOCK
-        stored = self._stream.write(subject, PublishingNotice(type=type_name, after=self._position).SerializeToString())
+        notice = PublishingNotice(
+            type=type_name, after=last.sequence, is_in_outbox=last.stream != self._stream.streams.log
+        )
+        stored = self._stream.write(subject, notice.SerializeToString())
         if self._consumer:
             leftovers = Leftovers(subject, pieces={subject})
             sweeper = self._bus.shared(RecordSweeper)
@@ -119,66 +133,64 @@ class PublishingNotices:
 
     # -- searching -----------------------------------------------------------------------------------------------------
 
-    async def find(self, sequence: int, address: str, since_s: float) -> StoredMessage | None:
-        """Return the event that an earlier attempt has published without a record.
+    async def find(self, sequence: int, address: str, since_s: float) -> tuple[str, StoredMessage] | None:
+        """Return the event that an earlier attempt has published without a record, and its stream.
 
         Args:
             since_s: The loop time by which that attempt had ended. A later search serves all events of its block.
         """
         async with self._searching:
-            search = self._searches.setdefault(sequence // BLOCK, _Search())
+            search = self._searches.setdefault(sequence // BLOCK, _Search(sequence // BLOCK))
             if len(self._searches) > KEPT_SEARCHES:
                 del self._searches[next(iter(self._searches))]
             if search.began_s <= since_s:
                 began_s = self._bus.loop.time()
                 await self._search(search, sequence)
                 search.began_s = began_s
-        if (position := search.found.get(f"{sequence} {address}")) is None:
+        if (stored := search.found.get(f"{sequence} {address}")) is None:
             return None
-        return await self._bus.transport.after(self._stream.streams.log, ">", position - 1)
+        event = await self._bus.transport.after(stored.stream, ">", stored.sequence - 1)
+        return (stored.stream, event) if event is not None and event.sequence == stored.sequence else None
 
     async def _search(self, search: _Search, sequence: int) -> None:
+        subjects = self._bus.subjects
+        streams = self._stream.streams
+        windows: list[tuple[int, _Source, float]] = []
         pattern = self._stream.subject("*", "calls", self._scope, block_token(sequence), "*")
-        notices: list[tuple[int, str, float]] = []
         for message in await self._stream.all_of(pattern):
-            with suppress(DecodeError, UnicodeDecodeError):  # Any member can write a notice.
-                if (notice := PublishingNotice.FromString(message.body)).type:
-                    notices.append((notice.after, notice.type, message.time_s + SEARCH_S))
-        for after, type_name, until_s in sorted(notices):
-            with suppress(SubjectError):
-                after = max(after, search.reached.get(type_name, 0))  # noqa: PLW2901
-                search.reached[type_name] = await self._read_log(search, sequence // BLOCK, type_name, after, until_s)
+            with suppress(DecodeError, UnicodeDecodeError, SubjectError):  # Any member can write a notice.
+                notice = PublishingNotice.FromString(message.body)
+                stream = outbox_name(subjects.realm) if notice.is_in_outbox and streams.place else streams.log
+                for each in subjects.durables(notice.type) if notice.type else ():
+                    windows.append((notice.after, _Source(stream, each), message.time_s + SEARCH_S))
+        for after, source, until_s in sorted(windows):
+            start = max(after, search.reached.get(source, 0))
+            search.reached[source] = await self._read_window(search, source, start, until_s)
 
-    async def _read_log(self, search: _Search, block: int, type_name: str, after: int, until_s: float) -> int:
-        """Add the covered events of a block to a search, and return the position up to which the log was read."""
+    async def _read_window(self, search: _Search, source: _Source, after: int, until_s: float) -> int:
+        """Search the events that were stored up to a time, and return the position up to which all were read.
+
+        A durable handler may lack the permissions for an ordered consumer, so this reads segments side by side.
+        """
         transport = self._bus.transport
-        log = self._stream.streams.log
-        patterns = self._bus.subjects.durables(type_name)
-        newest = [await transport.last(log, pattern) for pattern in patterns]
-        end = max((message.sequence for message in newest if message is not None), default=0)
-        if end <= after:
-            return after
-        progress = asyncio.Event()
+        newest = await transport.last(*source)
+        end = 0 if newest is None else newest.sequence
         reached = after
-        has_ended = False
 
-        def receive(message: StoredMessage) -> None:
-            nonlocal reached, has_ended
-            if not has_ended and message.time_s <= until_s:
-                reached = message.sequence
-                cause, _, rest = (message.headers or {}).get(WORK_HEADER, "").partition(" ")
-                if cause.isascii() and cause.isdecimal() and len(cause) < 20 and int(cause) // BLOCK == block:
-                    search.found.setdefault(f"{cause} {rest.partition(' ')[0]}", message.sequence)
-            has_ended |= message.time_s > until_s or message.sequence >= end
-            progress.set()
+        async def read_segment(start: int) -> StoredMessage | None:
+            """Return the first event that follows the segment, or that was stored too late."""
+            nonlocal reached
+            message = await transport.after(*source, start)
+            while message is not None and message.sequence <= min(end, start + SEGMENT) and message.time_s <= until_s:
+                search.add(source.stream, message)
+                reached = max(reached, message.sequence)
+                message = await transport.after(*source, message.sequence)
+            return message
 
-        following = await transport.follow(log, patterns, receive, after=after)
-        try:
-            while not has_ended:
-                progress.clear()
-                await asyncio.wait_for(progress.wait(), STORAGE_S)
-        except TimeoutError:
-            raise StorageFailed(f"{log} has not delivered the events of an earlier attempt. Try again.") from None
-        finally:
-            following.stop()
+        while after < end:
+            starts = range(after, min(end, after + SEGMENTS * SEGMENT), SEGMENT)
+            following = (await asyncio.gather(*map(read_segment, starts)))[-1]
+            if following is None or following.time_s > until_s:
+                break
+            after = following.sequence - 1
         return reached

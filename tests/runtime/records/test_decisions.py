@@ -1,0 +1,115 @@
+"""An operator continues stopped work with its recorded calls, or as new work."""
+
+import pytest
+
+from agentbus.errors import ConfigurationError
+from agentbus.testing import Simulation
+
+from .shop import NESTED, STORED, Shop, publish, request
+
+pytestmark = pytest.mark.slow
+
+
+async def differing(ctx, run):
+    await request(ctx, f"run {run}")
+    if run == 1:
+        raise ConnectionError("down")
+    await request(ctx, "done")
+
+
+async def undoing(ctx, run):
+    await request(ctx, f"debit {ctx.idempotency_key}")
+    try:
+        if run == 1:
+            raise ConnectionError("down")
+    except ConnectionError:
+        await request(ctx, "refund")
+        raise
+
+
+@pytest.mark.parametrize("kind", STORED + NESTED)
+@pytest.mark.parametrize(("option", "texts"), [("recorded", ["run 1", "done"]), ("as_new", ["run 1", "run 4", "done"])])
+def test_differing_work_stops_again_until_an_operator_decides(kind, option, texts):
+    async def scenario(sim):
+        shop = await Shop(sim, kind, differing).start()
+        reason = (await shop.letter()).reason
+        assert all(part in reason for part in ('"run 1"', '"run 2"', "`agentbus dead retry 1 --recorded`", "--as-new"))
+        await shop.retry()
+        await shop.retry(**{option: True})
+        assert not await shop.web.dead_letters.ls()
+        return await shop.texts()
+
+    assert Simulation(seed=1, signed=kind == "entity").run(scenario) == texts
+
+
+@pytest.mark.parametrize("kind", ["handler", "entity", *NESTED])
+def test_undone_work_starts_again_with_a_new_key(kind):
+    async def scenario(sim):
+        shop = await Shop(sim, kind, undoing).start()
+        await shop.retry(as_new=True)
+        return await shop.texts()
+
+    first, refund, second = Simulation(seed=1).run(scenario)
+    assert (first[:5], refund, second[:5]) == ("debit", "refund", "debit")
+    assert first != second
+
+
+@pytest.mark.parametrize("kind", ["handler", "request"])
+def test_new_key_stays_in_the_further_attempts(kind):
+    async def work(ctx, run):
+        await undoing(ctx, run)
+        if run == 2:
+            raise ConnectionError("down")
+
+    async def scenario(sim):
+        shop = await Shop(sim, kind, work).start()
+        await shop.retry(as_new=True)
+        return shop.runs, len(await shop.texts())
+
+    assert Simulation(seed=1).run(scenario) == (3, 3)
+
+
+@pytest.mark.parametrize("kind", ["handler", "request"])
+def test_decision_applies_once(kind):
+    async def work(ctx, run):
+        await request(ctx, f"run {run}")
+        raise ConnectionError("down")
+
+    async def scenario(sim):
+        shop = await Shop(sim, kind, work).start()
+        await shop.retry(as_new=True)
+        await shop.retry()
+        await shop.letter()
+        return await shop.texts()
+
+    assert Simulation(seed=1).run(scenario) == ["run 1", "run 3"]
+
+
+def test_decision_does_not_apply_to_work_that_has_only_failed():
+    async def work(ctx, run):
+        await request(ctx, "old" if run <= 5 else "new")
+        raise KeyError("bug")
+
+    async def scenario(sim):
+        shop = await Shop(sim, "handler", work).start()
+        with pytest.raises(ConfigurationError, match="exclude each other"):
+            await shop.retry(as_new=True, recorded=True)
+        await shop.retry(as_new=True)
+        assert "--recorded" in (await shop.letter()).reason
+        return await shop.texts()
+
+    assert Simulation(seed=1).run(scenario) == ["old"]
+
+
+def test_call_that_was_too_large_for_the_record_cannot_be_chosen():
+    async def work(ctx, run):
+        await publish(ctx, f"run {run}", blob=bytes(100_000))
+        raise ConnectionError("down")
+
+    async def scenario(sim):
+        shop = await Shop(sim, "handler", work).start()
+        await shop.retry(recorded=True)
+        assert "too large" in (await shop.letter()).reason
+        return await shop.texts()
+
+    assert Simulation(seed=1).run(scenario) == ["run 1"]
