@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from typing import cast
+
 from google.protobuf.message import Message
 from google.protobuf.text_format import MessageToString
 
 from ..._support._failure_classification import FATAL
 from ..._support._simulation_hooks import report_stop
 from ..._text._strings import clip
-from ...errors import HandlerFailed
+from ...errors import AllFailed, HandlerFailed
 from ...messaging._durable._records._letters import Stop
 from ._comparison import recorded_message
 from ._model import RecordedCall, Route
@@ -102,8 +104,14 @@ def unverified_record(writer: str, agent: str) -> HandlerFailed:
 
 def stop_of(error: BaseException) -> Stop:
     """Return why agentbus has stopped some work, or the work of one of its calls."""
-    error_type = error.error_type if isinstance(error, HandlerFailed) else ""
-    return "differs" if error_type == CANNOT_REPEAT else "expired" if error_type == RECEIPT_EXPIRED else ""
+    found = [error]
+    for each in found:
+        if isinstance(each, HandlerFailed) and each.error_type in (CANNOT_REPEAT, RECEIPT_EXPIRED):
+            return "differs" if each.error_type == CANNOT_REPEAT else "expired"
+        members = cast("BaseExceptionGroup[BaseException]", each).exceptions if isinstance(each, ExceptionGroup) else ()
+        failures = each.failures.values() if isinstance(each, AllFailed) else ()
+        found += (other for other in (each.__cause__, *members, *failures) if other is not None and other not in found)
+    return ""
 
 
 def _shown(route: Route, message: Message | None) -> str:

@@ -1,9 +1,11 @@
 """A worker of each kind that runs a test's function, and an entity that lists the effects."""
 
 import asyncio
+from hashlib import sha256
 
 from agentbus import Agent, Message, cooperative, on, rpc
 from agentbus.entities import Entity, reminder
+from agentbus.security import Enrolment, Guard, KeyPair, Kind, signed_enrolment
 from agentbus.storage import CheckpointedAgent
 
 SEEN = "agentbus_default_seen"
@@ -83,24 +85,26 @@ def worker(kind, work):
         async def later(self, task, ctx):
             await work(ctx, task.id)
 
-    async def serve(self, task, ctx):
+    async def serve(task, ctx):
         await work(ctx, task.id)
         return task
 
     class Desk(Agent):
-        answer = rpc(Task, Task)(serve) if kind == "request" else None
+        @rpc(Task, Task)
+        async def answer(self, task, ctx):
+            return await serve(task, ctx)
 
     class KeyedDesk(Entity):
         state = Page
 
         @rpc(Task, Task, key="id")
         async def answer(self, task, ctx):
-            return await serve(self, task, ctx)
+            return await serve(task, ctx)
 
     class Contractor(Agent):
         @cooperative(Task, Task)
         async def answer(self, task, ctx):
-            return await serve(self, task, ctx)
+            return await serve(task, ctx)
 
         @answer.cost
         def cost(self, task):
@@ -126,10 +130,32 @@ def caller(kind):
     return worker("handler", call)
 
 
-class Shop:
-    """Runs `work(ctx, run)` in a worker of one kind. `run` counts the attempts."""
+def guard(node, agents):
+    issuers = {role: KeyPair(sha256(role.encode()).digest(), Kind.ACCOUNT) for role in ("agent", "operator")}
+    pair = KeyPair(sha256(node.encode()).digest(), Kind.USER)
+    role = "agent" if agents else "operator"
+    issuer = issuers[role]
+    terms = Enrolment(
+        key=pair.key,
+        realm="default",
+        node=node,
+        names=[*agents],
+        role=role,
+        issued_s=0,
+        expires_s=2**36,
+        issuer=issuer.key,
+    )
+    return Guard(pair, signed_enrolment(terms, issuer), {each.key: name for name, each in issuers.items()}, "default")
 
-    def __init__(self, sim, kind, work):
+
+class Shop:
+    """Runs `work(ctx, run)` in a worker of one kind. `run` counts the attempts.
+
+    With `enrolled`, each node may sign only for its own agents.
+    """
+
+    def __init__(self, sim, kind, work, *, enrolled=False):
+        self._enrolled = enrolled
         self.sim = sim
         self.kind = kind
         self._work = work
@@ -143,9 +169,10 @@ class Shop:
         await self._work(ctx, self.runs)
 
     async def start(self, *order_ids):
-        self.web = await self.sim.node("web", agents=[Books()])
+        self.web = await self._add_node("web", {})
+        await self._add_node("bank", {"books": Books()})
         if self.kind in NESTED:
-            await self.sim.node("front", agents={"caller": caller(self.kind)})
+            await self._add_node("front", {"caller": caller(self.kind)})
         await self.add_worker()
         for order_id in order_ids or ["o"]:
             await self.web.publish(Order(id=order_id), durable=True)
@@ -153,7 +180,10 @@ class Shop:
 
     async def add_worker(self, name="worker"):
         self._nodes += 1
-        self.node = await self.sim.node(f"n{self._nodes}", agents={name: worker(self.kind, self._run)})
+        self.node = await self._add_node(f"n{self._nodes}", {name: worker(self.kind, self._run)})
+
+    async def _add_node(self, name, agents):
+        return await self.sim.node(name, agents=agents, guard=guard(name, agents) if self._enrolled else None)
 
     async def replace_worker(self, runs=1, name="worker"):
         """Kill the worker's process during an attempt."""

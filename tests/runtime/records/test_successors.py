@@ -35,12 +35,12 @@ def test_successor_with_another_name_repeats_the_first_timestamp(kind, signed):
         await (hang() if run == 1 else request(ctx, "done"))
 
     async def scenario(sim):
-        shop = await Shop(sim, kind, work).start()
+        shop = await Shop(sim, kind, work, enrolled=signed).start()
         await shop.replace_worker(name="other")
         await sim.sleep(60)
         return await shop.texts()
 
-    assert Simulation(seed=1, signed=signed).run(scenario) == ["debit", "done"]
+    assert Simulation(seed=1).run(scenario) == ["debit", "done"]
 
 
 @pytest.mark.parametrize(("kind", "signed"), [("handler", False), ("handler", True), ("singleton", False)])

@@ -54,7 +54,7 @@ def test_reply_in_the_record_of_another_name_needs_an_operator(name, stops):
         await (hang() if run == 1 else request(ctx, "done"))
 
     async def scenario(sim):
-        shop = await Shop(sim, "handler", work).start()
+        shop = await Shop(sim, "handler", work, enrolled=True).start()
         await shop.replace_worker(name=name)
         if stops:
             assert "'worker' has recorded replies" in (await shop.letter()).reason
@@ -63,4 +63,4 @@ def test_reply_in_the_record_of_another_name_needs_an_operator(name, stops):
         await sim.sleep(45)
         return await shop.texts()
 
-    assert Simulation(seed=1, signed=True).run(scenario) == ["saw 0", "done"]
+    assert Simulation(seed=1).run(scenario) == ["saw 0", "done"]

@@ -154,7 +154,7 @@ class RecordStream:
         except StorageFull:
             command = self._bus.subjects.command("cluster --max-bytes seen=SIZE")
             text = f"a call was not made, because {self.streams.seen} has no room for its record. Run `{command}`."
-            _fail([waiting], StorageFull(text))
+            _fail([waiting], StorageFailed(text))  # Unlike `StorageFull`, it lets stored work wait.
         except AgentBusError as error:
             _fail([waiting], error)
         else:
