@@ -237,7 +237,13 @@ class AwardSender(RequestCall, ABC):
         _, cause = self._cause
         called, before = job_id(self.key), cause if isinstance(cause, Cause) else NO_CAUSE
         cause = Cause(
-            called, before.first or called, before.budget, before.trace, user=before.user, scoped_ids=before.scoped_ids
+            called,
+            before.first or called,
+            before.budget,
+            before.trace,
+            user=before.user,
+            scoped_ids=before.scoped_ids,
+            decision=before.decision,
         )
         asking = TIMED if self._stream_timeouts is None else IN_TIME if request.timeout_s < inf else IN_PARTS
         route = self._route(sent.message, name_of(bidder), sent.inbox, asking)

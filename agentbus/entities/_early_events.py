@@ -11,7 +11,7 @@ from collections.abc import Collection
 from .._support._subjects import type_token
 from ..agents._agent_and_node_views import AgentView
 from ..errors import SchemaMismatch, Unauthorized
-from ..messaging._durable._dead_letters import bury
+from ..messaging._durable._burial import bury
 from ._events import CommittedJob
 from ._store import EntityStore
 from ._type_entries import patterns_of, type_of

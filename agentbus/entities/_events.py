@@ -19,7 +19,7 @@ from google.protobuf.message import DecodeError
 from .._support._subjects import type_name, type_token
 from ..agents._agent_and_node_views import AgentView
 from ..errors import ContentFailed, PayloadTooLarge, SchemaMismatch, Unauthorized
-from ..messaging._durable._dead_letters import REST_TYPE, RETURNED
+from ..messaging._durable._burial import REST_TYPE, RETURNED
 from ..messaging._durable._durable_streams import DurableStreams
 from ..messaging._encoding._inbound_message import Inbound
 from ..messaging._encoding._serialization import LARGE_TYPE, ReturnedEvent, full_name

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from .._support._subjects import type_token
 from ..agents._agent_and_node_views import AgentView
-from ..messaging._durable._dead_letters import RETURNED
+from ..messaging._durable._burial import RETURNED
 from ..messaging._encoding._inbound_message import Inbound
 from ..messaging._encoding._serialization import full_name
 from ..transports._interface import StoredMessage

@@ -181,6 +181,9 @@ async def test_letter_with_an_expired_receipt_is_retried_only_by_force(server: N
     [
         (("ls", "3"), "agentbus dead show 3"),
         (("show",), "show needs the number of one dead letter"),
+        (("drop", "1", "--as-new"), "--as-new applies only to retry"),
+        (("ls", "--recorded"), "--recorded applies only to retry"),
+        (("retry", "1", "--recorded", "--as-new"), "not allowed with"),
         (("drop", "1", "--force"), "--force applies only to retry"),
         (("retry",), "agentbus dead retry --all"),
         (("drop", "1", "--all"), "agentbus dead drop --all"),

@@ -30,16 +30,23 @@ async def first_expiry(port: Port, work: WorkRecords) -> Expiry | None:
     calls = [
         call for call in work.calls() if call.has_effect and not call.sequence and call.route.verb in MESSAGE_VERBS
     ]
-    reports = await port.bus.shared(RetentionProbe).reports(port, {_receiver(call) for call in calls} - {""})
-    expiries = [_expiry(call, reports.get(_receiver(call)), work.forced_s) for call in calls]
+    targets = [(call, receiver) for call in calls for receiver in _receivers(call) or [""]]
+    reports = await port.bus.shared(RetentionProbe).reports(port, {receiver for _, receiver in targets if receiver})
+    expiries = [_expiry(call, reports.get(receiver), work.forced_s) for call, receiver in targets]
     for time_s in decode_former_sent(work.former_letter or b"").expiries_s:
         renewed_s = time_s if time_s > work.forced_s else work.forced_s + DEFAULT_RECEIPT_S
         expiries.append(Expiry(renewed_s, "a message of an earlier version of agentbus"))
     return min(expiries, default=None)
 
 
-def _receiver(call: RecordedCall) -> str:
-    return call.receiver or (call.route.to if call.route.verb in ("request", "stream") else "")
+def _receivers(call: RecordedCall) -> list[str]:
+    """Return the known receivers. `Route.to` of a stream starts with "all" or "team" if it has several words."""
+    if call.receiver:
+        return [call.receiver]
+    names = call.route.to.split(" ") if call.route.verb in ("request", "gather", "stream") else []
+    if call.route.verb == "stream" and len(names) > 1:
+        names = names[1:] if names[0] == "all" else []
+    return [name for name in names if name not in ("", "*")]
 
 
 def _expiry(call: RecordedCall, report: Pace.Receipts | None, forced_s: float) -> Expiry:
@@ -51,7 +58,5 @@ def _expiry(call: RecordedCall, report: Pace.Receipts | None, forced_s: float) -
         if call.answered_s and not call.route.id:
             renewed_until_s = call.answered_s + RENEWAL_SHARE * keep_s
     time_s = max(call.period.end_s + keep_s, renewed_until_s)
-    return Expiry(
-        time_s if time_s > forced_s else forced_s + keep_s,
-        str(call.route._replace(to=_receiver(call) or call.route.to)),
-    )
+    route = call.route._replace(to=call.receiver or call.route.to)
+    return Expiry(time_s if time_s > forced_s else forced_s + keep_s, str(route))

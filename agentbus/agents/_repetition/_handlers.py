@@ -54,6 +54,7 @@ async def _run_first(handler: Handler, message: Message, ctx: Context) -> Messag
         try:
             reply = await handler(message, ctx)
         except Exception as error:
+            pending.has_failed = True
             if pending.attempt is not None:
                 await _finish_first(ctx, pending.attempt, error)
             raise

@@ -144,6 +144,7 @@ class CallRecord:
                 has_forgotten = True
             if call.has_effect:
                 break
+            has_forgotten |= call in self.changed  # The stored record may still list it as an effect.
             self.calls.pop()  # Otherwise, a handler that polls with changing content would fill its record.
             self.changed.discard(call)
         return has_forgotten

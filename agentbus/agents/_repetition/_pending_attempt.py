@@ -30,9 +30,10 @@ class PendingAttempt:
     Attributes:
         attempt: The attempt, once it exists.
         has_read_key: Whether the handler has read its key before that.
+        has_failed: Whether the handler has failed before that. A task that it has left behind can still make calls.
     """
 
-    __slots__ = ("_create", "_ctx", "_started_s", "attempt", "has_read_key")
+    __slots__ = ("_create", "_ctx", "_started_s", "attempt", "has_failed", "has_read_key")
 
     def __init__(self, ctx: C, create: Callable[[C, float], RecordedAttempt]) -> None:
         self._ctx: Any = ctx
@@ -40,6 +41,7 @@ class PendingAttempt:
         self._started_s = ctx.clock()
         self.attempt: RecordedAttempt | None = None
         self.has_read_key = False
+        self.has_failed = False
 
     @property
     def has_effect(self) -> bool:
@@ -51,6 +53,7 @@ class PendingAttempt:
         with _creating:
             if self.attempt is None:
                 self.attempt = self._create(self._ctx, self._started_s)
+                self.attempt.saves_positions |= self.has_failed
                 if self.has_read_key:
                     self.attempt.key_was_read_earlier()
         return self.attempt

@@ -28,7 +28,7 @@ from ..._support._failure_classification import FailureKind, classify
 from ..._support._repeatable_errors import never_began
 from ..._support._variable_block import VariableBlock
 from ..._text._strings import clip
-from ...errors import error_text
+from ...errors import NotConnected, StorageFailed, error_text
 from ...messaging._encoding._serialization import as_error, serialize, to_failure
 from ...messaging._requests._sent_call import SENT_CALL, ReplyEffect, SentCall
 from ...transports._interface import Stored
@@ -56,6 +56,7 @@ class RecordedAttempt:
     Attributes:
         record: The calls of this attempt and of all earlier ones.
         stop_error: The error that ends the attempt, whatever its code does with it.
+        saves_positions: Whether to store the position of each event at once, because `finish` may not follow.
     """
 
     def __init__(
@@ -80,6 +81,7 @@ class RecordedAttempt:
         self._failed: set[RecordedCall] = set()  # those whose last try has ended with an error other than a refusal
         self._refusals: dict[RecordedCall, BaseException] = {}
         self._earlier_count = len(self.record.calls)
+        self.saves_positions = self._earlier_count > 0
         self._missing = {
             call: None for call in self.record.calls if call.must_be_repeated and call.route.verb != "step"
         }
@@ -149,6 +151,7 @@ class RecordedAttempt:
 
     async def finish(self, error: Exception | None) -> None:
         """End the attempt with the error of its code, if any. Raises `stop_error`, and the errors of the store."""
+        self.saves_positions = True
         if error is None and self._missing:
             repeated = [call.number for call in self._made if call.must_be_repeated and self._is_earlier(call)]
             skipped = [call for call in self._missing if repeated and call.number > min(repeated)]
@@ -199,7 +202,9 @@ class RecordedAttempt:
             report.published = Stored(stream=call.stream, sequence=call.sequence, duplicate=True)
         before = SENT_CALL.set(report)
         try:
+            report.effect = ReplyEffect.NONE
             await self._record_start(call)
+            report.effect = ReplyEffect.POSSIBLE
             result = await outgoing.send(content)
         except BaseException as error:
             call.receiver = call.receiver or report.receiver
@@ -369,9 +374,12 @@ class RecordedAttempt:
         self._failed.discard(call)
         self.record.changed.add(call)
         call.answered_s = self._clock()
-        if isinstance(result, Stored):
+        if isinstance(result, Stored) and not call.sequence:
             call.stream = result.stream
             call.sequence = result.sequence
+            if self.saves_positions:
+                with suppress(StorageFailed, NotConnected):  # The event is stored, so its `publish` must not fail.
+                    await self._store.save(self.record)
         if effect is ReplyEffect.POSSIBLE:
             return
         call.has_effect = False

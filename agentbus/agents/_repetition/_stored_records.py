@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from ...errors import AgentBusError, Conflict, SchemaMismatch, StorageFailed, Unauthorized
-from ...messaging._durable._dead_letters import REST_TYPE
+from ...messaging._durable._burial import REST_TYPE
 from ...messaging._durable._records._codec import decode_former_sent
 from ...messaging._durable._records._letters import (
     CALLS_HEADER,

@@ -9,7 +9,7 @@ from shlex import quote
 
 from ..._support._subjects import Subjects, type_token
 from ...errors import Refused
-from ...messaging._durable._dead_letters import RETURNED
+from ...messaging._durable._burial import RETURNED
 from ...transports._current_reads import read_current
 from ...transports._interface import Transport
 from .._codec import EntityCopy, EntityMethod, EntityPartition, EntityTypes, RemoveEntityType

@@ -20,7 +20,7 @@ from ...agents._agent import is_singleton
 from ...agents._agent_and_node_views import AgentView
 from ...agents._behavior_specs import TURNS_OF
 from ...errors import CheckpointInvalid
-from ...messaging._durable._dead_letters import RETURNED
+from ...messaging._durable._burial import RETURNED
 from ...messaging._durable._durable_streams import log_spec
 from ...messaging._encoding._serialization import full_name
 from ...runtime._singletons._stream_position import StreamPosition, position_of

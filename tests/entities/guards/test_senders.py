@@ -8,7 +8,7 @@ from agentbus.entities._codec import EntityWaits, ForwardedRequest
 from agentbus.entities._model import NO_KEY, key_token
 from agentbus.entities._signed_events import unverified_frame
 from agentbus.entities._workers import reminder_consumer
-from agentbus.messaging._durable._dead_letters import REST_TYPE, RETURNED
+from agentbus.messaging._durable._burial import REST_TYPE, RETURNED
 from agentbus.messaging._encoding._frames import encode_frame
 from agentbus.messaging._encoding._inbound_message import Inbound
 from agentbus.messaging._encoding._serialization import ReturnedEvent

@@ -14,7 +14,7 @@ from agentbus._inspection._discovery import Service
 from agentbus._model_and_tool_metrics import MAX_STEPS, call_elsewhere, metered_turn, tool_call, turn_step
 from agentbus.conversations import Ask, Model, Part, tool
 from agentbus.demos._temporary_realm import secured
-from agentbus.messaging._durable._dead_letters import TRACEBACK_BYTES
+from agentbus.messaging._durable._burial import TRACEBACK_BYTES
 from agentbus.monitoring._dashboard._fleet import Fleet
 from agentbus.monitoring._dashboard._waterfall import waterfall
 from agentbus.observability._process_usage import ProcessUsage

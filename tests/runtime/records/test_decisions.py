@@ -5,7 +5,7 @@ import pytest
 from agentbus.errors import ConfigurationError
 from agentbus.testing import Simulation
 
-from .shop import NESTED, STORED, Shop, publish, request
+from .shop import NESTED, STORED, Entry, Page, Shop, publish, request
 
 pytestmark = pytest.mark.slow
 
@@ -113,3 +113,18 @@ def test_call_that_was_too_large_for_the_record_cannot_be_chosen():
         return await shop.texts()
 
     assert Simulation(seed=1).run(scenario) == ["run 1"]
+
+
+@pytest.mark.parametrize("kind", ["handler", "request"])
+def test_call_that_has_reached_nobody_need_not_be_repeated(kind):
+    async def work(ctx, run):
+        if run == 1:
+            await ctx.request(Entry(text="lost"), Page, to="nobody")
+        await request(ctx, "done")
+
+    async def scenario(sim):
+        shop = await Shop(sim, kind, work).start()
+        await sim.sleep(60)
+        return await shop.texts()
+
+    assert Simulation(seed=1).run(scenario) == ["done"]

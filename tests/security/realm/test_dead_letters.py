@@ -7,7 +7,7 @@ from google.protobuf.wrappers_pb2 import StringValue
 
 from agentbus import Agent, Context, on
 from agentbus.errors import Unauthorized
-from agentbus.messaging._durable._dead_letters import RETURNED
+from agentbus.messaging._durable._burial import RETURNED
 from agentbus.messaging._encoding._serialization import ReturnedEvent
 from bench._harness.realm_servers import World
 from bench._harness.waiting import until
