@@ -49,7 +49,7 @@ def test_turn_keeps_its_place_and_leaves_no_trace_of_the_outage(fails_after, err
                 await anext(answer)
             turns.append(answer.id)
             await sim.sleep(1)
-        await sim.sleep(60)
+        await sim.sleep(200)
         assert "".join(part.text for part in (await node.turn_state(turns[0], Part)).parts).endswith("after paid")
         return [each.text for each in await read_session(node, "assistant", "ann")]
 

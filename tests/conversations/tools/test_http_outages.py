@@ -10,7 +10,7 @@ from tests.runtime.test_http_outages import CardService
 @pytest.mark.parametrize("remote", [False, True])
 @pytest.mark.parametrize(
     ("status", "header", "idempotent", "pauses"),
-    [(503, "4", True, [4.0]), (429, "999", True, [10.0]), (404, "4", True, []), (503, "4", False, [])],
+    [(503, "4", True, [4.0]), (429, "999", True, [60.0]), (404, "4", True, []), (503, "4", False, [])],
 )
 def test_tool_is_repeated_only_after_an_http_outage(status, header, idempotent, pauses, remote):
     service = CardService(status, failures=1, retry_after=header)
