@@ -23,12 +23,12 @@ from langchain_core.tools import BaseTool
 from langgraph.errors import GraphBubbleUp, GraphInterrupt
 from langgraph.types import Command
 
-from ..._support._failure_classification import FailureKind, classify
+from ..._support._failure_classification import FailureKind, classify, is_fatal
 from ...errors import AgentBusError
 from ..tools._direct_call_approval import RecordedCall
 from ..tools._earlier_calls import reference_in_view
 from ..tools._outages import ToolOutage
-from ..tools._retried_calls import StartedCall, ToolRequest
+from ..tools._retried_calls import OutcomeStillUnknown, StartedCall, ToolRequest
 from ._langchain_callbacks import REMOTE
 from ._langgraph_attempt import CALLER, GraphCaller
 from ._langgraph_nodes import RECORDER, NodeRecorder
@@ -57,6 +57,23 @@ class _GraphToolCall:
             self._denial = ToolMessage(text, name=name, tool_call_id=call_id, status="error")
 
     def run(self, call: Any) -> Any:
+        try:
+            return self._run(call)
+        except OutcomeStillUnknown as refusal:
+            return self._refused(refusal)
+
+    async def arun(self, call: Any) -> Any:
+        try:
+            return await self._arun(call)
+        except OutcomeStillUnknown as refusal:
+            return self._refused(refusal)
+
+    def _refused(self, refusal: OutcomeStillUnknown) -> ToolMessage:
+        if not self._id or self._own is None:  # No model has made this call.
+            raise refusal
+        return ToolMessage(str(refusal), name=self._own.name, tool_call_id=self._id, status="error")
+
+    def _run(self, call: Any) -> Any:
         if self._caller.path in self._attempt.results:
             return self._replay()
         if self._denial is not None:
@@ -74,7 +91,7 @@ class _GraphToolCall:
                 turn._submit(self._save_result)
             return result
 
-    async def arun(self, call: Any) -> Any:
+    async def _arun(self, call: Any) -> Any:
         if self._caller.path in self._attempt.results:
             return self._replay()
         if self._denial is not None:
@@ -112,7 +129,7 @@ class _GraphToolCall:
             attempt.raised_by.setdefault(error, path)
             raise
         except Exception as error:
-            if self._is_outage(error):
+            if self._is_outage(error) or is_fatal(error):  # The graph must not turn these into a result.
                 attempt.outages[path] = error
             attempt.running.discard(path)
             self._outer.failed[self._id, self._request] = self._name

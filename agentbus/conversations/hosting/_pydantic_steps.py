@@ -14,7 +14,7 @@ from ..._lowlevel import current_call
 from ..._lowlevel.storage import call_digest
 from .._outages import rewinding
 from ..tools._earlier_calls import reference_in_view
-from ..tools._retried_calls import ToolRequest
+from ..tools._retried_calls import OutcomeStillUnknown, ToolRequest
 from ._own_tools import outlasting_in, own_call
 from ._pydantic_messages import MESSAGES
 from ._spawned_code import mark_start
@@ -104,6 +104,9 @@ async def retryable_call(
                 started.failed(error.__cause__ or error.__context__ or error)
                 raise
 
-    return await outlasting_in(
-        turn, f"the tool {name}", rewinding(turn.ctx, attempt), excluded=(ModelRetry, ToolFailed)
-    )
+    try:
+        return await outlasting_in(
+            turn, f"the tool {name}", rewinding(turn.ctx, attempt), excluded=(ModelRetry, ToolFailed)
+        )
+    except OutcomeStillUnknown as refusal:
+        return str(refusal)

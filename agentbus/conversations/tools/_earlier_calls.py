@@ -79,11 +79,11 @@ class EarlierCalls:
         """Store a call before the tool runs. Raises the error that stops the work."""
         call = await self._attempt.claim(Route(VERB, name), content)
         if call.reply is None:
-            await self.record_retry(call, reference)
+            await self.record_effect(call, reference)
         return call
 
-    async def record_retry(self, call: RecordedCall, reference: str) -> None:
-        """Store that the tool is about to run for a recorded call."""
+    async def record_effect(self, call: RecordedCall, reference: str) -> None:
+        """Store that a recorded call may have an effect, and by which reference its result will be found."""
         content = _content(call)
         content.reference = reference
         call.payload = content.SerializeToString(deterministic=True)

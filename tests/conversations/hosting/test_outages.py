@@ -46,9 +46,12 @@ def graph(pay, wants_tool):
     async def model(state):
         return {"messages": [await Scripted().ainvoke(state["messages"])]}
 
+    async def route(state):
+        return tools_condition(state)
+
     nodes = StateGraph(MessagesState).add_node(model).add_node(ToolNode([pay]))
     nodes.add_edge(START, "model").add_edge("tools", "model")
-    return nodes.add_conditional_edges("model", tools_condition).compile()
+    return nodes.add_conditional_edges("model", route).compile()
 
 
 @pytest.mark.parametrize("build", [pydantic_agent, graph])

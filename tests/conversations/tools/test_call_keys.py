@@ -246,7 +246,10 @@ def test_long_outage_of_an_idempotent_tool_fails_the_turn_until_a_retry(remote: 
             raise outages[0]
 
     world = World(
-        remote=remote, idempotent=True, parallel=2, effect=(lambda ctx: ctx.step("pay", pay, ctx)) if in_step else pay
+        remote=remote,
+        idempotent=True,
+        parallel=2,
+        effect=(lambda ctx: ctx.step("pay", pay, ctx, patience_s=0)) if in_step else pay,
     )
 
     async def scenario(sim: Simulation) -> None:

@@ -71,7 +71,7 @@ async def make_calls(ctx, calls, local=None, session=""):
         await Model(script).ask(opened, "Refund.", tools=tools)
 
 
-async def retried(sim, attempts, *, is_local=True, base=Agent, session=""):
+async def retried(sim, attempts, *, is_local=True, base=Agent, session="", timeouts=0):
     """Make one list of calls in each attempt at an event. Return the cashier, the debits, and why the work stopped.
 
     A debit is a request and an event, of which a failed entity sends only the request.
@@ -82,7 +82,7 @@ async def retried(sim, attempts, *, is_local=True, base=Agent, session=""):
         if ctx.delivery.attempt < len(attempts):
             raise ConnectionError
 
-    cashier = Cashier()
+    cashier = Cashier(timeouts)
     node = await sim.node("bank", agents=[Wallets(), cashier, checkout(act, base=base)])
     await node.publish(Order(wallet="ann"), durable=True)
     await sim.sleep(40)
@@ -217,6 +217,13 @@ async def test_model_need_not_repeat_a_call_whose_result_is_in_its_session(sim, 
     _, debits, error = await retried(sim, attempts, base=base, session="ann")
     assert (debits, bool(error)) == (refunds, bool(reason))
     assert reason in error
+
+
+@simulated
+async def test_error_in_the_session_does_not_excuse_a_call(sim):
+    _, debits, error = await retried(sim, [[ANN], [BOB]], session="ann", timeouts=1)
+    assert debits == 1
+    assert "makes a new call" in error
 
 
 @simulated

@@ -30,6 +30,11 @@ class Cashier(Agent):
         await asyncio.sleep(5)
         return "voided"
 
+    @tool
+    async def fee(self, payee: str, ctx: Context) -> str:
+        """Charges a fee."""
+        return await self.bank.pay(ctx, payee)
+
     @tool(annotations={"readOnlyHint": True})
     async def look(self, payee: str) -> str:
         """Finds a refund."""
@@ -57,7 +62,7 @@ class Cashier(Agent):
         raise ValueError("no such order")
 
 
-TOOLS = {"-": "void", "?": "look", "r": "reserve", "v": "vary", "c": "check"}
+TOOLS = {"-": "void", "+": "fee", "?": "look", "r": "reserve", "v": "vary", "c": "check"}
 
 
 def refund(bank, rounds, *, form="local", crash_at_call=0):
@@ -140,9 +145,16 @@ def test_concurrent_equal_call_does_not_become_the_retry_after_a_takeover():
 @pytest.mark.parametrize(("form", "crash_at_call"), [*((form, 0) for form in FORMS), ("local", 2), ("remote", 2)])
 def test_retry_after_another_call_stops_the_turn(form, crash_at_call):
     bank = Bank(a=[TimeoutError])
-    credited, error = refund(bank, "aba" if crash_at_call else "a-a", form=form, crash_at_call=crash_at_call)
+    credited, error = refund(bank, "a+a" if crash_at_call else "a-a", form=form, crash_at_call=crash_at_call)
     assert "may have undone it" in error
-    assert (credited, bank.calls.count("a")) == (len(bank.paid), 1)
+    assert (credited, bank.calls.count("a")) == (1, 1)
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_tool_does_not_run_with_other_arguments_until_its_failed_call_has_a_result(form):
+    bank = Bank(a=[TimeoutError])
+    assert refund(bank, "abab", form=form) == 2
+    assert bank.calls == list("aab")
 
 
 @pytest.mark.parametrize("form", ["local", "remote"])
