@@ -42,6 +42,11 @@ class Break(NamedTuple):
 
 AS_TEXT = "`agentbus.tables.encoding_of`"
 BROKEN_PROGRAMS = [
+    Break(
+        "tests/docs/test_code_blocks.py::test_the_code_of_the_page_runs[docs/guides/idempotency.md]",
+        "+ book the hotel",
+        "`patience_s=0`",
+    ),
     Break("tests/examples/test_energy", "cannot import name 'encoding_of'", AS_TEXT),
     Break(
         "tests/docs/test_nats_permissions.py::test_a_buyer_with_the_released_permissions",
@@ -55,6 +60,8 @@ BROKEN_IMPORTS = [
 ]
 BROKEN_ENTRIES = [
     Break("commands.md: agentbus realm change", "batch-signatures", "`--no-batch-signatures`"),
+    Break("decorators.md: Agent", "stable_request_ids", "`stable_request_ids`"),
+    Break("decorators.md: Agent", "strict_idempotency", "`strict_idempotency = False`"),
     Break("realm.md: RealmFolder", "batch_signatures", "`batch_signatures`"),
     Break("realm.md: create", "machines", "`machines=`"),
     Break("security.md: Guard", "batch_signatures", "`batch_signatures`"),
