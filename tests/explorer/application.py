@@ -26,7 +26,7 @@ CALLS_END = Promise("requests.md", "A request fails early if the agent dies.")
 TIMEOUT = Promise("requests.md", "With `timeout_s`, one timeout covers both the wait and the handler.")
 RETRYABLE = Promise("requests.md", "`retryable`, which is true if the same call may succeed later")
 STORED = Promise("events.md", "`publish` returns after the broker has stored the event.")
-FIVE_ATTEMPTS = Promise("events.md", "becomes a dead letter after the fifth attempt")
+FIVE_ATTEMPTS = Promise("events.md", "becomes a dead letter after five attempts")
 
 KEYS = "pqr"
 WORK_S = 6.0
