@@ -2,10 +2,11 @@
 
 import pytest
 
-from agentbus import HandlerFailed
+from agentbus import HandlerFailed, Node
 from bench._harness.waiting import poll_until
 from tests.cli.commands import agentbus
 from tests.security.realm.conftest import world, worlds  # noqa: F401
+from tests.storage.turns.banking import Bank, Payout, office
 from tests.storage.turns.transfers import Done, Teller, Transfer
 
 pytestmark = pytest.mark.slow
@@ -54,6 +55,28 @@ async def test_operator_lists_shows_retries_cancels_and_dismisses_turns(world, t
         await turn("dismiss", "t-2")
         assert await turn("ls") == []
         assert "have failed" not in (await agentbus("doctor", *identity)).out
+
+
+@pytest.mark.parametrize(("option", "paid"), [("--recorded", ["1"]), ("--as-new", ["1", "2"])])
+async def test_operator_continues_a_stopped_turn(server, realm, option, paid):
+    async def work(ctx, pay):
+        await ctx.step("pay", pay, ctx, str(min(2, len(bank.calls) + 1)))
+
+    bank = Bank(takes_s=0, **{"1": [KeyError]})
+    where = ("--url", server.url, "--realm", realm)
+    async with Node(server.url, realm=realm, agents=[office(work, bank)]) as node:
+        for error in "KeyError", "CannotRepeat":
+            with pytest.raises(HandlerFailed, match=error):
+                await node.request(Payout(), Payout, to="office", id="may", timeout_s=60)
+
+        async def is_listed():
+            return "Recorded: step 'pay' with '1'. New:" in (await agentbus("turn", "ls", *where)).out
+
+        await poll_until(is_listed)
+        assert (await agentbus("turn", "retry", "may", "--recorded", "--as-new", *where)).status == 2
+        assert (await agentbus("turn", "retry", "may", option, *where)).status == 0
+        await node.request(Payout(), Payout, to="office", id="may", timeout_s=60)
+    assert bank.paid == paid
 
 
 async def test_realm_without_turns_has_an_empty_list_and_clear_errors(server, realm):

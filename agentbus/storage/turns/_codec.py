@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import json
 from dataclasses import fields
+from operator import attrgetter
 from typing import Any
 
 from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.message import DecodeError, Message
 
+from ...agents._repetition._call_arguments import Arguments
 from ...agents._repetition._codec import decode_resolution, encode_resolution
 from ...errors import AgentBusError, CheckpointInvalid
 from ...messaging._encoding._serialization import as_error, full_name, to_failure
@@ -34,7 +36,6 @@ from ...wire.v1.turns_pb2 import (
     WithdrawTurn,
 )
 from ._machine import (
-    Arguments,
     CallsChanged,
     ChunksAbandoned,
     Detail,
@@ -88,6 +89,8 @@ RETRY_FORMAT = 3
 """The format of the event of an operator's retry, which carries the finished steps of the failed turn."""
 HEAD: bytes = TurnRecord(format=FORMAT).SerializeToString()
 """The prefix of each stored value."""
+_CALL_FIELDS = tuple(name for name in StepCalled.__slots__ if name not in ("step", "arguments", "resolution"))
+_call_values = attrgetter(*_CALL_FIELDS)
 
 
 def encode(entry: Entry) -> bytes:
@@ -148,9 +151,17 @@ def _write_detail(wire: TurnRecord.Entry, entry: Detail) -> None:
 
 
 def _write_call(wire: TurnRecord.Called, call: StepCalled) -> None:
-    arguments = call.arguments and TurnRecord.Arguments(**call.arguments._asdict())
-    resolution = encode_resolution(call.resolution)
-    wire.CopyFrom(TurnRecord.Called(**_values(call, step=_step(call.step), arguments=arguments, resolution=resolution)))
+    wire.step.name, wire.step.number = call.step
+    wire.resolution = encode_resolution(call.resolution)
+    for name, value in zip(_CALL_FIELDS, _call_values(call), strict=True):
+        if value or (type(value) is int):  # The numbers are optional fields.
+            setattr(wire, name, value)
+    if call.arguments is not None:
+        stored = wire.arguments
+        stored.SetInParent()
+        stored.digest, times, stored.function, stored.text = call.arguments
+        if times:
+            stored.times.update(times)
 
 
 def _values(entry: Detail, **converted: object) -> dict[str, Any]:

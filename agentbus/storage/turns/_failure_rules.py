@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from ..._support._error_attributes import is_marked
 from ..._support._failure_classification import FailureKind, classify
 from ..._support._repeatable_errors import HANDLER_STARTED
 from ...errors import HandlerFailed
 from ._machine import CALLED_TOOLS, HAD_EFFECT, TurnEnded
-from ._outage_waits import GIVEN_UP
+from ._outage_waits import has_given_up
 from ._reopening import has_stopped
 from ._replay_state import ReplayState
-from ._step_errors import reasons_of
 from ._step_outcomes import ChangedResultType
 from ._step_runner import StepRunner
 
@@ -26,13 +24,9 @@ def end_of(steps: StepRunner, error: Exception | None) -> TurnEnded:
             steps.lookup.check_end(steps.root)
     if steps.facts.stop_error is not None:  # Any retry makes the same checks again.
         return TurnEnded(steps.facts.stop_error, is_final=False)
-    if error is not None and not steps.errors.is_stored(error) and any(map(_is_given_up, reasons_of(error))):
+    if error is not None and not steps.errors.is_stored(error) and has_given_up(error):
         return TurnEnded(error, is_final=False)  # A framework has called a model or a tool outside all steps.
     return TurnEnded(error, cause)
-
-
-def _is_given_up(error: BaseException) -> bool:
-    return is_marked(error, GIVEN_UP)
 
 
 def is_deliberate(end: TurnEnded, error: Exception) -> bool:

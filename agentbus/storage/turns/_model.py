@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Generic, Literal, TypeVar
+from typing import Generic, Literal, TypeVar, cast
 
 from ..._support._failure_classification import FATAL
 from ...errors import AgentBusError, Conflict, DeadlineExceeded, HandlerFailed, StorageFailed, TurnCancelled
@@ -114,3 +114,13 @@ def missing(turn: str) -> TurnNotFound:
         "method has a durable= function, pass the id that the function returns. Otherwise, pass the `id` attribute "
         "of the request's stream."
     )
+
+
+def reasons_of(error: BaseException, *, with_contexts: bool = False) -> list[BaseException]:
+    """Return an error with its causes and its members."""
+    found = [error]
+    for each in found:
+        members = cast("BaseExceptionGroup[BaseException]", each).exceptions if isinstance(each, ExceptionGroup) else ()
+        related = (each.__cause__ or (each.__context__ if with_contexts else None), *members)
+        found += (other for other in related if other is not None and not any(other is known for known in found))
+    return found

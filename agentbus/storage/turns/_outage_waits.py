@@ -7,11 +7,10 @@ attempt adds to the journal, so the pauses keep growing, and a day takes about a
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from typing import TypeVar
 
 from ..._concurrency._tasks import wait_for_event
+from ..._support._error_attributes import is_marked
 from ..._support._failure_classification import FailureKind, classify, is_fatal
 from ..._support._retry_after import retry_after_of
 from ..._text._strings import clip
@@ -21,13 +20,13 @@ from ...messaging._bus import Bus
 from ...messaging._durable._retry_policy import PATIENCE_S
 from ...observability._loggers import LogRateLimiter
 from ...runtime._durable._retry_delays import spread_delay_s
-from ._machine import Outage
+from ._machine import Outage, StepCalled
+from ._model import reasons_of
 from ._step_scope import current_scope, step_path
+from ._stop_errors import label_of
 from ._turn_facts import JournaledContext, TurnFacts
-from ._waiting import LONG_S, SHORT_S
+from ._waiting import LONG_S, SHORT_S, is_within_work
 from ._waiting_callers import wait_for_answer, was_answered
-
-T = TypeVar("T")
 
 MARGIN_S = 600.0
 """The last attempt starts this long before the receipts of the first attempt expire, or before the turn expires."""
@@ -47,20 +46,9 @@ def is_outage(error: BaseException) -> bool:
     return classify(error).kind is FailureKind.OUTAGE and not is_fatal(error)
 
 
-async def outlasting(
-    ctx: Context, name: str, function: Callable[[], Awaitable[T]], *, awaited_patience_s: float | None = None
-) -> T:
-    """Call a function that may be repeated, and wait out its outages. See `OutageWait` for the arguments."""
-    outage = OutageWait(ctx, name, awaited_patience_s=awaited_patience_s)
-    while True:
-        try:
-            result = await function()
-        except Exception as error:
-            if not is_outage(error) or not await outage.pause(error):
-                raise
-        else:
-            outage.reset()
-            return result
+def has_given_up(error: BaseException) -> bool:
+    """Return whether a call has stopped waiting with this error, or with one of its causes."""
+    return any(is_marked(each, GIVEN_UP) for each in reasons_of(error))
 
 
 class _Warnings(LogRateLimiter):
@@ -77,6 +65,9 @@ class OutageWait:
         name: Identifies the call within the running step. A waiting caller's timeout mentions it.
         patience_s: The seconds from the first attempt to the last one. The default ends just before receipts expire.
         awaited_patience_s: Replaces a longer `patience_s` while a caller waits for the turn's reply.
+
+    Attributes:
+        last: The entry of the last failed attempt.
     """
 
     def __init__(
@@ -91,7 +82,7 @@ class OutageWait:
         self._is_step = False
         self._interrupted = asyncio.Event()
         self._began_s = ctx.clock()
-        self._state = self._stored(step_path() + name)
+        self.last = self._stored(step_path() + name)
 
     def _stored(self, name: str) -> Outage:
         return (self._facts and self._facts.replay.outages.get(name)) or Outage(name)
@@ -99,13 +90,13 @@ class OutageWait:
     @property
     def attempts(self) -> int:
         """The failed attempts so far, including those of earlier runs."""
-        return self._state.attempts
+        return self.last.attempts
 
     def reset(self) -> None:
         """Record that the outage is over. A further outage has its own patience."""
         self._began_s = self._ctx.clock()
-        if self._state.attempts:
-            self._record(Outage(self._state.name))
+        if self.last.attempts:
+            self._record(Outage(self.last.name))
 
     async def pause(self, error: Exception, *, is_bounded: bool = False) -> bool:
         """Wait until the next attempt is due, and return False if the caller must raise the error instead.
@@ -125,7 +116,7 @@ class OutageWait:
 
     async def _next_state(self, error: Exception, is_bounded: bool) -> Outage | None:
         """Return the entry for a failed attempt, or None if no further attempt is allowed."""
-        last = self._state
+        last = self.last
         first_s = last.first_s or self._began_s
         now_s = self._ctx.clock()
         state = Outage(last.name, last.attempts + 1, last.unsafe_attempts + is_bounded, first_s)
@@ -159,20 +150,20 @@ class OutageWait:
         return max(pause_s, retry_after_of(error).wait_s(now_s))
 
     def _record(self, state: Outage) -> None:
-        self._state = state
+        self.last = state
         if self._facts is not None:
             self._facts.record(state)
 
     async def _wait_until_due(self) -> bool:
         """Return False if a waiting caller must get the error, or if the pause was interrupted."""
-        facts, question = self._facts, self._state.question
+        facts, question = self._facts, self.last.question
         if facts is not None:
             await facts.journal.stored()
             if question and await wait_for_answer(self._ctx, facts.turn, question):
                 return False
-        may_park = self._may_park and self._state.due_s - self._ctx.clock() > SHORT_S
+        may_park = self._may_park and self.last.due_s - self._ctx.clock() > SHORT_S
         revision = None
-        while not self._interrupted.is_set() and (left_s := self._state.due_s - self._ctx.clock()) > 0.001:
+        while not self._interrupted.is_set() and (left_s := self.last.due_s - self._ctx.clock()) > 0.001:
             if facts is None or not may_park:
                 await wait_for_event(self._interrupted, left_s)
                 continue
@@ -186,26 +177,14 @@ class OutageWait:
 
 
 class StepOutage(OutageWait):
-    """The pauses of an application's step, which stores its last error, so that it can give up in a later run.
+    """The pauses of an application's step, which stores its last error, so that it can give up in a later run."""
 
-    Args:
-        path: The `StepId.path` of the step.
-        may_park: Whether a replay would repeat no code of an enclosing step or tool.
-    """
-
-    def __init__(
-        self, ctx: Context, facts: TurnFacts, label: str, path: str, patience_s: float | None, *, may_park: bool
-    ) -> None:
-        super().__init__(ctx, label, patience_s)
+    def __init__(self, facts: TurnFacts, call: StepCalled, patience_s: float | None) -> None:
+        super().__init__(facts.ctx, label_of(call), patience_s)
         self._facts = facts
-        self._may_park = may_park
+        self._may_park = not is_within_work()  # A replay would repeat the code of an enclosing step or tool.
         self._is_step = True
-        self._state = self._stored(path)
-
-    @property
-    def last(self) -> Outage:
-        """The entry of the last failed attempt."""
-        return self._state
+        self.last = self._stored(call.step.path)
 
     async def failed(self, error: Exception, outcome: bytes, *, has_used_key: bool, is_bounded: bool) -> bool:
         """Record a failed attempt, and return whether another one may follow."""
@@ -218,10 +197,10 @@ class StepOutage(OutageWait):
         if not await self._wait_until_due():
             return False
         # No process may have run the turn for so long that the receivers have forgotten its ids.
-        return self._ctx.clock() < self._state.first_s + max(PATIENCE_S, self._patience_s + MARGIN_S)
+        return self._ctx.clock() < self.last.first_s + max(PATIENCE_S, self._patience_s + MARGIN_S)
 
     def interrupt(self) -> None:
         """Allow no further attempt after an outage."""
         self._interrupted.set()
-        if self._facts is not None and self._state.attempts:
+        if self._facts is not None and self.last.attempts:
             self._facts.waits.wake_tasks()

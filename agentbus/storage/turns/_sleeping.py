@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict, deque
-from collections.abc import Callable
 from itertools import chain
 from math import inf
 
@@ -36,19 +35,18 @@ def due_times_s(replay: ReplayState) -> list[float]:
 
 
 class TurnSleeps:
-    """The sleeps of one run of a turn's handler. `clock` returns the Unix time."""
+    """The sleeps of one run of a turn's handler."""
 
-    def __init__(self, steps: StepRunner, clock: Callable[[], float]) -> None:
+    def __init__(self, steps: StepRunner) -> None:
         self._steps = steps
-        self._journal = steps.facts.journal
         self._replay = steps.facts.replay
         self._waits = steps.facts.waits
-        self._clock = clock
+        self._clock = steps.facts.clock
         self._recorded: dict[str, dict[float, deque[StepId]]] = {}  # the sleeps of earlier runs, by name and duration
 
-    async def sleep(self, seconds: float, age_s: float) -> None:
-        """See `Context.sleep`. `age_s` is the age of the turn."""
-        self._raise_if_over()
+    async def sleep(self, seconds: float) -> None:
+        """See `Context.sleep`."""
+        self._steps.raise_if_interrupted()
         start = self._match(seconds)
         self._steps.errors.sleep_called(self._steps.scope.path)
         end = StepId(f"{start.name}, ended", start.number)
@@ -59,17 +57,13 @@ class TurnSleeps:
             await self._steps.order.wait_to_start()
             if not self._replay.has_finished(start):
                 due_s = self._clock() + seconds
-                await self._check_lifetime(seconds, age_s)
+                await self._check_lifetime(seconds)
                 await self._store(start, [seconds, due_s])
         _, due_s = self._steps.outcome_of(start)
         await self._wait_until(due_s)
         with self._waits.open_work():
             await self._store(end, None)
             await self._steps.order.finished(end, is_alone=False)
-
-    def _raise_if_over(self) -> None:
-        self._steps.facts.raise_if_over()
-        self._steps.raise_if_stopped()
 
     def _match(self, seconds: float) -> StepId:
         scope = self._steps.scope
@@ -82,7 +76,7 @@ class TurnSleeps:
             while self._replay.ended_at.get(step, inf) < scope.replayed_until:
                 step = self._replay.unreached(name, step.number + 1)
         elif asyncio.current_task() is scope.task:
-            self._steps.lookup.matcher(scope).passed_sleep(step)
+            self._steps.lookup.matcher(scope).passed(step)
         self._replay.reach(step)
         return step
 
@@ -101,7 +95,8 @@ class TurnSleeps:
             found[seconds].append(step)
         return found
 
-    async def _check_lifetime(self, seconds: float, age_s: float) -> None:
+    async def _check_lifetime(self, seconds: float) -> None:
+        age_s = self._clock() - self._steps.facts.stored_s
         lifetime_s = await self._waits.lifetime_s()
         if age_s + seconds + (FINISH_S if seconds > LONG_S else 0.0) > lifetime_s:
             raise ConfigurationError(
@@ -111,11 +106,9 @@ class TurnSleeps:
             )
 
     async def _store(self, step: StepId, value: list[float] | None) -> None:
-        self._raise_if_over()
-        entry = StepFinished(step, encode_outcome(value))
-        self._journal.add(entry)
-        self._replay.finish(entry)
-        await self._journal.stored()
+        self._steps.raise_if_interrupted()
+        self._steps.facts.add(StepFinished(step, encode_outcome(value)))
+        await self._steps.flush()
 
     async def _wait_until(self, due_s: float) -> None:
         # Parking would run an enclosing step again, and so repeat the effects that it has had before the sleep.

@@ -12,28 +12,25 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from ..._support._error_attributes import is_marked
 from ..._support._failure_classification import classify, is_fatal
 from ..._support._http_errors import http_failure_of
 from ..._support._repeatable_errors import HANDLER_STARTED, never_began
 from ..._support._unknown_outcomes import UNKNOWN_OUTCOME, has_unknown_outcome, is_inconclusive
-from ...agents._handler_context import Context
 from ...agents._repetition._decisions import DECISION
 from ...agents._repetition._expiry import first_expiry
+from ...agents._repetition._model import CallRecord
 from ...agents._repetition._recorded_attempt import RecordedAttempt
 from ...agents._repetition._stop_errors import expired_receipt
 from ...agents._repetition._work_records import WorkRecords
 from ...errors import Busy
 from ._machine import StepId
-from ._model import TurnInterrupted
-from ._outage_waits import GIVEN_UP, StepOutage, is_outage
-from ._step_errors import StepErrors, reasons_of
+from ._model import TurnInterrupted, reasons_of
+from ._outage_waits import StepOutage, has_given_up, is_outage
+from ._step_errors import StepErrors
 from ._step_matching import Match, StepMatcher
 from ._step_outcomes import decode_typed, encode_typed
 from ._step_scope import StepScope
-from ._stop_errors import label_of
 from ._turn_facts import JournalRecords, TurnFacts
-from ._waiting import is_within_work
 
 LONGEST_WAIT_S = 120.0
 """Takes the place of a deadline, which bounds how long a new message waits for the recorded messages."""
@@ -57,11 +54,6 @@ class StepCall:
     matcher: StepMatcher | None = None
     called_s: float = 0.0
     has_outer_key: bool = False
-
-    @property
-    def is_message(self) -> bool:
-        """Whether the step only sends a message of the handler."""
-        return self.match is not None and self.match.call.ordinal is not None
 
 
 class StepAttempt(RecordedAttempt):
@@ -93,7 +85,6 @@ class StepAttempts:
 
     def __init__(
         self,
-        ctx: Context,
         facts: TurnFacts,
         errors: StepErrors,
         call: StepCall,
@@ -111,8 +102,7 @@ class StepAttempts:
         self.value: Any = None
         self.has_used_key = call.has_outer_key
         if (match := call.match) is not None:
-            label = label_of(match.call)
-            self._outage = StepOutage(ctx, facts, label, call.step.path, patience_s, may_park=not is_within_work())
+            self._outage = StepOutage(facts, match.call, patience_s)
             self._is_retry = match.is_recorded or bool(match.call.reused_key)
             last = self._outage.last  # An attempt that was interrupted has left no trace of its key.
             self.has_used_key |= last.has_used_key if last.attempts else self._is_retry
@@ -145,18 +135,16 @@ class StepAttempts:
         self._has_begun = True
         self.recorded = StepAttempt(self._facts, self._errors, self.scope.key_path)
         self.recorded.start()
-        await self._check_receipts()
+        if self.recorded.record.calls:
+            await self._check_receipts(self.recorded.record)
         return True
 
-    async def _check_receipts(self) -> None:
+    async def _check_receipts(self, record: CallRecord) -> None:
         """Stop the turn if a receiver may have forgotten a message that the attempt would repeat."""
-        record = self.recorded.record
-        if record.calls:
-            is_forced = (decision := DECISION.get()) is not None and decision.is_forced
-            work = WorkRecords({record.path: record}, forced_s=self._facts.stored_s if is_forced else 0.0)
-            expiry = await first_expiry(self._facts.port, work)
-            if expiry is not None and expiry.time_s <= self._facts.clock():
-                raise self._facts.stop(expired_receipt(expiry.call))
+        forced_s = self._facts.stored_s if (decision := DECISION.get()) and decision.is_forced else 0.0
+        expiry = await first_expiry(self._facts.port, WorkRecords({record.path: record}, forced_s=forced_s))
+        if expiry is not None and expiry.time_s <= self._facts.clock():
+            raise self._facts.stop(expired_receipt(expiry.call))
 
     def _new_scope(self) -> StepScope:
         """A retry that the handler has called uses the key of an earlier step."""
@@ -195,7 +183,7 @@ class StepAttempts:
         self.has_used_key |= record.has_effect
         if self._is_retry and is_inconclusive(error):
             vars(error)[UNKNOWN_OUTCOME] = True
-        if self._outage is None or record.undo or self._is_passed_on(error):
+        if self._outage is None or record.undo or has_given_up(error) or self._errors.is_stored(error, self.scope.path):
             return
         is_known_outage = self._is_outage(error)
         if is_known_outage or (classify(error).unrecognized and has_unknown_outcome(error) and not is_fatal(error)):
@@ -209,11 +197,6 @@ class StepAttempts:
                 has_used_key=self.has_used_key,
                 is_bounded=not (is_known_outage and is_safe),
             )
-
-    def _is_passed_on(self, error: Exception) -> bool:
-        """Return whether an inner step, a model call or a tool call has had the chance to wait for this error."""
-        has_given_up = any(is_marked(each, GIVEN_UP) for each in reasons_of(error))
-        return has_given_up or self._errors.is_stored(error, self.scope.path)
 
     def _is_outage(self, error: Exception) -> bool:
         if is_outage(error) or isinstance(error, TurnInterrupted):  # A repeated request joins the interrupted turn.

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
+from ...agents._repetition._call_arguments import CallArguments, CallSource
 from ...agents._repetition._model import Period, Resolution
 from ...agents._repetition._recorded_attempt import RecordedAttempt
 from ...agents._repetition._running import RUNNING
 from ...messaging._durable._retry_policy import PATIENCE_S
-from ._call_arguments import CallArguments, CallSource
 from ._completion_order import CompletionOrder
 from ._machine import StepCalled, StepId
 from ._step_attempts import StepCall
@@ -23,17 +23,12 @@ POLL_S = 0.25
 
 
 class StepLookup:
-    """Matches the calls of one run of a handler.
+    """Matches the calls of one run of a handler."""
 
-    Args:
-        checks_keys: Whether two steps must not receive the same key as an argument.
-    """
-
-    def __init__(self, facts: TurnFacts, order: CompletionOrder, agent: object, *, checks_keys: bool) -> None:
+    def __init__(self, facts: TurnFacts, order: CompletionOrder, agent: object) -> None:
         self._facts = facts
         self._order = order
         self._agent = agent
-        self._checks_keys = checks_keys
         self._matchers: dict[str, StepMatcher] = {}  # by the paths of their scopes
         self._awaited_cancellations = 0
 
@@ -55,7 +50,8 @@ class StepLookup:
 
     def describe(self, name: str, source: CallSource, outer: StepScope, handled: BaseException | None) -> Match:
         """Describe a call, which has no step yet."""
-        arguments = CallArguments(source, self._agent, Period(self._facts.started_s, self._facts.clock()))
+        period = Period(self._facts.started_s, self._facts.clock())
+        arguments = CallArguments(source, self._agent, period, self._facts.own_ids)
         call = StepCalled(
             StepId(outer.path + name, 0),
             arguments.tie_breaker,
@@ -77,7 +73,8 @@ class StepLookup:
             else:
                 matcher.add(found)
         has_outer_key = bool(outer.read_key) and found.arguments.contains(outer.read_key)
-        if has_outer_key and self._checks_keys and found.call.ordinal is None:
+        is_checked = has_outer_key and self._facts.began_in_format_8 and found.call.ordinal is None
+        if is_checked and found.arguments.contains(outer.read_key, is_whole=True):
             matcher.receives_key(found)
         if isinstance(attempt := RUNNING.get(), RecordedAttempt):
             attempt.step_called(found.call.key_path)

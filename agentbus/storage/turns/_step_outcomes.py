@@ -12,8 +12,8 @@ from contextlib import suppress
 from itertools import chain, islice
 from typing import Any
 
+from ...agents._repetition._call_arguments import CallSource
 from ...errors import CheckpointInvalid
-from ._call_arguments import CallSource
 from ._codec import StepOutcome, decode_outcome, encode_outcome
 from ._declared_classes import DeclaredClasses, needs_declaration
 from ._error_classes import describe_error, restore_error

@@ -6,11 +6,12 @@ from contextlib import suppress
 from functools import partial
 
 from ...agents._cross_thread_calls import in_loop, is_elsewhere
+from ...agents._handler_context import Context, host_of
 from ...agents._repetition._codec import encode_changes
 from ...agents._repetition._comparison import payload_digest
 from ...agents._repetition._model import CallRecord
 from ...errors import PayloadTooLarge
-from ...messaging._ports._sending_port import Port
+from ._codec import TurnAsked
 from ._journal_writer import LARGEST, TurnJournal
 from ._machine import HAD_EFFECT, CallsChanged, Entry, StepFinished, StepId
 from ._replay_state import ReplayState
@@ -23,27 +24,31 @@ WHOLE_MESSAGES_BYTES = LARGEST // 4
 class TurnFacts:
     """One run of a turn. The parts of `StepRunner` refer to this object, which avoids a cycle.
 
+    Args:
+        ctx, asked: The event that has delivered the turn.
+
     Attributes:
         stop_error: The error that ends the turn whatever the handler does, because it cannot be repeated safely.
+        own_ids: The ids of the turn's event and, unless the request has chosen it, of the turn.
         started_s: The Unix time at which this run has started.
         stored_s: The Unix time at which the turn's event was stored.
     """
 
     def __init__(
-        self, port: Port, turn: str, journal: TurnJournal, replay: ReplayState, waits: TurnWaits, stored_s: float
+        self, ctx: Context, asked: TurnAsked, journal: TurnJournal, replay: ReplayState, waits: TurnWaits
     ) -> None:
-        self.port = port
-        self.turn = turn
+        self.ctx = ctx
+        self.port = host_of(ctx).port
+        self.turn = asked.id
         self.journal = journal
         self.replay = replay
         self.waits = waits
-        self.started_s = self.clock()
-        self.stored_s = stored_s
+        self.clock = ctx.clock
+        self.began_in_format_8 = asked.receipt.began_in_format_8
+        self.own_ids = (ctx.message_id, asked.id) if asked.confirms_errors else (ctx.message_id,)
+        self.started_s = ctx.clock()
+        self.stored_s = (ctx.delivery and ctx.delivery.stored_s) or self.started_s
         self.stop_error: Exception | None = None
-
-    def clock(self) -> float:
-        """Return the Unix time."""
-        return self.port.bus.clock_us() / 1e6
 
     def stop(self, error: Exception) -> Exception:
         """Stop the turn, and return the error to raise."""

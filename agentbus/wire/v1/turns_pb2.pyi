@@ -206,7 +206,7 @@ class TurnRecord(_message.Message):
         steps: _containers.RepeatedCompositeFieldContainer[TurnRecord.Step]
         def __init__(self, number: _Optional[int] = ..., error: _Optional[str] = ..., steps: _Optional[_Iterable[_Union[TurnRecord.Step, _Mapping]]] = ...) -> None: ...
     class ToolCalled(_message.Message):
-        __slots__ = ("own_key", "path", "digest", "first_key", "awaits_retry", "arguments", "id_salt", "needs_new_ids")
+        __slots__ = ("own_key", "path", "digest", "first_key", "awaits_retry", "arguments", "id_salt")
         OWN_KEY_FIELD_NUMBER: _ClassVar[int]
         PATH_FIELD_NUMBER: _ClassVar[int]
         DIGEST_FIELD_NUMBER: _ClassVar[int]
@@ -214,7 +214,6 @@ class TurnRecord(_message.Message):
         AWAITS_RETRY_FIELD_NUMBER: _ClassVar[int]
         ARGUMENTS_FIELD_NUMBER: _ClassVar[int]
         ID_SALT_FIELD_NUMBER: _ClassVar[int]
-        NEEDS_NEW_IDS_FIELD_NUMBER: _ClassVar[int]
         own_key: str
         path: str
         digest: bytes
@@ -222,8 +221,7 @@ class TurnRecord(_message.Message):
         awaits_retry: bool
         arguments: str
         id_salt: str
-        needs_new_ids: bool
-        def __init__(self, own_key: _Optional[str] = ..., path: _Optional[str] = ..., digest: _Optional[bytes] = ..., first_key: _Optional[str] = ..., awaits_retry: bool = ..., arguments: _Optional[str] = ..., id_salt: _Optional[str] = ..., needs_new_ids: bool = ...) -> None: ...
+        def __init__(self, own_key: _Optional[str] = ..., path: _Optional[str] = ..., digest: _Optional[bytes] = ..., first_key: _Optional[str] = ..., awaits_retry: bool = ..., arguments: _Optional[str] = ..., id_salt: _Optional[str] = ...) -> None: ...
     class Taken(_message.Message):
         __slots__ = ("event", "node", "reader_inbox", "caller_inbox", "behavior")
         EVENT_FIELD_NUMBER: _ClassVar[int]

@@ -6,6 +6,7 @@ from contextlib import AsyncExitStack, suppress
 import pytest
 
 from agentbus import AgentBusError
+from agentbus.storage.turns import lasting_id
 
 from .banking import Bank, Payout, at_once, by_job, by_request, by_step, run
 
@@ -140,6 +141,16 @@ def test_error_outside_the_steps_is_final_after_a_step(payees, expected_runs, er
 
     run_twice(work, Bank())
     assert len(runs) == expected_runs
+
+
+@pytest.mark.parametrize("own_id", [lambda ctx: f"turn {ctx.message_id}", lambda ctx: lasting_id(ctx, "ask")])
+def test_reopened_turn_may_pass_its_own_id_to_a_step(own_id):
+    async def work(ctx, pay):
+        await ctx.step("a", pay, ctx, "a", own_id(ctx))
+        await by_step(ctx, pay, "b")
+
+    bank = Bank(b=[KeyError])
+    assert (run_twice(work, bank), bank.calls) == ("None", list("abb"))
 
 
 def test_cancelled_step_that_was_undone_does_not_run_in_a_reopened_turn():

@@ -15,7 +15,6 @@ from agentbus.storage.turns._journal_feed import JournalFeeds
 from agentbus.storage.turns._journal_store import JournalStore
 from agentbus.storage.turns._journal_writer import TurnJournal, key_of
 from agentbus.storage.turns._machine import PartEntry, TurnEnded
-from agentbus.storage.turns._waiting import pause_turn
 from agentbus.testing import Simulation
 from agentbus.transports.memory import MemoryTransport
 from tests.entities.journal import simulated
@@ -122,7 +121,7 @@ def test_caller_of_a_parked_turn_needs_no_consumer(signed, watches):
     async def script(ctx):
         runs.append(ctx.node)
         yield "before"
-        await pause_turn(ctx, await ctx.step("due", lambda: ctx.clock() + 100) - ctx.clock())
+        await ctx.sleep(await ctx.step("due", lambda: ctx.clock() + 100) - ctx.clock())
         yield "after"
 
     async def scenario(sim):

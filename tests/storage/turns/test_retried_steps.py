@@ -179,6 +179,21 @@ def test_equal_call_after_a_possible_compensation_stops_the_turn(between, in_tas
     assert bank.paid == ["ann"]
 
 
+@pytest.mark.parametrize("suffix", ["", "-charge"])
+def test_key_of_the_turn_in_an_argument_counts_as_used(suffix):
+    def charge(key):
+        raise ValueError(key)
+
+    async def work(ctx, pay):
+        key = ctx.idempotency_key + suffix
+        for _ in range(2):
+            with suppress(ValueError):
+                await ctx.step("charge", charge, key)
+            await ctx.step("void", str)
+
+    assert has_stopped(run(work, Bank()), "another step may have undone it")
+
+
 def test_step_that_has_not_used_its_key_may_be_called_again_after_another_step():
     async def take():
         if not bank.calls:

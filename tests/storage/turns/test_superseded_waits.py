@@ -8,7 +8,7 @@ from agentbus import Agent, Message, rpc
 from agentbus.storage.turns import _journal_writer
 from agentbus.storage.turns._codec import TurnWoken, WakeTurn
 from agentbus.storage.turns._parked_turns import ParkedTurns
-from agentbus.storage.turns._waiting import TurnWaiter, pause_turn
+from agentbus.storage.turns._waiting import TurnWaiter
 from agentbus.testing import Simulation
 
 
@@ -20,7 +20,9 @@ class Sleeper(Agent):
     @rpc(Nap, Nap, durable=True, concurrency=4)
     async def nap(self, request, ctx):
         yield request
-        await pause_turn(ctx, 1000)
+        waiter = TurnWaiter(ctx)
+        while True:
+            await waiter.wait(1000)
 
 
 @pytest.mark.parametrize(("fault", "remedy"), [("freeze", "thaw"), ("pause", "resume"), ("disconnect", "reconnect")])

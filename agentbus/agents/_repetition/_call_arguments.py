@@ -29,10 +29,9 @@ from uuid import UUID
 from google.protobuf.message import Message
 
 from ..._text._strings import clip
-from ...agents._handler_context import Context
-from ...agents._repetition._comparison import is_current_time
-from ...agents._repetition._model import Period
-from ._machine import Arguments
+from .._request_and_gather import Speaker
+from ._comparison import is_current_time
+from ._model import Period
 
 MAX_VALUES = 20_000
 """An argument with more values than this is not compared, because that would block the event loop."""
@@ -42,11 +41,22 @@ SHOWN_CHARACTERS = 200
 CallSource = tuple[Callable[..., Any], tuple[Any, ...]]
 """The function and the arguments of a call."""
 
+_EARLIEST_S = 1e8
+"""Smaller numbers are no times, which saves their check."""
 _SCALARS = frozenset({type(None), bool, int, float, complex, range, str})
 _PRINTABLE = (date, time, timedelta, Decimal, Fraction, PurePath, UUID)
 _FUNCTIONS = (FunctionType, MethodType, BuiltinFunctionType, partial)
 _COLLECTIONS = (list, dict, set, deque, bytearray)
-_NEVER_SHARED = (Message, tuple, frozenset, bytes, Enum, type, *_PRINTABLE, *_FUNCTIONS)
+_NEVER_SHARED = (*_FUNCTIONS, *_SCALARS, Message, tuple, frozenset, bytes, Enum, type, *_PRINTABLE)
+
+
+class Arguments(NamedTuple):
+    """The stored form of a call's plain values. turns.proto describes the fields."""
+
+    digest: bytes
+    times: Mapping[int, str]
+    function: str
+    text: str
 
 
 class Likeness(Enum):
@@ -70,16 +80,25 @@ class CallArguments:
 
     Args:
         period: The times that count as the current time.
+        own_ids: Ids that change when the work is reopened, and that therefore do not count within strings.
         seen: The ids of the functions and bound objects that have been described, which may refer to each other.
 
     Attributes:
         code: Identifies the call's function within this process.
     """
 
-    def __init__(self, source: CallSource, agent: object, period: Period | None, seen: set[int] | None = None) -> None:
+    def __init__(
+        self,
+        source: CallSource,
+        agent: object,
+        period: Period | None,
+        own_ids: Sequence[str] = (),
+        seen: set[int] | None = None,
+    ) -> None:
         self.code: object = None
         self._agent = agent
         self._period = period
+        self._own_ids = own_ids
         self._seen = set[int]() if seen is None else seen
         self._functions: list[str] = []
         self._plain: list[str] = []  # the values, and marks for the structure around them
@@ -123,10 +142,11 @@ class CallArguments:
                 return False
         return self._digest_without(recorded.times) == recorded.digest
 
-    def contains(self, text: str) -> bool:
-        """Return whether a plain value, or a value in a captured collection, is this string."""
+    def contains(self, text: str, *, is_whole: bool = False) -> bool:
+        """Return whether a string among the plain values or in a captured collection contains or is this text."""
+        is_plain = repr(text) in self._plain if is_whole else any(text in each for each in self._plain)
         collections = (other.value for other in self._others if other.may_hold_item)
-        return repr(text) in self._plain or any(self._content(each).contains(text) for each in collections)
+        return is_plain or any(self._content(each).contains(text, is_whole=is_whole) for each in collections)
 
     def likeness(self, earlier: CallArguments) -> Likeness:
         """Compare this call with an earlier call of the same run, whose objects still exist."""
@@ -140,7 +160,9 @@ class CallArguments:
     def _digest_without(self, positions: Collection[int]) -> bytes:
         key = tuple(sorted(positions))
         if key not in self._digests:
-            kept = ("" if position in positions else text for position, text in enumerate(self._plain))
+            kept = self._plain.copy()
+            for position in key:
+                kept[position : position + 1] = [""]
             text = "\0".join(kept).encode("utf-8", "surrogatepass")
             self._digests[key] = _hashed(text) if self._plain else b""
         return self._digests[key]
@@ -148,7 +170,9 @@ class CallArguments:
     # -- sorting the values --------------------------------------------------------------------------------------------
 
     def _add_argument(self, value: object, *, is_captured: bool = False) -> None:
-        if name := self._shared_name(value):
+        if type(value) in _SCALARS:
+            self._add_scalar(value)
+        elif name := self._shared_name(value):
             self._others.append(_OtherValue(value, name))
         elif is_captured and isinstance(value, _COLLECTIONS):
             self._add_other(cast("object", value), may_hold_item=True)
@@ -161,7 +185,7 @@ class CallArguments:
 
     def _shared_name(self, value: object) -> bytes | None:
         """Return the name of a mutable object, such as a client, among the attributes of the agent or its module."""
-        if type(value) in _SCALARS or isinstance(value, _NEVER_SHARED) or self._is_ignored(value) or _is_frozen(value):
+        if isinstance(value, _NEVER_SHARED) or self._is_ignored(value) or _is_frozen(value):
             return None
         for holder in self._agent, sys.modules.get(type(self._agent).__module__):
             for name, each in tuple(getattr(holder, "__dict__", {}).items()):
@@ -170,10 +194,10 @@ class CallArguments:
         return None
 
     def _is_ignored(self, value: object) -> bool:
-        return value is self._agent or Context in type(value).__mro__  # `isinstance` is slow for an abstract class.
+        return value is self._agent or Speaker in type(value).__mro__  # `isinstance` is slow for an abstract class.
 
     def _content(self, value: object) -> CallArguments:
-        content = CallArguments((dict, ()), self._agent, None, set(self._seen))
+        content = CallArguments((dict, ()), self._agent, None, (), set(self._seen))
         content._add_safely(value)
         return content
 
@@ -205,16 +229,24 @@ class CallArguments:
         if len(self._plain) > self._limit:
             raise OverflowError("the argument has too many values")
         kind = cast("type[object]", type(value))
-        if kind in _SCALARS or issubclass(kind, _PRINTABLE):
-            if self._period is not None and kind is not str and is_current_time(value, self._period):
-                self._times.add(len(self._plain))
-            self._emit(repr(value) if kind in _SCALARS else str(value))
-        elif issubclass(kind, _FUNCTIONS):
+        if issubclass(kind, _FUNCTIONS):
             self._add_function(value)
+        elif kind in _SCALARS or issubclass(kind, _PRINTABLE):
+            self._add_scalar(value)
         elif issubclass(kind, type | ModuleType):
             self._functions.append(value.__name__)
         elif not self._is_ignored(value):
             self._add_data(value, kind)
+
+    def _add_scalar(self, value: Any) -> None:
+        if isinstance(value, str):
+            for own_id in self._own_ids:
+                value = value.replace(own_id, "<id>")
+        elif self._period is not None and not (isinstance(value, int | float) and value < _EARLIEST_S):
+            with suppress(OverflowError, ValueError):  # The value is far from any time.
+                if is_current_time(value, self._period):
+                    self._times.add(len(self._plain))
+        self._emit(repr(value) if type(value) in _SCALARS else str(value))
 
     def _add_data(self, value: Any, kind: type[object]) -> None:
         if issubclass(kind, Message) and value.DESCRIPTOR.full_name == "google.protobuf.Timestamp":
