@@ -128,13 +128,17 @@ def test_only_a_request_with_an_id_waits_for_its_connection(ask):
 @both_forms
 @both_receivers
 def test_errors_of_the_handler_and_an_unknown_name_fail_at_once(ask, till):
+    """A durable turn waits out an outage itself, so only an entity passes one on."""
     keys = []
+    errors = ["Refused"]
+    if isinstance(till([]), Entity):
+        errors += ["Busy", "DeadlineExceeded", "NoResponders", "NotConnected"]
 
     async def scenario(sim):
         await sim.node("host", agents=[till(keys)])
         web = await sim.node("web")
         began_s = sim.now()
-        for name in ("Busy", "DeadlineExceeded", "NoResponders", "NotConnected"):
+        for name in errors:
             with pytest.raises(AgentBusError, match="from the handler"):
                 await ask(web, name, error=name)
         with pytest.raises(NoResponders):
@@ -142,7 +146,7 @@ def test_errors_of_the_handler_and_an_unknown_name_fail_at_once(ask, till):
         assert sim.now() - began_s < 3
 
     Simulation(seed=1).run(scenario)
-    assert len(keys) == 4
+    assert len(keys) == len(errors)
 
 
 @with_command

@@ -45,7 +45,7 @@ def test_required_id_is_refused_without_affecting_the_rest_of_a_burst(to):
     Simulation(seed=1).run(scenario)
 
 
-def test_optional_id_is_scoped_to_the_client_but_not_the_node_and_is_not_inherited():
+def test_optional_id_is_scoped_to_the_client_but_not_the_node_and_gives_further_requests_their_own_ids():
     async def scenario(sim):
         host = await sim.node("host", agents=[Mirror()])
         web = await sim.node("web")
@@ -59,7 +59,8 @@ def test_optional_id_is_scoped_to_the_client_but_not_the_node_and_is_not_inherit
             assert [part.data async for part in answer] == [first]
         clients = [await seen(UserSpeaker(node, NO_USER), "a") for node in (web, host)]
         assert len({first, await seen(web, "b"), *clients}) == 4
-        assert await seen(web, "a", relay=True) == b""
+        relayed = await seen(web, "a", relay=True)
+        assert relayed == await seen(host, "a", relay=True) not in (b"", first)
 
     Simulation(seed=1).run(scenario)
 
