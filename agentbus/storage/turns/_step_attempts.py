@@ -7,8 +7,7 @@ multiply its patience. The steps of agentbus itself make one attempt, and wait w
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Generator
-from contextlib import contextmanager
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
@@ -113,7 +112,8 @@ class StepAttempts:
             self._outage.interrupt()
 
     def close(self) -> None:
-        """Record that the step has ended."""
+        """Record that the step has ended, perhaps during an attempt."""
+        self.has_used_key |= self._has_begun and self.recorded.record.has_effect
         if self._outage is not None:
             self._outage.reset()
 
@@ -157,16 +157,6 @@ class StepAttempts:
         scope.task = asyncio.current_task()
         scope.is_within_step |= match is not None
         return scope
-
-    @contextmanager
-    def entered(self) -> Generator[None]:
-        """Enclose the code of the attempt."""
-        try:
-            with self.scope.entered(), self.recorded.entered():
-                yield
-        except asyncio.CancelledError:
-            self.has_used_key |= self.recorded.record.has_effect
-            raise
 
     async def end(self, value: Any) -> None:
         """End the attempt with its result or its error. Raises the error that stops the turn."""
