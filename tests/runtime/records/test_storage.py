@@ -129,3 +129,13 @@ def test_large_record_passes_through_a_dead_letter(signed):
         return shop.runs, len(await shop.texts())
 
     assert Simulation(seed=1, signed=signed, limit_s=1e6).run(scenario) == (6, 20)
+
+
+def test_site_that_is_not_migrated_yet_still_records_calls():
+    async def scenario(sim):
+        node = await sim.node("a")
+        await node.streams.ensure_seen()
+        await node.transport.ensure_stream(replace(seen_spec("default", 1), message_ttl=False))
+        return await node.bus.shared(RecordStream).write("default.seen.a.calls.s.1", b"x", ttl_s=60)
+
+    assert Simulation(seed=1).run(scenario) == 1

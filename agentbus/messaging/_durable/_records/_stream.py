@@ -11,6 +11,7 @@ import secrets
 from collections.abc import Awaitable, Sequence
 from contextlib import suppress
 from contextvars import Context
+from dataclasses import replace
 from typing import NamedTuple, TypeVar
 
 from ...._concurrency._tasks import OwnedTasks, cancel
@@ -151,6 +152,10 @@ class RecordStream:
             except StorageFull:
                 await self._make_room()
                 sequence = await self._store(waiting.write)
+            except WriteRefused:  # A site allows no time to live until its uplink has brought the migration.
+                if waiting.write.ttl_s is None:
+                    raise
+                sequence = await self._store(replace(waiting.write, ttl_s=None))
         except StorageFull:
             command = self._bus.subjects.command("cluster --max-bytes seen=SIZE")
             text = f"a call was not made, because {self.streams.seen} has no room for its record. Run `{command}`."
