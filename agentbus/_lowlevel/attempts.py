@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from ..agents._handler_context import Context
+from ..agents._recorded_handlers import run_recorded
 from ..agents._repetition._comparison import WHOLE_BYTES
-from ..agents._repetition._handlers import run_recorded
 from ..agents._repetition._model import RecordedCall, Resolution, Route
 from ..agents._repetition._pending_attempt import running_attempt
 from ..agents._repetition._recorded_attempt import RecordedAttempt

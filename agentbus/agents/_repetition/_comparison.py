@@ -18,7 +18,7 @@ from ._model import Period, RecordedCall
 TOLERANCE_S = 1.0
 """A time may have been rounded to whole seconds."""
 WHOLE_BYTES = 64 << 10
-_EARLIEST_S = 1e9
+_EARLIEST_S = 1e8
 """Smaller numbers are no times, which spares a vector the check of each element."""
 _TICKS_PER_SECOND = (1, 10**3, 10**6, 10**9)
 

@@ -134,7 +134,7 @@ async def record_pieces(transport: Transport, stream: str, subject: str, value: 
     number = _piece_number(value)
     while number and (piece := await transport.after(stream, subject, number - 1)) and piece.sequence == number:
         pieces.append(piece)
-        before = _piece_number((piece.headers or {}).get(CALLS_HEADER, ""))
+        before = _piece_number(piece.headers.get(CALLS_HEADER, "")) if piece.headers else 0
         number = before if before < number else 0  # A forged letter must not cause an endless loop.
     return pieces
 

@@ -9,16 +9,16 @@ from typing import TypeVar
 
 from google.protobuf.message import Message
 
-from ..._support._variable_block import VariableBlock
-from ...messaging._durable._records._scope import REQUESTS
-from .._handler_context import Context
-from .._middleware import Handler
-from ._decisions import DECISION, Decision
-from ._pending_attempt import PendingAttempt
-from ._recorded_attempt import RecordedAttempt
-from ._running import RUNNING
-from ._stored_records import StoredRecords
-from ._stores import LocalRecords
+from .._support._variable_block import VariableBlock
+from ..messaging._durable._records._scope import REQUESTS
+from ._handler_context import Context
+from ._middleware import Handler
+from ._repetition._decisions import DECISION, Decision
+from ._repetition._pending_attempt import PendingAttempt
+from ._repetition._recorded_attempt import RecordedAttempt
+from ._repetition._running import RUNNING
+from ._repetition._stored_records import StoredRecords
+from ._repetition._stores import LocalRecords
 
 T = TypeVar("T")
 
