@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import inspect
 from collections.abc import Callable, Collection, Coroutine, Mapping
+from copy import deepcopy
 from dataclasses import replace
 from textwrap import dedent
 from typing import Any, ClassVar, TypeVar, cast
@@ -17,12 +18,12 @@ from ..agents._behavior_specs import Backoff, OnSpec, RpcSpec
 from ..agents._decorator_validation import check_brackets, check_method, usage_example
 from ..agents._decorators import on, rpc
 from ..agents._handler_context import Context
-from ..agents._middleware import Middleware
+from ..agents._middleware import Handler, Middleware
 from ..errors import DefinitionError, Unauthorized
 from ..messaging._encoding._serialization import is_message_type
 from ..runtime._durable._durable_consumer import OPERATOR
 from ._codec import DeleteEntityKey, EntityKeyDeleted, EntityTypes, EntityWorkSkipped, RemoveEntityType, SkipEntityWork
-from ._context import EntityContext, reminder_key, rolling_back
+from ._context import EntityContext, reminder_key
 from ._model import ABSENT
 from ._release_options import check_options
 from ._runner import EntityRunner
@@ -253,6 +254,31 @@ def reminder(
         )(function)
 
     return mark
+
+
+def rolling_back(handler: Handler) -> Handler:
+    """Undo a failed call before any middleware can repeat the call or ignore its error.
+
+    This is the innermost middleware, so it also replaces the handler of a repeated request with the stored result.
+    """
+
+    async def call(message: Any, ctx: Context) -> Message | None:
+        changes = cast("EntityContext[Any]", ctx)._transaction  # pyright: ignore[reportPrivateUsage]
+        changes.reached_handler = True
+        if isinstance(changes.stored_result, Exception):
+            raise changes.stored_result
+        if changes.stored_result is not None:
+            return deepcopy(changes.stored_result)  # Middleware may change the reply.
+        entry = changes.snapshot()
+        events = len(changes.events)
+        live = len(changes.live)
+        try:
+            return await handler(message, ctx)
+        except BaseException:
+            changes.roll_back(entry, events, live)
+            raise
+
+    return call
 
 
 def _adapted(cls: type[Entity], spec: SpecT) -> SpecT:

@@ -66,7 +66,7 @@ async def test_automatic_ids_and_requests_are_counted(sim):
         await lines(node, "k", "y", id="7")
         await node.request(Cancel(), Cancel, to="desk", id="7")
     await sim.sleep(5)
-    assert (skipped(node), skipped(node, "desk")) == (3, 2)
+    assert (skipped(node), skipped(node, "desk"), skipped(node, "relay")) == (2, 2, 1)
 
 
 @simulated
