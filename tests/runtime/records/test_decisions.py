@@ -2,7 +2,11 @@
 
 import pytest
 
+from agentbus.agents._repetition._decisions import Decision
+from agentbus.agents._repetition._model import Resolution
+from agentbus.agents._repetition._stored_records import StoredRecords
 from agentbus.errors import ConfigurationError
+from agentbus.messaging._durable._records._scope import REQUESTS
 from agentbus.testing import Simulation
 
 from .shop import NESTED, STORED, Entry, Page, Shop, publish, request
@@ -128,3 +132,18 @@ def test_call_that_has_reached_nobody_need_not_be_repeated(kind):
         return await shop.texts()
 
     assert Simulation(seed=1).run(scenario) == ["done"]
+
+
+def test_decision_that_arrives_again_does_not_continue_work_that_has_stopped_again():
+    async def scenario(sim):
+        node = await sim.node("a")
+        generations = []
+        for decision_id in ("", "first", "first", "second"):
+            records = StoredRecords(node.port, REQUESTS, "origin")
+            await records.begin(Decision(Resolution.NEW, False, decision_id))
+            generations.append(records.work.generation)
+            records.record("").undo = "a refund"
+            await records.stopped()
+        return generations
+
+    assert Simulation(seed=1).run(scenario) == [0, 1, 1, 2]

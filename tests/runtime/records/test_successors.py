@@ -1,10 +1,14 @@
 """A successor finds the calls of a process that has died, in each kind of work."""
 
-import asyncio
+from contextlib import nullcontext
 
 import pytest
 
+from agentbus.agents._repetition._model import Period, Route
+from agentbus.agents._repetition._stored_records import StoredRecords
+from agentbus.errors import StorageFailed
 from agentbus.messaging._durable._records._notices import WORK_HEADER
+from agentbus.messaging._durable._records._scope import REQUESTS
 from agentbus.testing import Simulation
 
 from .shop import NESTED, STORED, Entry, Shop, hang, publish, request
@@ -22,6 +26,7 @@ def test_successor_that_sends_other_content_is_stopped(kind):
         shop = await Shop(sim, kind, work).start()
         await shop.replace_worker()
         assert "Recorded: request records.Entry to 'books' {text: \"run 1\"}" in (await shop.letter()).reason
+        assert shop.runs == 2
         return await shop.texts()
 
     assert Simulation(seed=1, signed=kind in ("entity", "job")).run(scenario) == ["run 1"]
@@ -112,21 +117,16 @@ def test_late_retry_stops_until_it_is_forced(kind):
     Simulation(seed=1, limit_s=1e6).run(scenario)
 
 
-@pytest.mark.parametrize("differs", [False, True])
-def test_paused_process_cannot_make_other_calls_than_its_successor(differs):
-    async def work(ctx, run):
-        await asyncio.sleep(2)
-        await request(ctx, f"debit {run * differs}")
+@pytest.mark.parametrize(("second", "may_continue"), [(b"debit 1", True), (b"debit 2", False)])
+def test_simultaneous_attempts_cannot_record_different_calls(second, may_continue):
+    async def record(node, payload):
+        records = StoredRecords(node.port, REQUESTS, "origin", is_first=True)
+        records.record("").add(Route("request", "Debit"), payload, Period(0, 0))
+        await records.save(records.record(""))
 
     async def scenario(sim):
-        shop = await Shop(sim, "handler", work).start()
-        await sim.sleep(1)
-        sim.freeze("n1")
-        await shop.add_worker()
-        await sim.until(lambda: shop.runs == 2, every_s=0.5)
-        await sim.sleep(3)
-        sim.thaw("n1")
-        await sim.sleep(5)
-        return await shop.texts()
+        await record(await sim.node("a"), b"debit 1")
+        with nullcontext() if may_continue else pytest.raises(StorageFailed, match="another attempt"):
+            await record(await sim.node("b"), second)
 
-    assert Simulation(seed=1).run(scenario) == [f"debit {2 * differs}"]
+    Simulation(seed=1).run(scenario)
