@@ -38,8 +38,8 @@ from ._chat_types import (
     shared,
     size_of,
 )
-from ._durable_steps import TurnHistory
 from ._history_repair import repaired, unanswered, unread, withholding
+from ._turn_history import TurnHistory
 from .models._context_overflow_errors import overflow_in
 from .sessions import Session, SessionFull
 from .sessions._history_trimming import oldest

@@ -19,6 +19,7 @@ from agentbus.conversations.hosting import Hosted
 from agentbus.conversations.hosting._turn import CURRENT
 from agentbus.conversations.sessions import read_session
 from agentbus.testing import Simulation
+from tests.storage.turns.banking import Wallets, credit
 
 pytestmark = pytest.mark.slow
 
@@ -143,3 +144,20 @@ def test_node_that_waits_does_not_repeat_its_finished_work(form):
     outer = StateGraph(MessagesState).add_node(work).add_edge(START, "work").compile()
     assert Simulation(seed=1).run(lambda sim: left_alone(sim, outer)) != "failed"
     assert (len(keys), errors) == (1, [])
+
+
+def test_node_that_sends_other_content_after_an_outage_stops_the_turn():
+    amounts = [2, 1]
+
+    async def work(state):
+        await credit(get_runtime().context, amounts.pop())
+        await asyncio.sleep(1)
+        if amounts:
+            raise TimeoutError
+
+    async def scenario(sim):
+        bank = await sim.node("bank", agents=[Wallets()])
+        status = await left_alone(sim, StateGraph(MessagesState).add_node(work).add_edge(START, "work").compile())
+        return status, await credit(bank, 0), amounts
+
+    assert Simulation(seed=1).run(scenario) == ("failed", 1, [])

@@ -9,7 +9,7 @@ import pytest
 
 from agentbus import Agent, Context, every
 from agentbus.conversations._chat_types import Said
-from agentbus.conversations._durable_steps import TurnHistory
+from agentbus.conversations._turn_history import TurnHistory
 from agentbus.conversations.sessions import SessionLost, delete_session, read_session, session
 from agentbus.conversations.sessions._history_store import HistoryStore
 from agentbus.errors import CheckpointInvalid, ConfigurationError, DeadlineExceeded, StorageFailed

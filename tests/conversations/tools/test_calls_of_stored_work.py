@@ -1,10 +1,13 @@
 """A tool that stored work calls has each effect once, whether the model or the handler repeats the call."""
 
 import asyncio
+from math import inf
 
 import pytest
 
 from agentbus import Agent, Context, Refused, cooperative, on_start, rpc
+from agentbus._support._variable_block import VariableBlock
+from agentbus.agents._repetition._running import RUNNING
 from agentbus.conversations import Model, tool
 from agentbus.conversations.tools._argument_equality import canonical_arguments
 from agentbus.conversations.tools._decorator import tools_of
@@ -238,6 +241,24 @@ async def test_repeated_call_without_a_message_has_the_same_ids(sim):
     await make_calls(night.ctx, [ANN, ANN], Cashier(timeouts=1))
     await sim.sleep(1)
     assert await balance(node) == 2
+
+
+@simulated
+async def test_tool_of_an_event_from_before_the_migration_keeps_the_ids_of_its_handler(sim, monkeypatch):
+    monkeypatch.setattr("agentbus.agents._context_ids.migration_time_s", lambda _: inf)
+
+    async def act(ctx):
+        if ctx.delivery.attempt > 1:
+            return await make_calls(ctx, [ANN], Cashier())
+        with VariableBlock(RUNNING, None):  # An earlier format has no record, and gives a tool its handler's ids.
+            await request(ctx)
+            await publish(ctx)
+        raise ConnectionError
+
+    node = await sim.node("bank", agents=[Wallets(), checkout(act)])
+    await node.publish(Order(), durable=True)
+    await sim.sleep(15)
+    assert (await balance(node), await node.dead_letters.ls()) == (2, [])
 
 
 def test_arguments_with_other_values_differ():
