@@ -12,9 +12,11 @@ from agentbus.messaging._durable._records._notices import WORK_HEADER
 from agentbus.messaging._durable._records._stream import FEWEST, RecordStream
 from agentbus.testing import Cluster
 from bench._harness.nats_server import NatsServer
+from bench._harness.site_network import SiteNetwork
+from bench._harness.waiting import until
 
 from .member import Worker
-from .shop import Books, Order, Task, request, worker
+from .shop import Books, Order, Task, publish, request, worker
 
 pytestmark = pytest.mark.slow
 
@@ -62,6 +64,32 @@ async def test_writes_share_a_batch_and_each_keeps_its_own_condition(servers, tm
         outdated = [0, *seconds[1:]]
         thirds = await asyncio.gather(*(write("c", *each) for each in enumerate(outdated)), return_exceptions=True)
         assert [isinstance(each, Conflict) for each in thirds] == [True] + [False] * (FEWEST - 1)
+
+
+async def test_successor_at_an_offline_site_finds_an_event_that_is_its_own_record(tmp_path, monkeypatch):
+    monkeypatch.setattr(_recorded_attempt, "WAIT_S", 0.1)
+    published = []
+
+    async def work(ctx, order_id):
+        await publish(ctx, f"{order_id} {len(published)}")
+        published.append(order_id)
+        if order_id == "last":
+            await asyncio.Event().wait()
+
+    async with SiteNetwork(tmp_path) as network:
+        network.kill("hub")
+        async with network.node("north", "web") as web:
+            for order_id in ("a", "b", "last"):
+                await web.publish(Order(id=order_id), durable=True)
+            async with network.node("north", "first", agents=[worker("handler", work)], drain_s=0.1):
+                await until(lambda: "last" in published)
+            assert (
+                WORK_HEADER in (await web.transport.last("agentbus_default_out", "default.log.records-Entry")).headers
+            )
+            async with network.node("north", "second", agents=[worker("handler", work)]), asyncio.timeout(30):
+                while not (letters := await web.dead_letters.ls()):  # noqa: ASYNC110
+                    await asyncio.sleep(0.1)
+    assert '"last 2"' in letters[0].reason
 
 
 LIVE_ONLY = 'authorization { users = [{user: u, password: p, permissions: {publish: ["default.>", "$SRV.>"]}}] }'
