@@ -41,7 +41,7 @@ class Refunds(Agent):
     @rpc(Ask, Part, durable=True)
     async def chat(self, ask, ctx):
         await ctx.step("pay", self.pay)
-        yield Part(text=await ctx.step("word", self.word))
+        yield Part(text=await ctx.step("word", self.word, patience_s=0))
 
 
 @pytest.mark.parametrize("route", ["chat", "responses stream", "http stream", "mcp"])
@@ -59,12 +59,12 @@ class ReturnedRefunds(Refunds):
     @rpc(Ask, Part, durable=True)
     async def chat(self, ask, ctx):
         await ctx.step("pay", self.pay)
-        return Part(text=await ctx.step("word", self.word))
+        return Part(text=await ctx.step("word", self.word, patience_s=0))
 
     @rpc(StringValue, StringValue, durable=True)
     async def repeat(self, asked, ctx):
         await ctx.step("pay", self.pay)
-        return StringValue(value=await ctx.step("word", self.word))
+        return StringValue(value=await ctx.step("word", self.word, patience_s=0))
 
 
 @pytest.mark.parametrize("route", ROUTES)
