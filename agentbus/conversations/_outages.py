@@ -6,13 +6,12 @@ asks again would cause the effects of both questions.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from typing import TypeVar
 
 from .._lowlevel.storage import GIVEN_UP, OutageWait, TurnContext, is_outage, positional_step, step_path
 from .._support._error_attributes import is_marked
 from ..agents._handler_context import Context
-from .models._context_overflow_errors import causes
 
 T = TypeVar("T")
 
@@ -57,3 +56,11 @@ def rewinding(ctx: Context, attempt: Callable[[], Awaitable[T]]) -> Callable[[],
 def patient_step(ctx: Context, name: str, attempt: Callable[[], Awaitable[T]]) -> Awaitable[T]:
     """Run `outlasting` as a `positional_step`."""
     return positional_step(ctx, name, outlasting, ctx, name, attempt)
+
+
+def causes(error: BaseException | None) -> Iterator[BaseException]:
+    """Yield an error and up to 15 errors that led to it."""
+    for _ in range(16):
+        if error is not None:
+            yield error
+            error = error.__cause__ or error.__context__

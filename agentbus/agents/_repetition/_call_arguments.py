@@ -29,9 +29,8 @@ from uuid import UUID
 from google.protobuf.message import Message
 
 from ..._text._strings import clip
-from .._request_and_gather import Speaker
 from ._comparison import is_current_time
-from ._model import Period
+from ._model import Arguments, Period
 
 MAX_VALUES = 20_000
 """An argument with more values than this is not compared, because that would block the event loop."""
@@ -48,15 +47,6 @@ _PRINTABLE = (date, time, timedelta, Decimal, Fraction, PurePath, UUID)
 _FUNCTIONS = (FunctionType, MethodType, BuiltinFunctionType, partial)
 _COLLECTIONS = (list, dict, set, deque, bytearray)
 _NEVER_SHARED = (*_FUNCTIONS, *_SCALARS, Message, tuple, frozenset, bytes, Enum, type, *_PRINTABLE)
-
-
-class Arguments(NamedTuple):
-    """The stored form of a call's plain values. turns.proto describes the fields."""
-
-    digest: bytes
-    times: Mapping[int, str]
-    function: str
-    text: str
 
 
 class Likeness(Enum):
@@ -194,7 +184,7 @@ class CallArguments:
         return None
 
     def _is_ignored(self, value: object) -> bool:
-        return value is self._agent or Speaker in type(value).__mro__  # `isinstance` is slow for an abstract class.
+        return value is self._agent or hasattr(type(value), "__agentbus_speaker__")
 
     def _content(self, value: object) -> CallArguments:
         content = CallArguments((dict, ()), self._agent, None, (), set(self._seen))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
@@ -33,6 +34,15 @@ class Period(NamedTuple):
 
     start_s: float
     end_s: float
+
+
+class Arguments(NamedTuple):
+    """The stored form of a call's plain values. turns.proto describes the fields."""
+
+    digest: bytes
+    times: Mapping[int, str]
+    function: str
+    text: str
 
 
 class Resolution(Enum):

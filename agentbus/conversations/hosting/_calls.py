@@ -15,9 +15,10 @@ from ...agents._handler_context import Context
 from ...errors import AgentBusError, AnswerBroken, AnswerCutOff, AnswerFiltered, ModelFailed, error_text
 from .._budgeted_calls import UsageMeter
 from .._chat_types import AnswerProgress, Scale, ToolDefinition, Usage, bytes_of
+from .._outages import causes
 from .._wire_messages import Part
 from ..budgets import Budget, Price, reserve
-from ..models._context_overflow_errors import NEGOTIABLE, causes, failure_type, status_of
+from ..models._context_overflow_errors import NEGOTIABLE, failure_type, status_of
 from ..models._server_dialects import LONGEST, Dialect, DialectNegotiation
 from ..models._stream_assembly import ABORTED, CUT_OFF, FILTERED, LengthGuard, ending_error, usage_of
 from ..tools._result_formatting import SECRET, cut, has_secrets

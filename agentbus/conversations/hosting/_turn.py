@@ -35,11 +35,11 @@ from ...errors import (
 )
 from .._chat_types import AROUND, IMAGE, Call, Image, ToolDefinition, bytes_of
 from .._durable_steps import goes_on
-from .._outages import outlasting, patient_step, rewinding
+from .._outages import causes, outlasting, patient_step, rewinding
 from .._paragraphs import Paragraphs
 from .._remote_errors import own_errors
 from .._wire_messages import Ask, Part
-from ..models._context_overflow_errors import causes, overflow_in
+from ..models._context_overflow_errors import overflow_in
 from ..sessions import Session, SessionFull
 from ..tools import Toolbox
 from ..tools._direct_call_approval import GATE

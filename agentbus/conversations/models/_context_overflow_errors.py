@@ -7,11 +7,12 @@ refusals have to be read too. This module is the only place that does so.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
 from ...errors import ModelFailed, ModelRefused, ModelUnavailable
+from .._outages import causes
 
 NEGOTIABLE = (400, 402, 413, 422)
 """The statuses with which servers refuse a field of a request, or its value."""
@@ -107,14 +108,6 @@ def status_of(error: BaseException) -> int | None:
         if status := next((value for value in found if isinstance(value, int)), None):
             return status
     return None
-
-
-def causes(error: BaseException | None) -> Iterator[BaseException]:
-    """Yield an error and up to 15 errors that led to it."""
-    for _ in range(16):
-        if error is not None:
-            yield error
-            error = error.__cause__ or error.__context__
 
 
 def overflow_of(refusal: str) -> ContextOverflow | None:

@@ -10,8 +10,8 @@ from typing import Any
 from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.message import DecodeError, Message
 
-from ...agents._repetition._call_arguments import Arguments
 from ...agents._repetition._codec import decode_resolution, encode_resolution
+from ...agents._repetition._model import Arguments
 from ...errors import AgentBusError, CheckpointInvalid
 from ...messaging._encoding._serialization import as_error, full_name, to_failure
 from ...wire.v1.failure_pb2 import Failure

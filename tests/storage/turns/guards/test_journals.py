@@ -13,8 +13,8 @@ from agentbus.storage.turns._journal_reader import JournalReader
 from agentbus.storage.turns._journal_store import JournalStore, agent_of
 from agentbus.storage.turns._journal_writer import TurnJournal, key_of
 from agentbus.storage.turns._machine import PartEntry, StepId, StepStarted, TurnClaimed, TurnEnded
-from agentbus.storage.turns._replay_state import ReplayState
 from agentbus.storage.turns._model import TurnLost
+from agentbus.storage.turns._replay_state import ReplayState
 from tests.entities.journal import simulated
 from tests.rare_moments import HeldCall
 from tests.storage.turns.world import Part
