@@ -64,6 +64,7 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
           - guides/entities.md
           - guides/idempotency.md
           - guides/entity-steps.md
+          - guides/receipts.md
           - guides/schedules.md
           - guides/turns.md
           - guides/turn-streaming.md
@@ -175,7 +176,6 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
   - Reference:
       - Overview: reference/README.md
       - API: reference/*
-      - idempotency-rules.md
       - turn-rules.md
       - stored-records.md
       - nats-permissions.md

@@ -15,8 +15,8 @@ from bench.refunds.shop import IDEMPOTENT, desk
 from .application import KEYS, Application, Hooked
 from .promises import Promise
 
-ONE_KEY = Promise("../idempotency-rules.md", "One question causes each tool's effect once")
-ONE_APPROVAL = Promise("../idempotency-rules.md", "one approval allows exactly one call")
+ONE_KEY = Promise("conversations.md", "one question therefore causes each tool's effect once")
+ONE_APPROVAL = Promise("conversations.md", "one approval allows exactly one call")
 IN_ORDER = Promise("conversations.md", "A session answers its messages one at a time, in order.")
 OWNED = Promise("conversations.md", "keeps the session while it waits for an approval, and through a crash")
 TOOLS = ("look", "pay", "transfer", "pay_cash")
