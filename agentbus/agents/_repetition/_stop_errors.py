@@ -18,7 +18,7 @@ from ._model import RecordedCall, Route
 CANNOT_REPEAT = "CannotRepeat"
 """The `HandlerFailed.error_type` of stopped work."""
 RECEIPT_EXPIRED = "ReceiptExpired"
-"""That of work which has stopped because a receiver may no longer recognize a repetition."""
+"""The error type of work that has stopped because a receiver may no longer recognize a repetition."""
 SHOWN_CHARACTERS = 300
 
 
@@ -33,7 +33,7 @@ def cannot_repeat(text: str, error_type: str = CANNOT_REPEAT) -> HandlerFailed:
 def undone_work(undo: str) -> HandlerFailed:
     """An earlier attempt has made the call `undo` while it handled an error."""
     return cannot_repeat(
-        f"an earlier attempt may have undone its work with {undo}, so a retry would skip calls that no longer hold. "
+        f"an earlier attempt may have undone its work with {undo}, so a retry would not redo that work. "
         "Undo work in a durable turn, or return after the undo instead of raising an error."
     )
 

@@ -10,9 +10,9 @@ needed if an earlier version of agentbus has stored the letter, and its handler 
 
 agentbus stops work whose retry differs from an earlier attempt, or that may have undone its own calls. The letter's
 reason shows the calls. Such work stops again unless its code has changed, or you decide how it continues. With
---recorded, the recorded calls stand, and replace the calls that differ. With --as-new, the calls that differ take
-effect in addition to the recorded ones, and undone work starts again with a new idempotency key. Both options also
-reach stopped work behind the handler's requests and jobs.
+--recorded, the recorded calls replace the calls that differ. With --as-new, the calls that differ take effect in
+addition to the recorded ones, and undone work starts again with a new idempotency key. Both options also apply to the
+handler's requests and jobs if their work has stopped.
 
 'drop' deletes dead letters permanently.
 

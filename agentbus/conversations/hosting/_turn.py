@@ -187,7 +187,7 @@ class HostedTurn:
         """Await ``work()``, which makes one model call or tool call, and return its result of JSON values.
 
         A resumed durable turn replays the stored result and chunks instead. `name` and `again` work as in
-        `step_in_pieces`. The work is repeated while its `model_call` meets an outage.
+        `step_in_pieces`. The work is repeated while its `model_call` fails because of an outage.
         """
         ctx = self.ctx
         if not isinstance(ctx, TurnContext):

@@ -52,9 +52,9 @@ ERROR_LENGTH = 400
 STOP_LENGTH = 1200
 """Replaces `ERROR_LENGTH` for a stopped turn, whose error shows two calls."""
 REMEDIES = {
-    "differs": "Continue the turn with `agentbus turn retry`. Pass --recorded if the recorded calls stand, or --as-new "
+    "differs": "Continue the turn with `agentbus turn retry`. Pass --recorded to keep the recorded calls, or --as-new "
     "if the differing or undone calls are new work.",
-    "expired": "If it is, continue the turn with `agentbus turn retry --force`.",
+    "expired": "To accept a repetition, continue the turn with `agentbus turn retry --force`.",
 }
 STEP_DEPTH = 8
 """The most levels of nested steps that are searched for an exception, because a chain of causes can be a cycle."""

@@ -31,8 +31,8 @@ def skipped_step(recorded: StepCalled) -> Exception:
 
 def ambiguous_step(recorded: StepCalled, new: StepCalled) -> Exception:
     return _error(
-        "steps with one name cannot be told apart, so a call may get the result or the key of another call. Recorded: "
-        "{}. New: {}. Name each step after its item, as in f'pay {{order.id}}'.",
+        "steps with one name cannot be distinguished, so a call may get the result or the key of another call. "
+        "Recorded: {}. New: {}. Name each step after its item, as in f'pay {{order.id}}'.",
         recorded,
         new,
     )

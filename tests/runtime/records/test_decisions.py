@@ -96,7 +96,7 @@ def test_decision_does_not_apply_to_work_that_has_only_failed():
 
     async def scenario(sim):
         shop = await Shop(sim, "handler", work).start()
-        with pytest.raises(ConfigurationError, match="exclude each other"):
+        with pytest.raises(ConfigurationError, match="cannot be combined"):
             await shop.retry(as_new=True, recorded=True)
         await shop.retry(as_new=True)
         assert "--recorded" in (await shop.letter()).reason

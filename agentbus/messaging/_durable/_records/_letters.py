@@ -56,7 +56,7 @@ class LetterRecord(NamedTuple):
 
 def unknown_calls(now_s: float) -> LetterRecord:
     """Return the record for an event that has been attempted, but whose origin can no longer be computed."""
-    return LetterRecord(b"", now_s, "the event could not be read, so they are unknown")
+    return LetterRecord(b"", now_s, "of unknown types, because the event could not be read")
 
 
 def returned_headers(job: Job | None) -> Mapping[str, str]:
@@ -105,7 +105,7 @@ def remedy(subjects: Subjects, number: int, headers: Mapping[str, str]) -> str:
     if headers[STOPPED_HEADER] == "expired":
         return f" To continue, run `{subjects.command(f'dead retry {number} --force')}`."
     command = subjects.command(f"dead retry {number} --recorded")
-    return f" To continue with the recorded calls, run `{command}`. To make the calls as new work, use --as-new."
+    return f" To continue with the recorded calls, run `{command}`. To treat the calls as new work, use --as-new."
 
 
 def decode_header(value: str) -> bytes:
