@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import re
+from hashlib import blake2b
 
 MASK = "[secret]"
 _KNOWN_FORMS = re.compile(
@@ -32,6 +33,17 @@ def mask_secrets(text: str) -> str:
     for pattern in sorted(_registered, key=len, reverse=True):  # A long secret may contain a shorter one.
         text = re.sub(pattern, MASK, text)
     return _KNOWN_FORMS.sub(MASK, text)
+
+
+def abbreviate_tokens(text: str) -> str:
+    """Shorten each word that may be a key or a token. Different words still look different."""
+
+    def abbreviate(word: re.Match[str]) -> str:
+        if not any(map(str.isdigit, word[0])):
+            return word[0]
+        return f"{word[0][:4]}...{blake2b(word[0].encode(), digest_size=2).hexdigest()}"
+
+    return _WORD.sub(abbreviate, text)
 
 
 def register_if_secret(path: str | os.PathLike[str]) -> None:

@@ -1,6 +1,7 @@
 """A retry repeats the calls of the earlier attempts before it makes a new one, or else its work stops."""
 
 import asyncio
+import re
 from contextlib import suppress
 from datetime import UTC, datetime
 from itertools import count
@@ -145,6 +146,17 @@ async def test_retry_with_other_content_stops_and_shows_both_calls(sim, send):
 @simulated
 async def test_every_kind_of_work_stops(sim, work):
     await check_that_other_content_stops(sim, request, work)
+
+
+@simulated
+async def test_listing_does_not_show_a_token(sim):
+    async def program(ctx, attempt):
+        await request(ctx, f"sk_live_abcdefghijklmnop{attempt}")
+        fail_first(attempt)
+
+    _, reason = await run(sim, program)
+    assert "abcdefgh" not in reason
+    assert len(set(re.findall(r"sk_l\.\.\.\w{4}", reason))) == 2
 
 
 @simulated

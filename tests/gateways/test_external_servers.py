@@ -77,7 +77,7 @@ async def test_mcp_tools_are_found_and_called_with_headers(url):
         assert [tool.name[:14] for tool in tools][:3] == ["forecast", "weather_today", "x" * 14]
         for tool in tools[:3]:
             assert await tool.call('{"city": "Oslo"}', caller.ctx) == "rain in Oslo"
-        assert await call(node, "key") == ToolResult(text="k", structured='{"result": "k"}')
+        assert await call(node, "key") == ToolResult(text="k", structured='{"result": "k"}', has_no_effect=True)
         assert (await call(node, "fail")).failed
         assert (await call(node, "forecast")).failed
         for arguments in ("[]", "{", "[" * 10_000):

@@ -28,6 +28,7 @@ from uuid import UUID
 
 from google.protobuf.message import Message
 
+from ..._text._secret_masking import abbreviate_tokens
 from ..._text._strings import clip
 from ._comparison import is_current_time
 from ._model import Arguments, Period
@@ -122,7 +123,7 @@ class CallArguments:
         """Return the form in which the journal keeps the plain values."""
         times = {position: self._plain[position] for position in self._times}
         text = " ".join(self._shown).replace("= ", "=").replace("( ", "(").replace(" )", ")")
-        text = clip(text, SHOWN_CHARACTERS).encode(errors="replace").decode()
+        text = clip(abbreviate_tokens(text.encode(errors="replace").decode()), SHOWN_CHARACTERS)
         return Arguments(self._digest_without(times), times, self.function, text)
 
     def equals(self, recorded: Arguments) -> bool:

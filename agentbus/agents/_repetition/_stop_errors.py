@@ -9,6 +9,7 @@ from google.protobuf.text_format import MessageToString
 
 from ..._support._failure_classification import FATAL
 from ..._support._simulation_hooks import report_stop
+from ..._text._secret_masking import abbreviate_tokens
 from ..._text._strings import clip
 from ...errors import AllFailed, HandlerFailed
 from ...messaging._durable._records._letters import Stop
@@ -117,4 +118,5 @@ def stop_of(error: BaseException) -> Stop:
 def _shown(route: Route, message: Message | None) -> str:
     if message is None:
         return str(route)
-    return f"{route} {{{clip(MessageToString(message, as_one_line=True, as_utf8=True), SHOWN_CHARACTERS)}}}"
+    content = abbreviate_tokens(MessageToString(message, as_one_line=True, as_utf8=True))
+    return f"{route} {{{clip(content, SHOWN_CHARACTERS)}}}"
