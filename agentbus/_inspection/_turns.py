@@ -22,7 +22,7 @@ from ..storage.turns._codec import (
 from ..storage.turns._failed_turns import RECORDS, describe_error, list_failed, read_data
 from ..storage.turns._journal_store import BUCKET
 from ..storage.turns._journal_writer import TurnJournal, key_of
-from ..storage.turns._machine import SLEEP, Outage, TurnClaimed, TurnEnded, TurnRetried
+from ..storage.turns._machine import SLEEP, CallOutage, TurnClaimed, TurnEnded, TurnRetried
 from ..storage.turns._parked_turns import wait_key
 from ..storage.turns._replay_state import ReplayState
 from ..storage.turns._sleeping import due_times_s
@@ -171,7 +171,7 @@ class TurnFinder:
             return _ended(summary, end.failure)
         if retry := next((each for each in entries if isinstance(each, TurnRetried)), None):
             return replace(summary, state="retrying", error=retry.error)
-        outages = {each.name: each.status for each in entries if isinstance(each, Outage)}
+        outages = {each.name: each.status for each in entries if isinstance(each, CallOutage)}
         if status := next(filter(None, outages.values()), None):
             return replace(summary, state="retrying", error=status)
         is_waiting = await self.bucket.get(wait_key(summary.agent, summary.id)) is not None

@@ -8,18 +8,18 @@ from contextlib import contextmanager
 from typing import NamedTuple
 
 
-class _Run(NamedTuple):
+class _SimulatedRun(NamedTuple):
     started_s: float
     on_stop: Callable[[Exception], object]
 
 
-_runs: list[_Run] = []
+_runs: list[_SimulatedRun] = []
 
 
 @contextmanager
 def simulating(on_stop: Callable[[Exception], object]) -> Generator[None]:
     """Mark the time for which a simulation runs. `on_stop` receives each error with which agentbus stops work."""
-    run = _Run(time.time(), on_stop)
+    run = _SimulatedRun(time.time(), on_stop)
     _runs.append(run)
     try:
         yield

@@ -18,14 +18,14 @@ from ._work_records import WorkRecords
 MESSAGE_VERBS = frozenset({"request", "stream", "gather", "delegate", "publish"})
 
 
-class Expiry(NamedTuple):
+class CallExpiry(NamedTuple):
     """The Unix time at which a receipt expires, and a description of its call."""
 
     time_s: float
     call: str
 
 
-async def first_expiry(port: Port, work: WorkRecords) -> Expiry | None:
+async def first_expiry(port: Port, work: WorkRecords) -> CallExpiry | None:
     """Return the expiry of the first receipt, or None if no repetition depends on a receipt."""
     calls = [
         call for call in work.calls() if call.has_effect and not call.sequence and call.route.verb in MESSAGE_VERBS
@@ -35,7 +35,7 @@ async def first_expiry(port: Port, work: WorkRecords) -> Expiry | None:
     expiries = [_expiry(call, reports.get(receiver), work.forced_s) for call, receiver in targets]
     for time_s in decode_former_sent(work.former_letter or b"").expiries_s:
         renewed_s = time_s if time_s > work.forced_s else work.forced_s + DEFAULT_RECEIPT_S
-        expiries.append(Expiry(renewed_s, "a message of an earlier version of agentbus"))
+        expiries.append(CallExpiry(renewed_s, "a message of an earlier version of agentbus"))
     return min(expiries, default=None)
 
 
@@ -49,7 +49,7 @@ def _receivers(call: RecordedCall) -> list[str]:
     return [name for name in names if name not in ("", "*")]
 
 
-def _expiry(call: RecordedCall, report: Pace.Receipts | None, forced_s: float) -> Expiry:
+def _expiry(call: RecordedCall, report: Pace.Receipts | None, forced_s: float) -> CallExpiry:
     keep_s = DEFAULT_RECEIPT_S
     renewed_until_s = 0.0
     if report is not None and call.route.name in report.entity_types:
@@ -59,4 +59,4 @@ def _expiry(call: RecordedCall, report: Pace.Receipts | None, forced_s: float) -
             renewed_until_s = call.answered_s + RENEWAL_SHARE * keep_s
     time_s = max(call.period.end_s + keep_s, renewed_until_s)
     route = call.route._replace(to=call.receiver or call.route.to)
-    return Expiry(time_s if time_s > forced_s else forced_s + keep_s, str(route))
+    return CallExpiry(time_s if time_s > forced_s else forced_s + keep_s, str(route))

@@ -32,7 +32,7 @@ from ...messaging._requests._sent_call import SENT_CALL
 from ...transports._interface import Job, Stored, StoredMessage
 from ._codec import decode_work, encode_work
 from ._decisions import Decision
-from ._expiry import MESSAGE_VERBS, Expiry, first_expiry
+from ._expiry import MESSAGE_VERBS, CallExpiry, first_expiry
 from ._model import CallRecord, Period, RecordedCall, Route
 from ._stop_errors import expired_receipt, unidentified_call, unverified_record
 from ._work_records import WorkRecords
@@ -86,7 +86,7 @@ class StoredRecords:
         self._has_begun = is_first
         self._superseding: WorkRecords | None = None  # the records of an attempt that runs at the same time
         self._known: frozenset[RecordedCall] = frozenset()  # the calls that were read, if the work is an old letter
-        self._unidentified: Expiry | None = None
+        self._unidentified: CallExpiry | None = None
         self._writing = asyncio.Lock()
         self._unsaved: dict[str, CallRecord] = {}
         self._saves = 0  # counts the calls of `save`
@@ -268,7 +268,7 @@ class StoredRecords:
         for call in record.changed - self._known:
             is_request = call.route.verb in MESSAGE_VERBS and call.route.verb != "publish"
             if is_request and not call.route.id and call.route.name not in former.request_types:
-                self._unidentified = Expiry(self._now_s(), f"{call.route} without an id")
+                self._unidentified = CallExpiry(self._now_s(), f"{call.route} without an id")
                 self.stop_error = self.stop_error or unidentified_call(call.route)
 
     async def _is_noticed(self, record: CallRecord) -> bool:

@@ -36,12 +36,12 @@ from ...wire.v1.turns_pb2 import (
     WithdrawTurn,
 )
 from ._machine import (
+    CallOutage,
     CallsChanged,
     ChunksAbandoned,
     Detail,
     Entry,
     HeldSession,
-    Outage,
     PartEntry,
     StepCalled,
     StepFailure,
@@ -138,7 +138,7 @@ def _write_detail(wire: TurnRecord.Entry, entry: Detail) -> None:
             cause = entry.cause and _step(entry.cause)
             values = _values(entry, step=_step(entry.step), cause=cause, resolution=encode_resolution(entry.resolution))
             wire.failed.CopyFrom(TurnRecord.Failed(**values))
-        case Outage():
+        case CallOutage():
             wire.outage.CopyFrom(TurnRecord.Outage(**_values(entry)))
         case CallsChanged():
             wire.calls.CopyFrom(entry.changes)
@@ -313,7 +313,7 @@ def _entry(wire: TurnRecord.Entry, what: str) -> Entry:
         case "failed":
             return _failure(wire.failed)
         case "outage":
-            return Outage(*(getattr(wire.outage, field.name) for field in fields(Outage)))
+            return CallOutage(*(getattr(wire.outage, field.name) for field in fields(CallOutage)))
         case "calls":
             return CallsChanged(wire.calls)
         case "retried":

@@ -20,7 +20,7 @@ from ...messaging._bus import Bus
 from ...messaging._durable._retry_policy import PATIENCE_S
 from ...observability._loggers import LogRateLimiter
 from ...runtime._durable._retry_delays import spread_delay_s
-from ._machine import Outage, StepCalled
+from ._machine import CallOutage, StepCalled
 from ._model import reasons_of
 from ._step_scope import current_scope, step_path
 from ._stop_errors import label_of
@@ -84,8 +84,8 @@ class OutageWait:
         self._began_s = ctx.clock()
         self.last = self._stored(step_path() + name)
 
-    def _stored(self, name: str) -> Outage:
-        return (self._facts and self._facts.replay.outages.get(name)) or Outage(name)
+    def _stored(self, name: str) -> CallOutage:
+        return (self._facts and self._facts.replay.outages.get(name)) or CallOutage(name)
 
     @property
     def attempts(self) -> int:
@@ -96,7 +96,7 @@ class OutageWait:
         """Record that the outage is over. A further outage has its own patience."""
         self._began_s = self._ctx.clock()
         if self.last.attempts:
-            self._record(Outage(self.last.name))
+            self._record(CallOutage(self.last.name))
 
     async def pause(self, error: Exception, *, is_bounded: bool = False) -> bool:
         """Wait until the next attempt is due, and return False if the caller must raise the error instead.
@@ -114,12 +114,12 @@ class OutageWait:
         self.reset()
         return False
 
-    async def _next_state(self, error: Exception, is_bounded: bool) -> Outage | None:
+    async def _next_state(self, error: Exception, is_bounded: bool) -> CallOutage | None:
         """Return the entry for a failed attempt, or None if no further attempt is allowed."""
         last = self.last
         first_s = last.first_s or self._began_s
         now_s = self._ctx.clock()
-        state = Outage(last.name, last.attempts + 1, last.unsafe_attempts + is_bounded, first_s)
+        state = CallOutage(last.name, last.attempts + 1, last.unsafe_attempts + is_bounded, first_s)
         latest_s = first_s + self._patience_s
         if self._facts is not None:
             latest_s = min(latest_s, self._facts.stored_s + await self._facts.waits.lifetime_s() - MARGIN_S)
@@ -139,7 +139,7 @@ class OutageWait:
             self._ctx.log.warning("a call waits out an outage", call=self._label, error=last_error, count=count, **turn)
         return replace(state, due_s=due_s, status=status, question=question)
 
-    def _pause_s(self, state: Outage, error: Exception, is_bounded: bool) -> float:
+    def _pause_s(self, state: CallOutage, error: Exception, is_bounded: bool) -> float:
         now_s = self._ctx.clock()
         if is_bounded:
             pause_s = spread_delay_s(state.unsafe_attempts)
@@ -149,7 +149,7 @@ class OutageWait:
             pause_s *= (1 + self._ctx.rng.random()) / 2  # Turns that have failed together must not retry together.
         return max(pause_s, retry_after_of(error).wait_s(now_s))
 
-    def _record(self, state: Outage) -> None:
+    def _record(self, state: CallOutage) -> None:
         self.last = state
         if self._facts is not None:
             self._facts.record(state)

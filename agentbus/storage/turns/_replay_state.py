@@ -16,11 +16,11 @@ from itertools import count
 from ...agents._repetition._codec import apply_changes
 from ...agents._repetition._model import CallRecord
 from ._machine import (
+    CallOutage,
     CallsChanged,
     ChunksAbandoned,
     Entry,
     HeldSession,
-    Outage,
     PartEntry,
     StepCalled,
     StepFailure,
@@ -48,7 +48,7 @@ class ReplayState:
         called_at, ended_at: Order the calls and the ends of the steps by their positions in the journal.
         records: The messages that the steps and tool calls have sent, by `CallRecord.path`.
         outages: The latest entry of each wait for an outage, by its name.
-        questions: The highest `Outage.question`.
+        questions: The highest `CallOutage.question`.
         reusing_paths: The paths of the steps that reuse a key, by `StepCalled.reused_key`.
         failures: The details of the steps that have failed or were cancelled.
         tool_calls: The recorded tool calls, by their own keys.
@@ -66,7 +66,7 @@ class ReplayState:
         self.called_at: dict[StepId, int] = {}
         self.ended_at: dict[StepId, int] = {}
         self.records: dict[str, CallRecord] = {}
-        self.outages: dict[str, Outage] = {}
+        self.outages: dict[str, CallOutage] = {}
         self.questions = 0
         self.reusing_paths: dict[str, list[str]] = {}
         self.failures: dict[StepId, StepFailure] = {}
@@ -106,7 +106,7 @@ class ReplayState:
                 self.ended_at.setdefault(entry.step, next(self._positions))
             case CallsChanged():
                 apply_changes(self.record(entry.changes.path), entry.changes)
-            case Outage():
+            case CallOutage():
                 self.outages[entry.name] = entry
                 self.questions = max(self.questions, entry.question)
             case ToolCalled():

@@ -1,6 +1,6 @@
 """Reports the outages of a turn to its caller, and finds out whether that caller still waits.
 
-A person must not wait for a model through a long outage. The turn therefore stores a numbered question in its `Outage`
+A person must not wait for a model through a long outage. So the turn stores a numbered question in a `CallOutage`
 entry. The reader that serves the caller finds the entry, and answers by storing the number beside the journal. The turn
 waits briefly for that answer. A later answer wakes the turn.
 """
@@ -22,7 +22,7 @@ from .._store_access import get_confirmed
 from ._journal_reader import JournalReader
 from ._journal_store import ENDED_S, JournalStore
 from ._journal_writer import key_of
-from ._machine import Outage
+from ._machine import CallOutage
 from ._parked_turns import wake_turn
 
 LEAVING_S = 0.2
@@ -62,7 +62,7 @@ async def watching_outages(
         with suppress(AgentBusError):  # The caller then waits for the next attempt.
             await answer(question)
 
-    def on_outage(outage: Outage) -> None:
+    def on_outage(outage: CallOutage) -> None:
         outages.pop(outage.name, None)
         if outage.attempts:
             outages[outage.name] = outage.status

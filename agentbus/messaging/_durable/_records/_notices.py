@@ -50,7 +50,7 @@ class _Notice(NamedTuple):
     stored: asyncio.Future[int]
 
 
-class _Source(NamedTuple):
+class _NoticeSource(NamedTuple):
     stream: str
     pattern: str
 
@@ -62,7 +62,7 @@ class _Search:
     block: int
     began_s: float = -inf
     found: dict[str, Stored] = field(default_factory=dict[str, Stored])
-    reached: dict[_Source, int] = field(default_factory=dict[_Source, int])
+    reached: dict[_NoticeSource, int] = field(default_factory=dict[_NoticeSource, int])
 
     def add(self, stream: str, message: StoredMessage) -> None:
         cause, _, rest = (message.headers or {}).get(WORK_HEADER, "").partition(" ")
@@ -155,19 +155,19 @@ class PublishingNotices:
     async def _search(self, search: _Search, sequence: int) -> None:
         subjects = self._bus.subjects
         streams = self._stream.streams
-        windows: list[tuple[int, _Source, float]] = []
+        windows: list[tuple[int, _NoticeSource, float]] = []
         pattern = self._stream.subject("*", "calls", self._scope, block_token(sequence), "*")
         for message in await self._stream.all_of(pattern):
             with suppress(DecodeError, UnicodeDecodeError, SubjectError):  # Any member can write a notice.
                 notice = PublishingNotice.FromString(message.body)
                 stream = outbox_name(subjects.realm) if notice.is_in_outbox and streams.place else streams.log
                 for each in subjects.durables(notice.type) if notice.type else ():
-                    windows.append((notice.after, _Source(stream, each), message.time_s + SEARCH_S))
+                    windows.append((notice.after, _NoticeSource(stream, each), message.time_s + SEARCH_S))
         for after, source, until_s in sorted(windows):
             start = max(after, search.reached.get(source, 0))
             search.reached[source] = await self._read_window(search, source, start, until_s)
 
-    async def _read_window(self, search: _Search, source: _Source, after: int, until_s: float) -> int:
+    async def _read_window(self, search: _Search, source: _NoticeSource, after: int, until_s: float) -> int:
         """Search the events that were stored up to a time, and return the position up to which all were read.
 
         A durable handler may lack the permissions for an ordered consumer, so this reads segments side by side.

@@ -32,7 +32,7 @@ FEWEST = 10
 BATCH_BYTES = 4 << 20
 
 
-class _Waiting(NamedTuple):
+class _QueuedWrite(NamedTuple):
     write: WriteAmong
     result: asyncio.Future[int]
 
@@ -47,7 +47,7 @@ class RecordStream:
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
         self.streams = DurableStreams(bus.transport, bus.subjects, StreamLimits())
-        self._waiting: list[_Waiting] = []
+        self._waiting: list[_QueuedWrite] = []
         self._writing = OwnedTasks()
         self._is_writing = False
         self._is_permitted: bool | None = None
@@ -100,14 +100,14 @@ class RecordStream:
         """Store a message as `Transport.store` does. The result is its sequence number."""
         result: asyncio.Future[int] = self._bus.loop.create_future()
         write = WriteAmong(subject=subject, body=body, expected=expected, among=among, ttl_s=ttl_s)
-        self._waiting.append(_Waiting(write, result))
+        self._waiting.append(_QueuedWrite(write, result))
         if not self._is_writing:
             self._is_writing = True
             self._writing.spawn(self._write_waiting(), "records of calls: write", context=Context())
         return result
 
     async def _write_waiting(self) -> None:
-        group: list[_Waiting] = []
+        group: list[_QueuedWrite] = []
         try:
             while group := self._take_group():
                 try:
@@ -121,7 +121,7 @@ class RecordStream:
             _fail([*group, *self._waiting], Closed("the node was closed while it recorded a call"))
             self._waiting.clear()
 
-    def _take_group(self) -> list[_Waiting]:
+    def _take_group(self) -> list[_QueuedWrite]:
         waiting = [each for each in self._waiting if not each.result.done()]
         count = size = 0
         while count < min(len(waiting), MAX_BATCH) and size < BATCH_BYTES:
@@ -130,7 +130,7 @@ class RecordStream:
         self._waiting = waiting[count:]
         return waiting[:count]
 
-    async def _write_batch(self, group: Sequence[_Waiting]) -> bool:
+    async def _write_batch(self, group: Sequence[_QueuedWrite]) -> bool:
         """Return False if the batch was refused, which one of its writes may have caused."""
         try:
             writes = [each.write for each in group]
@@ -142,10 +142,10 @@ class RecordStream:
                 each.result.set_result(acknowledgement.sequence)
         return True
 
-    async def _write_each(self, group: Sequence[_Waiting]) -> None:
+    async def _write_each(self, group: Sequence[_QueuedWrite]) -> None:
         await (self._write_one(group[0]) if len(group) == 1 else asyncio.gather(*map(self._write_one, group)))
 
-    async def _write_one(self, waiting: _Waiting) -> None:
+    async def _write_one(self, waiting: _QueuedWrite) -> None:
         try:
             try:
                 sequence = await self._store(waiting.write)
@@ -185,7 +185,7 @@ class RecordStream:
                 await grow_if_half_full(self._bus.transport, seen_spec(self._bus.subjects.realm, REPLICAS))
 
 
-def _fail(group: Sequence[_Waiting], error: AgentBusError) -> None:
+def _fail(group: Sequence[_QueuedWrite], error: AgentBusError) -> None:
     for each in group:
         if not each.result.done():
             each.result.set_exception(error)

@@ -38,7 +38,7 @@ class Leftovers:
 
 
 @dataclass(slots=True)
-class _Entry:
+class _PendingRemoval:
     leftovers: Leftovers
     due_s: float
     consumer: str = ""
@@ -51,18 +51,18 @@ class RecordSweeper:
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
         self._stream = bus.shared(RecordStream)
-        self._entries: dict[str, _Entry] = {}
+        self._entries: dict[str, _PendingRemoval] = {}
         self._task: asyncio.Task[None] | None = None
         self._is_closed = False
 
     def remove(self, leftovers: Leftovers) -> None:
         """Remove a record soon."""
-        self._add(_Entry(leftovers, -inf))
+        self._add(_PendingRemoval(leftovers, -inf))
 
     def remove_once_settled(self, leftovers: Leftovers, consumer: str, event: int, *, is_acknowledged: bool) -> None:
         """Remove a record after any process has settled the event with this sequence number."""
         due_s = self._bus.loop.time() + UNCONFIRMED_S if is_acknowledged else inf
-        self._add(_Entry(leftovers, due_s, consumer, event))
+        self._add(_PendingRemoval(leftovers, due_s, consumer, event))
 
     def keep(self, leftovers: Leftovers) -> None:
         """Cancel the removal of a record that another attempt has read."""
@@ -73,7 +73,7 @@ class RecordSweeper:
         self._is_closed = True
         cancel(self._task)
 
-    def _add(self, entry: _Entry) -> None:
+    def _add(self, entry: _PendingRemoval) -> None:
         self._entries[entry.leftovers.subject] = entry
         if len(self._entries) > MAX_ENTRIES:
             del self._entries[next(iter(self._entries))]
