@@ -61,7 +61,10 @@ async def _run_first(handler: Handler, message: Message, ctx: Context) -> Messag
         if pending.attempt is not None:
             await _finish_first(ctx, pending.attempt, None)
     except Exception:
-        ctx._attempt_ended(has_effect=pending.has_effect, has_failed=True)
+        # After an unknown earlier attempt, the caller must keep its record, so that its retry is not sent as a first.
+        records = None if pending.attempt is None else ctx._first_records()
+        is_superseded = records is not None and records.is_superseded
+        ctx._attempt_ended(has_effect=pending.has_effect or is_superseded, has_failed=True)
         raise
     finally:
         try:  # noqa: SIM105 - This runs for each message.

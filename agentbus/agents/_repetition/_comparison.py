@@ -6,6 +6,7 @@ that holds the current time in both attempts therefore counts as equal.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import date, datetime
 from hashlib import blake2b
 from typing import Any
@@ -68,6 +69,17 @@ def recorded_message(call: RecordedCall, like: Message) -> Message | None:
         return type(like).FromString(call.payload)
     except DecodeError:
         return None
+
+
+def closest_call(calls: Sequence[RecordedCall], message: Message) -> tuple[RecordedCall, Message | None]:
+    """Return the first of the calls that have the most fields in common with a message, and its content if readable."""
+    fields = _fields(message).items()
+
+    def equal_fields(candidate: tuple[RecordedCall, Message | None]) -> int:
+        recorded = {} if candidate[1] is None else _fields(candidate[1])
+        return sum(recorded.get(number) == value for number, value in fields)
+
+    return max(((call, recorded_message(call, message)) for call in calls), key=equal_fields)
 
 
 def differs_only_in_time(first: Message, first_period: Period, second: Message, second_period: Period) -> bool:

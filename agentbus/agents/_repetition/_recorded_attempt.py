@@ -26,16 +26,17 @@ from google.protobuf.message import Message
 
 from ..._support._failure_classification import FailureKind, classify
 from ..._support._repeatable_errors import never_began
+from ..._support._unknown_outcomes import has_led_to
 from ..._support._variable_block import VariableBlock
 from ..._text._strings import clip
 from ...errors import NotConnected, StorageFailed, error_text
 from ...messaging._encoding._serialization import as_error, serialize, to_failure
 from ...messaging._requests._sent_call import SENT_CALL, ReplyEffect, SentCall
 from ...transports._interface import Stored
-from ._comparison import differs_only_in_time, payload_digest, recorded_message, recorded_payload
+from ._comparison import closest_call, differs_only_in_time, payload_digest, recorded_message, recorded_payload
 from ._model import Period, RecordedCall, Resolution, Route
 from ._running import RUNNING, OutgoingCall
-from ._stop_errors import differing_call, skipped_call, undone_call, undone_work, unreadable_call
+from ._stop_errors import differing_call, skipped_call, undone_call, undone_work, unreadable_call, unused_call
 from ._stores import RecordStore
 
 T = TypeVar("T")
@@ -76,6 +77,7 @@ class RecordedAttempt:
         self.record = store.record(path)
         self.stop_error: Exception | None = None
         self._has_read_key = False
+        self._replaced: set[Route] = set()  # where a recorded call has replaced a differing one
         self._retried_numbers = count()
         self._made: dict[RecordedCall, None] = {}  # the calls of this attempt
         self._failed: set[RecordedCall] = set()  # those whose last try has ended with an error other than a refusal
@@ -157,9 +159,12 @@ class RecordedAttempt:
             skipped = [call for call in self._missing if repeated and call.number > min(repeated)]
             if skipped:
                 self.stop(skipped_call(skipped[0]))
+        for route in self._replaced if error is None else ():
+            if unused := self._standing(route):  # The retry skips items, so a replaced call was for another item.
+                self.stop(unused_call(unused[0]))
         if self.stop_error is not None:
             raise self.stop_error from None
-        last_refusal = next((call for call, refusal in self._refusals.items() if _has_led_to(refusal, error)), None)
+        last_refusal = next((call for call, refusal in self._refusals.items() if has_led_to(refusal, error)), None)
         has_forgotten = self.record.forget_unused_answers(last_refusal)
         if has_forgotten or self.record.undo or (error is not None and self.record.changed):
             await self._store.save(self.record)
@@ -312,14 +317,20 @@ class RecordedAttempt:
             if first is not None and differs_only_in_time(first, call.period, message, period):
                 calls.remove(call)
                 return call, first
-        for call in calls:
-            is_standing = call.resolution is Resolution.RECORDED and call.has_effect and call not in self._made
-            if is_standing and (first := recorded_message(call, message)) is not None:
-                calls.remove(call)
-                return call, first
-            if is_standing:
-                self.stop(unreadable_call(call))
-        return None
+        if not (standing := self._standing(route)):
+            return None
+        call, first = closest_call(standing, message)
+        if first is None:
+            self.stop(unreadable_call(call))
+            return None
+        calls.remove(call)
+        self._replaced.add(route)
+        return call, first
+
+    def _standing(self, route: Route) -> list[RecordedCall]:
+        """Return the unrepeated calls that an operator has chosen in place of differing ones."""
+        calls = (call for call in self._repeatable[route] if call.resolution is Resolution.RECORDED)
+        return [call for call in calls if call.has_effect and call not in self._made]
 
     async def _wait_for_missing(self, route: Route, message: Message) -> None:
         """Give other tasks the time to repeat the recorded messages, and stop the work if they do not."""
@@ -386,13 +397,3 @@ class RecordedAttempt:
         if effect is ReplyEffect.NONE and isinstance(result, Message):
             call.reply = serialize(result)
             await self._store.save(self.record)  # The next effect may be a read of the key, which cannot wait.
-
-
-def _has_led_to(cause: BaseException, error: BaseException | None) -> bool:
-    """Return whether `error` is `cause`, was raised while it was handled, or is a group that contains it."""
-    found = [] if error is None else [error]
-    for each in found:
-        members = cast("BaseExceptionGroup[BaseException]", each).exceptions if isinstance(each, ExceptionGroup) else ()
-        related = (each.__cause__, each.__context__, *members)
-        found += (other for other in related if other is not None and not any(other is known for known in found))
-    return any(each is cause for each in found)

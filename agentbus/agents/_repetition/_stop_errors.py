@@ -64,6 +64,14 @@ def skipped_call(recorded: RecordedCall) -> HandlerFailed:
     )
 
 
+def unused_call(recorded: RecordedCall) -> HandlerFailed:
+    """Recorded calls have replaced differing ones, but the retry has made fewer calls than the record has."""
+    return cannot_repeat(
+        f"the retry has made fewer calls of {recorded.route} than were recorded, so a call for another item may have "
+        "been replaced by a recorded one, and has not taken effect. Check the effects."
+    )
+
+
 def unreadable_call(recorded: RecordedCall) -> HandlerFailed:
     """An operator has chosen a recorded call that cannot be sent again."""
     return cannot_repeat(

@@ -98,6 +98,11 @@ class StoredRecords:
         """What `RecordSweeper` must remove after the work has ended."""
         return None if self._log is None else self._log.leftovers
 
+    @property
+    def is_superseded(self) -> bool:
+        """Whether a write has found the calls of an attempt that this one did not know."""
+        return self._superseding is not None
+
     def _now_s(self) -> float:
         return self._bus.clock_us() / 1e6
 

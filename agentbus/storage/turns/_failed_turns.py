@@ -52,8 +52,8 @@ ERROR_LENGTH = 400
 STOP_LENGTH = 1200
 """Replaces `ERROR_LENGTH` for a stopped turn, whose error shows two calls."""
 REMEDIES = {
-    "differs": "Continue the turn with `agentbus turn retry`. Pass --recorded to keep the recorded calls, or --as-new "
-    "if the differing or undone calls are new work.",
+    "differs": "Continue the turn with `agentbus turn retry`. Pass --recorded if the recorded calls have already done "
+    "this work, or --as-new if the differing or undone calls must take effect too, as for other items.",
     "expired": "To accept a repetition, continue the turn with `agentbus turn retry --force`.",
 }
 STEP_DEPTH = 8

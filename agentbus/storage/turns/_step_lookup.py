@@ -95,11 +95,16 @@ class StepLookup:
 
     def _replaced_step(self, found: Match, missing: list[StepCalled]) -> StepCalled:
         """Return the recorded step that an operator has put in the place of a differing call."""
-        for call in missing:
-            fits = found.call.ordinal is None if call.ordinal is None else call.step.name == found.call.step.name
-            if fits and call.resolution is Resolution.RECORDED:
-                return call
-        raise self._facts.stop(differing_step(missing[0], found.call))
+        fitting = [
+            call
+            for call in missing
+            if call.resolution is Resolution.RECORDED
+            and (found.call.ordinal is None if call.ordinal is None else call.step.name == found.call.step.name)
+        ]
+        if not fitting:
+            raise self._facts.stop(differing_step(missing[0], found.call))
+        namesakes = [call for call in fitting if call.step.name == fitting[0].step.name]
+        return max(namesakes, key=lambda call: len(_words(call) & _words(found.call)))
 
     async def wait_for_cancellation(self, found: Match) -> None:
         """Hold back a step without which the handler has continued, until the replay cancels the step again."""
@@ -111,3 +116,8 @@ class StepLookup:
             self._awaited_cancellations -= 1
         if found.call.resolution is None:
             raise self._facts.stop(uncancelled_step(found.call))
+
+
+def _words(call: StepCalled) -> set[str]:
+    """Return the values that a call shows. Calls for the same item have the most in common."""
+    return set(call.arguments.text.split()) if call.arguments else set()

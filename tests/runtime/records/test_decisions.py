@@ -9,7 +9,7 @@ from agentbus.errors import ConfigurationError
 from agentbus.messaging._durable._records._scope import REQUESTS
 from agentbus.testing import Simulation
 
-from .shop import NESTED, STORED, Entry, Page, Shop, publish, request
+from .shop import NESTED, STORED, Books, Entry, Order, Page, Shop, caller, publish, request
 
 pytestmark = pytest.mark.slow
 
@@ -147,3 +147,54 @@ def test_decision_that_arrives_again_does_not_continue_work_that_has_stopped_aga
         return generations
 
     assert Simulation(seed=1).run(scenario) == [0, 1, 1, 2]
+
+
+def test_recorded_call_replaces_the_call_for_the_same_item():
+    replies = {}
+
+    async def reordering(ctx, run):
+        for text in "ab" if run == 1 else "ba":
+            replies[text] = await request(ctx, text, blob=b"%d" % run)
+        if run == 1:
+            raise ConnectionError("down")
+
+    async def scenario(sim):
+        shop = await Shop(sim, STORED[0], reordering).start()
+        await shop.retry(recorded=True)
+        return await shop.web.dead_letters.ls()
+
+    assert not Simulation(seed=1).run(scenario)
+    assert replies == {"a": ["a"], "b": ["a", "b"]}
+
+
+def test_retry_that_skips_items_is_listed_although_recorded_calls_have_replaced_its_calls():
+    async def skipping(ctx, run):
+        for text in "ab" if run == 1 else "c":
+            await request(ctx, text)
+        if run == 1:
+            raise ConnectionError("down")
+
+    async def scenario(sim):
+        shop = await Shop(sim, STORED[0], skipping).start()
+        await shop.retry(recorded=True)
+        return (await shop.letter()).reason
+
+    assert "a call for another item may have been replaced" in Simulation(seed=1).run(scenario)
+
+
+@pytest.mark.parametrize("kind", NESTED)
+def test_receiver_continues_with_its_record_after_its_caller_has_lost_its_own(kind):
+    async def stamping(ctx, run):
+        await request(ctx, "paid", at_s=ctx.clock())
+
+    async def scenario(sim):
+        shop = Shop(sim, kind, stamping)
+        shop.web = await sim.node("web", agents={"books": Books(), "caller": caller(kind)})
+        await shop.add_worker()
+        for _ in range(2):  # The record of a finished handler is removed, and the broker forgets the event's id.
+            await shop.web.publish(Order(id="o"), durable=True, id="o")
+            await sim.sleep(130)
+        assert not await shop.web.dead_letters.ls()
+        return await shop.texts(), shop.runs <= 3
+
+    assert Simulation(seed=1).run(scenario) == (["paid"], True)

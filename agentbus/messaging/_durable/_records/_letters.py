@@ -105,7 +105,10 @@ def remedy(subjects: Subjects, number: int, headers: Mapping[str, str]) -> str:
     if headers[STOPPED_HEADER] == "expired":
         return f" To continue, run `{subjects.command(f'dead retry {number} --force')}`."
     command = subjects.command(f"dead retry {number} --recorded")
-    return f" To continue with the recorded calls, run `{command}`. To treat the calls as new work, use --as-new."
+    return (
+        f" If the recorded calls have already done this work, run `{command}`, which leaves out the new calls. "
+        "If the new calls must take effect too, as for other items, use --as-new."
+    )
 
 
 def decode_header(value: str) -> bytes:
