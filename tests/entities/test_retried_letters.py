@@ -9,8 +9,9 @@ import pytest
 
 from agentbus import Agent, HandlerFailed, Message, Refused, on, rpc
 from agentbus.entities import Entity, reminder
-from agentbus.errors import NoResponders
+from agentbus.errors import NoResponders, StorageFailed
 from agentbus.messaging._durable._records._letters import DECISION_HEADER, FORMER_HEADER, RECEIPTS_HEADER
+from agentbus.messaging._ports._sending_port import Port
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Simulation
 
@@ -199,14 +200,20 @@ def test_event_of_a_task_that_outlives_its_failed_handler_is_skipped():
     assert run(late_retry, partial(fail_meanwhile, work)) == ["refund"]
 
 
-def test_event_without_an_acknowledgement_is_published_again_and_makes_the_letter_expire():
+def test_event_without_an_acknowledgement_is_published_again_and_makes_the_letter_expire(monkeypatch):
+    store = Port.store_payload
+
+    async def lose_acknowledgement(*arguments):
+        await store(*arguments)
+        raise StorageFailed("no acknowledgement")
+
     async def work(ctx, number):
         if number > 3:
             results.append(await note(ctx, "k", "refund"))
-        else:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(0):
-                    await note(ctx, "k", "refund")
+            return
+        with monkeypatch.context() as patch, suppress(StorageFailed):
+            patch.setattr(Port, "store_payload", lose_acknowledgement)
+            await note(ctx, "k", "refund")
 
     async def scenario(office):
         assert (await office.letter()).receipts_until_s

@@ -261,7 +261,7 @@ class StoredRecords:
             raise self.stop_error
         self._unsaved[record.path] = record
         if self._saves or not await self._is_noticed(record):
-            await self._flush()
+            await self._bus.track_write(self._flush())
 
     def _check_former_letter(self, record: CallRecord) -> None:
         """An earlier format has listed the published events, but has sent most requests and jobs without an id."""

@@ -19,7 +19,7 @@ from ...errors import error_text
 from ...messaging._bus import Bus
 from ...messaging._durable._retry_policy import PATIENCE_S
 from ...observability._loggers import LogRateLimiter
-from ...runtime._durable._retry_delays import spread_delay_s
+from ...runtime._durable._retry_delays import RETRY_AFTER_JITTER, spread_delay_s
 from ._machine import CallOutage, StepCalled
 from ._model import reasons_of
 from ._step_scope import current_scope, step_path
@@ -147,7 +147,9 @@ class OutageWait:
             longest_s = max(STEADY_PAUSE_S, PAUSE_SHARE * (now_s - state.first_s))
             pause_s = min(FIRST_PAUSE_S * 2 ** min(state.attempts - 1, 20), longest_s)
             pause_s *= (1 + self._ctx.rng.random()) / 2  # Turns that have failed together must not retry together.
-        return max(pause_s, retry_after_of(error).wait_s(now_s))
+        if asked_s := retry_after_of(error).wait_s(now_s):
+            asked_s *= 1 + RETRY_AFTER_JITTER * self._ctx.rng.random()
+        return max(pause_s, asked_s)
 
     def _record(self, state: CallOutage) -> None:
         self.last = state

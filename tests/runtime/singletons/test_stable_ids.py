@@ -92,15 +92,15 @@ async def test_retry_stores_each_event_once_and_equal_events_of_one_run_stay_sep
         await ctx.publish(Receipt(), topic="copy", durable=True)
         await ctx.publish(Receipt(items=dict.fromkeys(names, 1)), durable=True)
         await ctx.publish(Receipt(text=bytes(1_200_000)), durable=True)
-        await ctx.publish(Receipt(text=b"attempt %d" % ctx.delivery.attempt), durable=True)
+        await ctx.publish(Receipt(text=b"last"), durable=True)
 
     node = Node(url) if signatures == "none" else member(url, "a", "shop", "books")
     async with node:
         await node.add(shop := Shop(publish_many, failures=1))
         await node.add(books := Books())
         await node.publish(Order(), durable=True)
-        await until(lambda: len(shop.times) == 2 and len(books.ids) >= 13)
-        assert await receipts(node) == len(set(books.ids)) == 13
+        await until(lambda: len(shop.times) == 2 and len(books.ids) >= 12)
+        assert await receipts(node) == len(set(books.ids)) == 12
         for each in books.ids:
             assert re.fullmatch(r"shop:\d+:\d+", each)
             assert {sent.id for sent in node.bus.causes.about(each) if sent} == {each}

@@ -210,7 +210,7 @@ async def test_a_handler_waits_until_its_work_is_stored(sim, work):
 async def test_a_turn_that_has_not_ended_is_delivered_again(sim, trouble):
     async def script(ctx):
         if clerk.runs == 1 and trouble == "a failed write":
-            HeldCall(ctx._journal, "_write").release(StorageFailed("no answer"))
+            HeldCall(ctx.steps.facts.journal, "_write").release(StorageFailed("no answer"))
         elif clerk.runs == 1:
             await (await journal_of(node)).take(TurnClaimed(ctx.event_id, "b"), first=False)
         yield Part(text="done")
