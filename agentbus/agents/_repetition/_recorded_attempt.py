@@ -36,7 +36,7 @@ from ...transports._interface import Stored
 from ._comparison import closest_call, differs_only_in_time, payload_digest, recorded_message, recorded_payload
 from ._model import Period, RecordedCall, Resolution, Route
 from ._running import RUNNING, OutgoingCall
-from ._stop_errors import differing_call, skipped_call, undone_call, undone_work, unreadable_call, unused_call
+from ._stop_errors import differing_call, dropped_call, skipped_call, undone_call, undone_work, unreadable_call
 from ._stores import RecordStore
 
 T = TypeVar("T")
@@ -77,7 +77,7 @@ class RecordedAttempt:
         self.record = store.record(path)
         self.stop_error: Exception | None = None
         self._has_read_key = False
-        self._replaced: set[Route] = set()  # where a recorded call has replaced a differing one
+        self._replaced: dict[Route, Message] = {}  # the latest messages that recorded calls have replaced
         self._retried_numbers = count()
         self._made: dict[RecordedCall, None] = {}  # the calls of this attempt
         self._failed: set[RecordedCall] = set()  # those whose last try has ended with an error other than a refusal
@@ -159,9 +159,9 @@ class RecordedAttempt:
             skipped = [call for call in self._missing if repeated and call.number > min(repeated)]
             if skipped:
                 self.stop(skipped_call(skipped[0]))
-        for route in self._replaced if error is None else ():
-            if unused := self._standing(route):  # The retry skips items, so a replaced call was for another item.
-                self.stop(unused_call(unused[0]))
+        for route, message in self._replaced.items() if error is None else ():
+            if self._standing(route):  # The retry skips items, so a replaced call was for another item.
+                self.stop(dropped_call(route, message))
         if self.stop_error is not None:
             raise self.stop_error from None
         last_refusal = next((call for call, refusal in self._refusals.items() if has_led_to(refusal, error)), None)
@@ -324,7 +324,7 @@ class RecordedAttempt:
             self.stop(unreadable_call(call))
             return None
         calls.remove(call)
-        self._replaced.add(route)
+        self._replaced[route] = message
         return call, first
 
     def _standing(self, route: Route) -> list[RecordedCall]:

@@ -64,11 +64,11 @@ def skipped_call(recorded: RecordedCall) -> HandlerFailed:
     )
 
 
-def unused_call(recorded: RecordedCall) -> HandlerFailed:
+def dropped_call(route: Route, message: Message) -> HandlerFailed:
     """Recorded calls have replaced differing ones, but the retry has made fewer calls than the record has."""
     return cannot_repeat(
-        f"the retry has made fewer calls of {recorded.route} than were recorded, so a call for another item may have "
-        "been replaced by a recorded one, and has not taken effect. Check the effects."
+        "the retry has made fewer calls than were recorded, so a call for another item may have been replaced. Not "
+        f"sent: {_shown(route, message)}. If your code has marked that item as finished, reset the mark."
     )
 
 

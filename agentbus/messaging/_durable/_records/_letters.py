@@ -104,10 +104,10 @@ def remedy(subjects: Subjects, number: int, headers: Mapping[str, str]) -> str:
         return ""
     if headers[STOPPED_HEADER] == "expired":
         return f" To continue, run `{subjects.command(f'dead retry {number} --force')}`."
-    command = subjects.command(f"dead retry {number} --recorded")
+    as_new, recorded = (subjects.command(f"dead retry {number} --{option}") for option in ("as-new", "recorded"))
     return (
-        f" If the recorded calls have already done this work, run `{command}`, which leaves out the new calls. "
-        "If the new calls must take effect too, as for other items, use --as-new."
+        f" If the new call is for another item, or redoes undone work, run `{as_new}`. Only if the recorded call has "
+        f"already done the same work, run `{recorded}`, which drops the new call."
     )
 
 
