@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+from collections.abc import Awaitable
 from contextlib import suppress
 from functools import partial
 
 from ..agents._agent_and_node_views import AgentView
 from ..agents._context_ids import may_be_repetition
 from ..agents._repetition._stored_records import StoredRecords
-from ..errors import Conflict, StorageFailed
+from ..errors import AgentBusError, Conflict, StorageFailed
 from ..messaging._durable._records._scope import InheritedRecords, RecordScope
 from ..messaging._durable._records._sweeper import RecordSweeper
 from ..transports._interface import storage_time_s
@@ -50,6 +51,11 @@ class EntityRecords:
             known = partition, InheritedRecords(self._bus, self.events), InheritedRecords(self._bus, self.requests)
             self._inherited[partition.number] = known
         return known
+
+    def first_listing(self, partition: Partition) -> Awaitable[None] | None:
+        """Return the listing of the records that a partition has inherited, unless it is done."""
+        inherited = self._inherited_by(partition)[1]
+        return None if inherited.is_listed else _try_listing(inherited)
 
     def prepare_event(self, lane: Lane, transaction: Transaction, *, was_attempted: bool) -> None:
         """Set the records of an event or a reminder. A crash in a first attempt leaves no count of attempts."""
@@ -92,3 +98,8 @@ class EntityRecords:
 
 async def _constant(content: bytes) -> bytes:
     return content
+
+
+async def _try_listing(inherited: InheritedRecords) -> None:
+    with suppress(AgentBusError):  # The attempt tries again, and counts the failure.
+        await inherited.has_any()

@@ -12,7 +12,6 @@ from .test_shared_ids import AFTER_THE_WINDOW_S, outcome
 from .wallets import DEBIT, Debit, Order, checkout, publish
 
 CONSUMER = "checkout--attempts-Order"
-ONE_KEY = (1, 1)
 FAR_FUTURE_S = 1e11
 
 
@@ -64,6 +63,7 @@ def test_event_of_a_job_keeps_its_key_in_a_replacement():
     class Worker(Agent):
         @cooperative(Order, Order)
         async def work(self, order, ctx):
+            winners.append(ctx.node)
             await publish(ctx)
             await asyncio.sleep(AFTER_THE_WINDOW_S)
             return order
@@ -73,15 +73,15 @@ def test_event_of_a_job_keeps_its_key_in_a_replacement():
             return 1.0
 
     async def scenario(sim, bank):
-        await sim.node("a", agents={"anna": Worker()})
+        for name in ("anna", "bert"):
+            await sim.node(name, agents={name: Worker()})
         job = asyncio.create_task(bank.delegate(Order(), Order, deadline_s=600))
         await sim.sleep(AFTER_THE_WINDOW_S - 1)
-        await sim.node("b", agents={"bert": Worker()})
-        sim.crash("a")
+        sim.crash(winners[0])
         await job
 
-    cents, _, keys = outcome(scenario)
-    assert (cents, keys) == ONE_KEY
+    winners = []
+    assert outcome(scenario) == (1, 2, 1)
 
 
 @pytest.mark.slow
@@ -92,7 +92,7 @@ async def test_event_from_before_the_migration_keeps_the_derivation_of_its_consu
     bank = await sim.node("bank")
     if record is not None:
         await bank.streams.ensure_seen()
-        await bank.transport.store(f"{bank.realm}.seen.old.reader.keys.{CONSUMER}", record, message_id="old")
+        await bank.transport.store(f"{bank.subjects.realm}.seen.old.reader.keys.{CONSUMER}", record, message_id="old")
     kinds = []
 
     async def act(ctx):

@@ -52,16 +52,17 @@ def test_record_is_removed_after_its_work(kind):
     assert Simulation(seed=1, limit_s=1e6).run(scenario) == {}
 
 
-def test_record_stays_while_the_broker_has_not_received_the_acknowledgement():
+def test_record_stays_while_the_broker_has_not_received_the_acknowledgement(monkeypatch):
     async def scenario(sim):
         async def work(ctx, run):
             await request(ctx, f"run {run}")
-            if run == 1:
-                sim.disconnect("n1")
+            monkeypatch.setattr(type(ctx._inbound.job), "ack", lambda job: None)
 
         shop = await Shop(sim, "handler", work).start()
-        await sim.sleep(3)
-        sim.reconnect("n1")
+        await sim.sleep(10)
+        monkeypatch.undo()
+        await sim.stop("n1")
+        await shop.add_worker()
         await shop.letter()
         return await shop.texts()
 

@@ -142,19 +142,19 @@ async def fail_sender_once(deployment, error):
     await deployment.finish()
 
 
-@scenario(*SENDERS)
+@scenario(*(kind for kind in SENDERS if kind is not TURN))  # An error outside all steps fails a turn for good.
 async def timeout(deployment):
-    """The sender's last call times out. The broker, the client, the turn's handler or the model repeats the work."""
+    """The sender's last call times out. The broker, the client, the step or the model repeats the work."""
     await fail_sender_once(deployment, TimeoutError)
 
 
-@scenario(*HANDLERS, ENTITY_REQUEST, TURN, STEP)
+@scenario(*HANDLERS, ENTITY_REQUEST, STEP)
 async def bug(deployment):
     """The sender raises an error once. Its event is delivered again, or the client reopens its turn."""
     await fail_sender_once(deployment, KeyError)
 
 
-@scenario(*HANDLERS, ENTITY_REQUEST, TURN)
+@scenario(*HANDLERS, ENTITY_REQUEST)
 async def retry_middleware(deployment):
     deployment.sender_options = {"middleware": [retry()]}
     await fail_sender_once(deployment, Busy)

@@ -61,6 +61,10 @@ class InheritedRecords:
         self.until_s = bus.clock_us() / 1e6 + CLOCK_MARGIN_S
         self.is_empty = False
 
+    @property
+    def is_listed(self) -> bool:
+        return self._tokens is not None
+
     async def has_any(self) -> bool:
         """List the records unless that has been done, and return whether there are any."""
         async with self._listing:
