@@ -84,14 +84,14 @@ class RecordedAttempt:
         self._refusals: dict[RecordedCall, BaseException] = {}
         self._earlier_count = len(self.record.calls)
         self.saves_positions = self._earlier_count > 0
-        self._missing = {
-            call: None for call in self.record.calls if call.must_be_repeated and call.route.verb != "step"
-        }
+        self._missing: dict[RecordedCall, None] = {}
         self._all_repeated: asyncio.Event | None = None  # created by the first message that waits
         # The calls that the next equal call repeats: those of earlier attempts, and those that have failed.
         self._repeatable: defaultdict[Route, list[RecordedCall]] = defaultdict(list)
         for call in self.record.calls:
             self._repeatable[call.route].append(call)
+            if call.must_be_repeated and call.route.verb != "step":
+                self._missing[call] = None
 
     def began_earlier(self, started_s: float) -> None:
         """Register that the attempt's code has started before this object was created, outside any `except` block."""
@@ -305,8 +305,9 @@ class RecordedAttempt:
 
     def _take_repeated(self, route: Route, payload: bytes, message: Message) -> tuple[RecordedCall, Message] | None:
         """Remove the recorded call that a message repeats from `_repeatable`, and return it with its content."""
-        calls = self._repeatable[route]
-        forms = (payload, payload_digest(payload)) if calls else (payload,)
+        if not (calls := self._repeatable.get(route)):
+            return None
+        forms = (payload, payload_digest(payload))
         for call in calls:
             if call.payload in forms:
                 calls.remove(call)

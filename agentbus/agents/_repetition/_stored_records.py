@@ -298,8 +298,8 @@ class StoredRecords:
             return False
         if not await notices.cover(job.sequence, call.route.name):
             return False
-        await self._open_log()
-        sending.headers = {WORK_HEADER: f"{job.sequence} {self._address}{' id' if call.route.id else ''}"}
+        address = RecordSeal(self._bus, self._port.source, self.origin).address  # A scope with notices has no secret.
+        sending.headers = {WORK_HEADER: f"{job.sequence} {address}{' id' if call.route.id else ''}"}
         return True
 
     async def _flush(self) -> None:
