@@ -28,6 +28,14 @@ settings.load_profile("steady")
 # Workers and the programs that tests start inherit these variables.
 os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
 os.environ.setdefault("OMP_NUM_THREADS", "1")
+# No test cuts the power, so the servers need not wait for the disk. See the fixture `default_sync`.
+os.environ.setdefault("AGENTBUS_SYNC_INTERVAL", "2m")
+
+
+@pytest.fixture
+def default_sync(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the test's servers sync each write, as they do for users."""
+    monkeypatch.delenv("AGENTBUS_SYNC_INTERVAL")
 
 
 @pytest.hookimpl(optionalhook=True)

@@ -15,10 +15,11 @@ from pathlib import Path
 from typing import NoReturn
 
 from .._concurrency._retry import repeat
+from .._support._disk_space import is_full
 from .._support._subjects import Subjects
 from ..errors import AgentBusError
 from ..transports._interface import Headers, Transport
-from ..transports.embedded._full_disk import POLL_S, is_full, low_space_warning
+from ..transports.embedded._full_disk import POLL_S, low_space_warning
 from ..transports.embedded._store_check import LOSSES, STORE
 from ._discovery_protocol import GROUPED, PROBLEMS, NodeProblem, node_metadata, problems_response
 

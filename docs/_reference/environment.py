@@ -64,6 +64,12 @@ VARIABLES = {
         "The nats-server binary that agentbus starts. It must be version 2.14 or newer. "
         "A wrapper script must use `exec`.",
     ),
+    "AGENTBUS_SYNC_INTERVAL": (
+        "`always`",
+        "The `sync_interval` of each server that agentbus configures. A duration such as `2m` makes tests and "
+        "benchmarks faster, but a power failure can then lose acknowledged writes. A running server and an existing "
+        "realm keep their setting.",
+    ),
     "AGENTBUS_RESTART_FILE": (
         "none",
         "Set by `run(healing=True)` on Windows, for the next restart. Do not set it yourself.",

@@ -78,7 +78,7 @@ async def test_ignored_options_are_named_in_warnings(tmp_path):
     assert new == ["--monitor-port", "--sync-interval"]
     config = tmp_path / "realm/servers/1/server.conf"
     assert str(16 << 30) in config.read_text()
-    config.write_text(config.read_text().replace("jetstream: {", 'jetstream: {"sync_interval": "always", '))
+    config.write_text(config.read_text().replace('"2m"', '"always"'))
     existing = await ignored("--realm-name x --host 127.0.0.2 --port 4223 --max-payload 3000000 --sync-interval always")
     assert existing == ["--realm-name", "--host", "--port", "--max-payload"]
 

@@ -80,7 +80,9 @@ async def terminals(tmp_path: Path) -> AsyncIterator[Terminals]:
 
 
 @pytest.mark.slow
-async def test_the_commands_of_the_page_set_up_a_cluster_with_a_node_and_a_dashboard(terminals: Terminals) -> None:
+async def test_the_commands_of_the_page_set_up_a_cluster_with_a_node_and_a_dashboard(
+    default_sync: None, terminals: Terminals
+) -> None:
     async with asyncio.timeout(WITHIN_S):
         *_, node = [await terminals.type(step) for step in steps("Set up the cluster")]
         assert "greeter" in json.loads(node)["agents"]
@@ -95,14 +97,14 @@ async def test_the_commands_of_the_page_set_up_a_cluster_with_a_node_and_a_dashb
         reply = await terminals.type(Step(OPERATOR, 'agentbus call --identity dashboard.id greeter StringValue "Ada"'))
         assert reply == '"Hello, Ada!"\n'
 
-        [setting] = re.findall(r"^1\. Remove `(.+?)` from", PAGE.read_text(), re.M)
+        [(old, new)] = re.findall(r"^1\. Replace `(.+?)` with `(.+?)` in", PAGE.read_text(), re.M)
         realm = terminals.folder / OPERATOR / "prod"
         assert syncing(realm) == [True] * 3
         for config in realm.glob("servers/*/server.conf"):
-            config.write_text(config.read_text().replace(setting, ""))
+            config.write_text(config.read_text().replace(old, new))
         await terminals.type(Step(OPERATOR, "agentbus realm push prod"))
         assert syncing(realm) == [False] * 3
 
 
 def syncing(realm: Path) -> list[bool]:
-    return ["sync_interval" in MachineFile.load(path).files["server.conf"] for path in realm.glob("*.server")]
+    return ['"always"' in MachineFile.load(path).files["server.conf"] for path in realm.glob("*.server")]

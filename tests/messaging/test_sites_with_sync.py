@@ -11,18 +11,10 @@ from bench._harness.waiting import until
 from tests.runtime.singletons.till import Fare, PlainTill, pay
 
 
-class SyncingNetwork(SiteNetwork):
-    async def start(self, place):
-        config = self.home(place) / "server.conf"
-        assert config.read_text().count('"store_dir"') == 1
-        config.write_text(config.read_text().replace('"store_dir"', '"sync_interval": "always", "store_dir"'))
-        await super().start(place)
-
-
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-async def test_new_site_with_sync_interval_always_copies_a_backlog_and_sends_a_large_event(tmp_path):
-    async with SyncingNetwork(tmp_path) as network:
+async def test_new_site_that_syncs_copies_a_backlog_and_sends_a_large_event(default_sync, tmp_path):
+    async with SiteNetwork(tmp_path) as network:
         async with network.node("hub", "office") as office:
             await pay(office, range(100))
         for place in (Placement("north"), Placement("hub", sites=("north",))):  # New sources start without a pause.

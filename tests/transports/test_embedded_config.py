@@ -82,8 +82,6 @@ def test_nats_server_takes_the_configuration(tmp_path: Path, name: str) -> None:
 
 
 def test_the_configuration_follows_from_options_and_folder() -> None:
-    assert render(ServerOptions(), Path("/a")) == render(ServerOptions(), Path("/a"))
-    assert "sync_interval" not in render(ServerOptions(), Path("/a"))
     assert "http" not in render(ServerOptions(), Path("/a"))
     assert "http" in render(ServerOptions(monitor_port=8222), Path("/a"))
 

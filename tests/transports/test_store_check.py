@@ -10,8 +10,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from agentbus._concurrency._tasks import background
+from agentbus._support import _disk_space
 from agentbus.cli.commands._server import _run_single
-from agentbus.transports.embedded import _full_disk
 from agentbus.transports.embedded._foreground_server import serve
 from agentbus.transports.embedded._log_relay import LogRelay
 from agentbus.transports.embedded._store_check import LOSSES, BadBlock, find_bad_blocks, preserve_blocks
@@ -101,7 +101,7 @@ async def test_single_server_restarts_only_when_its_full_disk_has_space_again(tm
         started_with.append(free)
         await asyncio.Event().wait()
 
-    monkeypatch.setattr(_full_disk, "free_bytes", lambda _: free)
+    monkeypatch.setattr(_disk_space, "free_bytes", lambda _: free)
     with capture_logs() as logs:
         async with background(_run_single(run, tmp_path), "server"):
             await until(lambda: started_with)

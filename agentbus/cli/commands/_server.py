@@ -46,6 +46,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 from time import time
 from typing import TYPE_CHECKING, Any
@@ -61,7 +62,8 @@ from agentbus.runtime._node import Node
 from agentbus.runtime._run_entry_point import until_stopped
 from agentbus.runtime._store_reporter import StoreReporter
 from agentbus.transports.embedded._config import ServerOptions, render, server_folder
-from agentbus.transports.embedded._foreground_server import ForegroundServer, serve
+from agentbus.transports.embedded._file_lock import ServerLock
+from agentbus.transports.embedded._foreground_server import ForegroundServer, reserve_folder, serve
 from agentbus.transports.embedded._full_disk import until_space_returns, wait_if_full
 from agentbus.transports.embedded._server_guardian import free_port, listen_once
 from agentbus.transports.embedded._store_check import STORE, find_bad_blocks, preserve_blocks
@@ -124,7 +126,8 @@ def configure(parser: ArgumentParser) -> None:
         "--sync-interval",
         type=_interval,
         metavar="TIME",
-        help="how often stored messages are flushed to disk; 'always' flushes each message before it is acknowledged",
+        help="how often stored messages are flushed to disk (default: $AGENTBUS_SYNC_INTERVAL, otherwise 'always', "
+        "which flushes each message before it is acknowledged)",
     )
     parser.add_argument(
         "--monitor-port",
@@ -247,15 +250,20 @@ def _options(arguments: Namespace) -> ServerOptions:
 async def _serve(arguments: Namespace, folder: Path, options: ServerOptions) -> int:
     configure_logs("warning")
 
-    async def run() -> None:
-        async with serve(folder, host=arguments.host, port=arguments.port, options=options) as server:
+    async def run(lock: ServerLock) -> None:
+        async with serve(folder, host=arguments.host, port=arguments.port, options=options, reservation=lock) as server:
             arguments.port = server.address.port  # Clients must find the server again after a restart.
             _tell(arguments, server)
             reporter = StoreReporter(folder, server.address.server_name)
             async with background(reporter.run(lambda: _connect(server)), "store reporter"):
                 await server.wait()
 
-    await until_stopped(_run_single(run, folder), "server")
+    async def run_in_reserved_folder() -> None:
+        await wait_if_full(folder)
+        async with reserve_folder(folder) as lock:
+            await _run_single(partial(run, lock), folder)
+
+    await until_stopped(run_in_reserved_folder(), "server")
     return 0
 
 

@@ -115,7 +115,6 @@ def create(
             cluster_port=routes[number],
             routes=[join_address(host, at) for host, at in zip(each, routes, strict=False)],
             log=log,
-            sync=servers > 1,
         )
         write_secret(where / "server.conf", config_text(settings))
     state = RealmState(public=public, layout=layout, servers=servers, disk_bytes=limits.disk_bytes, made_s=now_s)

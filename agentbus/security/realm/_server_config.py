@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, cast
 
+from ..._support._disk_sync import default_sync_interval, with_sync
 from ..._support._storage_defaults import HUB
 from ...messaging._sites._config_syntax import Settings, Verbatim, config_text, include, overridden
 from ...messaging._sites._site_server_config import PINGS, leaf_listener, server_name
@@ -23,9 +24,8 @@ _PINGS = {"ping_interval": "2s", "ping_max": 2}
 default of about 90 s, so that its clients can be reached on other servers."""
 _CLIENT_PINGS = {"ping_interval": "5s", "ping_max": 2}
 """A silent client is dropped after about 15 s instead of several minutes. Until then, it still gets requests."""
-_SYNC = {"sync_interval": "always", "max_outstanding_catchup": 4 << 20}
-"""The storage settings of a new cluster. A server that loses its power must not forget writes that it has acknowledged.
-The data for an empty replica must not delay the pings on a slow link, or the servers would drop each other."""
+_CATCH_UP = {"max_outstanding_catchup": 4 << 20}
+"""The data for an empty replica must not delay the pings on a slow link, or the servers would drop each other."""
 _MACHINE_TLS = {"cert_file": "machine/machine.pem", "key_file": "machine/machine.key", "ca_file": "machine/ca.pem"}
 _CERTIFICATE = {"cert_file": "../tls/server.pem", "key_file": "../tls/server.key"}
 _CONTROL_LINE_BYTES = 32768
@@ -98,7 +98,6 @@ def server(
     cluster_port: int = 0,
     routes: Sequence[str] = (),
     log: str = "",
-    sync: bool = False,
 ) -> Settings:
     """Return one server's configuration. Paths are relative to the folder in which the server starts.
 
@@ -107,7 +106,6 @@ def server(
         cluster_port: The port for connections from the other servers.
         routes: The other servers, ``HOST:PORT``.
         log: Its log file; empty for standard error.
-        sync: Whether each write is flushed to disk before it is acknowledged.
     """
     tls: dict[str, Any] = {
         **_CERTIFICATE,
@@ -124,7 +122,8 @@ def server(
             "store_dir": "./jetstream",
             "max_memory_store": limits.memory_bytes,
             "max_file_store": limits.disk_bytes,
-            **(_SYNC if sync else {}),
+            "sync_interval": default_sync_interval(),
+            **(_CATCH_UP if cluster else {}),
         },
         "max_connections": limits.connections,
         "max_payload": limits.payload,
@@ -205,7 +204,7 @@ def in_cluster(
         "host": host,
         "port": port,
         "cluster": _cluster(cluster, host, port + ROUTE_OFFSET, _tls_between_servers(settings), routes),
-        "jetstream": {**({} if "cluster" in settings else _SYNC), **settings["jetstream"]},
+        "jetstream": {**({} if "cluster" in settings else _CATCH_UP), **settings["jetstream"]},
     }
     if leaves := settings.get("leafnodes"):
         changed["leafnodes"] = {**leaves, "port": leaves["port"] + port - settings["port"]}
@@ -244,7 +243,7 @@ def for_machine(settings: Settings, address: str, pins: Sequence[str]) -> Settin
 def for_start(settings: Settings, sync_interval: str | None) -> Settings:
     """Return the configuration with which a machine starts its server. `sync_interval` replaces that setting."""
     # Report a server that is missing since the start as early as a lost one. By default, that takes an hour.
-    settings = {"connect_error_reports": ROUTE_ATTEMPTS, **settings}
+    settings = {"connect_error_reports": ROUTE_ATTEMPTS, **with_sync(settings)}
     if sync_interval is not None:
         settings["jetstream"] = {**settings["jetstream"], "sync_interval": sync_interval}
     return settings

@@ -21,11 +21,12 @@ from pathlib import Path
 from ..._concurrency._backoff import backoff_s
 from ..._concurrency._retry import retry
 from ..._concurrency._tasks import race
+from ..._support._disk_space import ENOUGH_BYTES, free_bytes
 from ..._support._file_operations import replace_file, sync_path
 from ...errors import AgentBusError, NotConnected, StorageFailed, Unauthorized
 from ...observability._grace_period import GracePeriod
 from ...observability._loggers import get_logger
-from ...transports.embedded._full_disk import ENOUGH_BYTES, POLL_S, free_bytes
+from ...transports.embedded._full_disk import POLL_S
 from ...transports.embedded._log_relay import LogRelay
 from ...transports.embedded._store_check import STORE, BadBlock, find_bad_blocks, preserve_blocks, stream_folders
 from ...transports.nats._quorum import responsive_servers

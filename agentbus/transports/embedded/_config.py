@@ -1,8 +1,7 @@
 """The options, the folder and the configuration file of an embedded nats-server.
 
-The configuration has two files. This module renders ``server.conf``, which depends only on the options and the folder,
-and contains no secrets. It includes ``run.conf``, which the guardian writes for each run with the address, name, user
-and password.
+The configuration has two files. This module renders ``server.conf``, which contains no secrets. It includes
+``run.conf``, which the guardian writes for each run with the address, name, user and password.
 
 Reference: https://docs.nats.io/running-a-nats-service/configuration
 """
@@ -11,22 +10,26 @@ from __future__ import annotations
 
 import json
 import re
+from contextlib import suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 from urllib.parse import unquote, urlsplit
 
+from agentbus._support._disk_space import free_bytes
+from agentbus._support._disk_sync import check_sync_interval, default_sync_interval
 from agentbus._support._file_operations import absolute_path_in_url
 from agentbus._support._state_folders import state_home
 from agentbus._support._validation import AtLeast, AtMost, check_settings
 from agentbus.errors import ConfigurationError, UnknownScheme
-from agentbus.transports.embedded._server_guardian import LOG, RUN_CONFIG
+from agentbus.transports.embedded._server_guardian import CONFIG, LOG, RUN_CONFIG
 from agentbus.transports.embedded._websocket_config import websocket
 
 DEFAULT_NAME = "default"
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
-_SYNC = re.compile(r"always|[1-9][0-9]*(ms|s|m|h)")
+_MIN_STORE_BYTES = 4 << 30
+"""The lowest default limit, so that a first start on a nearly full disk does not limit the server later."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,10 +38,11 @@ class ServerOptions:
 
     Attributes:
         max_payload: The maximum size of a message with its headers, from 1 KiB to 64 MiB. The default is 1 MiB.
-        sync_interval: How often JetStream syncs its files to disk, such as ``10s``. With ``always``, it syncs before
-            each acknowledgement. By default, nats-server syncs every two minutes.
+        sync_interval: How often JetStream syncs its files to disk, such as ``10s``. The default is
+            ``$AGENTBUS_SYNC_INTERVAL``, or else ``always``, which syncs each write before it is acknowledged.
         max_memory_bytes: The memory limit of JetStream. By default, nats-server uses up to 3/4 of the memory.
-        max_store_bytes: The disk limit of JetStream. By default, nats-server uses up to 3/4 of the free space.
+        max_store_bytes: The disk limit of JetStream. The default is 3/4 of the free space, but at least 4 GiB, and
+            at least the limit of the folder's previous server.
         monitor_port: The port on 127.0.0.1 for HTTP monitoring, which needs no password. It is off by default.
         websocket_port: The port on 127.0.0.1 for WebSocket connections from web pages. It is off by default.
         websocket_origins: The origins of the pages that may connect, such as ``http://localhost:3000``. By default, any
@@ -60,10 +64,8 @@ class ServerOptions:
 
     def __post_init__(self) -> None:
         check_settings(self)
-        if self.sync_interval is not None and not _SYNC.fullmatch(self.sync_interval):
-            raise ConfigurationError(
-                f"sync_interval is {self.sync_interval!r}; write 'always' or a duration such as '10s'"
-            )
+        if self.sync_interval is not None:
+            check_sync_interval(self.sync_interval, "sync_interval")
         if self.websocket_port is not None:
             websocket(self.websocket_port, self.websocket_origins)
 
@@ -76,19 +78,35 @@ def is_public(host: str) -> bool:
         return host.lower() != "localhost"
 
 
-def render(options: ServerOptions, folder: Path, *, public: bool = False) -> str:
+def storage_settings(folder: Path) -> dict[str, Any]:
+    """Return the ``jetstream`` block of the folder's running or previous server, or an empty dict."""
+    with suppress(OSError, ValueError):
+        if found := re.search(r"^jetstream: (\{.*\})$", (folder / CONFIG).read_text("utf-8"), re.MULTILINE):
+            return json.loads(found[1])
+    return {}
+
+
+def _default_store_bytes(folder: Path) -> int:
+    """Never lower the limit, because the streams have reserved their space, and no new stream would fit beside them."""
+    whole_gib = free_bytes(folder) * 3 // 4 >> 30
+    return max(_MIN_STORE_BYTES, whole_gib << 30, storage_settings(folder).get("max_file_store", 0))
+
+
+def render(options: ServerOptions, folder: Path, *, public: bool = False, store_bytes: int = 0) -> str:
     """Return the content of ``server.conf``. JSON strings are valid in nats-server's configuration language.
+
+    `store_bytes` replaces the default of `ServerOptions.max_store_bytes`, which changes with the disk's free space.
 
     A `public` server drops a silent client after 15 to 20 s, because the client's machine may have lost its power. On
     loopback, the kernel closes the connection of a dead process, and a silent client is usually paused in a debugger.
     """
-    store: dict[str, str | int] = {"store_dir": str(folder / "jetstream")}
-    if options.sync_interval is not None:
-        store["sync_interval"] = options.sync_interval
+    store: dict[str, str | int] = {
+        "store_dir": str(folder / "jetstream"),
+        "sync_interval": options.sync_interval or default_sync_interval(),
+        "max_file_store": options.max_store_bytes or store_bytes or _default_store_bytes(folder),
+    }
     if options.max_memory_bytes is not None:
         store["max_memory_store"] = options.max_memory_bytes
-    if options.max_store_bytes is not None:
-        store["max_file_store"] = options.max_store_bytes
     settings: dict[str, object] = {
         "max_payload": options.max_payload,
         "log_file": str(folder / LOG),

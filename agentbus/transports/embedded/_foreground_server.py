@@ -21,7 +21,7 @@ from agentbus._concurrency._platform import require_unix
 from agentbus._concurrency._process import ChildProcess
 from agentbus.errors import ConfigurationError, ServerFailed
 from agentbus.transports.embedded._config import ServerOptions, is_public, render, server_folder
-from agentbus.transports.embedded._file_lock import make_private, try_lock
+from agentbus.transports.embedded._file_lock import ServerLock, make_private, try_lock
 from agentbus.transports.embedded._guardian_launcher import (
     ServerAddress,
     answers,
@@ -90,6 +90,25 @@ class ForegroundServer:
 
 
 @asynccontextmanager
+async def reserve_folder(folder: Path) -> AsyncGenerator[ServerLock]:
+    """Keep other programs from starting a server in a folder. Raises `ServerFailed` if a server is running there.
+
+    A program that restarts its server needs this. Otherwise, a local node would start a server of its own in the gap.
+    """
+    where = await asyncio.to_thread(make_private, folder)
+    lock = try_lock(where / GUARDIAN_LOCK, shared=False)
+    if lock is None:
+        raise ServerFailed(
+            f"a server is already running in {where}. Stop the programs that use it, or choose another folder with "
+            "--data."
+        )
+    try:
+        yield lock
+    finally:
+        lock.forget()  # A guardian that is still stopping keeps the lock.
+
+
+@asynccontextmanager
 async def serve(
     folder: Path | None = None,
     *,
@@ -98,6 +117,7 @@ async def serve(
     options: ServerOptions | None = None,
     credentials: ServerCredentials | None = None,
     timeout_s: float = 10.0,
+    reservation: ServerLock | None = None,
 ) -> AsyncGenerator[ForegroundServer]:
     """Run a server for the duration of the ``async with`` block.
 
@@ -109,6 +129,7 @@ async def serve(
         options: The server's options, or None for the defaults.
         credentials: The login. By default, it is read from the folder, or generated and stored there with mode 0600.
         timeout_s: Seconds to wait for the server to start.
+        reservation: The result of `reserve_folder`, if the caller has reserved the folder.
 
     Raises:
         ServerFailed: The port or the folder is in use, or the server did not start. The message names the remedy.
@@ -121,14 +142,8 @@ async def serve(
         )
     where = await asyncio.to_thread(make_private, folder or server_folder())
     login = credentials or stored_credentials(where)
-    lock = try_lock(where / GUARDIAN_LOCK, shared=False)
-    if lock is None:
-        raise ServerFailed(
-            f"a server is already running in {where}. Stop the programs that use it, or choose another folder with "
-            "--data."
-        )
     stamp = failure_stamp(where)
-    try:
+    async with reserve_folder(where) if reservation is None else contextlib.nullcontext(reservation) as lock:
         write_private(str(where / CONFIG), render(options or ServerOptions(), where, public=is_public(host)))
         plan: Plan = {
             "binary": str(await asyncio.to_thread(find_server)),
@@ -139,8 +154,6 @@ async def serve(
             "password": login.password,
         }
         guardian = ChildProcess(spawn(where, lock, plan), stop_s=_STOP_S)
-    finally:
-        lock.forget()
     assert guardian.stdin is not None
     async with guardian:
         try:

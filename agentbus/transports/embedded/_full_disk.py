@@ -1,4 +1,4 @@
-"""Decide when a server's disk is nearly full or full, and when to restart a nats-server whose disk was full.
+"""Decide when a server's disk is nearly full, and when to restart a nats-server whose disk was full.
 
 After a failed write, nats-server stores nothing until a restart.
 """
@@ -7,44 +7,26 @@ from __future__ import annotations
 
 import asyncio
 import math
-import os
-import shutil
 from collections.abc import Callable
 from pathlib import Path
 
+from ..._support._disk_space import ENOUGH_BYTES, disk_usage, is_full
 from ...observability._loggers import get_logger
 
-FULL_BYTES, ENOUGH_BYTES = 1 << 20, 32 << 20
-"""A disk counts as full below the first amount of free space, until the second amount is free."""
 NEARLY_FULL_PERCENT = 80
 AMPLE_BYTES, AMPLE_NEARLY_FULL_PERCENT = 20 << 30, 90
 """This much free space holds a whole store of the default size, so such a disk gets the later warning."""
 POLL_S = 0.25
 
 
-def _nearest_existing(folder: Path) -> Path:
-    return next(each for each in (folder, *folder.parents) if each.exists())
-
-
-def free_bytes(folder: Path) -> int:
-    """Return the space that this process can use on a folder's disk. The folder need not exist."""
-    usage = shutil.disk_usage(_nearest_existing(folder))
-    return usage.total - usage.used if os.name == "posix" and os.geteuid() == 0 else usage.free
-
-
-def is_full(folder: Path, *, was_full: bool) -> bool:
-    """Return whether a folder's disk counts as full."""
-    return free_bytes(folder) < (ENOUGH_BYTES if was_full else FULL_BYTES)
-
-
 def low_space_warning(folder: Path) -> str:
     """Describe the usage of a folder's disk if the disk is nearly full. Otherwise, return an empty string."""
-    usage = shutil.disk_usage(_nearest_existing(folder))
+    _, used, free = disk_usage(folder)
     # Like df, leave out the blocks that are reserved for root. Some network file systems report no size.
-    percent = math.ceil(100 * usage.used / max(1, usage.used + usage.free))
-    if percent < (NEARLY_FULL_PERCENT if usage.free < AMPLE_BYTES else AMPLE_NEARLY_FULL_PERCENT):
+    percent = math.ceil(100 * used / max(1, used + free))
+    if percent < (NEARLY_FULL_PERCENT if free < AMPLE_BYTES else AMPLE_NEARLY_FULL_PERCENT):
         return ""
-    return f"{percent}% of the disk is used, and {usage.free >> 20:,} MiB are free"
+    return f"{percent}% of the disk is used, and {free >> 20:,} MiB are free"
 
 
 async def wait_if_full(folder: Path, *, write_failed: bool = False) -> bool:

@@ -28,6 +28,7 @@ import select
 import socket
 import sys
 import time
+from pathlib import Path
 
 if not __package__:  # The script needs the package's folder, but neither its `__init__` nor its dependencies.
     sys.modules["agentbus"] = type(sys)("agentbus")
@@ -36,6 +37,7 @@ if not __package__:  # The script needs the package's folder, but neither its `_
 from agentbus._concurrency._backoff import backoff_s
 from agentbus._concurrency._daemon import DaemonChild, detach, handle_signals, inherited_lock, kill_lock_holder
 from agentbus._concurrency._parent_death import parent_death_hook
+from agentbus._support._disk_space import is_full
 from agentbus._support._file_operations import (
     WINDOWS,
     is_file_at,
@@ -157,6 +159,7 @@ class Guardian:
         self._started_at = self._start_after = 0.0
         self._orphan_since = self._alone_since = 0.0
         self._failures = 0
+        self._is_disk_full = False
         self._users = open_file(USERS_LOCK, os.O_RDWR | os.O_CREAT)
         self._stopping = False
 
@@ -208,8 +211,16 @@ class Guardian:
                 self._publish(self._server.pid)
             elif now - self._started_at > START_S:
                 raise GuardianError(f"nats-server did not listen within {START_S:.0f} s")
+        elif self._has_space_again():
+            self._stop()  # The next step starts the server again.
         elif now - self._started_at > SETTLED_S:
             self._failures = 0
+
+    def _has_space_again(self) -> bool:
+        """After a failed write, nats-server stores nothing until a restart. A foreground server's owner restarts it."""
+        was_full = self._is_disk_full
+        self._is_disk_full = not self._plan["foreground"] and is_full(Path(), was_full=was_full)
+        return was_full and not self._is_disk_full
 
     def _start(self, now: float) -> None:
         lock = try_lock(SERVER_LOCK)

@@ -23,7 +23,14 @@ from typing import Self
 
 from agentbus._concurrency._daemon import EXTRA_START_S
 from agentbus.errors import ConfigurationError, ServerFailed
-from agentbus.transports.embedded._config import DEFAULT_NAME, ServerOptions, embedded_folder, render, server_folder
+from agentbus.transports.embedded._config import (
+    DEFAULT_NAME,
+    ServerOptions,
+    embedded_folder,
+    render,
+    server_folder,
+    storage_settings,
+)
 from agentbus.transports.embedded._file_lock import ServerLock, make_private, try_lock
 from agentbus.transports.embedded._guardian_launcher import (
     ServerAddress,
@@ -173,14 +180,21 @@ class EmbeddedServer:
     async def _start_if_gone(self) -> None:
         lock = try_lock(self._folder / GUARDIAN_LOCK, shared=False)
         if lock is not None:
-            config = self._config or render(self._options or ServerOptions(), self._folder)
+            try:
+                config = self._config or render(self._options or ServerOptions(), self._folder)
+            except BaseException:
+                lock.release()
+                raise
             await asyncio.to_thread(start_guardian, self._folder, lock, config)
 
     def _check_options(self) -> None:
         """Check the running server's options, and remember them in case this process has to restart the server."""
         config = (self._folder / CONFIG).read_text("utf-8")
         options = self._options
-        if options is not None and all(config != render(options, self._folder, public=each) for each in (False, True)):
+        limit = storage_settings(self._folder).get("max_file_store", 0)
+        if options is not None and all(
+            config != render(options, self._folder, public=each, store_bytes=limit) for each in (False, True)
+        ):
             raise ConfigurationError(
                 f"the embedded server in {self._folder} is already running with other options than {self._options}. "
                 "Use another name, or stop the programs that use it."

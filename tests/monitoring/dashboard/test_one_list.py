@@ -15,6 +15,7 @@ from agentbus._inspection._cluster_state import ClusterState, ServerStatus, Stre
 from agentbus._inspection._discovery import Service, read_problems
 from agentbus._inspection._problem_collector import current_problems
 from agentbus._inspection._queries import CommandConnection
+from agentbus._support import _disk_space
 from agentbus.errors import NoResponders
 from agentbus.messaging._durable._retention import EndangeredReader
 from agentbus.messaging._requests import _call_outcomes
@@ -83,7 +84,7 @@ async def test_failing_calls_and_a_nearly_full_bucket_are_only_warnings_of_clust
 def set_disk_usage(monkeypatch, used_gib, free_gib, reserved_gib=0):
     """Mounting a file system of a chosen size needs root, so only `make kubernetes` fills a real disk."""
     usage = SimpleNamespace(total=(used_gib + free_gib + reserved_gib) << 30, used=used_gib << 30, free=free_gib << 30)
-    monkeypatch.setattr(_full_disk, "shutil", SimpleNamespace(disk_usage=lambda _: usage))
+    monkeypatch.setattr(_disk_space, "shutil", SimpleNamespace(disk_usage=lambda _: usage))
     monkeypatch.setattr("agentbus.runtime._store_reporter.low_space_warning", _full_disk.low_space_warning)
 
 
@@ -173,7 +174,7 @@ async def test_single_server_reports_lost_messages_until_the_operator_accepts_th
 
 async def test_reporter_notices_a_failed_write_and_answers_only_to_inboxes(tmp_path, monkeypatch):
     set_disk_usage(monkeypatch, 10, 40)
-    monkeypatch.setattr(_full_disk, "free_bytes", lambda _: 5 << 20)
+    monkeypatch.setattr(_disk_space, "free_bytes", lambda _: 5 << 20)
     reporter, stray = StoreReporter(tmp_path, "shop-1", "shop", write_failed=lambda: True), []
     async with Node("memory://", realm="shop") as node:
         link = CommandConnection(node.transport, "test", "shop")

@@ -28,7 +28,7 @@ from tests.file_access import is_private
 
 
 @pytest.fixture
-def three(tmp_path, capsys):
+def three(default_sync, tmp_path, capsys):
     """The folder of a realm for the hosts a, b and c, and what `realm init` has printed."""
     assert main(["realm", "init", str(tmp_path / "prod"), *("--host=a", "--host=b", "--host=c"), "--json"]) == 0
     return RealmFolder(tmp_path / "prod"), json.loads(capsys.readouterr().out)

@@ -12,6 +12,9 @@ the nodes that are behind after a rotation or a revocation.
 
 The exit status is 1 if a problem is found.
 
+For the embedded server, and with DIR, the command reports a server that acknowledges writes before they are on disk,
+unless AGENTBUS_SYNC_INTERVAL allows that. Other servers do not show this setting to their clients.
+
 The command also reports servers without client pings, wrong clocks, missing enrollers, outdated machine files, and
 servers that need a restart to apply a new certificate or new limits. A node without agents does not answer, and is not
 checked. Without the folder, stream settings other than rollups are checked only for durable events and dead letters.
@@ -64,7 +67,14 @@ from ._gateway_checks import gateway_findings
 from ._isolation_checks import realm_rollup_findings, rollup_findings, uplink_findings
 from ._key_checks import key_findings, running_key_findings
 from ._member_checks import member_findings
-from ._server_checks import PING_ADVICE, enroller_findings, register_findings, server_findings
+from ._server_checks import (
+    PING_ADVICE,
+    SYNC_ADVICE,
+    embedded_sync_findings,
+    enroller_findings,
+    register_findings,
+    server_findings,
+)
 
 if TYPE_CHECKING:
     from agentbus.security._credentials import RealmFile
@@ -167,8 +177,12 @@ async def _check_link(arguments: Namespace) -> AsyncIterator[Problem]:
             with suppress(StorageFailed, Unauthorized):  # `_collect` reports these.
                 for finding in rollup_findings(await list_streams(link, realm, arguments.timeout)):
                     yield finding
-        elif not link.transport.url.startswith(("embedded:", "memory:")):
+        elif link.transport.url.startswith("embedded:"):
+            for finding in embedded_sync_findings(link.transport.url):
+                yield finding
+        elif not link.transport.url.startswith("memory:"):
             note(f"Client pings were not checked, because a client cannot read a server's settings. {PING_ADVICE}")
+            note(f"Syncing to disk was not checked either. {SYNC_ADVICE}")
         async for finding in _check_streams(link, realm, specs, starter, arguments.timeout, required=False, push=push):
             yield finding
         if identity is not None:

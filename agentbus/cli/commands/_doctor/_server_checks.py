@@ -1,4 +1,4 @@
-"""Check the servers' pings and clocks, and whether the enrollers run."""
+"""Check the servers' pings, clocks and syncing, and whether the enrollers run."""
 
 from __future__ import annotations
 
@@ -12,9 +12,11 @@ from typing import TYPE_CHECKING, Any
 from agentbus._concurrency._tasks import OwnedTasks
 from agentbus._inspection._discovery import Service
 from agentbus._inspection._problem_tracking import Problem, setup_problem
+from agentbus._support._disk_sync import ALWAYS, VARIABLE, default_sync_interval
 from agentbus._text._terminal_escaping import shell_command
 from agentbus.errors import ConnectionFailed
 from agentbus.messaging._sites._site_server_config import PING_INTERVAL_S
+from agentbus.transports.embedded._config import embedded_folder, storage_settings
 
 from .._realm._enroller_probe import any_enroller_runs
 
@@ -26,6 +28,7 @@ MAX_SKEW_S = 2.0
 MAX_SILENT_S = 30.0
 """A server should drop a silent client within this many seconds."""
 PING_ADVICE = 'Set ping_interval: "5s" and ping_max: 2 at the top level of the configuration of each server.'
+SYNC_ADVICE = "Set sync_interval: always in the jetstream block of each server, and restart the server."
 
 
 async def server_findings(
@@ -41,7 +44,29 @@ async def server_findings(
         (settings,) = await ask_servers(realm, ["$SYS.REQ.SERVER.PING.VARZ"], now_s, timeout_s)
         clocks = clock_findings(settings, asked_s, time())
         pings = ping_findings(settings, realm.folder)
-        return [*await drift, *clocks, *pings], settings
+        return [*await drift, *clocks, *pings, *sync_findings(settings, realm.folder)], settings
+
+
+def sync_findings(settings: Mapping[str, Mapping[str, Any]], folder: Path) -> Iterator[Problem]:
+    """Find the servers that acknowledge a write before it is on disk. `settings` has each server's ``VARZ`` report."""
+    push = shell_command("agentbus", "realm", "push", folder)
+    remedy = f"{SYNC_ADVICE} For a machine file, edit the files in {folder / 'servers'}, run {push}, and copy it again."
+    for name, running in sorted(settings.items()):
+        if (storage := running.get("jetstream", {}).get("config")) and not storage.get("sync_always"):
+            yield from _unsynced(f"Server {name}", remedy)
+
+
+def embedded_sync_findings(url: str) -> Iterator[Problem]:
+    """Check the shared server, which has the settings of the program that has started it."""
+    if storage_settings(embedded_folder(url)).get("sync_interval") != ALWAYS:
+        remedy = f"Stop all programs that use it, and start them without {VARIABLE} and --sync-interval."
+        yield from _unsynced("The embedded server", remedy)
+
+
+def _unsynced(server: str, remedy: str) -> Iterator[Problem]:
+    if default_sync_interval() == ALWAYS:  # Otherwise the user has accepted the risk.
+        problem = f"{server} acknowledges writes before they are on disk, so a power failure can lose them."
+        yield setup_problem("server", problem, remedy)
 
 
 def ping_findings(settings: Mapping[str, Mapping[str, Any]], folder: Path) -> Iterator[Problem]:

@@ -3,7 +3,8 @@
 All other code handles only the current format, and `RealmFolder` refuses older folders. The migration has three parts:
 
 1. `MigratingFolder` reads any stored form of ``realm.json`` as a current state, so its first write converts the folder.
-2. `prepare` gives a realm without machine files what these files need: a complete register, and client pings.
+2. `prepare` makes all servers sync their writes. It gives a realm without machine files what these files need: a
+   complete register, and client pings.
 3. After the caller has pushed the current permissions, `finish` updates the streams, and marks the folder as current.
 
 The mark is written last, and every step can be repeated. An interrupted migration is therefore simply run again.
@@ -18,10 +19,12 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
+from agentbus._support._disk_sync import with_sync
 from agentbus.errors import ConfigurationError, NotConnected, StorageFailed, Unauthorized
 from agentbus.messaging._durable._durable_streams import log_spec
 from agentbus.messaging._durable._realm_event_history import history_spec
-from agentbus.security._credentials import read_secret
+from agentbus.messaging._sites._config_syntax import config_text, parse_config
+from agentbus.security._credentials import read_secret, write_secret
 from agentbus.security.electorate import Electorate, verified_epoch_set
 from agentbus.security.electorate._codec import issuer_of
 from agentbus.security.electorate._model import EpochSet, Member
@@ -105,8 +108,15 @@ async def prepare(realm: MigratingFolder, now_s: int, *, register: Path | None =
         return
     realm.ca_key()  # Fail before anything is changed.
     await _check_certificate(realm, now_s)
-    if not realm.lacks_machine_files:
-        return
+    if realm.lacks_machine_files:
+        await _prepare_machine_files(realm, now_s, register, force=force)
+    for path in (*realm.folder.glob("servers/*/server.conf"), *realm.folder.glob("sites/*/server.conf")):
+        settings = parse_config(read_secret(path, "restore it from a backup"), path)
+        if (changed := with_sync(settings)) != settings:
+            write_secret(path, config_text(changed))
+
+
+async def _prepare_machine_files(realm: MigratingFolder, now_s: int, register: Path | None, *, force: bool) -> None:
     if await any_enroller_runs(realm):
         raise ConfigurationError(
             "the realm's enroller is still running, and would keep its own register. Stop the enroller, but not "

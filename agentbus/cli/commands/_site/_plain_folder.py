@@ -16,6 +16,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+from agentbus._support._disk_sync import with_sync
 from agentbus._support._file_operations import replace_file
 from agentbus._support._storage_defaults import HUB
 from agentbus._support._subjects import check_name
@@ -103,6 +104,15 @@ class PlainSiteFolder:
         _write(path, _HEAD + config_text(config))
         self.sites[name] = dict(options)
         self._save()
+        self._make_hub_sync()
+
+    def _make_hub_sync(self) -> None:
+        """Add ``sync_interval`` to the configuration of a hub that an earlier release has created."""
+        if (path := self.folder / HUB / "server.conf").exists():
+            settings = parse_config(path.read_text("utf-8"), path)
+            if (changed := with_sync(settings)) != settings:
+                _write(path, config_text(changed))
+                self.distribute_hub_config()
 
     def distribute_hub_config(self) -> None:
         """Explain how a changed configuration reaches the hub."""
@@ -139,7 +149,7 @@ class PlainSiteFolder:
 def _config(domain: str, host: str, port: int, leaves: Mapping[str, Any]) -> Settings:
     storage = {**_STORAGE, "domain": domain}
     settings = {"server_name": server_name(domain), "host": host, "port": port, "jetstream": storage}
-    return {**settings, "leafnodes": leaves, **PINGS}
+    return with_sync({**settings, "leafnodes": leaves, **PINGS})
 
 
 def _write(path: Path, text: str) -> None:
