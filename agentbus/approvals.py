@@ -159,7 +159,6 @@ class TurnCall:
         repeatable: Whether an approval that has been used also counts for further attempts with this key.
         description: See `call` of `KeepingDesk.keep_asking`.
         agent, turn, event: The turn's agent, the turn's id, and the id of the event that started the turn.
-        age_s: The age of the turn, which limits how long the call can wait.
     """
 
     key: str
@@ -168,7 +167,6 @@ class TurnCall:
     agent: str
     turn: str
     event: str
-    age_s: float
 
 
 @dataclass(frozen=True, slots=True)

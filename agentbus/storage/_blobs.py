@@ -23,7 +23,7 @@ def blob_size(blob: str) -> int:
     return int(blob.split("-")[1])
 
 
-def blob_writes(prefix: str, blob: str, data: bytes, ttl_s: float) -> list[Put]:
+def blob_writes(prefix: str, blob: str, data: bytes, ttl_s: float | None = None) -> list[Put]:
     keys = _keys(prefix, blob)
     size = ceil(len(data) / len(keys))
     return [Put(key, data[at * size : (at + 1) * size], ttl_s=ttl_s) for at, key in enumerate(keys)]

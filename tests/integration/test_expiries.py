@@ -6,9 +6,7 @@ import re
 import pytest
 
 from agentbus import StreamLimits
-from agentbus.conversations import Part
 from agentbus.messaging._durable._reader_records import ReaderRecords
-from agentbus.storage.turns import TurnNotFound
 from tests.entities.journal import Journal, lines, note, published
 from tests.runtime.singletons.till import Till, logged, pay
 from tests.security.approvals.refunds import DAY_S, EFFECTS, answer, assistant, decide_all, leave_waiting, outcome
@@ -41,6 +39,7 @@ async def test_request_ids_are_recognized_for_a_day(sim, host):
     shop = await Shop(sim, "journal", *ASSISTANT).start()
     for days, effects in (0, 1), (0.99, 1), (0.1, 2):
         await shop.pass_days(days, host)
+        await sim.sleep(120 if effects == 2 else 0)  # The next sweep removes the journal.
         assert await lines(shop.web, "k", "x", id="first") == ["x"] * effects
         assert await shop.ask("mail", id="first") == "done"
         assert EFFECTS.count("mail") == effects
@@ -86,47 +85,17 @@ async def test_key_continues_after_its_failing_event_has_expired(sim, host):
 
 
 @pytest.mark.parametrize("host", ["stopped", "crashed"])
-@pytest.mark.parametrize(("days", "refunds"), [(5.99, 1), (6.99, 0)])
+@pytest.mark.parametrize(("days", "refunds"), [(19.9, 1), (20.1, 0)])
 @simulated
-async def test_approval_waits_for_six_days(sim, host, days, refunds):
-    shop = await Shop(sim, *ASSISTANT, wait_s=30 * DAY_S).start()
+async def test_approval_waits_as_long_as_its_desk_allows(sim, host, days, refunds):
+    shop = await Shop(sim, *ASSISTANT, wait_s=20 * DAY_S).start()
+    await note(await shop.node("operator", {}, durable=StreamLimits(max_age_s=60 * DAY_S)), "k", "x")
+    await sim.stop("operator")
     turn = await leave_waiting(shop.web)
     await shop.pass_days(days, host)
     assert await decide_all(shop.web) == refunds
     assert ("done" if refunds else "in time") in await outcome(shop.web, turn)
     assert EFFECTS.count("refund") == refunds
-
-
-@pytest.mark.parametrize("host", ["stopped", "crashed"])
-@pytest.mark.parametrize("outages", [[7.1], [5, 2.1]])
-@simulated
-async def test_expired_turn_releases_its_approval_and_its_session(sim, host, outages):
-    shop = await Shop(sim, *ASSISTANT, wait_s=30 * DAY_S).start()
-    turn = await leave_waiting(shop.web)
-    for days in outages:  # A replay between two outages writes values that outlast the start of the journal.
-        await shop.pass_days(days, host)
-    with pytest.raises(TurnNotFound):
-        await shop.web.turn_state(turn, Part)
-    with pytest.raises(TurnNotFound):
-        await shop.web.cancel(turn)
-    assert not await decide_all(shop.web)
-    assert await shop.ask("hello") == "hello"
-    assert not EFFECTS
-
-
-@simulated
-async def test_follower_of_a_turn_fails_when_the_journal_expires(sim):
-    shop = await Shop(sim, *ASSISTANT, wait_s=30 * DAY_S).start()
-    async with shop.web.follow(await leave_waiting(shop.web), Part) as parts:
-
-        async def read_on():
-            async with asyncio.timeout(120):
-                return [part async for part in parts]
-
-        for days, error in (0, TimeoutError), (5, TimeoutError), (2.1, TurnNotFound):
-            await shop.pass_days(days, "stopped")
-            with pytest.raises(error):
-                await read_on()
 
 
 @simulated
@@ -235,6 +204,7 @@ async def test_deployments_leave_nothing_in_the_broker_after_a_month(sim, durabl
             await lines(shop.web, "k", "x", id=str(shop.deployments))
             await asyncio.gather(answer(shop.web, "refund", f"chat{shop.deployments}"), approve())
         await shop.pass_days(31, "stopped")
+        await sim.sleep(200)  # The journals are swept, and their markers expire.
         consumers = (await shop.web.transport.stream_state(shop.web.streams.log)).consumers
         return sorted(re.sub(r"host-\d+|(kept|copy)\..*", "", each) for each in await shop.stored()), consumers
 

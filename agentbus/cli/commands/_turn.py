@@ -2,8 +2,8 @@
 
 An ID is a turn's own id, or the id= of its request.
 
-'ls' lists the failed turns, and then the unfinished turns. A failed turn stays listed for seven days, unless it is
-retried or dismissed.
+'ls' lists the failed turns, and then the unfinished turns. A failed turn stays listed until it is retried or
+dismissed.
 
 'show' prints the names and errors of a turn's steps, but not their results, which can contain secrets. For a
 turn that is listed as failed, it also prints the request, whose fields have names only while the agent runs.

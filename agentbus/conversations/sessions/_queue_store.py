@@ -20,7 +20,7 @@ from ._queue_machine import QueuedTurn, TurnQueue, first_durable, with_turn
 MAX_TURNS = 256
 """Maximum turns in the queue of one session."""
 TURN_S = 7 * 86400.0
-"""The longest time that a durable turn may take."""
+"""The TTL of a queue without a durable turn, and of the unnamed session of a durable turn."""
 
 
 class _LocalQueues:
@@ -98,7 +98,7 @@ class QueueStore:
                 revision, old = await self._read(confirmed=True)
             while (new := edit(old)) != old:
                 with suppress(Conflict, OutcomeUnknown):
-                    ttl_s = TURN_S if new else FORGOTTEN_S
+                    ttl_s = None if any(each.durable for each in new) else TURN_S if new else FORGOTTEN_S
                     await self._bucket.update(self._key, encode_queue(new), revision, ttl_s=ttl_s)
                     break
                 tried = revision

@@ -53,12 +53,10 @@ def turn_call(ctx: Context, describe: Callable[[str], str]) -> TurnCall | None:
         agent = ctx.me
         turn = ctx.message_id
         event = ctx.event_id
-        age_s = ctx.age_s
     elif served is not None and served[0] == call.key and served[1].turn:  # A call within that call has another key.
         agent = ctx.sender
         turn = served[1].turn
         event = served[1].turn_event
-        age_s = served[1].turn_age_s
     else:
         return None
     return TurnCall(
@@ -68,7 +66,6 @@ def turn_call(ctx: Context, describe: Callable[[str], str]) -> TurnCall | None:
         agent=agent,
         turn=turn,
         event=event,
-        age_s=age_s,
     )
 
 

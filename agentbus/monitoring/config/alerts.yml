@@ -503,7 +503,7 @@ groups:
         labels: {"severity": "warning", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
-          description: "These turns may have done only part of their work. They stay listed for seven days, unless they are retried or dismissed."
+          description: "These turns may have done only part of their work. They stay listed until they are retried or dismissed."
           remedy: "Fix the cause, and then retry or dismiss the turns with agentbus turn."
       - alert: AgentbusToolFails
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"tool_failure\"}[2m]))"

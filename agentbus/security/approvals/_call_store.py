@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from hashlib import sha256
 from typing import NamedTuple
 
@@ -14,7 +15,8 @@ from ...storage import Bucket, Delete, Entry
 from ...storage._key_follower import BucketKeyFollower
 from ...storage._store_access import get_confirmed
 from ...storage.turns._end_notices import END_NOTICES, end_notice_key
-from ...storage.turns._journal_writer import KEEP_S
+from ...storage.turns._failed_turns import read_failed
+from ...storage.turns._journal_writer import key_of
 from ...transports._domains import storage_timeout_s
 from ...users import UserClaim
 from ._codec import KeptCall, decode_kept
@@ -23,6 +25,10 @@ BUCKET = "checkpoints"
 BUCKET_BYTES = default(256 << 20)
 PLACE = "calls"
 """The token between the agent's name and the call's digest in a key."""
+MARKER_S = 7 * 86400
+"""The TTL of a deletion marker."""
+STRAY_S = 3600.0
+"""Seconds between two searches for the calls of turns that are gone."""
 
 
 class KnownCall(NamedTuple):
@@ -73,6 +79,7 @@ class ApprovalStore:
         self.lock = asyncio.Lock()
         self._ctx = ctx
         self._keep_s = int(keep_s)
+        self._searched_s = ctx.now()
         self._taken: set[str] = set()
         self._bucket: Bucket | None = None
 
@@ -97,8 +104,24 @@ class ApprovalStore:
     def outdated(self) -> list[str]:
         """Return the keys in `known` that are of no further use. The watch does not report expiries."""
         now_us = self._ctx.clock() * 1e6
-        known = self.known.items()
-        return [key for key, call in known if now_us > (call.asked_us + KEEP_S * 1e6 if call.notice else call.until_us)]
+        return [key for key, call in self.known.items() if not call.notice and now_us > call.until_us]
+
+    async def remove_stray_calls(self) -> None:
+        """Delete the calls of turns that have neither a journal nor an entry in the list of failed turns.
+
+        The calls of a turn never expire. A dismissal has no end notice, and a notice can expire while no desk runs.
+        """
+        if self._ctx.now() < self._searched_s + STRAY_S:
+            return
+        self._searched_s = self._ctx.now()
+        for place, call in list(self.known.items()):
+            if call.notice and self._ctx.clock() - call.asked_us / 1e6 > STRAY_S:
+                with suppress(AgentBusError):  # The next search tries again.
+                    turn = KeptCall.FromString(call.value).turn
+                    bucket = await self.opened()
+                    journal = await get_confirmed(bucket, f"{key_of(turn.agent, turn.id)}.0")
+                    if journal is None and await read_failed(bucket, turn.agent, turn.id) is None:
+                        await self.remove(place, call.revision)
 
     def prefix(self, call: str, user: UserClaim) -> str:
         """Return the start of the storage keys of all calls that look alike. A number follows it."""
@@ -161,7 +184,7 @@ class ApprovalStore:
     async def remove(self, place: str, revision: int | None = None) -> None:
         """Delete a call. Raises the same errors as `keep`."""
         # The marker outlasts a stored answer, which a killed server could otherwise restore.
-        await (await self.opened()).commit([Delete(place, revision, ttl_s=max(KEEP_S, self._keep_s))])
+        await (await self.opened()).commit([Delete(place, revision, ttl_s=max(MARKER_S, self._keep_s))])
 
     async def claim(self, place: str, kept: KeptCall, revision: int) -> bool:
         """Take over a call that another node has stored, and return whether this node was first. Raises as `keep`."""
@@ -181,9 +204,9 @@ class ApprovalStore:
             (entry.key, kept, entry.revision) for entry in entries if (kept := decode_kept(entry.value)) is not None
         ]
 
-    def _ttl_s(self, kept: KeptCall) -> int:
+    def _ttl_s(self, kept: KeptCall) -> int | None:
         if kept.turn.key:
-            return KEEP_S
+            return None
         return self._keep_s if kept.answers else max(self._keep_s, int(kept.until_us / 1e6 - self._ctx.clock()))
 
     async def opened(self) -> Bucket:

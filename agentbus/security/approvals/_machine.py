@@ -49,7 +49,7 @@ class ApprovalsConfig:
     """Timeouts and limits for calls that wait for a person.
 
     Attributes:
-        wait_s: The longest wait, unless the requester stops earlier. A durable turn waits for at most six days.
+        wait_s: The longest wait, unless the requester stops earlier.
         keep_s: How long a model's tool call, or an answer without a waiting requester, is stored.
         pending: The maximum number of pending calls. Further calls fail with `Busy`.
         pending_each: The same limit for one sender.

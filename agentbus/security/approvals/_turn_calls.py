@@ -33,17 +33,13 @@ from ...storage._bucket_reserve import using_reserve
 from ...storage._store_access import read_confirmed
 from ...storage.turns._codec import TurnWoken, WakeTurn
 from ...storage.turns._end_notices import FAILED, end_notice_key
-from ...storage.turns._journal_writer import KEEP_S
-from ._call_store import KnownCall
+from ._call_store import MARKER_S, KnownCall
 from ._codec import AnswerRequest, KeptCall, decode_kept
 from ._machine import ApprovalsConfig, PendingApprovals
 from ._model import Call, Decided, Outcome
 from ._pending_call_conversion import call_for, error_of, facts, is_about
 from ._persistence import AT_ONCE, ApprovalRecovery
 
-LONGEST_WAIT_S = KEEP_S - 86_400.0
-"""The age of a turn at which its approvals expire, because it must learn of that while its journal still exists."""
-SHORTEST_WAIT_S = 1.0
 RETRY_S = 2.0
 REMEMBERED_ENDS = 65_536
 ENDED = "its turn has ended"
@@ -107,8 +103,7 @@ class TurnApprovals:
     async def _decision(self, question: Question, call: TurnCall) -> UndecidedCall | None:
         place, revision, kept = await self._find(question, call)
         turn = KeptCall.Turn(key=call.key, agent=call.agent, id=call.turn, event=call.event)
-        wait_s = min(self._config.wait_s, max(SHORTEST_WAIT_S, LONGEST_WAIT_S - call.age_s))
-        create = partial(self._create, place, revision, question, turn, wait_s)
+        create = partial(self._create, place, revision, question, turn)
         if kept is None:
             return await create(may_have_run=False)
         stored = self._recovery.call_of(kept)
@@ -161,19 +156,20 @@ class TurnApprovals:
         return free[0]
 
     async def _create(
-        self, place: str, revision: int, question: Question, turn: KeptCall.Turn, wait_s: float, *, may_have_run: bool
+        self, place: str, revision: int, question: Question, turn: KeptCall.Turn, *, may_have_run: bool
     ) -> UndecidedCall:
         if len(self.places) + self._creating >= self._config.stored:
             raise Busy(
                 f"{self._config.stored} calls of durable turns are already waiting for approval. Answer some, or "
                 "raise ApprovalsConfig.stored."
             )
+        wait_s = self._config.wait_s
         call = replace(call_for(question, self._ctx, self._ctx.now() + wait_s), may_have_run=may_have_run)
         kept = self._recovery.encoded(call, ())
         kept.turn.CopyFrom(turn)
         self._creating += 1
         try:
-            await (await self._store.opened()).update(place, kept.SerializeToString(), revision, ttl_s=KEEP_S)
+            await (await self._store.opened()).update(place, kept.SerializeToString(), revision)
         finally:
             self._creating -= 1
         self._list(place, kept)
@@ -182,7 +178,7 @@ class TurnApprovals:
 
     async def _write(self, place: str, kept: KeptCall, revision: int) -> None:
         with using_reserve():  # A full bucket gets room when calls are answered.
-            await (await self._store.opened()).update(place, kept.SerializeToString(), revision, ttl_s=KEEP_S)
+            await (await self._store.opened()).update(place, kept.SerializeToString(), revision)
 
     # -- the approver's side -----------------------------------------------------------------------------------------
 
@@ -293,7 +289,7 @@ class TurnApprovals:
         if has_failed is not None:
             is_answered = bool(kept.used_answers) or (kept.decided and not kept.withdrawn)
             if not (has_failed and is_answered):  # A retry reopens a failed turn, which then needs the answers.
-                await bucket.commit([Delete(place, revision, ttl_s=KEEP_S)])  # `_find` continues past the marker.
+                await bucket.commit([Delete(place, revision, ttl_s=MARKER_S)])  # `_find` continues past the marker.
         elif kept.decided:
             await self._ctx.request(WakeTurn(id=kept.turn.id), TurnWoken, to=kept.turn.agent)
         elif withdrawn and withdrawn != ENDED and not kept.used_answers:

@@ -25,8 +25,7 @@ If the caller gets the `StorageFailed` error "the turn was not accepted", the ha
 The journal is in the bucket ``checkpoints``, under the agent's name. That bucket is shared with sessions and
 checkpoints. While it is over three quarters full and cannot grow, new turns are refused with `Busy`. A turn whose
 journal exceeds 16 MiB ends with `PayloadTooLarge`. Any host of the agent removes a journal about an hour after its turn
-has ended. At the latest, a journal expires seven days after it was written. See docs/guides/idempotency.md for requests
-with ids, whose journals are kept for a day.
+has ended, or after a day if the request has an id. The journal of an unfinished turn never expires.
 
 See also `Node.follow`, `Node.cancel` and `Context.step`.
 """

@@ -71,7 +71,7 @@ async def admit_request(ctx: Context, identified: IdentifiedRequest | None = Non
     if identified is None or not await identified.is_known():
         refusal = Busy(
             f"agent {ctx.me!r} accepts no new turn, because the bucket {BUCKET!r} is over three quarters full. "
-            f"Try again when old journals have been removed, or {_remedy(ctx)}"
+            f"Try again when old journals have been removed, dismiss failed turns, or {_remedy(ctx)}"
         )
         usage.warn(ctx, refusal)
         raise refusal

@@ -18,6 +18,7 @@ from ._codec import decode_joined, decode_owner
 from ._earlier_owners import client_of_turn
 from ._journal_feed import JournalFeeds
 from ._journal_writer import TurnJournal, key_of
+from ._lost_journals import renew_unclaimed
 
 
 class FoundTurn(NamedTuple):
@@ -46,23 +47,26 @@ async def reserve_turn(
 
     `admit` is called before a journal is created, and may raise an error.
     """
+
+    async def found(turn: str) -> str:
+        on_found()
+        await renew_unclaimed(bus, bucket, key_of(agent, turn))
+        return turn
+
     if scope.is_client:
         earlier = _derived(chosen, ANY_CLIENT)
         if (owner := await _owner_of(bus, bucket, agent, earlier, scope)) and scope.owns(owner):
-            on_found()
-            return earlier
+            return await found(earlier)
     while True:
         # The derived id comes first, because its journal can outlive the first caller's journal.
         derived = _derived(chosen, scope.owner)
         while (owner := await _owner_of(bus, bucket, agent, derived, scope)) is not None:
             if owner == scope.owner:
-                on_found()
-                return derived
+                return await found(derived)
             derived = _derived(derived, scope.owner)
         owner = await _owner_of(bus, bucket, agent, chosen, scope)
         if owner is not None and scope.owns(owner):
-            on_found()
-            return chosen
+            return await found(chosen)
         if admit is not None:
             await admit()
         for turn in (chosen, derived) if owner is None else (derived,):

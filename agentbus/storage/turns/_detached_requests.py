@@ -18,12 +18,17 @@ from ...messaging._encoding._serialization import full_name
 from .._blobs import blob_deletions, blob_id, blob_writes, read_blob
 from ._codec import TurnAsked
 from ._journal_store import JournalStore
-from ._journal_writer import KEEP_S
+from ._journal_writer import key_of
 
 DETACHED_FORMAT = 2
 QUESTIONS = ("agentbus.wire.v1.Ask", "agentbus.wire.v1.AskModelOnce")
 INLINE_BYTES = 2048
 """A request stays in the log if it has at most this many bytes besides the text of the question."""
+
+
+def requests_key(journal: str) -> str:
+    """Return the key prefix of the detached requests that belong to the journal with this key prefix."""
+    return journal.replace(".turns.", ".requests.")
 
 
 class DetachedRequests:
@@ -41,9 +46,10 @@ class DetachedRequests:
         ):
             return 0
         bucket = await self._bus.shared(JournalStore).bucket()
-        prefix, blob = f"{ctx.me}.requests.{secrets.token_hex(12)}", blob_id(data, bucket.max_value)
+        prefix = f"{requests_key(key_of(ctx.me, asked.id))}.{secrets.token_hex(12)}"
+        blob = blob_id(data, bucket.max_value)
         try:
-            await bucket.commit(blob_writes(prefix, blob, data, KEEP_S))
+            await bucket.commit(blob_writes(prefix, blob, data))
         except StorageFull:
             return 0
         asked.format, asked.request, asked.request_prefix, asked.request_blob = DETACHED_FORMAT, b"", prefix, blob
@@ -62,6 +68,6 @@ class DetachedRequests:
 
     async def delete(self, asked: TurnAsked) -> None:
         if asked.request_blob:
-            with suppress(AgentBusError):  # it expires in any case
+            with suppress(AgentBusError):  # `JournalSweeper` removes it later.
                 bucket = await self._bus.shared(JournalStore).bucket()
                 await bucket.commit(blob_deletions(asked.request_prefix, asked.request_blob))

@@ -5,14 +5,12 @@ earlier, and consists mostly of chunks. A `FailedTurn` therefore refers to a blo
 the request, its cause and the steps. Both are stored under the agent's name, where the agent may write in every realm.
 
 The record is written after the journal's end, and before the turn's event is acknowledged, so a crash in between only
-delays it. All records expire after a week, and together take a limited share of the bucket.
+delays it. So does a full bucket. A record never expires.
 """
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import suppress
-from math import inf
 from traceback import format_exception
 
 from google.protobuf.message import DecodeError
@@ -22,10 +20,8 @@ from ..._support._storage_defaults import FORGOTTEN_S
 from ..._text._terminal_escaping import printable_lines
 from ...agents._handler_context import Context, bus_of
 from ...agents._repetition._stop_errors import stop_of
-from ...errors import AgentBusError, HandlerFailed, StorageFull, error_text
-from ...messaging._bus import Bus
+from ...errors import AgentBusError, HandlerFailed, StorageFailed, StorageFull, error_text
 from ...messaging._encoding._causes._codec import write_cause
-from ...transports._interface import Inspecting
 from .._blobs import blob_deletions, blob_id, blob_writes, read_blob
 from .._key_value_bucket import Bucket
 from .._store_access import get_confirmed, read_confirmed
@@ -33,8 +29,8 @@ from .._store_interface import Delete
 from ._codec import HEAD, FailedTurn, FailedTurnData, TurnAsked, TurnReceipt, encode
 from ._delivered_errors import is_error_delivered
 from ._failure_rules import is_deliberate, may_have_had_effect
-from ._journal_store import BUCKET_BYTES, JournalStore
-from ._journal_writer import KEEP_S, key_of
+from ._journal_store import JournalStore
+from ._journal_writer import key_of
 from ._machine import StepFinished
 from ._reopening import inherited_entries, is_final, is_lost
 from ._replay_state import ReplayState
@@ -42,12 +38,6 @@ from ._stop_errors import LISTED_TEXT
 
 RECORDS = "failed-turns"
 """The second token of a record's key."""
-ROOM_SHARE = 1 / 8
-"""The share of the bucket for the failed turns of all agents. Turns without an effect may fill only half of it."""
-RECORD_BYTES = 2048
-"""The room that a record counts for without its blob, which bounds the length of the list."""
-MEASURE_S = 30.0
-"""The least seconds between two measurements of the used room."""
 ERROR_LENGTH = 400
 STOP_LENGTH = 1200
 """Replaces `ERROR_LENGTH` for a stopped turn, whose error shows two calls."""
@@ -139,16 +129,14 @@ async def report_failure(
     )
     bus = bus_of(ctx)
     bucket = await bus.shared(JournalStore).bucket()
-    is_listed = await bus.shared(_FailureWriter).write(bucket, failed, _retry_data(ctx, asked, replay))
+    await _write(bucket, failed, _retry_data(ctx, asked, replay))
     if await _is_reopened(bucket, asked.receipt):  # The new turn may have looked for the record too early.
         await unlist(bucket, ctx.me, asked.id)
     elif had_effect:
         command = bus.subjects.command("turn ls")
-        remedy = f"Find the turn with `{command}`, and retry or dismiss it"
-        if not is_listed:
-            remedy = f"There is no room to list the turn. Retry or dismiss the failed turns that `{command}` shows"
         ctx.log.warning(
-            f"a turn has failed after it may have had an effect. {remedy}",
+            f"a turn has failed after it may have had an effect. Find the turn with `{command}`, and retry or "
+            "dismiss it",
             turn=asked.id,
             behavior=behavior,
             error=failed.error,
@@ -199,48 +187,13 @@ def _retry_data(ctx: Context, asked: TurnAsked, replay: ReplayState) -> bytes:
     return data.SerializeToString()
 
 
-class _FailureWriter:
-    """Writes a node's records while they have room. Between two measurements, it counts only its own writes."""
-
-    def __init__(self, bus: Bus) -> None:
-        self._bus = bus
-        self._measuring = asyncio.Lock()
-        self._measured_at = -inf
-        self._room_bytes = 0.0
-        self._used_bytes = 0
-
-    async def write(self, bucket: Bucket, failed: FailedTurn, data: bytes) -> bool:
-        """Store a record, without its blob if that does not fit. Return False if the record does not fit either."""
-        await self._measure(bucket)
-        key = _record_key(failed.agent, failed.id)
-        if not self._take(RECORD_BYTES, failed):
-            return False
-        if data and self._take(len(data), failed):
-            with suppress(StorageFull):
-                blob = blob_id(data, bucket.max_value)
-                for write in blob_writes(key, blob, data, KEEP_S):  # The broker limits the number of open batches.
-                    await bucket.commit([write])
-                failed.blob = blob
-                failed.size = len(data)
-        try:
-            await bucket.put(key, failed.SerializeToString(), ttl_s=KEEP_S)
-        except StorageFull:
-            return False
-        return True
-
-    def _take(self, size: int, failed: FailedTurn) -> bool:
-        if self._used_bytes + size > (self._room_bytes if failed.had_effect else self._room_bytes / 2):
-            return False
-        self._used_bytes += size
-        return True
-
-    async def _measure(self, bucket: Bucket) -> None:
-        async with self._measuring:
-            if self._bus.loop.time() - self._measured_at < MEASURE_S:
-                return
-            limit = 0
-            if isinstance(transport := self._bus.transport, Inspecting):
-                limit = (await transport.stream_state(bucket.stream)).limits.max_bytes
-            self._room_bytes = ROOM_SHARE * (limit if limit > 0 else BUCKET_BYTES)
-            self._used_bytes = sum(RECORD_BYTES + each.size for each in await list_failed(bucket))
-            self._measured_at = self._bus.loop.time()
+async def _write(bucket: Bucket, failed: FailedTurn, data: bytes) -> None:
+    key = _record_key(failed.agent, failed.id)
+    try:
+        if data:
+            failed.blob = blob_id(data, bucket.max_value)
+            for write in blob_writes(key, failed.blob, data):  # The broker limits the number of open batches.
+                await bucket.commit([write])
+        await bucket.put(key, failed.SerializeToString())
+    except StorageFull as error:  # Unlike this error, `StorageFailed` lets the turn's event wait.
+        raise StorageFailed(f"the failed turn {failed.id} is listed when there is room: {error}") from error

@@ -49,6 +49,6 @@ async def delete_values(
 ) -> None:
     """Delete a journal and `others`. Raises `Conflict` if `revision` is not the revision of the first value."""
     deletions = [Delete(f"{key}.{number}", None if number else revision, ttl_s=FORGOTTEN_S) for number in range(count)]
-    deletions += others
+    deletions[1:1] = others  # Only the first commit may conflict.
     for first in range(0, len(deletions), AT_ONCE):
         await store.commit(deletions[first : first + AT_ONCE])

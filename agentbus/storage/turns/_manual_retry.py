@@ -26,7 +26,6 @@ from .._store_access import read_confirmed
 from ._codec import RETRY_FORMAT, FailedTurn, FailedTurnData, RetryStarted, RetryTurn, TurnAsked, TurnReceipt
 from ._failed_turns import read_data, read_failed, unlist
 from ._journal_store import JournalStore
-from ._journal_writer import KEEP_S
 from ._retry_links import link_retry
 
 RECEIPTS_S = 86400
@@ -67,7 +66,7 @@ async def _retry_turn(_: object, request: RetryTurn, ctx: Context) -> RetryStart
     revision = await _receipt_revision(bucket, asked.receipt) if asked.receipt.place else None
     await (await journals.journal(ctx.me, asked.id)).begin(data.owner, receipt_key=asked.receipt.place)
     if revision is not None:  # The caller's next repetition joins the new turn.
-        await bucket.update(asked.receipt.place, asked.receipt.SerializeToString(), revision, ttl_s=KEEP_S)
+        await bucket.update(asked.receipt.place, asked.receipt.SerializeToString(), revision)
     topic = f"{ctx.me}.{failed.behavior}"
     await ctx._publish_durably(asked, topic, data.hops, cause, None, None)  # pyright: ignore[reportPrivateUsage]
     await link_retry(bucket, ctx.me, failed.id, asked.id)

@@ -41,7 +41,7 @@ class TurnLost(Conflict):
 class TurnNotFound(AgentBusError):
     """No turn with this id has started, or its journal was removed.
 
-    A journal is kept for at least an hour after its turn ends, but for at most seven days after the turn starts.
+    A journal is kept for at least an hour after its turn ends.
 
     `Node.follow` also raises this error for a turn that is still waiting for a process after 15 s. Such a turn is not
     lost, and runs later.
@@ -110,7 +110,7 @@ def missing(turn: str) -> TurnNotFound:
     """The error for a turn whose journal is not there."""
     return TurnNotFound(
         f"turn {turn!r} has not started, or its journal was removed. A journal is kept for at least an hour after "
-        "its turn ends, and for at most seven days after it starts. The id= of a request is not a turn's id. If the "
+        "its turn ends. The id= of a request is not a turn's id. If the "
         "method has a durable= function, pass the id that the function returns. Otherwise, pass the `id` attribute "
         "of the request's stream."
     )

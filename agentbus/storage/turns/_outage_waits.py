@@ -29,7 +29,7 @@ from ._waiting import LONG_S, SHORT_S, is_within_work
 from ._waiting_callers import wait_for_answer, was_answered
 
 MARGIN_S = 600.0
-"""The last attempt starts this long before the receipts of the first attempt expire, or before the turn expires."""
+"""The last attempt starts this long before the receipts of the first attempt expire."""
 UNSAFE_ATTEMPTS = 5
 """The most attempts that may each have had an effect without a key."""
 FIRST_PAUSE_S = 0.5
@@ -106,7 +106,7 @@ class OutageWait:
         Args:
             is_bounded: Whether the attempt counts towards `UNSAFE_ATTEMPTS`.
         """
-        if (state := await self._next_state(error, is_bounded)) is not None:
+        if (state := self._next_state(error, is_bounded)) is not None:
             self._record(state)
             if await self._wait_until_due():
                 return True
@@ -114,15 +114,13 @@ class OutageWait:
         self.reset()
         return False
 
-    async def _next_state(self, error: Exception, is_bounded: bool) -> CallOutage | None:
+    def _next_state(self, error: Exception, is_bounded: bool) -> CallOutage | None:
         """Return the entry for a failed attempt, or None if no further attempt is allowed."""
         last = self.last
         first_s = last.first_s or self._began_s
         now_s = self._ctx.clock()
         state = CallOutage(last.name, last.attempts + 1, last.unsafe_attempts + is_bounded, first_s)
         latest_s = first_s + self._patience_s
-        if self._facts is not None:
-            latest_s = min(latest_s, self._facts.stored_s + await self._facts.waits.lifetime_s() - MARGIN_S)
         if now_s >= latest_s - 0.001 or state.unsafe_attempts >= UNSAFE_ATTEMPTS or self._interrupted.is_set():
             return None
         question = 0
@@ -190,7 +188,7 @@ class StepOutage(OutageWait):
 
     async def failed(self, error: Exception, outcome: bytes, *, has_used_key: bool, is_bounded: bool) -> bool:
         """Record a failed attempt, and return whether another one may follow."""
-        if (state := await self._next_state(error, is_bounded)) is not None:
+        if (state := self._next_state(error, is_bounded)) is not None:
             self._record(replace(state, outcome=outcome, has_used_key=has_used_key))
         return state is not None
 

@@ -34,7 +34,7 @@ from ...messaging._bus import Bus
 from ...messaging._requests._request_call import DurableMethod
 from ...runtime._durable._durable_worker import DurableWorker
 from ...transports._interface import ConsumerSpec, Inspecting, Job, Redelivering, address_of
-from ...transports._stream_specs import DetailedPosition, StreamState
+from ...transports._stream_specs import DetailedPosition
 from .._bucket_reserve import using_reserve
 from .._key_follower import BucketKeyFollower
 from .._key_value_bucket import Bucket
@@ -42,7 +42,7 @@ from .._store_access import get_confirmed, read_confirmed
 from .._store_interface import Delete, Entry
 from ._codec import TurnAsked, WaitingTurn
 from ._journal_store import BUCKET, JournalStore
-from ._journal_writer import FORGOTTEN_S, KEEP_S, key_of
+from ._journal_writer import FORGOTTEN_S, key_of
 from ._recursive_turns import RecursiveTurns
 
 REDELIVERY_S = 3600.0
@@ -90,7 +90,7 @@ async def _send_wake_up(bus: Bus, bucket: Bucket, entry: Entry) -> None:
     wait = _decode(entry)
     wait.woken = True
     with using_reserve():  # A full bucket gets room when turns end.
-        await bucket.update(entry.key, wait.SerializeToString(), entry.revision, ttl_s=KEEP_S)
+        await bucket.update(entry.key, wait.SerializeToString(), entry.revision)
     if wait.address and isinstance(bus.transport, Redelivering):
         bus.transport.redeliver(wait.address)
 
@@ -145,7 +145,6 @@ class ParkedTurns:
         self._resident: set[str] = set()  # the turns that wait in their handlers here
         self._on_wake: dict[str, tuple[int, Callable[[], None]]] = {}  # by key, with the registered revision
         self._on_parked: dict[str, list[Callable[[], None]]] = {}  # by key
-        self._lifetime_s = 0.0  # `lifetime_s` at the last check, or 0
         self.recursion = RecursiveTurns(worker, DurableMethod(self._agent, self._behavior), self._resident)
 
     def start(self) -> None:
@@ -176,18 +175,6 @@ class ParkedTurns:
         """See `DurableWorker.is_stopping`."""
         return self._worker.is_stopping
 
-    async def lifetime_s(self) -> float:
-        """Return the age at which a turn loses its journal or its event."""
-        if not (self._known and self._lifetime_s) and isinstance(transport := self._bus.transport, Inspecting):
-            with suppress(AgentBusError):
-                await self._read_log_state(transport)
-        return self._lifetime_s or KEEP_S
-
-    async def _read_log_state(self, transport: Inspecting) -> StreamState:
-        log = await transport.stream_state(self._consumer.stream)
-        self._lifetime_s = min(log.limits.max_age_s or KEEP_S, KEEP_S)
-        return log
-
     async def revision(self, turn: str) -> int:
         """Return the revision that `register` would replace."""
         revision, _ = await read_confirmed(await self._bucket(), wait_key(self._agent, turn))
@@ -198,7 +185,7 @@ class ParkedTurns:
         bucket = await self._bucket()
         self._follower.retry_now()
         value = self._record(turn, job).SerializeToString()
-        return await bucket.update(wait_key(self._agent, turn), value, revision, ttl_s=KEEP_S)
+        return await bucket.update(wait_key(self._agent, turn), value, revision)
 
     def on_wake(self, turn: str, revision: int, wake: Callable[[], None]) -> None:
         """Call `wake` once when this revision of a turn's wait has been replaced."""
@@ -231,9 +218,7 @@ class ParkedTurns:
         wait = self._record(turn, job)
         wait.address = address_of(job)
         wait.until_s = until_s
-        await (await self._bucket()).update(
-            wait_key(self._agent, turn), wait.SerializeToString(), revision, ttl_s=KEEP_S
-        )
+        await (await self._bucket()).update(wait_key(self._agent, turn), wait.SerializeToString(), revision)
         job.retry(min(REDELIVERY_S, max(0.0, until_s - self._bus.clock_us() / 1e6)))
 
     async def admit(self, job: Job, message: TurnAsked, reset_attempts: Callable[[], Awaitable[None]]) -> bool:
@@ -329,7 +314,7 @@ class ParkedTurns:
                 remaining.add(method)
 
     async def _current(self, key: str, known: _KnownWait) -> Entry | None:
-        """Read a wait, unless it has changed. The watch misses expiries, so a missing wait is forgotten here."""
+        """Read a wait, unless it has changed. The watch misses purges, so a missing wait is forgotten here."""
         entry = await get_confirmed(await self._bucket(), key)
         if entry is None and self._known.get(key) == known:
             del self._known[key]
@@ -351,7 +336,7 @@ class ParkedTurns:
         if not isinstance(transport, Inspecting):
             return
         known = self._known.copy()  # A wait that is stored later may be newer than the state of the log.
-        log = await self._read_log_state(transport)
+        log = await transport.stream_state(self._consumer.stream)
         position = await transport.consumer_position(self._consumer.stream, self._consumer.name)
         first = log.first
         is_drained = False

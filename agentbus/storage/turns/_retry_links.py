@@ -7,13 +7,16 @@ from contextlib import suppress
 from ...errors import AgentBusError, StorageFull
 from .._key_value_bucket import Bucket
 from ._chosen_ids import FoundTurn
-from ._journal_writer import KEEP_S, key_of
+from ._journal_writer import key_of
+
+LINK_S = 7 * 86400
+"""The TTL of a link, which outlasts the journal of the failed turn."""
 
 
 async def link_retry(bucket: Bucket, agent: str, failed: str, retry: str) -> None:
     """Store the id of a retry that has been published."""
     with suppress(StorageFull):
-        await bucket.put(_key(agent, failed), retry.encode(), ttl_s=KEEP_S)
+        await bucket.put(_key(agent, failed), retry.encode(), ttl_s=LINK_S)
 
 
 async def latest_retry(bucket: Bucket, turn: FoundTurn) -> FoundTurn:

@@ -17,15 +17,11 @@ from collections import defaultdict, deque
 from itertools import chain
 from math import inf
 
-from ...errors import ConfigurationError
 from ._codec import decode_outcome, encode_outcome
 from ._machine import SLEEP, StepFinished, StepId
 from ._replay_state import ReplayState
 from ._step_runner import StepRunner
 from ._waiting import LONG_S, SHORT_S, is_within_work
-
-FINISH_S = 60.0
-"""The seconds of its lifetime that a turn must have left after a long sleep."""
 
 
 def due_times_s(replay: ReplayState) -> list[float]:
@@ -57,7 +53,6 @@ class TurnSleeps:
             await self._steps.order.wait_to_start()
             if not self._replay.has_finished(start):
                 due_s = self._clock() + seconds
-                await self._check_lifetime(seconds)
                 await self._store(start, [seconds, due_s])
         _, due_s = self._steps.outcome_of(start)
         await self._wait_until(due_s)
@@ -94,16 +89,6 @@ class TurnSleeps:
             seconds, _ = self._steps.outcome_of(step)
             found[seconds].append(step)
         return found
-
-    async def _check_lifetime(self, seconds: float) -> None:
-        age_s = self._clock() - self._steps.facts.stored_s
-        lifetime_s = await self._waits.lifetime_s()
-        if age_s + seconds + (FINISH_S if seconds > LONG_S else 0.0) > lifetime_s:
-            raise ConfigurationError(
-                f"ctx.sleep({seconds:.10g}) would outlast this durable turn, which must end within "
-                f"{lifetime_s / 86400:.3g} days of its request. For a longer wait, set a reminder with ctx.remind in "
-                "an entity."
-            )
 
     async def _store(self, step: StepId, value: list[float] | None) -> None:
         self._steps.raise_if_interrupted()

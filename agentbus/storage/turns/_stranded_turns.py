@@ -12,8 +12,11 @@ from .._bucket_reserve import using_reserve
 from .._key_value_bucket import Bucket
 from ._codec import WaitingTurn
 from ._end_notices import end_notice_step
-from ._journal_writer import KEEP_S, TurnJournal
+from ._journal_writer import TurnJournal
 from ._parked_turns import STRANDED_S, read_wait, wait_key
+
+PROBE_S = 7 * 86400
+"""The TTL of a probe, which nobody deletes if its method never returns."""
 
 
 async def is_method_gone(ctx: Context, bucket: Bucket, behavior: str) -> bool:
@@ -25,7 +28,7 @@ async def is_method_gone(ctx: Context, bucket: Bucket, behavior: str) -> bool:
         return ctx.clock() >= probe.probed_s + STRANDED_S
     probe = WaitingTurn(behavior=behavior, probed_s=ctx.clock())
     with using_reserve():  # A full bucket gets room when turns end.
-        await bucket.put(wait_key(ctx.me, name), probe.SerializeToString(), ttl_s=KEEP_S)
+        await bucket.put(wait_key(ctx.me, name), probe.SerializeToString(), ttl_s=PROBE_S)
     return False
 
 
@@ -33,7 +36,7 @@ async def can_await_rollback(journal: TurnJournal) -> bool:
     """Return whether a turn is unfinished, and has neither a session nor an approval that it could block."""
     try:
         replay = await journal.read()
-    except CheckpointInvalid:  # It has expired.
+    except CheckpointInvalid:  # It is damaged.
         return False
     return replay.ended is None and not replay.sessions and not replay.has_finished(end_notice_step(replay.event))
 

@@ -38,7 +38,7 @@ class OfferedTool(_message.Message):
     def __init__(self, name: _Optional[str] = ..., description: _Optional[str] = ..., schema: _Optional[str] = ..., timeout_s: _Optional[float] = ..., annotations: _Optional[str] = ..., output_schema: _Optional[str] = ..., approval_s: _Optional[float] = ...) -> None: ...
 
 class CallTool(_message.Message):
-    __slots__ = ("name", "arguments", "session", "user", "key", "durable", "turn", "turn_event", "was_submitted", "turn_age_s", "shared_key", "id_salt")
+    __slots__ = ("name", "arguments", "session", "user", "key", "durable", "turn", "turn_event", "was_submitted", "shared_key", "id_salt")
     class User(_message.Message):
         __slots__ = ("issuer", "subject")
         ISSUER_FIELD_NUMBER: _ClassVar[int]
@@ -55,7 +55,6 @@ class CallTool(_message.Message):
     TURN_FIELD_NUMBER: _ClassVar[int]
     TURN_EVENT_FIELD_NUMBER: _ClassVar[int]
     WAS_SUBMITTED_FIELD_NUMBER: _ClassVar[int]
-    TURN_AGE_S_FIELD_NUMBER: _ClassVar[int]
     SHARED_KEY_FIELD_NUMBER: _ClassVar[int]
     ID_SALT_FIELD_NUMBER: _ClassVar[int]
     name: str
@@ -67,10 +66,9 @@ class CallTool(_message.Message):
     turn: str
     turn_event: str
     was_submitted: bool
-    turn_age_s: int
     shared_key: bool
     id_salt: str
-    def __init__(self, name: _Optional[str] = ..., arguments: _Optional[str] = ..., session: _Optional[str] = ..., user: _Optional[_Union[CallTool.User, _Mapping]] = ..., key: _Optional[str] = ..., durable: bool = ..., turn: _Optional[str] = ..., turn_event: _Optional[str] = ..., was_submitted: bool = ..., turn_age_s: _Optional[int] = ..., shared_key: bool = ..., id_salt: _Optional[str] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., arguments: _Optional[str] = ..., session: _Optional[str] = ..., user: _Optional[_Union[CallTool.User, _Mapping]] = ..., key: _Optional[str] = ..., durable: bool = ..., turn: _Optional[str] = ..., turn_event: _Optional[str] = ..., was_submitted: bool = ..., shared_key: bool = ..., id_salt: _Optional[str] = ...) -> None: ...
 
 class ToolResult(_message.Message):
     __slots__ = ("text", "waits_for", "failed", "question_id", "structured", "not_called", "outcome_unknown", "inconclusive", "pending_s", "pending_approval", "has_no_effect")

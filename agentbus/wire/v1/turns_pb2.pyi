@@ -68,16 +68,6 @@ class TurnReceipt(_message.Message):
     request_id: bytes
     def __init__(self, place: _Optional[str] = ..., turn: _Optional[str] = ..., content: _Optional[bytes] = ..., key: _Optional[str] = ..., reopens: _Optional[str] = ..., first_event: _Optional[str] = ..., began_in_format_8: bool = ..., decision: _Optional[str] = ..., used_decision: _Optional[str] = ..., request_id: _Optional[bytes] = ...) -> None: ...
 
-class KeptTurn(_message.Message):
-    __slots__ = ("turn", "until_s", "size")
-    TURN_FIELD_NUMBER: _ClassVar[int]
-    UNTIL_S_FIELD_NUMBER: _ClassVar[int]
-    SIZE_FIELD_NUMBER: _ClassVar[int]
-    turn: str
-    until_s: float
-    size: int
-    def __init__(self, turn: _Optional[str] = ..., until_s: _Optional[float] = ..., size: _Optional[int] = ...) -> None: ...
-
 class TurnRecord(_message.Message):
     __slots__ = ("format", "entries", "owner", "chosen", "id", "joined", "reader_inbox", "receipt_key")
     class Entry(_message.Message):
@@ -395,7 +385,7 @@ class WaitingTurn(_message.Message):
     def __init__(self, id: _Optional[str] = ..., behavior: _Optional[str] = ..., sequence: _Optional[int] = ..., deliveries: _Optional[int] = ..., address: _Optional[str] = ..., until_s: _Optional[float] = ..., woken: bool = ..., probed_s: _Optional[float] = ...) -> None: ...
 
 class FailedTurn(_message.Message):
-    __slots__ = ("id", "agent", "behavior", "failed_s", "error", "had_effect", "may_have_compensated", "request_id", "blob", "size")
+    __slots__ = ("id", "agent", "behavior", "failed_s", "error", "had_effect", "may_have_compensated", "request_id", "blob")
     ID_FIELD_NUMBER: _ClassVar[int]
     AGENT_FIELD_NUMBER: _ClassVar[int]
     BEHAVIOR_FIELD_NUMBER: _ClassVar[int]
@@ -405,7 +395,6 @@ class FailedTurn(_message.Message):
     MAY_HAVE_COMPENSATED_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     BLOB_FIELD_NUMBER: _ClassVar[int]
-    SIZE_FIELD_NUMBER: _ClassVar[int]
     id: str
     agent: str
     behavior: str
@@ -415,8 +404,7 @@ class FailedTurn(_message.Message):
     may_have_compensated: bool
     request_id: bytes
     blob: str
-    size: int
-    def __init__(self, id: _Optional[str] = ..., agent: _Optional[str] = ..., behavior: _Optional[str] = ..., failed_s: _Optional[float] = ..., error: _Optional[str] = ..., had_effect: bool = ..., may_have_compensated: bool = ..., request_id: _Optional[bytes] = ..., blob: _Optional[str] = ..., size: _Optional[int] = ...) -> None: ...
+    def __init__(self, id: _Optional[str] = ..., agent: _Optional[str] = ..., behavior: _Optional[str] = ..., failed_s: _Optional[float] = ..., error: _Optional[str] = ..., had_effect: bool = ..., may_have_compensated: bool = ..., request_id: _Optional[bytes] = ..., blob: _Optional[str] = ...) -> None: ...
 
 class FailedTurnData(_message.Message):
     __slots__ = ("asked", "event", "cause", "hops", "owner", "errors")

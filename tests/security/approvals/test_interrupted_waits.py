@@ -151,16 +151,3 @@ async def test_turn_whose_method_no_copy_has_frees_its_session(sim, concurrency,
     else:
         with pytest.raises(HandlerFailed, match="durable method 'chat'"):
             await outcome(node, turn)
-
-
-@own_and_remote
-@simulated
-async def test_time_in_the_queue_counts_against_the_longest_wait(sim, remote, monkeypatch):
-    monkeypatch.setattr("agentbus.security.approvals._turn_calls.LONGEST_WAIT_S", 60.0)
-    node = await shop(sim, remote)
-    await leave_waiting(node)
-    second = asyncio.create_task(answer(node, "refund"))
-    await sim.sleep(40.0)
-    await decide_all(node)
-    assert "nobody answered in time" in await asyncio.wait_for(second, 25.0)
-    assert EFFECTS == ["refund"]

@@ -12,6 +12,7 @@ from agentbus._inspection._turns import TurnFinder
 from agentbus._lowlevel._speakers import UserSpeaker
 from agentbus.agents._handler_context import bus_of
 from agentbus.errors import DeadlineExceeded, StorageFailed, Unauthorized
+from agentbus.storage import Bucket
 from agentbus.storage.turns import _durable_rpc, _failed_turns
 from agentbus.storage.turns._failed_turns import dismiss
 from agentbus.storage.turns._manual_retry import request_retry
@@ -311,7 +312,7 @@ def test_record_is_written_after_a_storage_outage_unless_the_caller_has_retried(
         raise StorageFailed("the storage did not respond")
 
     async def scenario(office):
-        monkeypatch.setattr(_failed_turns._FailureWriter, "write", unavailable)
+        monkeypatch.setattr(_failed_turns, "_write", unavailable)
         assert await office.fail(id="t-7") == []
         if is_repeated:
             office.teller.error = None
@@ -345,18 +346,42 @@ def test_late_retry_needs_force_but_no_journal():
     run(scenario)
 
 
-def test_failed_turns_fill_only_their_share_of_the_bucket(monkeypatch):
+@pytest.mark.slow
+@pytest.mark.parametrize("request_id", [None, "t-7"])
+def test_failed_turn_stays_listed_for_months(request_id):
     async def scenario(office):
-        await office.fail()
-        _, large = await office.fail(note=bytes(10_000))
-        with pytest.raises(Refused, match="is not stored"):
-            await request_retry(office.desk, large)
-        await office.sim.sleep(_failed_turns.MEASURE_S)
-        assert len(await office.fail()) == 2
-        assert "no room" in office.warnings()[-1]["event"]
+        [failed] = await office.fail(id=request_id, note=bytes(10_000))
+        await office.sim.skip(60 * 86400)
+        assert await office.listed() == [failed]
+        if request_id:
+            office.teller.error = None
+            await office.web.request(Transfer(note=bytes(10_000)), Done, to="teller", id=request_id)
+        else:
+            await office.fix_and_retry(failed, force=True)
+        assert office.teller.calls == ["withdraw", "deposit"]
+        assert not await office.listed()
 
-    monkeypatch.setattr(_failed_turns, "ROOM_SHARE", 6000 / _failed_turns.BUCKET_BYTES)
     run(scenario)
+
+
+@pytest.mark.slow
+def test_turn_that_fails_in_a_full_bucket_is_listed_when_there_is_room(monkeypatch):
+    monkeypatch.setattr("agentbus.storage.turns._journal_sweeper.ENDED_S", 10.0)
+
+    async def main(sim):
+        bucket = await Bucket.open(await sim.node("first"), "checkpoints", max_bytes=1 << 20)
+        await bucket.put("ballast", bytes(700 << 10))
+        office = Office()
+        await office.open(sim)
+        assert not await office.fail(note=bytes(400 << 10))
+        await bucket.put("more", bytes(220 << 10))
+        await sim.sleep(130)
+        await bucket.delete("ballast")
+        await sim.sleep(60)
+        await office.fix_and_retry(*await office.listed())
+        assert office.teller.calls == ["withdraw", "deposit"]
+
+    Simulation(seed=1).run(main)
 
 
 def test_turn_is_not_retried_without_its_user(monkeypatch):

@@ -6,14 +6,13 @@ from contextlib import suppress
 import pytest
 
 from agentbus import Agent, Node, rpc
-from agentbus.errors import Busy, HandlerFailed, StorageFailed
+from agentbus.errors import Busy, StorageFailed
 from agentbus.storage import Bucket
 from agentbus.storage.turns import _admission
 from agentbus.storage.turns._codec import HEAD, encode
 from agentbus.storage.turns._journal_store import JournalStore
 from agentbus.storage.turns._journal_sweeper import JournalSweeper
 from agentbus.storage.turns._journal_writer import key_of
-from agentbus.storage.turns._kept_turns import KeptTurns
 from agentbus.storage.turns._machine import TurnClaimed, TurnEnded
 from agentbus.testing import Simulation
 from bench._harness.broker import nats_server
@@ -74,37 +73,32 @@ def test_journal_of_a_crashed_process_is_removed_an_hour_after_its_end(signed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("last", "hours"), [(TurnEnded(), 1), (TurnEnded(HandlerFailed("no")), 24), (TurnClaimed("event", "a"), None)]
-)
+@pytest.mark.parametrize(("last", "hours"), [(TurnEnded(), 24), (TurnClaimed("event", "a"), None)])
 @simulated
 async def test_journal_of_an_earlier_release_is_removed_only_if_it_has_ended(sim, last, hours):
     _, bucket = await start(sim, press())
     await store_as_earlier_release(bucket, "turn", last)
     assert await keys_after(sim, bucket, 60 * (hours or 100) - 1)
-    assert bool(await keys_after(sim, bucket, 4)) == (hours is None)
+    assert bool(await keys_after(sim, bucket, 64)) == (hours is None)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_listed", [True, False])
 @simulated
-async def test_turn_with_an_id_is_kept_for_a_day_even_if_its_process_could_not_list_it(sim, is_listed):
+async def test_turn_with_an_id_is_kept_for_a_day_and_then_leaves_nothing(sim):
     web, bucket = await start(sim, press(lambda ctx: asyncio.sleep(1)))
-    if not is_listed:
-        HeldCall(web.bus.shared(KeptTurns), "_keep").release(StorageFailed("no answer"))
     turn, _ = await asyncio.gather(ask(web, id="7"), ask(web, id="7"))
     await keys_after(sim, bucket, 23 * 60)
     assert await ask(web, id="7") == turn
     await keys_after(sim, bucket, 65)
     assert not await keys_after(sim, bucket, 65)
-    assert not await bucket.keys("press.kept-turns.*")
+    assert not await bucket.keys("press.>")
 
 
 @simulated
 async def test_sweep_ignores_the_clock_of_its_host(sim):
     web, bucket = await start(sim)
     await store_as_earlier_release(bucket, "turn", TurnEnded())
-    tomorrow_us = web.bus.clock_us() + 86_400 * 10**6
+    tomorrow_us = web.bus.clock_us() + 2 * 86_400 * 10**6
     web.bus.clock_us = lambda: tomorrow_us
     await JournalSweeper(web.bus, "press").sweep(bucket)
     assert await bucket.keys()
@@ -114,7 +108,7 @@ async def test_sweep_ignores_the_clock_of_its_host(sim):
 async def test_slow_sweep_leaves_a_new_turn_with_the_same_id(sim):
     web, bucket = await start(sim)
     await store_as_earlier_release(bucket, "turn", TurnEnded())
-    await sim.skip(3601)
+    await sim.skip(86_401)
     commit = HeldCall(bucket, "commit")
     slow = asyncio.create_task(JournalSweeper(web.bus, "press").sweep(bucket))
     await commit.reached()
@@ -130,7 +124,7 @@ async def test_sweep_passes_a_damaged_journal_and_continues_after_an_outage(sim)
     web, bucket = await start(sim)
     await bucket.put("press.turns.damaged.0", b"damaged")
     await store_as_earlier_release(bucket, "turn", TurnEnded())
-    await sim.skip(3601)
+    await sim.skip(86_401)
     sweeper = JournalSweeper(web.bus, "press")
     HeldCall(bucket, "commit").release(StorageFailed("no answer"))
     with pytest.raises(StorageFailed):
@@ -144,7 +138,7 @@ async def test_long_sweep_waits_for_its_deletion_markers_to_expire(sim):
     web, bucket = await start(sim)
     for turn in range(40):
         await store_as_earlier_release(bucket, str(turn), *[TurnEnded()] * 15)
-    await sim.skip(3601)
+    await sim.skip(86_401)
     await JournalSweeper(web.bus, "press").sweep(bucket)
     assert not await bucket.keys()
     assert (await web.transport.stream_state(bucket.stream)).messages < 400

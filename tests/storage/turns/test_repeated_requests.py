@@ -13,7 +13,6 @@ from agentbus import Agent, AgentBusError, Context, Message, Node, on, rpc
 from agentbus._lowlevel import with_request_id
 from agentbus.errors import DeadlineExceeded, HandlerFailed, Refused, TurnCancelled
 from agentbus.storage import Bucket
-from agentbus.storage.turns import _kept_turns
 from agentbus.testing import Simulation
 
 Work = Callable[[Context], Awaitable[Any]]
@@ -140,9 +139,7 @@ def test_cancelled_turn_is_not_reopened() -> None:
     Simulation().run(scenario)
 
 
-def test_results_last_a_day_within_their_room_and_a_later_process_removes_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_kept_turns, "ROOM_BYTES", _kept_turns.MIN_BYTES)
-
+def test_results_last_a_day_and_a_later_process_removes_them() -> None:
     async def scenario(sim: Simulation) -> None:
         script = Script()
         node = await sim.node("a", agents=[shop(script.step)])
@@ -155,13 +152,12 @@ def test_results_last_a_day_within_their_room_and_a_later_process_removes_them(m
 
         assert await order(node, id="kept") == "1"
         first = set(await (await Bucket.open(node, "checkpoints")).keys("shop.turns.>"))
-        assert [await order(node, id="no room") for _ in range(2)] == ["2", "2"]
         node = await after(23.9)
-        assert [await order(node, id=name) for name in ("kept", "no room")] == ["1", "3"]
-        assert script.keys[1] == script.keys[2]
+        assert await order(node, id="kept") == "1"
         node = await after(0.2)
-        assert await order(node, id="kept") == "4"
-        await sim.sleep(1)
+        await sim.sleep(120)
+        assert await order(node, id="kept") == "2"
+        assert script.keys[0] == script.keys[1]
         assert first
         assert not first & set(await (await Bucket.open(node, "checkpoints")).keys())
 

@@ -207,14 +207,14 @@ async def test_cancelled_turn_does_not_continue_after_its_sleep(sim):
     assert ((await node.turn_state(turn, Plan)).status, continued) == ("cancelled", [])
 
 
-@pytest.mark.parametrize(("seconds", "log_s"), [(7 * DAY_S, 30 * DAY_S), (inf, 7 * DAY_S), (DAY_S, DAY_S)])
 @simulated
-async def test_sleep_beyond_the_lifetime_fails_at_once(sim, seconds, log_s):
-    node = await sim.node(
-        "host", agents=[planner(lambda ctx: ctx.sleep(seconds))], durable=StreamLimits(max_age_s=log_s)
-    )
-    with pytest.raises(AgentBusError, match=r"would outlast this durable turn.*ctx\.remind"):
-        await asyncio.wait_for(result(node, await start(node)), 1)
+async def test_endless_sleep_can_be_cancelled(sim):
+    node = await sim.node("host", agents=[planner(lambda ctx: ctx.sleep(inf))])
+    turn = await start(node)
+    await sim.sleep(5)
+    assert (await node.turn_state(turn, Plan)).status == "running"
+    await node.cancel(turn)
+    assert (await node.turn_state(turn, Plan)).status == "cancelled"
 
 
 @pytest.mark.slow
@@ -222,8 +222,6 @@ def test_turn_sleeps_for_days_without_a_warning():
     async def work(ctx):
         await ctx.sleep(2 * DAY_S)
         await ctx.publish(Plan(), durable=True)
-        with suppress(ConfigurationError):  # The first sleep counts against the lifetime.
-            await ctx.sleep(5 * DAY_S)
 
     async def scenario(sim):
         node = await sim.node("host", agents=[planner(work)])
