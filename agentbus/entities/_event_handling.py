@@ -5,11 +5,10 @@ from __future__ import annotations
 from functools import partial
 
 from ..agents._agent_and_node_views import AgentView
-from ..errors import NotYetTrusted, SchemaMismatch, Unauthorized
+from ..errors import NotYetTrusted, SchemaMismatch
 from ..messaging._encoding._inbound_message import Inbound
 from ..messaging._encoding._serialization import decode_frame
-from ..runtime._expiry_check import ExpiryCheck
-from ..transports._interface import ExpiredFrame, Repeated, storage_time_s
+from ..transports._interface import Repeated
 from ._dead_letters import KeyDeadLetters, reminder_job
 from ._dead_reminders import KEPT_HEADER, find_dead_reminder
 from ._events import EventDecoder, LogEvent
@@ -49,17 +48,9 @@ class EventScreening:
     async def handle(self, lane: Lane, event: LogEvent) -> None:
         """Handle the lane's first event."""
         workers = event.targets[lane.key]
-        if isinstance(event.error, (NotYetTrusted, ExpiredFrame)):
+        if isinstance(event.error, NotYetTrusted):
             event = await self._store.persist(partial(self._decoder.decode, event.stored))
         error = event.error
-        if isinstance(error, ExpiredFrame):
-            expired = await self._bus.shared(ExpiryCheck).confirms(error, storage_time_s(event.job))
-            if not lane.partition.active:
-                return
-            if not expired:
-                self._attempts.wait_for_clock(lane)
-                return
-            error = Unauthorized(str(error))
         if error is None and event.sequence in lane.unverified:
             await self._pages.load([(lane.partition, event)])
             if not lane.partition.active:

@@ -7,14 +7,18 @@ a key is behind, and a rollback or a restore of the position also undoes them. A
 
 from __future__ import annotations
 
+import asyncio
 from collections import OrderedDict, defaultdict
 from collections.abc import Iterable
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
-from ..errors import Unauthorized
-from ..messaging._durable._durable_streams import SEEN_S
-from ..storage import Put
+from .._support._storage_defaults import FORGOTTEN_S
+from ..errors import AgentBusError, Unauthorized
+from ..messaging._durable._seen_horizon import FIRST_S, horizon_s
+from ..storage import Delete, Put
+from ..storage._pending_write import PendingWrite
 from ._events import LogEvent, replays
 from ._machine import Partition
 from ._store import EntityStore
@@ -82,7 +86,19 @@ class ReplayPages:
         pages = self._pages.get(partition)
         while pages and len(pages) > CACHED_PAGES and not self._loading and next(iter(pages)) not in changed:
             pages.popitem(last=False)
-        return [Put(f"seen.{partition.number}.{name}", page.to_bytes(), ttl_s=SEEN_S) for name, page in changed.items()]
+        return [Put(f"seen.{partition.number}.{name}", page.to_bytes()) for name, page in changed.items()]
+
+    async def remove_old_pages(self) -> None:
+        """Delete the stored pages that no event in the log can need, until cancelled. See `_seen_horizon`."""
+        bucket = self._store.bucket
+        while True:
+            await asyncio.sleep(FIRST_S)
+            with suppress(AgentBusError):  # After a conflict, the page is in use again, or another copy is faster.
+                page = await bucket.first_after("seen.>", 0)
+                before_s = horizon_s((await self._store.read_log_end()).state) if page else 0.0
+                while page is not None and page.time_s < before_s:
+                    await PendingWrite(bucket, [Delete(page.entry.key, page.entry.revision, ttl_s=FORGOTTEN_S)]).send()
+                    page = await bucket.first_after("seen.>", page.entry.revision)
 
     def forget(self, partition: Partition) -> None:
         """Drop the pages of a partition that is no longer held."""

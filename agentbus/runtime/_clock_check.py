@@ -22,7 +22,6 @@ from ..errors import AgentBusError, Unauthorized
 from ..messaging._bus import Bus
 from ..transports._interface import Inspecting
 from ._discovery_protocol import NodeProblem
-from ._expiry_check import ExpiryCheck
 from ._lifecycle._withdrawal import Withdrawal
 from ._node_tasks import NodeTasks
 
@@ -90,9 +89,6 @@ class ClockCheck:
             self._runners, self._stream, self._log, self._broker = runners, stream, log, transport
             self._skew_s, self._now_us = guard._skew_us / 1e6, guard._now_us  # pyright: ignore[reportPrivateUsage]
             guard._on_frame_age, self._enabled = self._observe, True  # pyright: ignore[reportPrivateUsage]
-            expiry = self._bus.shared(ExpiryCheck)
-            expiry.stream = stream
-            expiry.on_postponed = lambda sender, time_s: self._observe(sender, self._now_us() / 1e6 - time_s)
 
     async def aclose(self) -> None:
         """Stop the check."""

@@ -172,8 +172,8 @@ async def _migrate_data(transport: NatsTransport, realm: str) -> None:
 
 
 def _holding_records_of_calls(config: StreamConfig) -> StreamConfig:
-    """Return the configuration of a stream of seen events that accepts atomic batches and a time to live."""
-    return {**config, "allow_atomic": True, "allow_msg_ttl": True}
+    """Return the configuration of a stream of seen events with atomic batches, times to live and no age limit."""
+    return {**config, "allow_atomic": True, "allow_msg_ttl": True, "max_age": 0}
 
 
 def _keeping_dead_letters(log_age_ns: int, config: StreamConfig) -> StreamConfig:

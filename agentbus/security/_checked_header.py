@@ -69,12 +69,13 @@ class CheckedHeader:
         self._before, self._after = common_bytes(sealed, header)
         self.end = AFTER_NUMBER + len(self._after)
 
-    def covers(self, sealed: bytes, now_us: int) -> bool:
-        """Return whether the checks also hold for a frame that arrives now as a durable event."""
+    def covers(self, sealed: bytes, now_us: int, stored_us: float) -> bool:
+        """Return whether the checks also hold for a durable event that arrives now, and was stored at `stored_us`."""
         earliest_us, latest_us = self._timely_us
         return (
             sealed.startswith(self._before)
             and sealed.startswith(self._after, AFTER_NUMBER)
             and self.header.durable
-            and earliest_us <= now_us <= latest_us
+            and earliest_us <= now_us
+            and (now_us <= latest_us or stored_us <= latest_us)
         )

@@ -32,6 +32,7 @@ from .._support._storage_defaults import REPLICAS
 from .._support._subjects import node_of, worker_number
 from ..errors import AgentBusError, ConfigurationError, NotYetTrusted, Unauthorized
 from ..limits import FORGED, INVALID, Watcher
+from ..messaging._durable._seen_horizon import STORABLE_S
 from ..runtime._node_state import nodes
 from ..transports._interface import EventBeforeStart, ExpiredFrame, Job, Opened, Transport
 from ._checked_header import MICRO, CheckedHeader, VerifiedEnrolment
@@ -132,10 +133,8 @@ class Guard:
     partitions, but reclaims them if no other node takes over. While several senders disagree with its clock, its other
     agents also unsubscribe. The broker's time comes from the server that leads the event log.
 
-    If a reader's clock is more than 30 days ahead, durable events seem to have expired. Such an event becomes a dead
-    letter only if it has also expired by the broker's clock. Otherwise, it waits for another copy, or until you correct
-    the clock. An entity keeps the order of each key's events, but other agents, including singletons, can handle the
-    postponed events out of order. An event with a future timestamp becomes a dead letter after waiting for a day.
+    A durable event must be stored within `durable_s` of its signature, and may then wait in the log for any time. An
+    event with a future timestamp becomes a dead letter after waiting for a day.
 
     A durable event's position is stored as a *claim* in the stream ``agentbus_{realm}_seen``, and copies at other
     positions are refused.
@@ -164,7 +163,7 @@ class Guard:
         former: See `RealmFile.former_issuers`.
         window_s: How long a live frame is valid.
         skew_s: How far clocks may differ.
-        durable_s: How long a durable frame is valid, which must exceed the broker's retention.
+        durable_s: How long after its signature the broker may store a durable frame, at most 30 days.
         capacity: The number of remembered live frame sequences.
         replicas: The replicas of the claims' stream.
         clock: Returns seconds since 1970. The default is the node's clock.
@@ -191,7 +190,7 @@ class Guard:
         former: FormerIssuers | None = None,
         window_s: float = 30.0,
         skew_s: float = 2.0,
-        durable_s: float = 30 * 86400.0,
+        durable_s: float = STORABLE_S,
         capacity: int = CAPACITY,
         replicas: int = REPLICAS,
         clock: Callable[[], float] | None = None,
@@ -207,7 +206,7 @@ class Guard:
         self._realm = realm
         self._window_us = int(window_s * MICRO)
         self._skew_us = int(skew_s * MICRO)
-        self._durable_us = int(durable_s * MICRO)
+        self._durable_us = int(min(durable_s, STORABLE_S) * MICRO)
         self._capacity = capacity
         self._replicas = replicas
         self._clock = clock
@@ -220,6 +219,8 @@ class Guard:
         self._roots = RootVerifier()
         self._on_frame_age: Callable[[bytes, float], None] | None = None  # see `runtime/_clock_check`
         self._begun = 0
+        self._latest_us: float = inf  # while `_open_stored` runs, the time at which its frame was stored
+        self._ignores_age = False
         self._restart(0)
 
     def renew(
@@ -256,9 +257,10 @@ class Guard:
         )
 
     def _for_accepted(self) -> Guard:
-        """Return a guard for a dead letter that an operator has accepted. It trusts every key that was ever valid."""
+        """Return a guard for a dead letter that an operator has accepted. It trusts every former key, and any age."""
         lenient, replaced = copy(self), {key: role for key, (role, _) in self._former.items()}
         lenient._trust({**self._distrust.cut, **replaced, **self._issuers}, {}, Distrust())
+        lenient._ignores_age = True
         return lenient
 
     @property
@@ -294,11 +296,10 @@ class Guard:
         boot_us = self._now_us()
         self.end()
         self._restart(boot_us)
-        age_s = (self._durable_us + 2 * self._skew_us) / MICRO + 3600.0
         writer = f"{node}:{boot_us:x}:{self._begun}"
         is_worker = any(worker_number(each.name) for each in list(nodes) if node_of(each.name) == node)
         self._positions = ClaimStore(
-            transport, realm, node=node, age_s=age_s, writer=writer, replicas=self._replicas, shares_name=is_worker
+            transport, realm, node=node, writer=writer, replicas=self._replicas, shares_name=is_worker
         )
 
     async def aclose(self) -> None:
@@ -409,6 +410,14 @@ class Guard:
 
     # -- incoming frames -----------------------------------------------------------------------------------------------
 
+    def _open_stored(self, sealed: bytes, subject: str, stored_s: float) -> tuple[bytes, Opened]:
+        """Like `open`, for a durable frame whose age counts only up to the Unix time at which it was stored."""
+        self._latest_us = stored_s * MICRO
+        try:
+            return self.open(sealed, subject=subject, reply="", ear="", durable=True)
+        finally:
+            self._latest_us = inf
+
     def open(self, sealed: bytes, *, subject: str, reply: str, ear: str, durable: bool) -> tuple[bytes, Opened]:
         """See `FrameGuard.open`."""
         counters = self.counters
@@ -416,7 +425,7 @@ class Guard:
         # Step 1: check the header, unless the previous frame had the same one. The header is not authenticated until
         # step 4, so its faults do not count against the sender that it names.
         checked = self._checked
-        if checked is None or not (durable and checked.covers(sealed, self._now_us())):
+        if checked is None or not (durable and checked.covers(sealed, self._now_us(), self._latest_us)):
             checked = self._checked = self._check(sealed, durable=durable)
         header, known, end = checked.header, checked.known, checked.end
         source, epoch, issued_us, enrolment = header.source, header.epoch, header.issued_us, known.enrolment
@@ -528,13 +537,15 @@ class Guard:
         now_us, issued_us = self._now_us(), header.issued_us
         good_us = self._durable_us if header.durable else self._window_us
         earliest_us, latest_us = issued_us - self._skew_us, min(header.expires_us, issued_us + good_us) + self._skew_us
-        late_us, early_us = now_us - latest_us, earliest_us - now_us
-        if self._on_frame_age and (early_us > 0 or not header.durable) and header.enrolment != self._enrolment:
+        late_us = 0 if self._ignores_age else min(now_us, self._latest_us) - latest_us
+        early_us = earliest_us - now_us
+        is_telling = early_us > 0 or now_us > latest_us or not header.durable  # This node's clock may be wrong.
+        if self._on_frame_age and is_telling and header.enrolment != self._enrolment:
             self._on_frame_age(header.enrolment, (now_us - issued_us) / MICRO)
         if late_us > 0 or early_us > 0:
             self.counters.stale += 1
             apart = f"{late_us / MICRO:.3f} s too late" if late_us > 0 else f"{early_us / MICRO:.3f} s too early"
-            raise _untimely(header, apart, latest_us, late=late_us > 0)
+            raise _untimely(header, apart, late=late_us > 0)
         return earliest_us, latest_us
 
     def _speaker(self, header: Header) -> VerifiedEnrolment:
@@ -610,7 +621,7 @@ def distrust_of(guard: object) -> Distrust:
     return guard._distrust if isinstance(guard, Guard) else Distrust()  # pyright: ignore[reportPrivateUsage]
 
 
-def _untimely(header: Header, apart: str, latest_us: int, *, late: bool) -> Unauthorized:
+def _untimely(header: Header, apart: str, *, late: bool) -> Unauthorized:
     """Return the error for a frame that is refused because of its timestamp."""
     problem = f"a frame in the name of {header.source!r} came {apart}."
     text = f"{problem} Check the clocks of both nodes."
@@ -618,11 +629,10 @@ def _untimely(header: Header, apart: str, latest_us: int, *, late: bool) -> Unau
         delayed = f"{text} If the clocks are correct, a paused node or a slow connection has delayed the frame."
         return Unauthorized(delayed) if late else NotYetTrusted(text)
     if late:
-        error = ExpiredFrame(text)
-        error.enrolment = header.enrolment
-        error.issued_s = header.issued_us / MICRO
-        error.expires_s = latest_us / MICRO
-        return error
+        return ExpiredFrame(
+            f"{problem} The sender's clock was behind, or the event was stored long after it was signed, as by a site "
+            "that was offline. It could be a replay. If it is not, deliver it with agentbus dead retry --accept."
+        )
     # The event cannot be accepted early, because it would then stay valid for longer than its replay record is stored.
     node = decode_enrolment(header.enrolment[SIGNATURE_BYTES:]).node
     return NotYetTrusted(

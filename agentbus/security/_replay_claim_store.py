@@ -206,7 +206,6 @@ class ClaimStore:
         transport: The node's transport.
         realm: The realm's name.
         node: The node's name, under which it writes.
-        age_s: Seconds after which a page expires unless it is written again.
         writer: A name that is unique to this run of this node. It is used in the message ids of the writes.
         replicas: The number of replicas in a cluster.
         timeout_s: The timeout of a read or a write, in seconds.
@@ -219,7 +218,6 @@ class ClaimStore:
         realm: str,
         *,
         node: str,
-        age_s: float,
         writer: str,
         replicas: int,
         timeout_s: float = 5.0,
@@ -229,7 +227,7 @@ class ClaimStore:
         self._prefix = f"{realm}.seen"
         self._node = node
         self._window = ClaimWindow()
-        self._spec = seen_spec(realm, replicas, age_s)
+        self._spec = seen_spec(realm, replicas)
         self._reader = RecordReader(transport, self._spec.name, timeout_s)
         self._writer = writer
         self._timeout_s = timeout_s

@@ -489,11 +489,7 @@ class EventBeforeStart(Unauthorized):
 
 
 class ExpiredFrame(Unauthorized):
-    """A durable frame is too old by this node's clock, which may be wrong. Its attributes are not verified."""
-
-    enrolment = b""
-    issued_s = 0.0
-    expires_s = 0.0
+    """A durable frame was stored too long after it was signed."""
 
 
 class FrameGuard(Protocol):
@@ -549,6 +545,13 @@ class FrameGuard(Protocol):
         handled.
         """
         ...
+
+
+def open_stored(guard: FrameGuard, sealed: bytes, subject: str, stored_s: float) -> tuple[bytes, Opened]:
+    """Verify a durable frame. The time since the Unix time `stored_s` does not count, except for a custom guard."""
+    if (open_at := getattr(guard, "_open_stored", None)) is not None:
+        return open_at(sealed, subject, stored_s)
+    return guard.open(sealed, subject=subject, reply="", ear="", durable=True)
 
 
 @runtime_checkable

@@ -141,7 +141,7 @@ def test_key_works_again_after_the_task_of_its_lock_has_failed(monkeypatch):
 def test_deliveries_receive_an_error_when_their_claim_fails(monkeypatch):
     async def scenario(sim):
         node, verdicts = await sim.node("a"), []
-        store = ClaimStore(node.transport, "default", node="a", age_s=86400, writer="a", replicas=1)
+        store = ClaimStore(node.transport, "default", node="a", writer="a", replicas=1)
         for number in range(3):
             store.judge("consumer", SimpleNamespace(page="page", number=number, then=verdicts.append))
         await sim.sleep(1)

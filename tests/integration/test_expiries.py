@@ -110,31 +110,37 @@ async def test_session_lasts_for_30_days_after_each_use(sim):
         assert await shop.ask("count") == expected
 
 
-@pytest.mark.parametrize("days", [29.9, 30.1])
+@pytest.mark.parametrize(("before_days", "waiting_days"), [(0, 45), (29.9, 45), (30.1, 0), (45, 0)])
 @simulated
-async def test_copy_of_a_signed_event_is_refused_with_and_without_its_replay_record(sim, days):
+async def test_copy_of_a_signed_event_is_refused_however_long_it_waits(sim, before_days, waiting_days):
     shop = await Shop(sim, *READERS, signed=True).start()
     await shop.order(0)
     transport = shop.web.transport
     events = [await transport.last(shop.web.streams.log, each) for each in await shop.stored(r"\.log\..*(Note|Fare)\b")]
     assert len(events) == 2
-    await shop.pass_days(days, "stopped")
-    assert bool(await shop.stored(r"entity-journal\.seen")) == (days < 30)
-    for event in events:
-        await transport.store(event.subject, event.body, message_id=event.subject)
+
+    async def replay():
+        await note(await shop.node("operator", {}, durable=StreamLimits(max_age_s=60 * DAY_S)), "k", "x")
+        await sim.stop("operator")
+        for event in events:
+            await transport.store(event.subject, event.body, message_id=event.subject)
+        await sim.skip(waiting_days * DAY_S)  # The client keeps removing old records.
+
+    await shop.pass_days(before_days, "stopped")
+    await sim.skip(700)
+    await shop.pass_days(0, "stopped", replay())
     await shop.order(1)
     await shop.check_orders([0, 1])
 
 
-@pytest.mark.parametrize(("days", "handled", "letters"), [(29.9, [0], 0), (30.1, [], 3)])
 @simulated
-async def test_signed_event_is_valid_for_30_days_in_a_longer_log(sim, days, handled, letters):
+async def test_signed_event_waits_for_more_than_a_month(sim):
     shop = await Shop(sim, *READERS, signed=True).start()
     await note(await shop.node("operator", {}, durable=StreamLimits(max_age_s=60 * DAY_S)), "k", "x")
     await sim.stop("operator")
-    await shop.pass_days(days, "stopped", shop.order(0))
-    await shop.check_orders(handled)
-    assert len(await shop.web.dead_letters.ls()) == letters
+    await shop.pass_days(45, "stopped", shop.order(0))
+    await shop.check_orders([0])
+    assert not await shop.web.dead_letters.ls()
 
 
 @simulated
@@ -204,7 +210,7 @@ async def test_deployments_leave_nothing_in_the_broker_after_a_month(sim, durabl
             await lines(shop.web, "k", "x", id=str(shop.deployments))
             await asyncio.gather(answer(shop.web, "refund", f"chat{shop.deployments}"), approve())
         await shop.pass_days(31, "stopped")
-        await sim.sleep(200)  # The journals are swept, and their markers expire.
+        await sim.skip(4000)  # The old journals and records are removed, and their markers expire.
         consumers = (await shop.web.transport.stream_state(shop.web.streams.log)).consumers
         return sorted(re.sub(r"host-\d+|(kept|copy)\..*", "", each) for each in await shop.stored()), consumers
 

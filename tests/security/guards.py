@@ -10,6 +10,7 @@ from agentbus.security import Enrolment, Guard, KeyPair, signed_enrolment
 from tests.wire import Heard
 
 ISSUER = KeyPair(b"issuer".ljust(32))
+OPERATOR_ISSUER = KeyPair.create()
 ISSUERS = {ISSUER.key: "worker"}
 HOUR_S = 3600
 
@@ -19,20 +20,26 @@ def pair_of(node: str) -> KeyPair:
 
 
 def enrolled(
-    node: str, *names: str, now_s: float | None = None, valid_s: int = HOUR_S, pair: KeyPair | None = None
+    node: str,
+    *names: str,
+    now_s: float | None = None,
+    valid_s: int = HOUR_S,
+    pair: KeyPair | None = None,
+    is_operator: bool = False,
 ) -> bytes:
+    issuer = OPERATOR_ISSUER if is_operator else ISSUER
     now = int(time.time() if now_s is None else now_s)
     enrolment = Enrolment(
         key=(pair or pair_of(node)).key,
         realm="city",
         node=node,
         names=names,
-        role="worker",
+        role="operator" if is_operator else "worker",
         issued_s=now,
         expires_s=now + valid_s,
-        issuer=ISSUER.key,
+        issuer=issuer.key,
     )
-    return signed_enrolment(enrolment, ISSUER)
+    return signed_enrolment(enrolment, issuer)
 
 
 def guard(node: str, *names: str, clock: Callable[[], float] | None = None, **options: Any) -> Guard:

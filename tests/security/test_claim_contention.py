@@ -45,9 +45,7 @@ async def distant_nodes(names, seed=0, delays_s=(0.145, 0.155), loss=0.0):
     await transport.connect()
     link = DistantLink(transport, random.Random(seed), delays_s, loss)
     stores = [
-        ClaimStore(
-            link, "city", node=name, age_s=3600, writer=f"{name}{index}", replicas=1, shares_name=names.count(name) > 1
-        )
+        ClaimStore(link, "city", node=name, writer=f"{name}{index}", replicas=1, shares_name=names.count(name) > 1)
         for index, name in enumerate(names)
     ]
     try:

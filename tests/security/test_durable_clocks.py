@@ -1,13 +1,14 @@
-"""Signed durable events wait for a reader whose clock is far ahead, and a publisher's fast clock is reported."""
+"""Signed durable events are judged by the time of their storage, and a publisher's fast clock is reported."""
 
 from collections import Counter
 from contextlib import suppress
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from agentbus import Agent, Backoff, on
-from agentbus.errors import DeadlineExceeded, StorageFailed
+from agentbus.errors import DeadlineExceeded, Refused, Unauthorized
 from agentbus.messaging._durable._realm_event_history import HistoryEntry, HistoryWriter
 from agentbus.monitoring._dashboard._agent_problems import agent_problems
 from agentbus.monitoring._dashboard._fleet import Fleet
@@ -16,7 +17,7 @@ from agentbus.security import Guard
 from agentbus.testing._virtual_time import EPOCH_S
 from tests.entities.journal import Journal, lines, note, simulated
 from tests.runtime.singletons.till import Fare, Till, booked, logged, pay
-from tests.security.guards import ISSUERS, enrolled, pair_of
+from tests.security.guards import ISSUERS, OPERATOR_ISSUER, enrolled, pair_of
 
 DAY_S = 86400
 KINDS = pytest.mark.parametrize("kind", ["plain", "entity", "singleton"])
@@ -35,18 +36,20 @@ class City:
     def __init__(self, sim, kind):
         self.sim, self.kind, self.ahead_s, self.numbers = sim, kind, Counter(), []
 
-    async def node(self, name, *agents):
+    async def node(self, name, *agents, **options):
         def clock():
             return EPOCH_S + self.sim.now() + self.ahead_s[name]
 
-        enrolment = enrolled(name, "sink", "journal", "till", now_s=EPOCH_S - 40 * DAY_S, valid_s=70 * DAY_S)
-        guard = Guard(pair_of(name), enrolment, ISSUERS, "city", clock=clock)
+        enrolment = enrolled(
+            name, "sink", "journal", "till", now_s=EPOCH_S - 40 * DAY_S, valid_s=100 * DAY_S, **options
+        )
+        guard = Guard(pair_of(name), enrolment, {**ISSUERS, OPERATOR_ISSUER.key: "operator"}, "city", clock=clock)
         return await self.sim.node(name, agents=agents, realm="city", guard=guard)
 
-    async def start(self, *readers):
+    async def start(self, *readers, publisher="web"):
         agent = {"plain": lambda: Sink(self.numbers), "entity": Journal, "singleton": Till}[self.kind]
         nodes = [await self.node(name, agent()) for name in readers]
-        self.web = await self.node("web")
+        self.web = await self.node(publisher)
         await self.sim.sleep(5)
         self.keys = "abcdefgh" if len(readers) > 1 else "a"
         return nodes[0]
@@ -88,26 +91,42 @@ async def test_reader_that_is_far_ahead_makes_no_dead_letters(sim, kind, readers
 
 
 @KINDS
-@pytest.mark.parametrize("outage", [False, True])
 @simulated
-async def test_event_that_the_broker_also_finds_too_old_is_a_dead_letter(sim, kind, outage, monkeypatch):
-    async def unavailable(*_, **__):
-        raise StorageFailed("no leader")
-
+async def test_event_that_is_stored_a_month_after_its_signature_is_a_dead_letter(sim, kind):
     city = City(sim, kind)
     a = await city.start("a")
     city.ahead_s["web"] = -31 * DAY_S
-    if outage:
-        monkeypatch.setattr(type(a.transport), "stream_state", unavailable)
     await city.publish(1)
     city.ahead_s["web"] = 0
-    await sim.sleep(2)
-    assert ("events became dead letters" in logged(sim, "warning")) != outage
-    monkeypatch.undo()
     await city.publish(2)
     await sim.sleep(10)
-    assert [each["error"] for each in sim.logs if each["event"] == "events became dead letters"] == ["Unauthorized"]
+    assert [each["error"] for each in sim.logs if each["event"] == "events became dead letters"] == ["ExpiredFrame"]
     assert (await city.handled(), a.not_ready) == ([2], "")
+
+
+@pytest.mark.parametrize("kind", ["plain", "entity"])
+@pytest.mark.parametrize("is_late", [False, True])
+@simulated
+async def test_old_letter_needs_to_be_accepted_only_if_its_event_was_stored_late(sim, kind, is_late, monkeypatch):
+    city = City(sim, kind)
+    await city.start("a")
+    with monkeypatch.context() as patch:
+        patch.setattr(Guard, "_speaker", Mock(side_effect=Unauthorized("a passing fault")))
+        city.ahead_s["web"] = -31 * DAY_S * is_late
+        await city.publish(1)
+        city.ahead_s["web"] = 0
+        await sim.sleep(5)
+    await sim.stop("a")
+    await sim.skip(40 * DAY_S)
+    await city.start("b", publisher="web2")
+    operator = await city.node("operator", is_operator=True)
+    [letter] = await operator.dead_letters.ls()
+    if is_late:
+        with pytest.raises(Refused, match="--accept"):
+            await operator.dead_letters.retry(letter.number)
+    await operator.dead_letters.retry(letter.number, accept=is_late)
+    await sim.sleep(5)
+    assert await city.handled() == [1]
 
 
 @KINDS

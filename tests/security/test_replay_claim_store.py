@@ -40,7 +40,7 @@ class Desk:
     def __init__(self, transport: Transport, writer: str) -> None:
         self.transport = transport
         self.node = writer
-        self.positions = ClaimStore(transport, "city", node=writer, age_s=3600.0, writer=writer, replicas=1)
+        self.positions = ClaimStore(transport, "city", node=writer, writer=writer, replicas=1)
         self.said: list[tuple[str, int, int, ClaimVerdict | AgentBusError]] = []
 
     def deliver(self, number: int, place: int, stream: str = "s") -> None:

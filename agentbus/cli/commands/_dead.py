@@ -3,7 +3,8 @@
 'ls' lists the dead letters, oldest first, with the reason for each failure.
 
 'retry' delivers each event again, but only to the durable subscription in which it failed. Fix the handler first. If
-the event's key has been cut or revoked, the letter is kept unless you pass --accept. Durable events that the handler
+the event's key has been cut or revoked, or the event has reached the log over 30 days after it was signed, the letter
+is kept unless you pass --accept. Durable events that the handler
 has already published are skipped. If the receipt for one of the handler's messages may have expired, the letter is kept
 unless you pass --force. That message can then take effect twice. Receipts last for a day by default. --force is also
 needed if an earlier version of agentbus has stored the letter, and its handler has sent requests without an id.
@@ -87,8 +88,8 @@ def configure(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--accept",
         action="store_true",
-        help="with retry: deliver events whose key has been cut or revoked. They could be forged, so inspect them "
-        "first",
+        help="with retry: deliver events whose key has been cut or revoked, or that were stored too late. They could "
+        "be forged or replayed, so inspect them first",
     )
     parser.add_argument(
         "--force",

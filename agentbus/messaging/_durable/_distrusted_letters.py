@@ -2,10 +2,12 @@
 
 After ``realm rotate --cut``, no node can distinguish a genuine event from a forged one. An operator who trusts the
 event marks the `ReturnedEvent` as accepted. The operator signs that message, and receivers accept it from no other
-role. They still verify the original signature, as if its key were valid.
+role. They still verify the original signature, as if its key were valid and its age did not matter.
 """
 
 from __future__ import annotations
+
+from math import inf
 
 from google.protobuf.message import DecodeError
 
@@ -19,7 +21,7 @@ def checked_return(decoder: FrameDecoder, number: int, event: ReturnedEvent, *, 
     if not event.body.startswith(SEALED) or (lenient := decoder.for_accepted()) is None:
         return event
     try:
-        decoder.open(event.subject, event.body, "", "", True)
+        decoder.open(event.subject, event.body, "", "", True, event.stored_s or inf)
     except (NotYetTrusted, SchemaMismatch):  # The receiver may know newer keys or formats.
         return event
     except Unauthorized as error:
@@ -27,7 +29,7 @@ def checked_return(decoder: FrameDecoder, number: int, event: ReturnedEvent, *, 
     else:
         return event
     try:
-        frame, opened = lenient.open(event.subject, event.body, "", "", True)
+        frame, opened = lenient.open(event.subject, event.body, "", "", True, event.stored_s or inf)
         if frame.type == ReturnedEvent.DESCRIPTOR.full_name and opened is not None and opened.role == "operator":
             event = ReturnedEvent.FromString(b"".join(frame.payloads))  # The key of an earlier retry was cut.
     except (Unauthorized, SchemaMismatch, DecodeError, UnicodeDecodeError) as error:

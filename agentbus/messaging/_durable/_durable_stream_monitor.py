@@ -24,6 +24,7 @@ from ._durable_streams import DurableStreams
 from ._loss_detection import Loss, LossDetector
 from ._reader_records import ReaderRecords
 from ._retention import EndangeredReader, Reader, RetentionEstimator, RetentionWarnings
+from ._seen_horizon import SeenTrimmer
 
 LOOK_S = 10.0
 """Seconds between two checks."""
@@ -74,7 +75,7 @@ class StreamMonitor:
         self._cleared = cleared
         if cleared is not None:
             cleared.before_close = self._check_stopped
-        looks = (self._look_at_log, self._look_at_content)
+        looks = (self._look_at_log, self._look_at_content, SeenTrimmer(transport, streams).trim_if_due)
         self._looks = (*looks, self._look_at_dead) if dead else looks
         self._retention = RetentionEstimator(transport, streams.subjects.realm, streams.log)
         self._warnings = RetentionWarnings()

@@ -50,8 +50,6 @@ CONTENT_MARGIN_S = 3600.0
 SEEN_BYTES = 64 << 20
 """The initial size of the stream of seen events (see `_record_growth`). A page takes a few hundred bytes, and each
 combination of key, consumer and node up to 512 KiB. While the stream is full, no signed event is handled."""
-SEEN_S = 30 * 86400.0 + 3604.0
-"""Seconds for which seen events are remembered, which is slightly longer than a signed event is valid."""
 
 
 def log_spec(realm: str, limits: StreamLimits) -> StreamSpec:
@@ -87,12 +85,15 @@ def dead_spec(realm: str, limits: StreamLimits) -> StreamSpec:
     )
 
 
-def seen_spec(realm: str, replicas: int, age_s: float = SEEN_S) -> StreamSpec:
-    """Describe the stream that records seen events, attempts and calls. Each node writes under its own name."""
+def seen_spec(realm: str, replicas: int) -> StreamSpec:
+    """Describe the stream that records seen events, attempts and calls. Each node writes under its own name.
+
+    It has no age limit, because the records of waiting events must stay. `_seen_horizon` removes the others.
+    """
     return StreamSpec(
         name=f"agentbus_{realm}_seen",
         subjects=(f"{realm}.seen.>",),
-        limits=StreamLimits(max_bytes=default(SEEN_BYTES), max_age_s=default(age_s), replicas=replicas),
+        limits=StreamLimits(max_bytes=default(SEEN_BYTES), max_age_s=FOREVER, replicas=replicas),
         per_subject=1,
         batches=True,
         message_ttl=True,

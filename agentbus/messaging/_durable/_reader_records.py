@@ -4,7 +4,7 @@ Such a node may neither list consumers nor read the bucket of another node's ent
 themselves in ``{realm}.seen.{node}.reader.{kind}.{name}``, where the newest record of any node counts. The record of a
 consumer reveals its name and its agent. The record of an entity has its subjects and the positions of its partitions.
 A "state" record links an entity's subjects to its state's type and a key. An empty "receiver" record shows callers that
-an entity exists. The stream's age limit removes old records.
+an entity exists. `_seen_horizon` removes old records.
 """
 
 from __future__ import annotations

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Hashable
+from math import inf
 
 from ...errors import AgentBusError, NotYetTrusted, SchemaMismatch, Unauthorized
 from ...limits import FLOOD, INVALID, Watcher
-from ...transports._interface import FrameGuard, Headers, Job, Opened
+from ...transports._interface import FrameGuard, Headers, Job, Opened, open_stored, storage_time_s
 from .._encoding._inbound_message import Inbound, Listener, is_json
 from .._encoding._serialization import LARGE_TYPE, PLAIN, SEALED, Frame, decode_frame
 from ._frame_sender import BusCounters
@@ -63,7 +64,7 @@ class FrameDecoder:
         a reply would end that request.
         """
         try:
-            return self._decoded(subject, body, reply, headers, type_name, ear, durable=False)
+            return self._decoded(subject, body, reply, headers, type_name, ear, None)
         except (SchemaMismatch, Unauthorized) as error:
             self._refuse(subject, error)
             if reply and (self._guard is None or body[:2] != SEALED):
@@ -81,12 +82,13 @@ class FrameDecoder:
                     inbound = Inbound(frame, job.subject, "", self._loop.time(), "", job)
                     inbound.weight = len(body)
                     return inbound
+            stored_s = storage_time_s(job) or inf
             try:
-                inbound = self._decoded(job.subject, body, "", job.headers, type_name, "", durable=True)
+                inbound = self._decoded(job.subject, body, "", job.headers, type_name, "", stored_s)
             except Unauthorized:  # Only a dead letter that an operator has sent back can be accepted.
                 if not getattr(job, "accepted", False) or (lenient := self.for_accepted()) is None:
                     raise
-                inbound = lenient._decoded(job.subject, body, "", job.headers, type_name, "", durable=True)
+                inbound = lenient._decoded(job.subject, body, "", job.headers, type_name, "", stored_s)
             if (count := len(inbound.frame.payloads)) != 1:
                 raise SchemaMismatch(f"{count} messages in a frame of durable events. Store each event separately.")
         except (SchemaMismatch, Unauthorized) as error:
@@ -104,12 +106,20 @@ class FrameDecoder:
         return decoder
 
     def _decoded(
-        self, subject: str, body: bytes, reply: str, headers: Headers | None, type_name: str, ear: str, *, durable: bool
+        self,
+        subject: str,
+        body: bytes,
+        reply: str,
+        headers: Headers | None,
+        type_name: str,
+        ear: str,
+        stored_s: float | None,
     ) -> Inbound:
+        """`stored_s` is None for a live frame."""
         self._counters.frames_received += 1
         if body[:1] != b"\x00":
             return Inbound.foreign_of(subject, body, reply, headers, type_name, self._loop.time())
-        frame, opened = self.open(subject, body, reply, ear, durable)
+        frame, opened = self.open(subject, body, reply, ear, stored_s is not None, stored_s or inf)
         if type_name and frame.type != type_name and not (frame.type == LARGE_TYPE and self.large is not None):
             raise SchemaMismatch(f"a {frame.type} arrived on a subject for {type_name}")
         inbound = Inbound(frame, subject, reply, self._loop.time())
@@ -117,8 +127,12 @@ class FrameDecoder:
         inbound.weight = len(body)
         return inbound
 
-    def open(self, subject: str, body: bytes, reply: str, ear: str, durable: bool) -> tuple[Frame, Opened | None]:
+    def open(
+        self, subject: str, body: bytes, reply: str, ear: str, durable: bool, stored_s: float = inf
+    ) -> tuple[Frame, Opened | None]:
         """Return the frame in `body`, and the result of its signature check. See `FrameGuard.open` for the arguments.
+
+        `stored_s` is the Unix time at which the log stored a durable frame, if that is known.
 
         Raises:
             SchemaMismatch, Unauthorized, NotYetTrusted.
@@ -131,7 +145,10 @@ class FrameDecoder:
         if start == SEALED:
             if guard is None:
                 raise Unauthorized(f"a frame on {subject!r} is signed, but this node has no identity to verify it")
-            inner, opened = guard.open(body[2:], subject=subject, reply=reply, ear=ear, durable=durable)
+            if not durable:
+                inner, opened = guard.open(body[2:], subject=subject, reply=reply, ear=ear, durable=False)
+            else:
+                inner, opened = open_stored(guard, body[2:], subject, stored_s)
             try:
                 frame = self._believed(decode_frame(inner), opened, subject)
             except (SchemaMismatch, Unauthorized):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ..._support._storage_defaults import ENTITY_BYTES, ENTITY_PREFIX, FOREVER, GATEWAY_BUCKET, ONE, default
-from ...messaging._durable._durable_streams import SEEN_BYTES, SEEN_S, dead_spec, log_spec, seen_spec, with_markers
+from ...messaging._durable._durable_streams import SEEN_BYTES, dead_spec, log_spec, seen_spec, with_markers
 from ...messaging._sites._site_placement import Placement
 from ...messaging._sites._site_streams import log_pair
 from ...transports._stream_specs import StreamLimits, StreamSpec
@@ -11,7 +11,7 @@ from ..electorate._voter_set_follower import epochs_stream
 from ..realm._permissions import Layout, bucket_of, leases_of
 from ..realm._state_file import RealmState
 
-__all__ = ["BUCKET_BYTES", "EPOCHS_BYTES", "SEEN_BYTES", "SEEN_S", "stream_specs"]
+__all__ = ["BUCKET_BYTES", "EPOCHS_BYTES", "SEEN_BYTES", "stream_specs"]
 
 EPOCHS_BYTES = default(16 << 20)
 """Space for the newest voter set, which has at most 1 MiB, and for its replacement."""

@@ -63,9 +63,8 @@ from ._state_file import REALM, RealmState, read_state
 ACCOUNT_JWT, JOIN_KEY, JOINER, ENROLLER = "account.jwt", "join.key", "joiner.id", "enroller.id"
 OWN_VALID_S = {"enroller": 365 * 86400, "joiner": JOINER_S}
 """The validity of the realm's own identities in seconds, by role."""
-FORMER_S = 31 * 86400
-"""Seconds for which a replaced signing key is remembered: longer than a durable frame is valid."""
 MAX_FORMER = 64
+"""The number of replaced signing keys that are remembered, because their events may still wait in the log."""
 REVOCATION_S = 5
 """Seconds in which a revocation reaches the servers. The events that the node stores until then remain valid."""
 LOCK = "realm.lock"
@@ -266,8 +265,8 @@ class RealmFolder:
         # The old keys count until the end of the current second.
         gone = [FormerIssuer(key=key, role=role, until_s=now_s + 1) for key in public.roles[role][1:]]
         former = [*public.former, *gone] if keep else [each for each in public.former if each.role != role]
-        former = [each for each in former if each.until_s > now_s - FORMER_S][-MAX_FORMER:]
-        cut = [each for each in public.cut if each.until_s > now_s - FORMER_S]
+        former = former[-MAX_FORMER:]
+        cut = list(public.cut[-MAX_FORMER:])
         if not keep:
             leaked = (*public.roles[role], *(each.key for each in public.former if each.role == role))
             cut += [FormerIssuer(key=key, role=role, until_s=now_s) for key in leaked]

@@ -14,7 +14,6 @@ from collections.abc import Callable
 from datetime import datetime
 from math import ceil
 
-from ...messaging._durable._durable_streams import SEEN_S
 from ...transports.nats._jetstream import ApiError
 from ...transports.nats._snapshots import Json, call
 from ...transports.nats._stream_configuration import nanoseconds
@@ -40,11 +39,6 @@ def _oldest_age_s(stream: SavedStream, now_s: float) -> float:
 def age_limits(backup: BackupReader, now_s: float, warn: Callable[[str], None]) -> dict[str, int]:
     """Return the raised ``max_age`` by stream. Nothing is raised while all messages have half of their time left."""
     streams = {_kind(backup, stream): stream for stream in backup.streams}
-    if backup.origin.account and "log" in streams and _oldest_age_s(streams["log"], now_s) > SEEN_S - 86400:
-        warn(
-            "Warning: signatures expire after 30 days, and the log has events that are about this old or older. "
-            "Nodes refuse such events. If any of them were still waiting, publish them again."
-        )
     limited = {kind: stream for kind, stream in streams.items() if stream.config["max_age"]}
     expiring = {
         kind

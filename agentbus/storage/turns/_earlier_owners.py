@@ -64,7 +64,7 @@ async def _last_before(bus: Bus, log: str, pattern: str, time_s: float) -> int:
 def _owner_of(bus: Bus, stored: StoredMessage, agent: str, turn: str) -> str:
     """Return the caller of a stored request, or an empty string unless the agent has stored it for this turn."""
     with suppress(SchemaMismatch, Unauthorized, PayloadTooLarge, DecodeError):
-        frame, _ = bus.reading.open(stored.subject, stored.body, "", "", True)
+        frame, _ = bus.reading.open(stored.subject, stored.body, "", "", True, stored.time_s)
         if frame.source == agent and [TurnAsked.FromString(each).id for each in frame.payloads] == [turn]:
             return bus.users.scope(Inbound(frame, stored.subject, "", 0.0), 0).owner
     return ""

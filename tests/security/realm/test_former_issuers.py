@@ -15,7 +15,7 @@ from agentbus import Node
 from agentbus.security import Credentials, KeyPair, Kind, verified_enrolment
 from agentbus.security.realm._creation import create
 from agentbus.security.realm._identity_issuer import Wanted
-from agentbus.security.realm._operator_folder import ENROLLER, FORMER_S, RealmFolder
+from agentbus.security.realm._operator_folder import ENROLLER, RealmFolder
 from agentbus.security.realm._permissions import Layout
 from agentbus.security.realm._server_push_and_drift import push
 from bench._harness.realm_servers import Worker, World
@@ -45,7 +45,7 @@ async def test_an_event_that_was_stored_before_two_rotations(world: World, cut: 
             assert node.transport.connected
 
 
-def test_former_keys_are_few_and_forgotten(world: World) -> None:
+def test_former_keys_stay_until_their_role_is_cut(world: World) -> None:
     realm, now_s = world.realm, int(time.time())
     for _ in range(3):
         realm.rotate("agent", now_s)
@@ -53,10 +53,10 @@ def test_former_keys_are_few_and_forgotten(world: World) -> None:
     assert [former.role for former in realm.public.former] == ["agent", "agent"]
     assert not {former.key for former in realm.public.former} & set(realm.public.roles["agent"])
     assert RealmFolder(realm.folder).public == realm.public
-    realm.rotate("observer", now_s + FORMER_S + 2)
-    assert [former.role for former in realm.public.former] == ["observer"]
-    realm.rotate("observer", now_s + FORMER_S + 2, keep=False)
-    assert realm.public.former == ()
+    realm.rotate("observer", now_s + 90 * 86400)
+    assert [former.role for former in realm.public.former] == ["agent", "agent", "observer"]
+    realm.rotate("observer", now_s + 90 * 86400, keep=False)
+    assert [former.role for former in realm.public.former] == ["agent", "agent"]
 
 
 @pytest.mark.parametrize("role", ["agent", "enroller", "joiner"])

@@ -9,8 +9,6 @@ import pytest
 from agentbus import Node
 from agentbus.storage import Bucket
 from agentbus.storage._backup import _restoring, _saving
-from agentbus.storage._backup._file import open_backup
-from agentbus.storage._backup._restored_limits import age_limits
 from agentbus.transports.nats._snapshots import call, private_inbox, request
 from bench._harness.nats_server import NatsServer
 from bench._harness.waiting import until
@@ -90,17 +88,6 @@ async def test_restore_adds_the_age_of_an_old_backup_to_the_age_limits(old, new,
         await node.streams.ensure_content()
         for stream in (node.streams.log, node.streams.content):
             assert (await node.transport.stream_state(stream)).limits.max_age_s // DAY_S == 7 + added
-
-
-async def test_restore_warns_that_signatures_have_expired(old, realm, file):
-    async with Node(old.url, realm=realm) as node:
-        await pay(node, [1])
-    await back_up(old.url, realm, file)
-    with open_backup(file) as backup:
-        for account, days, warns in (("", 31, False), ("AKEY", 20, False), ("AKEY", 31, True)):
-            backup.origin, warnings = backup.origin._replace(account=account), []
-            age_limits(backup, time.time() + days * DAY_S, warnings.append)
-            assert ("signatures expire" in str(warnings)) is warns
 
 
 @pytest.mark.parametrize(("storage", "limits_mib"), [("5GB", [2048, 2048]), ("1GB", [512, 256])])

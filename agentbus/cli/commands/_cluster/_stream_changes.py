@@ -11,7 +11,7 @@ from typing import Any
 from agentbus._inspection._cluster_state import ClusterState, StreamStatus, is_offline
 from agentbus._inspection._queries import CommandConnection
 from agentbus.errors import DeadlineExceeded, StorageFailed
-from agentbus.messaging._durable._durable_streams import CONTENT_MARGIN_S, SEEN_S
+from agentbus.messaging._durable._durable_streams import CONTENT_MARGIN_S
 from agentbus.transports._stream_size import CHOSEN_KEY
 from agentbus.transports.nats._api_calls import call_jetstream, list_all
 from agentbus.transports.nats._jetstream import ApiError
@@ -63,8 +63,6 @@ def retention_days(text: str) -> int:
 async def keep_longer(link: CommandConnection, state: ClusterState, realm: str, days: int, timeout_s: float) -> None:
     """Raise the age limits of the content streams, and then of the log and the outbox. No limit is lowered."""
     _named(state.streams, realm, "log")
-    if days * DAY_S > SEEN_S:
-        note("In a realm with identities, nodes refuse events that were signed more than 30 days ago.")
     existing = {stream.name for stream in state.streams}
     for kind, margin_s in (("content", CONTENT_MARGIN_S), ("content_out", CONTENT_MARGIN_S), ("log", 0), ("out", 0)):
         if (name := f"agentbus_{realm}_{kind}") in existing:

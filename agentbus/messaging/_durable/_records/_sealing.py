@@ -13,6 +13,7 @@ from typing import NamedTuple, Protocol
 from google.protobuf.message import DecodeError
 
 from ....errors import Unauthorized
+from ....transports._interface import open_stored
 from ..._bus import Bus
 from ._codec import CallsHead, SealedCalls
 
@@ -85,7 +86,7 @@ class RecordSeal:
         if (guard := self._bus.guard) is None:
             return ""
         try:
-            digest, opened = guard.open(sealed.signature, subject=self._signed_subject, reply="", ear="", durable=True)
+            digest, opened = open_stored(guard, sealed.signature, self._signed_subject, 0.0)  # Any age is valid.
         except Unauthorized:  # The key may have been revoked after a crash, and its calls have still taken effect.
             return "?"
         if digest != _digest(sealed.head):

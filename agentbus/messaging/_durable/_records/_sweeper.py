@@ -2,7 +2,7 @@
 
 A member may not delete messages, so it overwrites its own with empty ones that expire. An acknowledgement can be lost,
 so the record of an event stays until the broker reports the event as settled. A record that no sweeper removes, because
-its process has ended, expires with the stream's age limit.
+its process has ended, is removed by `_seen_horizon`.
 """
 
 from __future__ import annotations
