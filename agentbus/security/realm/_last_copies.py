@@ -15,11 +15,13 @@ from base64 import b64decode
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 
 from ...errors import StorageFailed
 from ...transports.embedded._store_check import _temporary_server  # pyright: ignore[reportPrivateUsage]
 from ...transports.nats._jetstream import STREAM_MISSING, ApiError
+from ...transports.nats._paging import list_subjects
 from ...transports.nats._snapshots import Json, call, request
 from ...transports.nats._transport import NatsTransport
 
@@ -132,12 +134,4 @@ async def _missing_keys(cluster: NatsTransport, local: NatsTransport, name: str)
 
 
 async def _subjects(transport: NatsTransport, name: str) -> dict[str, int]:
-    found: dict[str, int] = {}
-    offset = 0
-    while True:
-        page = await call(transport, f"STREAM.INFO.{name}", {"subjects_filter": ">", "offset": offset})
-        subjects: dict[str, int] = page["state"].get("subjects") or {}
-        found |= subjects
-        offset += len(subjects)
-        if not subjects or offset >= page["total"]:
-            return found
+    return await list_subjects(partial(call, transport, f"STREAM.INFO.{name}"), ">")

@@ -13,17 +13,15 @@ import asyncio
 import re
 from collections.abc import Callable
 from functools import partial
-from itertools import count
 
 from ..._concurrency._retry import retry
 from ...transports.nats._jetstream import CONSUMER_MISSING, ApiError
+from ...transports.nats._paging import list_entries
 from ...transports.nats._snapshots import READY_S, Json, call
 from ...transports.nats._transport import NatsTransport
 
 ELECTION_S = 30.0
 """Seconds to wait for a consumer that does not answer, and that may be durable."""
-PAGE_STEP = 128
-"""Half a page of the server's list. The pages overlap, because temporary consumers expire between two requests."""
 _TEMPORARY = re.compile(r"[0-9a-f]{16}")
 """The names that agentbus gives to its temporary consumers."""
 
@@ -34,14 +32,9 @@ async def durable_consumers(transport: NatsTransport, stream: str, warn: Callabl
     deadline_s = now() + ELECTION_S
     found: dict[str, Json] = {}
     while True:
-        missing: set[str] = set()
-        for offset in count(0, PAGE_STEP):
-            page = await call(transport, f"CONSUMER.LIST.{stream}", {"offset": offset})
-            found |= {each["name"]: each for each in page.get("consumers") or ()}
-            missing.update(page.get("missing") or ())
-            if offset + page["limit"] >= page["total"]:
-                break
-        silent = sorted(name for name in missing - found.keys() if not _TEMPORARY.fullmatch(name))
+        consumers, missing = await list_entries(partial(call, transport, f"CONSUMER.LIST.{stream}"), "consumers")
+        found |= {each["name"]: each for each in consumers}
+        silent = sorted(name for name in missing if name not in found and not _TEMPORARY.fullmatch(name))
         if not silent or now() >= deadline_s:
             break
         await asyncio.sleep(0.2)

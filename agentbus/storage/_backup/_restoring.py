@@ -18,6 +18,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from math import ceil
 from typing import NamedTuple
 
@@ -29,6 +30,7 @@ from ...transports._format_version import refuse_newer_format
 from ...transports._restore_check import RESTORING, sentinels
 from ...transports._stream_specs import TTL, own_headers
 from ...transports.nats._jetstream import STREAM_MISSING, ApiError
+from ...transports.nats._paging import list_entries
 from ...transports.nats._protocol_parser import encode_headers
 from ...transports.nats._snapshots import Json, call, list_streams, request, until_replicated
 from ...transports.nats._stream_configuration import without_rollups
@@ -100,14 +102,7 @@ async def _existing_streams(transport: NatsTransport, backup: BackupReader) -> t
     An offline stream has no readable metadata. It counts as an aborted upload only if it is in the backup, and if
     the realm's other streams show that a restore of this backup was still uploading.
     """
-    pages = [await call(transport, "STREAM.LIST")]
-    for offset in range(pages[0]["limit"], pages[0]["total"], pages[0]["limit"]):
-        pages.append(await call(transport, "STREAM.LIST", {"offset": offset}))
-    streams: list[Json] = []
-    offline: list[str] = []
-    for page in pages:
-        streams += page.get("streams") or ()
-        offline += page.get("missing") or ()
+    streams, offline = await list_entries(partial(call, transport, "STREAM.LIST"), "streams")
     configs = [each["config"] for each in realm_streams(backup.origin.realm, streams)]
     was_uploading = bool(configs) and all(
         each.get("metadata", {}).get(RESTORING) == backup.id

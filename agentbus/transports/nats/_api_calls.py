@@ -9,11 +9,13 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Mapping
+from functools import partial
 from typing import Any, Protocol
 
 from ...errors import DeadlineExceeded, NoResponders, StorageFailed
 from .._interface import Headers, Transport
 from ._jetstream import NO_LEADER, NO_LEADER_REMEDY, ApiError
+from ._paging import list_entries
 from ._transport import NatsTransport
 
 LIST_S = 7.0
@@ -95,16 +97,7 @@ async def list_all(
     """Return the entries of all pages of a list, and the names of those whose servers did not answer."""
     if _is_clustered(link):
         timeout_s = max(timeout_s, LIST_S)
-    entries: list[dict[str, Any]] = []
-    missing: list[str] = []
-    offset = 0
-    while True:
-        page = await call_jetstream(link, call, {"offset": offset}, timeout_s)
-        entries += page.get(key) or ()
-        missing += page.get("missing") or ()
-        offset += page["limit"]
-        if offset >= page["total"]:
-            return entries, missing
+    return await list_entries(partial(call_jetstream, link, call, timeout_s=timeout_s), key)
 
 
 def _is_clustered(link: ApiConnection) -> bool:

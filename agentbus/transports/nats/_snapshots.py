@@ -12,6 +12,7 @@ import json
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable, Generator, Mapping
 from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
+from functools import partial
 from itertools import count
 from typing import Any, TypeAlias
 
@@ -19,6 +20,7 @@ from ..._concurrency._retry import retry
 from ...errors import NotConnected, StorageFailed, Unauthorized
 from .._interface import NO_RESPONDERS, Denial, Headers
 from ._jetstream import ApiError, retry_store_creation
+from ._paging import list_entries
 from ._transport import NatsTransport
 
 CHUNK = 128 * 1024
@@ -118,17 +120,13 @@ _UNAVAILABLE = (10008, 10118)
 async def list_all(transport: NatsTransport, name: str, key: str) -> list[Json]:
     """Return the entries under `key` on all pages of a list. Waits until each of them is online."""
     deadline = asyncio.get_running_loop().time() + READY_S
-    found: list[Json] = []
     while True:
-        page = await call(transport, name, {"offset": len(found)})
-        if not page.get("missing"):
-            found += page.get(key) or []
-            if not page.get(key) or len(found) >= page["total"]:
-                return found
-        elif asyncio.get_running_loop().time() >= deadline:
-            raise StorageFailed(f"these {key} are offline: {', '.join(page['missing'])}. Start all servers.")
-        else:
-            await asyncio.sleep(0.2)
+        found, missing = await list_entries(partial(call, transport, name), key)
+        if not missing:
+            return found
+        if asyncio.get_running_loop().time() >= deadline:
+            raise StorageFailed(f"these {key} are offline: {', '.join(missing)}. Start all servers.")
+        await asyncio.sleep(0.2)
 
 
 async def list_streams(transport: NatsTransport) -> list[Json]:

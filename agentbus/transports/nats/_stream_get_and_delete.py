@@ -25,6 +25,7 @@ from .._stream_specs import MESSAGE_ID, own_headers
 from ._jetstream import ApiError, JetStream
 from ._lost_messages import REMEDY, LostMessageFinder
 from ._paced_reads import PacedReads
+from ._paging import list_subjects
 from ._protocol_parser import parse_headers
 from ._quorum import Leadership, confirmed, from_leader, holds_lease
 from ._stream_configuration import state_of
@@ -98,14 +99,8 @@ class StreamMessageApi:
     async def subjects(self, stream: str, pattern: str, timeout_s: float) -> Mapping[str, int]:
         check_subject(pattern, pattern=True)
         deadline = asyncio.get_running_loop().time() + timeout_s
-        found: dict[str, int] = {}
-        while True:
-            request = {"subjects_filter": pattern, "offset": len(found)}
-            reply = await self._call(f"STREAM.INFO.{stream}", request, f"subjects of {stream!r}", deadline)
-            page: dict[str, int] = reply.get("state", {}).get("subjects") or {}
-            found |= page
-            if not page or len(found) >= reply.get("total", 0):
-                return dict(sorted(found.items()))
+        fetch = partial(self._call, f"STREAM.INFO.{stream}", what=f"subjects of {stream!r}", deadline=deadline)
+        return await list_subjects(fetch, pattern)
 
     async def purge(self, stream: str, subject: str, before: int | None, timeout_s: float) -> int:
         check_subject(subject, pattern=True)
