@@ -35,6 +35,8 @@ from ._workers import KeyedRequest, KeyedRequestWorker
 CLOCK_SKEW_S = 2.0
 EXPLAIN_S = 0.5
 """The request of a blocked key fails this long before its deadline, so that the caller receives the cause."""
+EXPIRY_CHECKS_PER_S = 2000
+"""A long queue is checked less often, so that time remains to serve it."""
 
 
 class RequestRouter:
@@ -73,6 +75,7 @@ class RequestRouter:
         }
         self._methods = {full_name(each.type): host.worker_of(each) for each in host.behaviors.rpc}
         self._waiting: dict[KeyedRequest, None] = {}
+        self._next_expiry_s = 0.0
         self.leaving = False
 
     def _subject(self, epoch: int) -> str:
@@ -188,8 +191,11 @@ class RequestRouter:
 
     def expire(self) -> None:
         """Forget the requests whose callers have stopped waiting."""
-        now = self._bus.loop.time()
-        for request in [request for worker in self.workers.values() for request in worker.open]:
+        if (now := self._bus.loop.time()) < self._next_expiry_s:
+            return
+        requests = [request for worker in self.workers.values() for request in worker.open]
+        self._next_expiry_s = now + len(requests) / EXPIRY_CHECKS_PER_S
+        for request in requests:
             if request.handling is not None:
                 continue
             left_s = request.inbound.received_s + request.patience_s - now

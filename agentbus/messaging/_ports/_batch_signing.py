@@ -22,9 +22,6 @@ from .._encoding._serialization import SEALED
 from .._pipeline._frame_sender import FrameSender
 
 TOKEN_DIGITS = 16
-MAX_TOGETHER = 1024
-"""More events than this are acknowledged individually. An event of a failed burst is stored after the later events,
-and replay protection refuses an event that thousands of others have overtaken."""
 
 _Waiting = tuple[int, asyncio.Future[Stored | UnsequencedMessage]]
 """An event's sequence number, and the future that its sender awaits."""
@@ -96,7 +93,7 @@ class BatchSigner:
             for (_, subject, source), (number, place), body, at in zip(frames, waiting, sealed, starts, strict=True)
             if not place.done()  # the sender was cancelled
         ]
-        if hurried or len(writes) > MAX_TOGETHER or not self._stored_together(writes):
+        if hurried or not self._stored_together(writes):
             now = sender.loop.time()
             for subject, body, message_id, place in writes:
                 place.set_result(UnsequencedMessage(subject, body, message_id, False, now))

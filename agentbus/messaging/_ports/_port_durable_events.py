@@ -10,6 +10,7 @@ from threading import get_ident
 
 from google.protobuf.message import Message
 
+from ..._support._storage_defaults import is_default
 from ..._support._subjects import check_topic
 from ...errors import PayloadTooLarge, SchemaMismatch, StorageFailed, StorageFull, Unauthorized
 from ...transports._domains import uplink_hint
@@ -38,6 +39,7 @@ from ._chosen_event_ids import ChosenEvent, content_of
 from ._durability_mismatch import DurabilityCheck
 from ._growth_gate import GrowthGate
 from ._port_base import LaneKey, PortBase, warn_of_default_package, with_room
+from ._publish_queue import PublishQueue
 
 
 class DurableEventPort(PortBase):
@@ -103,8 +105,30 @@ class DurableEventPort(PortBase):
         Raises:
             StorageFailed, NotConnected, PayloadTooLarge, HopLimitExceeded.
         """
-        bus, subject = self.bus, lane.subject
         self._check(lane, payload, cause, live=False)
+        queue, size = self.bus.shared(PublishQueue), len(payload)
+        if queue.admits():
+            queue.enter(size)
+        else:  # The header of a record promises that the write ends in time.
+            timeout_s = await queue.wait(size, timeout_s, is_default=is_default(timeout_s) and headers is None)
+        stored = None
+        try:
+            stored = await self._store_admitted(lane, payload, cause, timeout_s, stable_id, chosen, headers)
+        finally:
+            queue.leave(size, is_stored=stored is not None)
+        return stored
+
+    async def _store_admitted(
+        self,
+        lane: MessageBatch,
+        payload: bytes,
+        cause: Cause | str,
+        timeout_s: float,
+        stable_id: bytes,
+        chosen: ChosenEvent | None,
+        headers: Headers | None,
+    ) -> Stored:
+        bus, subject = self.bus, lane.subject
         if not self._streams_there:
             timeout_s = await self._make_streams(subject, timeout_s)
         if not (gate := bus.shared(GrowthGate)).admits(len(payload)):
@@ -259,7 +283,18 @@ class DurableEventWriter:
         signer: Stores signed events in batches, while it is enabled.
     """
 
-    __slots__ = ("_admits", "_encode", "_frames", "_head", "_identity", "_lane", "_sender", "_signer", "_together")
+    __slots__ = (
+        "_admits",
+        "_encode",
+        "_frames",
+        "_head",
+        "_identity",
+        "_lane",
+        "_sender",
+        "_signer",
+        "_together",
+        "queue",
+    )
 
     def __init__(
         self,
@@ -274,17 +309,21 @@ class DurableEventWriter:
         self._encode = kind.SerializeToString
         self._together = together
         self._signer = signer
+        self.queue = sender.shared(PublishQueue)
         self._admits = sender.shared(GrowthGate).admits
         self._frames = SingleFrames(lane.type_name, lane.source, sender.epoch)
         self._head = (lane.type_name, lane.source, sender.epoch, 0)
         self._identity = f"{lane.source}:{sender.epoch}:"
 
-    def add(self, message: Message) -> asyncio.Future[Stored | UnsequencedMessage] | None:
-        """Store an event with the others of this loop iteration. Return None if it must be stored separately."""
+    def add(self, message: Message) -> tuple[asyncio.Future[Stored | UnsequencedMessage], int] | None:
+        """Store an event with the others of this loop iteration. Return None if it must be stored separately.
+
+        Otherwise, return the future result, and the size with which the event must later leave `queue`.
+        """
         sender, together, lane = self._sender, self._together, self._lane
         if not (self._signer.enabled if together is None else together.crowded) or sender.observed:
             return None
-        if get_ident() != sender.thread or not sender.loop.is_running():
+        if get_ident() != sender.thread or not sender.loop.is_running() or not self.queue.admits():
             return None
         payload = self._encode(message)
         if len(payload) > lane.limit or not self._admits(len(payload)):
@@ -295,8 +334,11 @@ class DurableEventWriter:
         sender.causes.sent_event(lane.subject, (*self._head, number, now_us))
         body = self._frames.encode(payload, number, now_us)
         if together is None:
-            return self._signer.add(body.removeprefix(PLAIN), lane.subject, lane.source, number)
-        return together.add(lane.subject, body, f"{self._identity}{number}")
+            place = self._signer.add(body.removeprefix(PLAIN), lane.subject, lane.source, number)
+        elif (place := together.add(lane.subject, body, f"{self._identity}{number}")) is None:
+            return None
+        self.queue.enter(len(payload))
+        return place, len(payload)
 
     async def again(self, event: UnsequencedMessage, timeout_s: float) -> Stored:
         """Store an event again under the same id, because its position in the stream is unknown.

@@ -6,6 +6,9 @@ request is never started. Only callers that ask for heartbeats in their frame ge
 The first heartbeat is sent 25 to 50 ms after a request arrives, and then one every second. Nothing is recorded about a
 request before its first heartbeat, so a quick reply costs no extra message and almost no time. One heartbeat covers all
 requests from one node to one agent. It has a reply subject, so that the broker reports when the caller's node is gone.
+
+The heartbeats for tens of thousands of queued requests would leave a slow machine no time to answer them. A queued
+request whose deadline does not depend on heartbeats therefore gets them less often in such a long queue.
 """
 
 from __future__ import annotations
@@ -36,6 +39,8 @@ LATE_S = 1.0
 """A check that is late by this many seconds means that the event loop was blocked."""
 LONG_S = 3.0
 """A handler deadline of at least this many seconds is scheduled only at the first check. Few handlers run that long."""
+QUEUED_PER_S = 2000
+"""The highest rate of heartbeats for queued requests whose deadlines do not depend on them."""
 AT_ONCE = 8192
 """The maximum number of requests in one heartbeat."""
 
@@ -194,6 +199,7 @@ class PendingRequests:
         "_context",
         "_deserted",
         "_due_s",
+        "_full_beat_s",
         "_known",
         "_looks",
         "_loop",
@@ -216,6 +222,7 @@ class PendingRequests:
         self._context = copy_context()
         self._looks = (float("-inf"), float("-inf"))  # the times of the last two checks
         self._beat_s = 0.0
+        self._full_beat_s = 0.0  # the earliest time of the next heartbeat for all queued requests
         self._timer: asyncio.Handle | None = None
         self._due_s = 0.0  # kept here, because uvloop's handle has no time for delays under 0.5 ms
         self.on_late: Callable[[float], None] = lambda _: None
@@ -308,6 +315,8 @@ class PendingRequests:
         since, until = self._looks
         self._looks = until, now
         beats = now >= self._beat_s
+        new_since = since
+        is_full = beats and now >= self._full_beat_s
         if beats:
             since = float("-inf")
             self._beat_s = now + BEAT_S
@@ -319,11 +328,13 @@ class PendingRequests:
             worker.return_waiting(now)
             any_wanted = False
             for inbound, index, handling in worker.accepted():
-                if inbound.frame.asking is None:
+                if (asking := inbound.frame.asking) is None:
                     continue
                 any_wanted = True
                 if handling is not None:
                     handling.note()
+                elif not (is_full or inbound.received_s > new_since or asking.queue_ms or asking.window):
+                    continue
                 if not _takes_signs(inbound):
                     continue
                 if self.gone and (key := key_of(worker.port, inbound, index)) in self.gone:
@@ -336,11 +347,8 @@ class PendingRequests:
                     self._note(heartbeats, worker.port, inbound, index, handling)
             if not any_wanted:
                 del self._workers[worker]
-        if beats:
-            spoken = {key: at for key, at in self._known.items() if at is not None and at.speech and at.is_at(key)}
-            self._known = {**spoken, **known}
-            self.gone = gone
-            self._deserted = {inbox: at for inbox, at in self._deserted.items() if now - at[1] <= 2 * BEAT_S}
+        if is_full:
+            self._replace_records(known, gone, now)
         else:
             self._known.update(known)
         for (port, inbox), columns in heartbeats.items():
@@ -350,6 +358,14 @@ class PendingRequests:
             self._look_in(max(FIRST_S, 20 * (self._loop.time() - now)))
         elif self._workers:
             self._look_in(max(FIRST_S, self._beat_s - now))
+
+    def _replace_records(self, known: dict[Key, HandlerTask | None], gone: dict[Key, None], now: float) -> None:
+        """Forget the requests that have ended, after a heartbeat for all requests."""
+        spoken = {key: at for key, at in self._known.items() if at is not None and at.speech and at.is_at(key)}
+        self._known = {**spoken, **known}
+        self.gone = gone
+        self._deserted = {inbox: at for inbox, at in self._deserted.items() if now - at[1] <= 2 * BEAT_S}
+        self._full_beat_s = now + len(known) / QUEUED_PER_S
 
     @staticmethod
     def _signed(worker: RequestAcceptor) -> Iterator[Accepted]:

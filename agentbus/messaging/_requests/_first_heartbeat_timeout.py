@@ -27,6 +27,7 @@ SILENCE_S = 3.0
 """Seconds without a heartbeat after which the agent is pinged."""
 LOOK_S = 0.5
 """Seconds between two checks."""
+CHECKS_PER_S = 4000
 PATIENCE_S = 2.0
 """Seconds after which an unanswered ping is repeated."""
 ROUNDING_S = 1e-6
@@ -53,7 +54,7 @@ class FirstHeartbeatTimer:
         """Start to time a call that waits for its first heartbeat."""
         if call.port is not None and call.of:
             if not self._since:
-                self._look_soon()
+                self._look_in(LOOK_S)
             self._since[call.sequence] = self._loop.time()
 
     def expire(self) -> None:
@@ -70,11 +71,11 @@ class FirstHeartbeatTimer:
                 silent.setdefault(call.of, []).append(call)
         for name, calls in silent.items():
             self.ask(name, _LivenessCheck(self, self._calls, calls))
-        if self._since:
-            self._look_soon()
+        if self._since:  # Checking many calls is slow, so it is done less often.
+            self._look_in(max(LOOK_S, len(self._since) / CHECKS_PER_S))
 
-    def _look_soon(self) -> None:
-        self._due_s = self._loop.time() + LOOK_S
+    def _look_in(self, seconds: float) -> None:
+        self._due_s = self._loop.time() + seconds
         self._deadlines.add(self, self._due_s)
 
     def ask(self, name: str, check: _LivenessCheck) -> None:

@@ -1,0 +1,122 @@
+"""Limits the durable events that a node has in flight, so that a burst is stored at the broker's own speed.
+
+If a node sent a whole burst at once, most events would wait behind the others until their timeouts, and their retries
+would add to the load. The excess therefore waits here, in order, before it is numbered and signed.
+
+Waiting behind events that are being stored is no failure. A default timeout therefore counts only from the moment at
+which the node has last stored an event. An explicit timeout counts from the call, as for a request.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from math import inf
+
+from ...errors import StorageFailed
+from .._bus import Bus
+from .._requests._deadline_queue import Bucket
+
+MAX_EVENTS = 1024
+"""An event that is retried is stored after later events, and replay protection refuses it if thousands overtake it."""
+MIN_BYTES = 1 << 20
+UPLOAD_WINDOWS = 4
+"""The limit in bytes is this multiple of the connection's upload window, which grows with the speed of the line."""
+
+
+class PublishQueue:
+    """The durable events of one node that are in flight or waiting. Get it with `Bus.shared`."""
+
+    def __init__(self, bus: Bus) -> None:
+        self._bus = bus
+        self._now = bus.loop.time
+        self._events = 0  # in flight
+        self._bytes = 0
+        self._waiting: deque[_Waiter] = deque()
+        self._blocked = 0  # the calls of `wait` that have not returned, which a new event must not overtake
+        self.stored_s = -inf  # when an event was last stored while others were waiting
+
+    def admits(self) -> bool:
+        """Return whether a new event may `enter` now. Otherwise, it must `wait`."""
+        return not self._blocked and self._has_room()
+
+    def enter(self, size: int) -> None:
+        """Count an event as in flight, until `leave` is called."""
+        self._events += 1
+        self._bytes += size
+
+    def leave(self, size: int, *, is_stored: bool) -> None:
+        """Pass an event's room on to the next events."""
+        self._events -= 1
+        self._bytes -= size
+        if self._blocked:
+            if is_stored:
+                self.stored_s = self._now()
+            self._admit_waiting()
+
+    async def wait(self, size: int, timeout_s: float, *, is_default: bool) -> float:
+        """Wait for an event's turn, `enter`, and return the seconds that remain. Raises `StorageFailed`."""
+        waiter = _Waiter(self, self._bus, size, timeout_s, is_default=is_default)
+        self._waiting.append(waiter)
+        self._blocked += 1
+        is_late = True
+        try:
+            self._admit_waiting()
+            await waiter.woken
+            is_late = (left_s := waiter.deadline_s - self._now()) <= 0 or not waiter.has_entered
+        finally:
+            waiter.bucket.pop(waiter, None)
+            self._blocked -= 1
+            if is_late and waiter.has_entered:
+                self.leave(size, is_stored=False)
+            if not self._blocked:
+                self._waiting.clear()  # Only waiters that have given up are left.
+        if is_late:
+            raise StorageFailed(
+                f"a durable event was not sent within {timeout_s:g} s, because the broker has not yet stored this "
+                "node's earlier events. Check the broker and the connection, or raise timeout_s."
+            )
+        return left_s
+
+    def _has_room(self) -> bool:
+        return self._events < MAX_EVENTS and (
+            self._bytes < MIN_BYTES
+            or self._bytes < UPLOAD_WINDOWS * getattr(self._bus.transport, "_upload_window_bytes", 0)
+        )
+
+    def _admit_waiting(self) -> None:
+        while self._waiting and self._has_room():
+            waiter = self._waiting.popleft()
+            if not waiter.woken.done():
+                self.enter(waiter.size)
+                waiter.has_entered = True
+                waiter.woken.set_result(None)
+
+
+class _Waiter:
+    """An event that waits until it has entered, or until its deadline."""
+
+    __slots__ = ("_bus", "_is_default", "_queue", "_since_s", "_timeout_s", "bucket", "has_entered", "size", "woken")
+
+    def __init__(self, queue: PublishQueue, bus: Bus, size: int, timeout_s: float, *, is_default: bool) -> None:
+        self._queue = queue
+        self._bus = bus
+        self._since_s = bus.loop.time()
+        self._timeout_s = timeout_s
+        self._is_default = is_default
+        self.size = size
+        self.has_entered = False
+        self.woken: asyncio.Future[None] = bus.loop.create_future()
+        self.bucket: Bucket = bus.deadlines.add(self, self.deadline_s) if timeout_s < inf else {}
+
+    @property
+    def deadline_s(self) -> float:
+        return (max(self._since_s, self._queue.stored_s) if self._is_default else self._since_s) + self._timeout_s
+
+    def expire(self) -> None:
+        if self.woken.done():
+            return
+        if self.deadline_s > self._bus.loop.time():
+            self.bucket = self._bus.deadlines.add(self, self.deadline_s)
+        else:
+            self.woken.set_result(None)
