@@ -68,6 +68,11 @@ class Page:
     def __len__(self) -> int:
         return len(self._streams)
 
+    @property
+    def newest_us(self) -> int:
+        """The newest time of issue that any stream of this page has claimed."""
+        return max([self.floor_us, *(stream.newest_us for stream in self._streams.values())])
+
     def claims(self, stream: bytes) -> Claims | None:
         """Return the claims of a stream, or None if the stream is unknown."""
         found = self._streams.get(stream)
