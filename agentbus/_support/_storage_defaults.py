@@ -31,7 +31,7 @@ def is_default(value: float) -> bool:
 ONE = default(1)
 """The default number of revisions."""
 REPLICAS = default(3)
-"""The default number of replicas. A new stream gets fewer if the broker has too few servers or too little room."""
+"""The default number of replicas. A new stream gets fewer only if the broker has fewer servers."""
 STORAGE_S = default(30.0)
 """The default timeout of a call to storage, in seconds. An election takes up to 10 s, and the majority of a cluster
 pauses for another election when a partition ends."""

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Self
 
-from ..errors import Unauthorized
+from ..errors import Conflict, Unauthorized
 from ..observability._loggers import get_logger
 from ..transports._current_reads import read_current
 from ..transports._interface import Consumption, Inspecting, StoredMessage, Transport
@@ -64,8 +64,8 @@ class Watch:
         return self._after
 
     async def __aenter__(self) -> Self:
-        """Start watching. Raises `StorageFailed`."""
-        await self._begin()
+        """Start watching. Raises `StorageFailed`, and `Conflict` if the bucket has not reached `after`."""
+        await self._begin(is_entering=True)
         return self
 
     async def __aexit__(
@@ -100,11 +100,18 @@ class Watch:
         except TimeoutError:
             return None
 
-    async def _begin(self) -> None:
+    async def _begin(self, *, is_entering: bool = False) -> None:
         after = self._after
         await self._follow()  # This must run first, because it recreates the stream if the broker has lost it.
         try:
             if after and await self._ends_before(after):
+                if is_entering:
+                    self._after = after
+                    self._waiting.clear()
+                    raise Conflict(
+                        f"{self._stream} has no revision {after}, so it was probably restored from a backup. Discard "
+                        "what you have derived from its changes, and watch it without after=."
+                    )
                 get_logger("agentbus.storage").error(
                     "the revision of a resumed watch is missing, so the bucket was probably restored from a backup",
                     stream=self._stream,

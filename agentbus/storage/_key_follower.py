@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextlib import suppress
 
 from .._concurrency._tasks import wait_for_event
-from ..errors import AgentBusError, StorageFailed
+from ..errors import AgentBusError, Conflict, StorageFailed
 from ..messaging._sites._site_placement import site_of
 from ..transports._interface import Transport
 from ._key_value_bucket import Bucket, attach_bucket
@@ -46,11 +45,18 @@ class BucketKeyFollower:
         """Pass on the current entries, and then each change, until cancelled."""
         while True:
             self._available.clear()
-            with suppress(AgentBusError):
-                bucket = await attach_bucket(self._transport, self._realm, self._bucket, site_of(self._transport))
-                async with bucket.watch(self._pattern, after=self._revision or None) as changes:
-                    async for entry in changes:
-                        self._revision = entry.revision
-                        receive(entry)
-                        self._advanced.set()
+            try:
+                await self._follow(receive)
+            except Conflict:  # The bucket was restored from a backup.
+                self._revision = 0
+            except AgentBusError:
+                pass
             await wait_for_event(self._available, RETRY_S)
+
+    async def _follow(self, receive: Callable[[Entry], object]) -> None:
+        bucket = await attach_bucket(self._transport, self._realm, self._bucket, site_of(self._transport))
+        async with bucket.watch(self._pattern, after=self._revision or None) as changes:
+            async for entry in changes:
+                self._revision = entry.revision
+                receive(entry)
+                self._advanced.set()

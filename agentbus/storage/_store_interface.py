@@ -123,5 +123,8 @@ class Store(Protocol):
 
         Args:
             after: Start with the first change after this revision. With None, start with the current entries.
+
+        Raises:
+            Conflict: The store has not reached `after`, because it was restored from a backup.
         """
         ...

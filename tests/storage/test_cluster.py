@@ -55,7 +55,7 @@ async def test_two_servers_give_two_replicas_and_a_warning():
 
 
 @pytest.mark.slow
-async def test_the_default_uses_the_servers_that_have_room(tmp_path):
+async def test_the_default_is_refused_unless_three_servers_have_room(tmp_path):
     ports = [free_port() for _ in range(3)]
     routes = [f"nats://127.0.0.1:{port}" for port in ports]
     with ExitStack() as stack:
@@ -66,12 +66,10 @@ async def test_the_default_uses_the_servers_that_have_room(tmp_path):
             stack.callback(server.kill)
         async with Node(server.url) as node:
             await Bucket.open(node.transport, "small", realm="agentbus", max_bytes=1000, replicas=3)
-            with capture_logs() as logs:
-                large = await Bucket.open(node.transport, "large", realm="agentbus", max_bytes=100 << 20)
+            large = await Bucket.open(node.transport, "large", realm="agentbus", max_bytes=100 << 20, replicas=2)
             assert await replicas_of(node, large.stream) == 2
-            assert any("has only 2 of 3 replicas" in line.get("text", "") for line in logs)
             await Bucket.open(node.transport, "large", realm="agentbus", max_bytes=100 << 20)
-            for options in ({"max_bytes": 2 << 30}, {"max_bytes": 100 << 20, "replicas": 3}):
+            for options in ({"max_bytes": 2 << 30}, {"max_bytes": 100 << 20}, {"max_bytes": 100 << 20, "replicas": 3}):
                 with pytest.raises(StorageFailed, match=r"could not be created.*lower max_bytes"):
                     await Bucket.open(node.transport, "huge", realm="agentbus", **options)
 

@@ -96,7 +96,7 @@ async def test_a_watch_delivers_the_current_values_again(broker, overtaken):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("watcher", ["same connection", "new connection", "reopened watch"])
-async def test_a_watch_that_resumes_after_a_lost_revision_delivers_the_current_values(broker, watcher):
+async def test_a_watch_that_resumes_after_a_lost_revision_is_refused(broker, watcher):
     bucket = await broker.bucket()
     kept = await bucket.put("a", b"Ada")
     await broker.back_up()
@@ -107,12 +107,11 @@ async def test_a_watch_that_resumes_after_a_lost_revision_delivers_the_current_v
     if watcher == "new connection":
         bucket = await broker.bucket()
     resumed = earlier if watcher == "reopened watch" else bucket.watch("a", after=lost)
-    with capture_logs() as logs:
-        async with asyncio.timeout(20), resumed, bucket.watch("a", after=kept) as unaffected:
-            assert (await anext(resumed)).value == b"Ada"
-            await bucket.put("a", b"Alan")
-            assert [(await anext(watch)).value for watch in (resumed, unaffected)] == [b"Alan", b"Alan"]
-    assert len(restores_in(logs)) == 1
+    with pytest.raises(Conflict, match="restored from a backup"):
+        await resumed.__aenter__()
+    async with asyncio.timeout(20), bucket.watch("a", after=kept) as unaffected:
+        await bucket.put("a", b"Alan")
+        assert (await anext(unaffected)).value == b"Alan"
 
 
 @pytest.mark.slow

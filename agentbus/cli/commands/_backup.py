@@ -7,7 +7,7 @@ The command lists each stream on standard error, and replaces the file only when
 positions of durable handlers, then checkpoints and turns, entities, your buckets, the escrow ledgers, and then the
 event log. It therefore contains the payments and the events of every step that is saved as done.
 
-If a stream lacks messages because a server's store is damaged, the command writes FILE.incomplete instead of FILE, and
+If a server's store is damaged, or the check for damage fails, the command writes FILE.incomplete instead of FILE, and
 exits with status 1.
 
 The command cannot detect messages that all running servers have lost without a trace, such as the oldest file of a

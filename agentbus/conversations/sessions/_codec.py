@@ -88,6 +88,7 @@ def encode_head(head: Head) -> bytes:
         lists_files=head.lists_files,
         tree=head.tree,
         writer=ChatTurn.FromString(head.writer) if head.writer else None,
+        longest_keep_s=head.longest_keep_s,
     ).SerializeToString()
 
 
@@ -123,6 +124,7 @@ def decode_head(value: bytes, what: str) -> Head:
         lists_files=read.lists_files,
         tree=read.tree,
         writer=read.writer.SerializeToString(),
+        longest_keep_s=read.longest_keep_s,
     )
 
 

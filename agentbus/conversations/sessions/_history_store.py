@@ -103,7 +103,8 @@ class HistoryStore:
             if entry is not None and await self._lease.is_superseded(entry.revision):
                 raise self._lost()
             head = Head(name=self._name) if entry is None else decode_head(entry.value, self._what)
-            mine = replace(head, turn=str(self._lease.holder), changed_s=self._clock())
+            keep_s = max(head.longest_keep_s, self._keep_s)
+            mine = replace(head, turn=str(self._lease.holder), changed_s=self._clock(), longest_keep_s=keep_s)
             value = encode_head(mine)
             try:
                 with _advice_when_full():

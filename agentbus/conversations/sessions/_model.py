@@ -62,6 +62,7 @@ class Head:
         files: The images and blobs in use. The list is complete only if `lists_files` is set.
         tree: The blob with the states of a named chat.
         writer: The encoded `ChatTurn` of a named chat that wrote last.
+        longest_keep_s: The longest TTL of any revision of the head, or 0 if it is not known.
     """
 
     name: str = ""
@@ -78,6 +79,7 @@ class Head:
     lists_files: bool = False
     tree: str = ""
     writer: bytes = b""
+    longest_keep_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

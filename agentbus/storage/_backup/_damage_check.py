@@ -5,9 +5,9 @@ There are three signs of damage:
 * The leader's index counts messages that the leader cannot read. A snapshot silently skips a record with a wrong
   checksum. A consumer skips it too, and reading the headers is much faster than decompressing the snapshot in Python.
 * The leader has dropped a bad block from its index, and so has fewer messages than another replica.
-* The server remembers that it has cut off a file, or the log has a gap. These signs need no other replica, but they
-  prove nothing, because a power failure or a manual deletion has the same effect. The snapshot counts as incomplete
-  only if the server lists the lost messages.
+* The server remembers that it has cut off a file. This sign needs no other replica.
+
+A snapshot whose check fails counts as incomplete too, because it must not replace a backup that has passed the check.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ MAX_DELETED = 100_000
 
 
 class Finding(NamedTuple):
-    """A sentence for the operator, and whether it proves that the snapshot lacks messages."""
+    """A sentence for the operator, and whether the snapshot may lack messages."""
 
     text: str
     incomplete: bool = False
@@ -61,7 +61,7 @@ class DamageCheck:
                 )
                 findings = [Finding(text)]
             except StorageFailed as error:
-                findings = [Finding(f"{stream} could not be checked for damage: {str(error).rstrip('.')}.")]
+                findings = [Finding(f"{stream} could not be checked for damage: {str(error).rstrip('.')}.", True)]
             self._findings[key] = findings
         return self._findings[key]
 
@@ -101,7 +101,7 @@ class DamageCheck:
             if count := len(lost.get("msgs") or ()):
                 return [Finding(f"{stream} has a damaged or missing file, and lacks up to {count:,} messages.", True)]
             if lost:
-                return [Finding(f"the server found a damaged or missing file of {stream}. Messages may be lost.")]
+                return [Finding(f"the server found a damaged or missing file of {stream}. Messages may be lost.", True)]
         return []
 
     async def _unreadable(self, info: Json) -> int:

@@ -74,7 +74,7 @@ async def save(
 
     Raises:
         ConfigurationError: The realm has no streams, or its restore is incomplete.
-        DamagedData: The file is finished, but lacks messages.
+        DamagedData: The file is finished, but may lack messages.
         StorageFailed, NotConnected, Unauthorized.
     """
     origin = BackupOrigin(realm, account, transport.domain, transport.server_version, transport.clustered)
@@ -112,8 +112,11 @@ async def save(
         warn(f"Warning: {finding.text}")
     writer.finish(max(datetime.fromisoformat(each["ts"]).timestamp() for each in await list_streams(transport)))
     if any(finding.incomplete for finding in findings):
-        remedy = "Stop or repair that server, and take another backup" if transport.clustered else "Check its disk"
-        raise DamagedData(f"the backup is incomplete, because a server's store is damaged. {remedy}.")
+        remedy = "Stop or repair a damaged server" if transport.clustered else "Check the server's disk"
+        raise DamagedData(
+            f"the backup may be incomplete, because a store is damaged or could not be checked. {remedy}, and take "
+            "another backup."
+        )
     return saved
 
 

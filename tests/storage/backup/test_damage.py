@@ -1,8 +1,11 @@
 """Backups of damaged stores, and of a cluster with a server that is down."""
 
+from unittest.mock import AsyncMock
+
 import pytest
 
-from agentbus.storage._backup._damage_check import _MessageCount
+from agentbus.errors import StorageFailed
+from agentbus.storage._backup._damage_check import DamageCheck, _MessageCount
 from agentbus.storage._backup._file import DamagedData
 from agentbus.testing import Cluster
 from agentbus.transports.nats._snapshots import call, request
@@ -43,6 +46,18 @@ async def test_backup_of_a_damaged_single_server_fails_or_warns_and_so_does_its_
     (warning,) = await restore(new.url, file.with_name("realm.backup.incomplete"))
     assert "lacks at least 1 of its messages" in warning
     assert (await streams_of(new.url, "events"))["agentbus_events_log"]["state"]["last_seq"] == 40
+
+
+async def test_backup_whose_check_fails_does_not_replace_the_last_one(new, realm, file, monkeypatch):
+    async with connected(new.url) as transport:
+        await filled_log(transport, realm)
+    await back_up(new.url, realm, file)
+    good = file.read_bytes()
+    monkeypatch.setattr("agentbus.storage._backup._damage_check.CHECK_S", 0.01)
+    monkeypatch.setattr(DamageCheck, "_check", AsyncMock(side_effect=StorageFailed("no answer")))
+    with pytest.raises(DamagedData, match="could not be checked"):
+        await back_up(new.url, realm, file)
+    assert file.read_bytes() == good
 
 
 @pytest.mark.timeout(300)

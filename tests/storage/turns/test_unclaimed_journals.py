@@ -2,12 +2,13 @@
 
 import asyncio
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
 from agentbus import AgentBusError
 from agentbus.conversations import Ask as Question
-from agentbus.errors import StorageFull
+from agentbus.errors import SchemaMismatch, StorageFull
 from agentbus.storage.turns._codec import FORMAT, TurnAsked
 from agentbus.storage.turns._detached_requests import DetachedRequests
 from agentbus.storage.turns._journal_store import JournalStore
@@ -16,6 +17,7 @@ from tests.entities.journal import simulated
 from tests.rare_moments import HeldCall
 
 from .test_journal_room import ask, press, start
+from .world import Ask, Part
 
 DAY_S = 86_400
 
@@ -85,3 +87,19 @@ async def test_detached_request_stays_exactly_as_long_as_its_journal(sim):
     await sim.skip(3601)
     await keys_after_sweep(web, bucket)
     assert not await keys_after_sweep(web, bucket)
+
+
+@simulated
+async def test_dead_letter_of_a_turn_runs_after_its_journal_was_removed(sim, monkeypatch):
+    runs = []
+    web, bucket = await start(sim, press(lambda _: runs.append("ran")))
+    with monkeypatch.context() as patch:
+        patch.setattr(DetachedRequests, "load", AsyncMock(side_effect=SchemaMismatch("not now")))
+        with pytest.raises(AgentBusError):
+            await asyncio.wait_for(web.request(Ask(), Part, to="press", timeout_s=5), 10)
+    await sim.skip(9 * DAY_S)
+    assert not await keys_after_sweep(web, bucket)
+    [letter] = await web.dead_letters.ls()
+    await web.dead_letters.retry(letter.number)
+    await sim.sleep(5)
+    assert runs == ["ran"]
