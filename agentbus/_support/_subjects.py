@@ -249,6 +249,10 @@ class Subjects:
         """Return the subject on which all nodes answer queries about their agents' decisions on a job."""
         return f"{self.realm}.why"
 
+    def journal(self, key: str) -> str:
+        """Return the subject on which the writer of a turn's journal announces new values. `key` is its prefix."""
+        return f"{self.realm}.journal.{key}"
+
     def inbox(self, node: str) -> str:
         """Return the pattern that matches the replies to a node."""
         return f"{self.realm}.in.{node}.*"

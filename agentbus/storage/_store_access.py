@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 
 from .._support._storage_defaults import IMPOSSIBLE_SEQUENCE, STORAGE_S
 from ..errors import Conflict, Unauthorized
-from ..transports._interface import MAX_BATCH
+from ..transports._interface import MAX_BATCH, StoredMessage, last_confirmed
 from ..transports._receive_window import STORED_PIECE_BYTES, receive_window
 from ._bucket_reserve import using_reserve
 from ._bucket_stream import BucketStream
@@ -71,6 +72,23 @@ async def get_confirmed(store: Store, key: str) -> Entry | None:
 async def entries_confirmed(bucket: Bucket, pattern: str) -> tuple[Entry, ...]:
     """Like `Bucket.entries`, but the result includes every write that was acknowledged before the call."""
     return await bucket._entries(pattern, confirmed=True)  # pyright: ignore[reportPrivateUsage]
+
+
+async def few_entries(bucket: Bucket, pattern: str) -> list[Entry]:
+    """Like `Bucket.entries`, but without a consumer, for a pattern with few keys. An empty result is confirmed."""
+    stream = stream_of(bucket)
+    subject, timeout_s = stream.pattern(pattern), stream.timeout_s
+
+    async def read(subjects: Iterable[str], last: Callable[..., Awaitable[StoredMessage | None]]) -> list[Entry]:
+        messages = [await last(stream.name, each, timeout_s=timeout_s) for each in subjects]
+        entries = (stream.entry(each) for each in messages if each is not None)
+        return sorted((each for each in entries if not each.deleted), key=lambda entry: entry.revision)
+
+    subjects = await stream.transport.subjects(stream.name, subject, timeout_s=timeout_s)
+    if found := await read(subjects, stream.transport.last):
+        return found
+    newest = await last_confirmed(stream.transport, stream.name, subject, timeout_s=timeout_s)
+    return await read({*subjects, newest.subject}, partial(last_confirmed, stream.transport)) if newest else []
 
 
 async def check_writable(bucket: Bucket, key: str, refusal: str = "") -> None:

@@ -217,6 +217,7 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
     event_subjects = (f"{realm}.ev.>",)
     request_subjects = (f"{realm}.to.*.*", f"{realm}.any.*", f"{realm}.all.*", f"{realm}.call.*", f"{realm}.closed.*")
     answers = (f"{realm}.in.*.*", f"{realm}.in.*.*.*")
+    journals = f"{realm}.journal.>"
     dead, seen, epochs, content = (f"agentbus_{realm}_{kind}" for kind in ("dead", "seen", "epochs", "content"))
     history, own_history = f"agentbus_{realm}_history", f"{realm}.history.{NODE}.>"
     every, register = layout.streams, register_stream(realm)
@@ -238,6 +239,7 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
                 *request_subjects,
                 *answers,
                 f"{realm}.why",
+                f"{realm}.journal.{AGENT}.>",
                 *stored,
                 *markers,
                 *forwarded,
@@ -254,6 +256,7 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
                 f"{realm}.all.*",
                 f"{realm}.call.*",
                 f"{realm}.closed.*",
+                journals,
                 *forwarded,
             ),
             mute=_withdrawn(layout),
@@ -303,7 +306,15 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
                 *_ADMINISTER,
                 "$SYS.REQ.ACCOUNT.PING.CONNZ",
             ),
-            subscribe=(inbox, *present, *event_subjects, *request_subjects, f"{realm}.log.>", f"{realm}.dead.>"),
+            subscribe=(
+                inbox,
+                *present,
+                *event_subjects,
+                *request_subjects,
+                journals,
+                f"{realm}.log.>",
+                f"{realm}.dead.>",
+            ),
         ),
     }
 

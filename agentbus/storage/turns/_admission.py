@@ -7,6 +7,7 @@ A turn that another turn has requested belongs to running work, and is never hel
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import suppress
 from math import inf
 
@@ -27,6 +28,17 @@ WAIT_AT = 7 / 8
 GROW_S = 5.0
 """Seconds between two attempts to enlarge the bucket."""
 WARN_S = 600.0
+CONCURRENT_ACCEPTS = 128
+
+
+class AcceptanceSlots(asyncio.Semaphore):
+    """Limits the requests that a node stores at once. Get it with `Bus.shared`.
+
+    The writes for a whole burst would time out, be repeated, and delay the writes of the running turns.
+    """
+
+    def __init__(self, _bus: Bus) -> None:
+        super().__init__(CONCURRENT_ACCEPTS)
 
 
 class BucketUsage:

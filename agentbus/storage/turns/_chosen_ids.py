@@ -13,7 +13,7 @@ from typing import NamedTuple
 from ...messaging._bus import Bus
 from ...messaging._encoding._caller_scope import ANY_CLIENT, CallerScope
 from .._key_value_bucket import Bucket
-from .._store_access import backend_of, entries_confirmed
+from .._store_access import backend_of, few_entries
 from ._codec import decode_joined, decode_owner
 from ._earlier_owners import client_of_turn
 from ._journal_feed import JournalFeeds
@@ -103,8 +103,7 @@ async def find_turn(bus: Bus, bucket: Bucket, turn: str, scope: CallerScope) -> 
 
 
 async def _turns_with_id(bucket: Bucket, turn: str) -> list[FoundTurn]:
-    pattern = f"{key_of('*', turn)}.0"
-    values = await bucket.entries(pattern) or await entries_confirmed(bucket, pattern)
+    values = await few_entries(bucket, f"{key_of('*', turn)}.0")
     what = f"turn {turn}"
     return [
         FoundTurn(each.key.partition(".")[0], decode_joined(each.value, what) or turn, *decode_owner(each.value, what))

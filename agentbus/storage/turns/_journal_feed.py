@@ -5,14 +5,14 @@ every journal to every host. The journal therefore names the inbox of its reader
 after the broker has stored it. Values that hold only steps are mostly left out.
 
 These updates are live messages, and can be lost. The journal stays the source of truth, and `JournalReader` reads it
-directly after a gap or a silence.
+directly after a gap or a silence. All other readers get only a notice (see `_journal_tail`).
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 from google.protobuf.message import DecodeError
@@ -23,12 +23,15 @@ from ...messaging._bus import Bus
 from ...messaging._encoding._inbound_message import Inbound
 from ...messaging._encoding._serialization import full_name
 from ...messaging._ports._sending_port import Port
+from ...transports._interface import Subscription
 from .._store_interface import Entry as Value
 from ._codec import HEAD, JournalUpdate
 from ._machine import TurnClaimed
 
 BUFFERED_UPDATES = 256
 """The most updates that wait for a slow reader, which then reads the older values directly."""
+POLLS_PER_S = 50.0
+"""The rate at which all readers of a node together check their silent journals for lost updates."""
 
 
 class JournalFeeds:
@@ -37,12 +40,15 @@ class JournalFeeds:
     Attributes:
         inbox: The subject on which this node receives updates.
         ports: The port of each agent whose turns this node runs.
+        is_closed: Whether the node has stopped.
     """
 
     def __init__(self, bus: Bus) -> None:
         self.inbox = bus.inbox
         self.ports: dict[str, Port] = {}
+        self.is_closed = False
         self._bus = bus
+        self._followers: dict[Subscription, Callable[[], None]] = {}
         self._open: dict[str, list[JournalFeed]] = {}  # by the key prefix of the journal
         bus.hear(full_name(JournalUpdate), self._receive)
 
@@ -57,6 +63,33 @@ class JournalFeeds:
         self._open[feed.key].remove(feed)
         if not self._open[feed.key]:
             del self._open[feed.key]
+
+    def follow(self, key: str, wake: Callable[[], None]) -> Subscription:
+        """Call `wake` at each notice of a journal, and when the node stops."""
+        subscription = self._bus.transport.subscribe(self._bus.subjects.journal(key), lambda *_: wake())
+        self._followers[subscription] = wake
+        return subscription
+
+    def unfollow(self, subscription: Subscription) -> None:
+        """Undo `follow`."""
+        del self._followers[subscription]
+        subscription.unsubscribe()
+
+    async def aclose(self) -> None:
+        """Wake the followers, because the node stops."""
+        self.is_closed = True
+        for wake in self._followers.values():
+            wake()
+
+    @property
+    def poll_pause_s(self) -> float:
+        """The pause between a reader's polls that keeps the node at `POLLS_PER_S`, however many turns are queued."""
+        return (len(self._open) + len(self._followers)) / POLLS_PER_S
+
+    def notify(self, key: str) -> None:
+        """Make the followers of a journal read it."""
+        with suppress(AgentBusError):
+            self._bus.transport.send(self._bus.subjects.journal(key), b"")
 
     def send(self, update: JournalUpdate, inboxes: Iterable[str]) -> None:
         """Pass an update to this node's readers, and send it to the other inboxes."""
@@ -162,6 +195,8 @@ class UpdateSender:
             is_needed: Whether an entry of the value `concerns_readers`.
             may_wait: Whether the update can share the frame of the next update.
         """
+        if is_needed and self._feeds is not None:
+            self._feeds.notify(self._key)
         first = self._left_out.start if self._left_out.stop == number else number
         now = asyncio.get_running_loop().time()
         if not is_needed and now - self._sent_at < self.PROGRESS_S:

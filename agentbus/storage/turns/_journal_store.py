@@ -9,25 +9,14 @@ from ..._support._storage_defaults import default
 from ...messaging._bus import Bus
 from ...messaging._sites._site_placement import site_of
 from .._key_value_bucket import Bucket
-from .._store_access import entries_confirmed
 from ._journal_feed import JournalFeeds
 from ._journal_writer import TurnJournal, key_of
-from ._model import missing
 
 BUCKET = "checkpoints"
 """The bucket in which agents may write the keys under their own name."""
 BUCKET_BYTES = default(256 << 20)
 ENDED_S = 3600.0
 """Minimum seconds for which a journal is kept after its turn has ended."""
-
-
-async def agent_of(bucket: Bucket, turn: str) -> str:
-    """Return the name of the agent that runs a turn. Raises `TurnNotFound` only after a confirmed read."""
-    pattern = f"{key_of('*', turn)}.0"
-    found = await bucket.entries(pattern) or await entries_confirmed(bucket, pattern)
-    if not found:
-        raise missing(turn)
-    return found[0].key.partition(".")[0]
 
 
 class JournalStore:

@@ -127,7 +127,8 @@ class _ResumingReader:
     async def _follow(self, deliver: Callable[[bytes], None] | None) -> AgentBusError | None:
         bucket = await self._port.bus.shared(JournalStore).bucket()
         feed = await self._feed_if_parked(bucket)
-        journal = JournalReader(bucket, self._turn, Message, agent=self._agent, after=self.parts, feed=feed)
+        feeds = self._port.bus.shared(JournalFeeds)
+        journal = JournalReader(feeds, bucket, self._turn, Message, agent=self._agent, after=self.parts, feed=feed)
         async with journal, watching_outages(journal, self.report, self._report_wait):
             while True:
                 left_s = self._alive_s + CONTINUE_S - self._now()
@@ -145,7 +146,7 @@ class _ResumingReader:
                     return error
 
     async def _feed_if_parked(self, bucket: Bucket) -> JournalFeed | None:
-        """Thousands of callers may wait for parked turns. They need no watches, because the next run sends updates."""
+        """Thousands of callers may wait for parked turns. The next run sends them updates, which saves reads."""
         if isinstance(self._lost, Busy) and (wait := await read_wait(bucket, self._agent, self._turn)) and wait.address:
             return self._port.bus.shared(JournalFeeds).open(key_of(self._agent, self._turn), is_caller=True)
         return None

@@ -1,15 +1,17 @@
 """Chunks are written in batches, and reach their one reader without a consumer."""
 
 import asyncio
+from contextlib import AsyncExitStack
 from dataclasses import replace
 from itertools import pairwise
 
 import pytest
 
 from agentbus import Agent, rpc
-from agentbus.errors import TurnCancelled
+from agentbus._concurrency._tasks import cancel_and_wait
+from agentbus.errors import Closed, TurnCancelled
 from agentbus.messaging._durable._realm_event_history import HistoryWriter, follow_history
-from agentbus.storage.turns import _journal_feed
+from agentbus.storage.turns import _admission, _journal_feed
 from agentbus.storage.turns._codec import HEAD, JournalUpdate, encode
 from agentbus.storage.turns._journal_feed import JournalFeeds
 from agentbus.storage.turns._journal_store import JournalStore
@@ -172,7 +174,7 @@ async def test_large_chunks_and_a_full_buffer_lose_nothing(sim, monkeypatch):
 
 
 @simulated
-async def test_reader_watches_the_journal_if_the_claim_promises_no_updates(sim, watches, monkeypatch):
+async def test_reader_follows_the_notices_if_the_claim_promises_no_updates(sim, watches, monkeypatch):
     web = await start(sim, three_steps, hosts=1)
     await timed(sim, web)
     take = TurnJournal.take
@@ -181,7 +183,87 @@ async def test_reader_watches_the_journal_if_the_claim_promises_no_updates(sim, 
         TurnJournal, "take", lambda self, claim, **options: take(self, replace(claim, reader_inbox=""), **options)
     )
     assert await timed(sim, web) == [("a", 1.0), *ON_TIME[1:]]
-    assert len(watches) == 1
+    assert not watches
+
+
+async def followed(sim, node, turn):
+    start_s = sim.now()
+    async with node.follow(turn, Part) as parts:
+        return [(part.text, round(sim.now() - start_s, 2)) async for part in parts]
+
+
+@pytest.mark.parametrize(("is_lossy", "times"), [(False, [0.5, 1.0, 1.5]), (True, [3.0] * 3)])
+@simulated
+async def test_followers_need_no_consumer_and_survive_lost_notices(sim, watches, monkeypatch, is_lossy, times):
+    if is_lossy:
+        monkeypatch.setattr(JournalFeeds, "notify", lambda *_: None)
+    web, viewer = await start(sim, three_steps), await sim.node("viewer")
+    async with web.stream(Ask(), Part, to="speaker") as answer:
+        await sim.sleep(0.001)
+        seen = await asyncio.gather(*(followed(sim, viewer, answer.id) for _ in range(3)))
+    assert seen == [list(zip("abc", times, strict=True))] * 3
+    assert await followed(sim, viewer, answer.id) == [(text, 0) for text in "abc"]
+    assert len((await viewer.turn_state(answer.id, Part)).parts) == 3
+    assert not watches
+
+
+@simulated
+async def test_follower_catches_up_with_a_long_journal_and_ends_with_its_node(sim):
+    async def script(ctx):
+        for number in range(100):
+            yield await ctx.step(f"step {number}", asyncio.sleep, 0.01, str(number))
+        await ctx.sleep(3600)
+
+    web, viewer = await start(sim, script, hosts=1), await sim.node("viewer")
+    async with web.stream(Ask(), Part, to="speaker") as answer, viewer.follow(answer.id, Part) as parts:
+        await sim.sleep(5)
+        assert [(await anext(parts)).text for _ in range(100)] == [str(number) for number in range(100)]
+        waiting = asyncio.ensure_future(anext(parts))
+        await sim.sleep(1000)
+        await sim.stop("viewer")
+        with pytest.raises(Closed):
+            await asyncio.wait_for(waiting, 0.1)
+
+
+@pytest.mark.parametrize("is_followed", [False, True])
+@simulated
+async def test_polls_for_queued_turns_have_one_rate_for_the_whole_node(sim, monkeypatch, is_followed):
+    async def script(ctx):
+        yield await ctx.step("work", asyncio.sleep, 600, "")
+
+    reads, last = [], MemoryTransport.last
+
+    async def record(self, stream, subject, **options):
+        reads.extend([subject] * (".turns." in subject))
+        return await last(self, stream, subject, **options)
+
+    monkeypatch.setattr(_journal_feed, "POLLS_PER_S", 2.0)
+    web = await start(sim, script, hosts=1, concurrency=1)
+    async with AsyncExitStack() as stack:
+        answers = [await stack.enter_async_context(web.stream(Ask(), Part, to="speaker")) for _ in range(40)]
+        viewers = [asyncio.create_task(followed(sim, web, answers[0].id)) for _ in range(40 * is_followed)]
+        stack.push_async_callback(cancel_and_wait, *viewers)
+        await sim.sleep(5)
+        monkeypatch.setattr(MemoryTransport, "last", record)
+        await sim.sleep(40)
+    assert 40 <= len(reads) <= 130 * (1 + is_followed)
+
+
+@simulated
+async def test_burst_of_requests_is_stored_a_few_at_a_time(sim, monkeypatch):
+    counts, begin = [0], TurnJournal.begin
+
+    async def counted(self, *arguments):
+        counts.append(counts[-1] + 1)
+        await sim.sleep(0.01)
+        counts.append(counts[-1] - 1)
+        return await begin(self, *arguments)
+
+    monkeypatch.setattr(_admission, "CONCURRENT_ACCEPTS", 4)
+    monkeypatch.setattr(TurnJournal, "begin", counted)
+    web = await start(sim, three_steps, hosts=1)
+    assert [len(each) for each in await asyncio.gather(*(timed(sim, web) for _ in range(12)))] == [3] * 12
+    assert max(counts) == 4
 
 
 @simulated

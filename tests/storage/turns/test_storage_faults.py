@@ -9,10 +9,11 @@ from typing import Any
 import pytest
 
 from agentbus import Node
-from agentbus.errors import AgentBusError, NotConnected, StorageFailed, Unauthorized
+from agentbus.errors import AgentBusError, StorageFailed, Unauthorized
 from agentbus.storage import Bucket
 from agentbus.storage.turns import TurnInterrupted, TurnNotFound
 from agentbus.storage.turns._codec import HEAD, TurnCancelled, WithdrawTurn, encode
+from agentbus.storage.turns._journal_feed import JournalFeeds
 from agentbus.storage.turns._journal_reader import JournalReader
 from agentbus.storage.turns._journal_store import JournalStore
 from agentbus.storage.turns._journal_writer import key_of
@@ -204,19 +205,6 @@ def silent_watches(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
     return silent
 
 
-def test_a_reply_arrives_although_its_watch_lags(silent_watches: list[bool]) -> None:
-    async def scenario(sim: Simulation) -> None:
-        node = await sim.node("one", agents=[Clerk(Books())])
-        async with node.stream(Clerk.sell, Ask(text="boat"), to="clerk") as answer:
-            await anext(answer)
-        silent_watches.extend([True, False])  # The first watch only finds the turn.
-        async with asyncio.timeout(5.0), node.follow(answer.id, Part) as parts:
-            assert [part.text async for part in parts] == whole("one", "boat")
-        assert not silent_watches
-
-    Simulation(1).run(scenario)
-
-
 def test_a_listing_ends_although_its_watch_lags(silent_watches: list[bool]) -> None:
     async def scenario(sim: Simulation) -> None:
         bucket = await Bucket.open((await sim.node("one")).transport, "shelf", realm="agentbus")
@@ -230,8 +218,9 @@ def test_a_listing_ends_although_its_watch_lags(silent_watches: list[bool]) -> N
 @pytest.mark.parametrize("same", [True, False])
 def test_a_reader_skips_a_value_that_arrives_again_unless_it_differs(same: bool) -> None:
     async def scenario(sim: Simulation) -> None:
-        bucket, key = await (await sim.node("one")).bus.shared(JournalStore).bucket(), key_of("clerk", "turn")
-        async with JournalReader(bucket, "turn", Part) as reader:
+        bus = (await sim.node("one")).bus
+        bucket, key = await bus.shared(JournalStore).bucket(), key_of("clerk", "turn")
+        async with JournalReader(bus.shared(JournalFeeds), bucket, "turn", Part, agent="clerk") as reader:
             await bucket.put(f"{key}.0", HEAD)
             await bucket.put(f"{key}.1", value_of("first"))
             assert await reader.next() == Part(text="first")
@@ -251,7 +240,7 @@ def test_a_follower_reports_an_outage_and_not_a_missing_turn() -> None:
     async def scenario(sim: Simulation) -> None:
         async with (await sim.node("one")).follow("turn", Part) as answer:
             sim.crash("broker")
-            with pytest.raises(NotConnected):
+            with pytest.raises(StorageFailed, match="no link"):
                 await anext(answer)
         await sim.restart("broker")
 

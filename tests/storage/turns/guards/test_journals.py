@@ -9,8 +9,10 @@ from agentbus.messaging._encoding._caller_scope import ANY_CLIENT, CallerScope
 from agentbus.storage.turns import TurnNotFound, _journal_writer
 from agentbus.storage.turns._chosen_ids import find_turn, reserve_turn
 from agentbus.storage.turns._codec import FORMAT, HEAD, TurnRecord, decode, encode
+from agentbus.storage.turns._journal_feed import JournalFeeds
 from agentbus.storage.turns._journal_reader import JournalReader
-from agentbus.storage.turns._journal_store import JournalStore, agent_of
+from agentbus.storage.turns._journal_store import JournalStore
+from agentbus.storage.turns._journal_values import delete_values
 from agentbus.storage.turns._journal_writer import TurnJournal, key_of
 from agentbus.storage.turns._machine import PartEntry, StepId, StepStarted, TurnClaimed, TurnEnded
 from agentbus.storage.turns._model import TurnLost
@@ -38,6 +40,10 @@ async def journal_with(sim, *entries):
     return node, bucket, journal
 
 
+def reader_of(node, bucket, **options):
+    return JournalReader(node.bus.shared(JournalFeeds), bucket, "t", Part, agent="clerk", **options)
+
+
 def test_a_replay_restarts_only_a_step_whose_parts_were_read():
     replay, step = ReplayState(), StepId("words", 0)
     replay.read(StepStarted(step))
@@ -56,7 +62,7 @@ async def test_a_turn_that_has_ended_or_belongs_to_another_event_cannot_be_claim
 
 @simulated
 async def test_a_removed_turn_can_be_requested_again_but_neither_claimed_nor_cancelled(sim):
-    node, bucket, journal = await journal_with(sim, TurnEnded())
+    node, _, journal = await journal_with(sim, TurnEnded())
     await journal.read()
     await journal.remove()
     assert await journal.take(CLAIM, first=False) is None
@@ -64,7 +70,6 @@ async def test_a_removed_turn_can_be_requested_again_but_neither_claimed_nor_can
         journal.cancel,
         lambda: node.cancel("t"),
         lambda: node.turn_state("t", Part),
-        lambda: agent_of(bucket, "t"),
     ):
         with pytest.raises(TurnNotFound):
             await use()
@@ -85,7 +90,7 @@ async def test_a_journal_with_a_gap_is_neither_replayed_nor_read(sim):
     await node.transport.purge(f"KV_{node.subjects.realm}_checkpoints", ">", before=await bucket.revision(f"{KEY}.2"))
     with pytest.raises(CheckpointInvalid, match="incomplete"):
         await journal.read()
-    async with JournalReader(bucket, "t", Part) as reader:
+    async with reader_of(node, bucket) as reader:
         with pytest.raises(TurnNotFound):
             await reader.next()
 
@@ -93,7 +98,7 @@ async def test_a_journal_with_a_gap_is_neither_replayed_nor_read(sim):
 @simulated
 async def test_a_journal_that_is_removed_during_an_inspection_is_not_shown_in_part(sim):
     node, bucket, _ = await journal_with(sim, part("x"))
-    listing = HeldCall(bucket, "entries", lambda pattern: pattern == f"{KEY}.*")
+    listing = HeldCall(bucket, "get", lambda key: key == f"{KEY}.0")
     inspection = asyncio.create_task(node.turn_state("t", Part))
     await listing.reached()
     await bucket.delete(f"{KEY}.0")
@@ -104,25 +109,25 @@ async def test_a_journal_that_is_removed_during_an_inspection_is_not_shown_in_pa
 
 @simulated
 async def test_a_reader_ignores_the_journal_of_another_agent_and_stops_at_a_deletion(sim):
-    _, bucket, _ = await journal_with(sim)
-    async with JournalReader(bucket, "t", Part) as reader:
+    node, bucket, _ = await journal_with(sim)
+    async with reader_of(node, bucket) as reader:
         for agent in ("other", "clerk"):
             await bucket.create(f"{key_of(agent, 't')}.1", HEAD + encode(part(agent)))
         assert (await reader.next()).text == "clerk"
-        await bucket.delete(f"{KEY}.2")
+        await delete_values(bucket, KEY, 2)
         with pytest.raises(TurnNotFound):
             await reader.next()
 
 
 @simulated
 async def test_a_reader_confirms_that_a_turn_is_missing(sim):
-    _, bucket, _ = await journal_with(sim, part("x"))
+    node, bucket, _ = await journal_with(sim, part("x"))
 
-    async def silent(timeout_s):
-        await asyncio.sleep(timeout_s)
+    async def stale(*_, **__):
+        return None
 
-    async with JournalReader(bucket, "t", Part, begun_s=1) as reader:
-        reader._changes.next = silent
+    node.transport.last = stale
+    async with reader_of(node, bucket, begun_s=1) as reader:
         assert (await reader.next()).text == "x"
 
 
@@ -204,10 +209,10 @@ async def test_a_journal_that_expires_while_it_is_requested_again_is_created(sim
 
 @simulated
 async def test_a_stale_listing_does_not_hide_the_agent_of_a_turn(sim):
-    _, bucket, _ = await journal_with(sim)
+    node, bucket, _ = await journal_with(sim)
     sim.storage_faults(stale_read=1.0)
     assert not await bucket.entries(f"{KEY}.0")
-    assert await agent_of(bucket, "t") == "clerk"
+    assert (await find_turn(node.bus, bucket, "t", ANN)).agent == "clerk"
 
 
 def test_a_journal_of_a_newer_format_is_refused():
