@@ -20,7 +20,7 @@ from .errors import ConfigurationError
 _EXPORTS = {
     # Features of higher layers.
     "agentbus._healing_services": ("healing_services",),
-    "agentbus._readers._survey": ("ReaderSurvey",),
+    "agentbus._readers._entities": ("entity_holds",),
     "agentbus.content._large_messages": ("LargeMessageStore",),
     "agentbus.content._node_backend": ("ContentBackend",),
     "agentbus.content._public_api": ("Content",),
@@ -56,7 +56,7 @@ if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger as FilteringBoundLogger
 
     from ._healing_services import healing_services as healing_services
-    from ._readers._survey import ReaderSurvey as ReaderSurvey
+    from ._readers._entities import entity_holds as entity_holds
     from .agents._bidding_policies import Strategy as Strategy
     from .agents._handler_context import Context as Context
     from .agents._middleware import Middleware as Middleware

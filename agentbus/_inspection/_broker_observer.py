@@ -17,12 +17,13 @@ from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from .._readers._singletons import Singletons, SingletonStatus
+from .._support._storage_defaults import ENTITY_PREFIX
 from ..errors import AgentBusError, StorageFailed, Unauthorized
-from ..messaging._durable._retention import EndangeredReader, Reader
+from ..messaging._durable._retention import Holder
+from ..messaging._durable._trimming._trimmer import Trimmer
 from ..messaging._sites._site_placement import locate, site_of
 from ._cluster_state import ClusterState, read_cluster
 from ._durable_names import DurableNames, DurableStatus
-from ._endangered_readers import EndangeredReaders
 from ._entities import Entities, EntityStatus
 from ._failed_turns import FailedTurns
 from ._queries import CommandConnection
@@ -60,7 +61,7 @@ class BrokerObserver:
         self._link, self._realm, self._realm_file, self._timeout_s = link, realm, realm_file, timeout_s
         self._durables, self._singletons = DurableNames(link, realm, timeout_s), Singletons(link, realm, timeout_s)
         self._entities = Entities(link, realm, timeout_s)
-        self._endangered = EndangeredReaders(link, realm, timeout_s)
+        self._trimmer: Trimmer | None = None
         self._people: tuple[float, list[Expiry]] = -inf, []
         self.cluster = ClusterState((), ())
         self.damage = ReplicaDamage(link)
@@ -69,8 +70,7 @@ class BrokerObserver:
         self.singletons: Sequence[SingletonStatus] = ()
         self.entities: Sequence[EntityStatus] = ()
         self.uplinks: Sequence[UplinkStatus] = ()
-        self.overtaken: Collection[Reader] = ()
-        self.endangered: Sequence[EndangeredReader] = ()
+        self.holders: Sequence[Holder] = ()
         self.expiries: Sequence[Expiry] = ()
         self.unreadable: dict[str, str] = {}
         self.denied: set[str] = set()
@@ -99,7 +99,7 @@ class BrokerObserver:
         for group in (wanted[:1], wanted[1:]):
             await asyncio.gather(*(self._attempt(part, read) for part, read in group))
         if "Durable names" in parts and "Durable names" not in self.unreadable:
-            await self._attempt("Durable names", self._read_endangered)  # This needs the singletons and the uplinks.
+            await self._attempt("Durable names", self._read_holders)
 
     def blind_spots(self) -> dict[str, str]:
         """Return the names of the unreadable parts as one phrase, for each error."""
@@ -142,13 +142,21 @@ class BrokerObserver:
         self.entities = await self._entities.read(self._stream_names())
         await self.failed_turns.read(self._stream_names())
 
-    async def _read_endangered(self) -> None:
-        self.endangered = await self._endangered.read(self._stream_names(), self.singletons, self.uplinks)
-        self.overtaken = self._endangered.overtaken
-        limits = {(each.kind, each.name): each.limit for each in self.endangered}
+    async def _read_holders(self) -> None:
+        transport = self._link.transport
+        place = await locate(transport, self._realm)
+        if self._trimmer is None or self._trimmer.place != place:
+            self._trimmer = Trimmer(transport, self._realm, place, removed=self._unreadable_entities)
+        await self._trimmer.measure()
+        self.holders = self._trimmer.holders
+        limits = {each.reader.name: each.limit for each in self.holders if each.reader.kind == "durable name"}
         for each in self.durables:
-            reader = ("singleton", each.singleton) if each.singleton else ("durable name", each.name)
-            each.at_risk = limits.get(reader, "") if each.waiting else ""
+            each.at_risk = limits.get(each.name, "") if each.waiting else ""
+
+    def _unreadable_entities(self) -> set[str]:
+        prefix = f"KV_{self._realm}_{ENTITY_PREFIX}"
+        names = {each.removeprefix(prefix) for each in self._stream_names() if each.startswith(prefix)}
+        return names - {each.name for each in self.entities}
 
     async def _read_uplinks(self) -> None:
         transport, realm = self._link.transport, self._realm

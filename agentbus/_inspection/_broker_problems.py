@@ -9,12 +9,12 @@ from typing import Protocol
 
 from .._support._subjects import Subjects
 from .._text._strings import abbreviated_list
-from ..messaging._durable._retention import EndangeredReader
+from ..messaging._durable._retention import Holder
 from ._broker_observer import BrokerObserver
 from ._discovery import Service
 from ._durable_names import DurableStatus
 from ._entity_problems import copy_problems, unheld_problem
-from ._problem_definitions import REPUBLISH_WARNING, RESTARTS_REMEDY
+from ._problem_definitions import RESTARTS_REMEDY
 from ._problem_tracking import Problem
 
 NOTICE_S = 30 * 86400
@@ -58,8 +58,7 @@ def broker_problems(broker: BrokerObserver, services: Collection[Service], now_s
     for durable in broker.durables:
         yield from _backlog(durable, durable.name in subscribed, now_s, broker.realm)
         yield from _stalled(durable, subscribed.get(durable.name, []), now_s)
-    yield from _at_risk(broker.endangered, broker.overtaken)
-    yield from _overtaken(broker, subscribed, {each.name for each in services})
+    yield from _at_risk(broker.holders)
     yield from _singletons(broker, services, now_s)
     outages = (MAJORITY, "unavailable/")
     yield from copy_problems(services, outages, broker.realm)
@@ -145,27 +144,10 @@ def _subscriber_remedy(name: str, realm: str, remove: str) -> str:
     return f"Start an agent with this durable name. If the name is no longer used, run {remove}."
 
 
-def _at_risk(readers: Iterable[EndangeredReader], overtaken: Collection[tuple[str, str]]) -> Iterator[Problem]:
-    """These problems have no parent cause, so that the remaining time is reported in a separate notification."""
-    for each in readers:
-        lost = " Earlier events may already have been dropped." if (each.kind, each.name) in overtaken else ""
-        yield Problem(
-            key=_risk_key(each.kind, each.name), title=each.title, error=each.detail + lost, own_remedy=each.remedy
-        )
-
-
-def _overtaken(broker: BrokerObserver, subscribed: Collection[str], running: Collection[str]) -> Iterator[Problem]:
-    """The problem of a stopped reader must not end when its events are dropped. A running reader reports its losses."""
-    endangered = {(each.kind, each.name) for each in broker.endangered}
-    for kind, name in sorted(broker.overtaken):
-        if (kind, name) not in endangered and name not in (subscribed if kind == "durable name" else running):
-            yield Problem(
-                key=_risk_key(kind, name),
-                title=f"The log may have dropped unhandled events of the {kind} {name}",
-                error="The reader is down, and the log has dropped unread events, whose types are unknown.",
-                own_remedy=f"Start the reader, and publish any missing events again. {REPUBLISH_WARNING} "
-                "If the reader is obsolete, remove it.",
-            )
+def _at_risk(holders: Iterable[Holder]) -> Iterator[Problem]:
+    """These problems have no parent cause, so that they are reported in a separate notification."""
+    for each in {each.reader: each for each in sorted(holders, key=lambda each: each.used)}.values():
+        yield Problem(key=_risk_key(*each.reader), title=each.title, error=each.detail, own_remedy=each.remedy)
 
 
 def _risk_key(kind: str, name: str) -> str:

@@ -16,11 +16,11 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from time import time
-from typing import Any, NamedTuple
+from typing import Any
 
-from .._readers._positions import split_consumer
 from .._readers._singletons import SingletonStatus
 from ..errors import StorageFailed
+from ..messaging._durable._trimming._survey import split_consumer
 from ..transports.nats._api_calls import call_jetstream, list_all
 from ..transports.nats._jetstream import STREAM_MISSING, ApiError
 from ._queries import CommandConnection
@@ -48,8 +48,7 @@ class DurableStatus:
         settled_s: When a subscriber last finished an event, or 0 if that is unknown.
         pulling: Whether a subscriber is asking for events. A busy subscriber does not ask.
         singleton: The agent whose checkpoint holds the position, or an empty string.
-        at_risk: The limit of the log that will soon drop waiting events, or an empty string. The observer sets it.
-        lost: The events that are known to have been dropped unhandled since the previous read.
+        at_risk: The limit of the log that its waiting events are filling, or an empty string. The observer sets it.
     """
 
     name: str
@@ -63,7 +62,6 @@ class DurableStatus:
     pulling: bool = False
     singleton: str = ""
     at_risk: str = ""
-    lost: int = 0
 
     @property
     def types(self) -> list[str]:
@@ -86,7 +84,6 @@ class _Position:
 
     Attributes:
         settled, delivered: All its events up to these sequence numbers are settled, or were delivered.
-        progress: A value that changes with every delivery, or None if deliveries cannot be seen.
     """
 
     name: str
@@ -95,20 +92,10 @@ class _Position:
     delivered: int
     unsettled: int
     undelivered: int
-    progress: object
     active_s: float
     settled_s: float
     pulling: bool
     singleton: str = ""
-
-
-class _Undelivered(NamedTuple):
-    """The undelivered `events` of a position at one read, which had sequence numbers from `first` to `last`."""
-
-    progress: object
-    first: int
-    last: int
-    events: int
 
 
 class DurableNames:
@@ -120,11 +107,10 @@ class DurableNames:
         self._fetches = 0
         self._events: dict[tuple[tuple[str, ...], int], Event] = {}  # the first event after a position
         self._used: set[tuple[tuple[str, ...], int]] = set()
-        self._next: dict[str, _Undelivered] = {}
 
     async def read(self, singletons: Sequence[SingletonStatus]) -> list[DurableStatus]:
         """Return all durable names in alphabetical order. Raises `StorageFailed`, `Unauthorized` or `NotConnected`."""
-        try:  # The log is read before its consumers, or an event that was delivered in between would look dropped.
+        try:
             log = await call_jetstream(self._link, f"STREAM.INFO.{self._log}", {}, self._timeout_s)
         except ApiError as error:
             if error.number == STREAM_MISSING:
@@ -132,7 +118,7 @@ class DurableNames:
             raise
         clock_offset_s = time() - _seconds(log["ts"])
         if log["created"] != self._created:
-            self._created, self._events, self._next = log["created"], {}, {}
+            self._created, self._events = log["created"], {}
         consumers, missing = await list_all(self._link, f"CONSUMER.LIST.{self._log}", "consumers", self._timeout_s)
         if missing := [name for name in missing if "--" in name]:
             raise StorageFailed(f"The servers that hold the consumer {missing[0]} do not answer.")
@@ -144,14 +130,12 @@ class DurableNames:
                 positions.pop(name, None)
             positions |= {each.name: each for each in await self._singleton_positions(singleton, log)}
         found: dict[str, DurableStatus] = {}
-        previous, self._next = self._next, {}
         for position in sorted(positions.values(), key=lambda each: each.settled):
             name, kind = split_consumer(position.name)
             status = found.setdefault(name, DurableStatus(name=name))
             for each in (status, status.parts.setdefault(kind, DurableStatus(name=name))):
                 each.consumers += [position.name] if position.name in stored else []
                 await self._add(each, position, log, clock_offset_s)
-            status.lost += await self._count_lost(position, previous.get(position.name), log)
         self._events = {key: self._events[key] for key in self._used if key in self._events}
         return [found[name] for name in sorted(found)]
 
@@ -170,17 +154,6 @@ class DurableNames:
         if oldest := await self._first_after(position.filters, after, log):
             stored_s = oldest[1] + clock_offset_s
             status.oldest_s = min(stored_s, status.oldest_s or stored_s)
-
-    async def _count_lost(self, position: _Position, previous: _Undelivered | None, log: Json) -> int:
-        """A loss is certain if an event that waited at the previous read is gone, and nothing was delivered since."""
-        first, last = log["state"]["first_seq"], log["state"]["last_seq"]
-        if position.progress is None:
-            return 0
-        if position.undelivered and (event := await self._first_after(position.filters, position.delivered, log)):
-            self._next[position.name] = _Undelivered(position.progress, event[0], last, position.undelivered)
-        if previous is None or previous.progress != position.progress or previous.first >= first:
-            return 0
-        return max(1, previous.events - max(0, previous.last + 1 - first))  # The rest may all be its own.
 
     async def _first_after(self, filters: tuple[str, ...], sequence: int, log: Json) -> Event | None:
         """Return the first event after a position, or None if there is none or this read has fetched enough."""
@@ -207,7 +180,6 @@ class DurableNames:
                 delivered=each.after,
                 unsettled=sum(sequence >= log["state"]["first_seq"] for sequence in each.open),
                 undelivered=await self._count_after(each.filters, each.after, log),
-                progress=None if singleton.node else singleton.revision,  # A holder reads ahead of its checkpoint.
                 active_s=0.0,
                 settled_s=_seconds(log["ts"]) - (time() - (singleton.saved_s or time())),
                 pulling=bool(singleton.node),
@@ -253,7 +225,6 @@ def _consumer_position(info: Json) -> _Position:
         delivered=delivered["stream_seq"],
         unsettled=info["num_ack_pending"],
         undelivered=info["num_pending"],
-        progress=(info["created"], delivered["consumer_seq"]),
         active_s=max(active, default=0.0),
         settled_s=_seconds(settled["last_active"]) if "last_active" in settled else 0.0,
         pulling=bool(info["num_waiting"] or info.get("push_bound")),

@@ -76,10 +76,3 @@ def _of_entity(
             count=overdue,
             causes=(*outages, storage, f"retried/{name}", f"backlog/durable/{name}"),
         )
-    if dropped := max(each.dropped_events for each in copies):  # All copies read the same log.
-        yield problem(
-            key=f"entity_dropped/{name}",
-            title=f"The log has dropped events that the entity {name} had not read",
-            error=f"Up to {dropped:,} events were dropped. This number includes events of other types.",
-            causes=(f"lost/{name}",),
-        )

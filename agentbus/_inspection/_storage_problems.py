@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from .._support._subjects import Subjects
 from .._text._terminal_escaping import shell_word
-from ..messaging._durable._durable_stream_monitor import NEARLY_FULL
+from ..messaging._durable._retention import NEARLY_FULL
 from ..runtime._discovery_protocol import NodeProblem
 from ._cluster_state import StreamStatus
 from ._discovery import Service

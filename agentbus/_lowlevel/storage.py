@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from ..messaging._durable._durable_streams import DurableStreams
+from ..messaging._durable._trimming._payloads import new_location
+from ..messaging._ports._room_gate import ContentGate, RoomGate
 from ..storage._blobs import blob_deletions, blob_id, blob_size, blob_writes, read_blob
 from ..storage._key_value_bucket import attach_bucket
 from ..storage._pending_write import REFUSALS, OutcomeUnknown, PendingWrite
@@ -37,6 +39,7 @@ __all__ = [
     "REFUSALS",
     "OutageWait",
     "is_outage",
+    "ContentGate",
     "DomainTransport",
     "DurableStreams",
     "HeldSession",
@@ -46,6 +49,7 @@ __all__ = [
     "NameLease",
     "OutcomeUnknown",
     "PendingWrite",
+    "RoomGate",
     "ToolCalled",
     "TurnContext",
     "attach_bucket",
@@ -62,6 +66,7 @@ __all__ = [
     "is_renewed",
     "last_confirmed",
     "makes_streams",
+    "new_location",
     "open_election_bucket",
     "pending_write",
     "positional_pieces",

@@ -1,4 +1,1 @@
-"""Find how far each reader has read the log, whether or not the reader is running.
-
-A node's stream monitor uses `_survey` for its warnings. The commands and the dashboard use the other modules too.
-"""
+"""Find how far an entity or a singleton has read the log, whether or not it is running."""

@@ -1,11 +1,8 @@
 """Store the payloads of durable events that exceed the broker's message size in the realm's content stream.
 
-The pieces are stored before their event, on ``{realm}.content.{node}.{epoch}-{number}.{piece}``, and expire a little
-later (see `messaging._durable._durable_streams`). An event therefore stays readable without its publisher or the
-publisher's disk.
-
-If the publisher is killed during the upload, the event is not published. The uploaded pieces stay in the stream until
-they reach its age limit.
+The pieces are stored before their event, on ``{realm}.content.{node}.{name}.{piece}``, and are removed after it (see
+`messaging._durable._trimming._payloads`). An event therefore stays readable without its publisher or the publisher's
+disk. If the publisher is killed during the upload, the event is not published.
 """
 
 from __future__ import annotations
@@ -19,7 +16,15 @@ from math import ceil
 from .._lowlevel import Bus
 from .._lowlevel.flow_control import STORED_PIECE_BYTES
 from .._lowlevel.frames import ContentPending, LargeMessage
-from .._lowlevel.storage import DomainTransport, DurableStreams, makes_streams, unguessable_id
+from .._lowlevel.storage import (
+    ContentGate,
+    DomainTransport,
+    DurableStreams,
+    RoomGate,
+    makes_streams,
+    new_location,
+    unguessable_id,
+)
 from ..errors import AgentBusError, ContentInvalid, ContentNotFound, StorageFull, Unauthorized
 from ..transports._interface import StoredMessage
 from ._file_dag import FileBuilder
@@ -43,43 +48,47 @@ class DurablePayloadStore:
         self._prefix = f"{bus.subjects.realm}.content."
         self._missed_s: dict[str, float] = {}  # when the payload at a location was first found missing
 
-    async def add(self, kind: str, payload: bytes, timeout_s: float, where: str = "") -> LargeMessage:
+    async def add(self, kind: str, payload: bytes, timeout_s: float, where: str = "", hops: int = 0) -> LargeMessage:
         """Store the payload of a message.
 
         Args:
             timeout_s: The timeout for each piece.
             where: The location at which the payload was stored before. By default, a new location is used.
+            hops: The number of hops of the event.
 
         Raises:
-            StorageFull: The stream has no room. No pieces are left behind.
+            StorageFull: The log or the content stream has no room.
             StorageFailed, NotConnected: The broker could not store a piece.
             Unauthorized: The realm's permissions predate large events.
         """
         bus = self._bus
-        where = where or f"{bus.node}.{bus.epoch:x}-{bus.take_numbers(1)}"
         size = min(STORED_PIECE_BYTES, max(bus.transport.max_payload - HEAD, bus.transport.max_payload // 2))
         pieces = [payload[at : at + size] for at in range(0, len(payload), size)]
         root = await asyncio.to_thread(_address, payload)
         try:
             await self._streams.ensure_content()
-            try:
-                await self._store(where, pieces, timeout_s)
-            except StorageFull:
-                if not await self._made_room():
-                    raise
-                await self._store(where, pieces, timeout_s)
-        except StorageFull as error:
-            await self._remove(where)
-            raise StorageFull(
-                f"{kind} of {len(payload)} bytes was not published, as {self._streams.content_written} has no room "
-                "for it. Raise max_bytes of that stream, or publish an address of `content.put`"
-            ) from error
+            await bus.shared(RoomGate).wait(0, hops, timeout_s)  # A refused event would leave its payload behind.
+            where = where or new_location(bus, kind)
+            await self._store_with_room(where, pieces, hops, timeout_s)
         except Unauthorized as error:
             raise Unauthorized(
                 f"{kind} of {len(payload)} bytes was not published: {error}. The realm does not permit events of this "
                 "size. Ask its operator to run `agentbus realm push`"
             ) from error
         return LargeMessage(root=root, size=len(payload), type=kind, store=where)
+
+    async def _store_with_room(self, where: str, pieces: list[bytes], hops: int, timeout_s: float) -> None:
+        gate, size = self._bus.shared(ContentGate), sum(map(len, pieces))
+        await gate.wait(size, hops, timeout_s)
+        try:
+            await self._store(where, pieces, timeout_s)
+        except StorageFull:
+            await self._remove(where)
+            try:
+                await gate.repeat(partial(self._store, where, pieces), size, hops, timeout_s)
+            except StorageFull:
+                await self._remove(where)
+                raise
 
     async def _store(self, where: str, pieces: list[bytes], timeout_s: float) -> None:
         store, marks = self._bus.transport.store, f"{where}:{self._bus.take_numbers(1)}"
@@ -99,21 +108,9 @@ class DurablePayloadStore:
                 if isinstance(outcome, BaseException):
                     raise outcome
 
-    @property
-    def _may_purge(self) -> bool:
-        transport = self._bus.transport
-        return makes_streams(transport)
-
-    async def _made_room(self) -> bool:
-        """Purge the payloads of deleted events, if this node is allowed to. Return whether any were purged."""
-        if self._may_purge:
-            with suppress(AgentBusError):
-                return await self._streams.drop_content() > 0
-        return False
-
     async def _remove(self, where: str) -> None:
-        """Purge the stored pieces of a message, if this node is allowed to. Otherwise they expire later."""
-        if self._may_purge:
+        """Purge the stored pieces of a message, if this node is allowed to. Otherwise they are removed later."""
+        if makes_streams(self._bus.transport):
             with suppress(AgentBusError):
                 await self._bus.transport.purge(self._streams.content_written, f"{self._prefix}{where}.*")
 
@@ -128,6 +125,7 @@ class DurablePayloadStore:
         """
         transport = self._bus.transport
         stream = self._streams.content
+        self._bus.shared(ContentGate).note_read()
 
         def oldest(subject: str) -> Awaitable[StoredMessage | None]:
             return transport.after(stream, subject, 0)

@@ -123,9 +123,9 @@ class LargeMessageStore:
                 return
             await asyncio.sleep(min(quiet_s, until_s) - time_s())
 
-    async def keep(self, kind: str, payload: bytes, timeout_s: float, where: str = "") -> LargeMessage:
+    async def keep(self, kind: str, payload: bytes, timeout_s: float, where: str = "", hops: int = 0) -> LargeMessage:
         """Stores the bytes of a durable event in the realm's stream of content: see `Carrier.keep`."""
-        return await self._kept.add(kind, payload, timeout_s, where)
+        return await self._kept.add(kind, payload, timeout_s, where, hops)
 
     # -- receiving -------------------------------------------------------------------------------------------------
 

@@ -109,7 +109,6 @@ class CopyStatus:
             stalled_keys=sum(self._now() - each.began_s > STALLED_S for each in running),
             commits=commits,
             missing_types=self._types.missing,
-            dropped_events=intake.reports.dropped,
             bucket_full=self.bucket_full or self._now() - self._store.no_room_s < 2 * REFUSED_PAUSE_S,
             error=next(iter(self._store.errors.values()), ""),
         )

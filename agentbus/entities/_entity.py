@@ -93,9 +93,7 @@ class Entity(Agent):
     These rules apply to an entity's messages:
 
     * Live events are sent after the commit, at most once.
-    * A commit writes its durable events to the log with a marker, which proves to the next copy that they were sent. If
-      the log drops that marker during a very long outage, the next copy logs a warning, and sends those events again
-      with the same `ctx.message_id`.
+    * A commit writes its durable events to the log with a marker, which proves to the next copy that they were sent.
     * A chain of events ends after 64 hops with `HopLimitExceeded`. A reminder restarts the count.
     * A request whose reply is discarded as `Quarantined` has an unknown outcome.
     * With identities, requests can take up to three seconds longer while one of three servers is down.

@@ -45,7 +45,6 @@ class PartitionHeader:
         draining: Whether it waits for its running handlers. It then starts only the lanes that have a request.
         held: Whether it still takes part in commits.
         dirty: Whether the next commit writes the record even without outcomes.
-        checked: The position up to which the log is known to have dropped no unread event.
     """
 
     number: int
@@ -64,7 +63,6 @@ class PartitionHeader:
     draining: bool = False
     held: bool = True
     dirty: bool = False
-    checked: int = 0
 
     def enter(self, state: PartitionState, now: float) -> None:
         """Change the state."""
@@ -88,10 +86,6 @@ class PartitionHeader:
         """Have the record written, and end a recovery, because this holder has survived for a while."""
         self.dirty = True
         self.recovering = False
-
-    def mark_checked(self, position: int) -> None:
-        """Note that the log has dropped no unread event up to a sequence number."""
-        self.checked = max(self.checked, position)
 
     def clear_outbox(self) -> None:
         """Forget the outgoing events, which are in the log. The next record then omits them."""

@@ -46,7 +46,6 @@ def decode_record(number: int, wire: EntityPartition, revision: int = 0, *, cras
     partition = Partition(
         number,
         position=wire.position,
-        checked=wire.position,
         time_s=wire.time_s,
         position_s=wire.position_s,
         oldest=LogWitness(wire.oldest, wire.oldest_s),

@@ -37,7 +37,6 @@ class LaneRefiller:
         self._store = store
         self._intake = intake
         self._reader = intake.rereader
-        self._reports = intake.reports
         self._scheduler = scheduler
         self._held = held
 
@@ -73,9 +72,6 @@ class LaneRefiller:
         first = 0
         if end - after > len(events):
             state, _ = await read_current(self._store.transport, self._store.streams.log)
-            self._reports.report_dropped(
-                min(state.first - 1, end) - after - sum(each.sequence < state.first for each in events)
-            )
             first = min(state.first, events[0].sequence) if events else state.first
         by_key: dict[str, list[LogEvent]] = {}
         for event in events:

@@ -1,7 +1,7 @@
 """Decides when a copy stores the position of a partition that has nothing to commit. Does no I/O.
 
 Events of any type move the position. An old stored position is harmless while none of the later events belongs to the
-class, and the log is far from dropping it. Such a position is therefore stored rarely.
+class. Such a position is therefore stored rarely.
 """
 
 from __future__ import annotations
@@ -30,6 +30,18 @@ def renew_records(partitions: Collection[Partition], floor: int) -> None:
     if any(_is_outdated(each, floor) for each in partitions):
         for partition in partitions:
             partition.renew()
+
+
+def store_lagging(partitions: Collection[Partition], floor: int) -> bool:
+    """Have the next commit write the records that keep finished events in the log. Return whether there are any."""
+    lagging = [each for each in partitions if _stored_position(each) < min(floor, each.position)]
+    for partition in lagging:
+        partition.mark_dirty()
+    return bool(lagging)
+
+
+def _stored_position(partition: Partition) -> int:
+    return EntityPartition.FromString(partition.fence.record).position
 
 
 def _is_outdated(partition: Partition, floor: int) -> bool:

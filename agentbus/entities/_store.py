@@ -19,7 +19,7 @@ from ..errors import AgentBusError, ConfigurationError, Conflict, StorageFailed,
 from ..messaging._durable._durable_streams import DurableStreams
 from ..messaging._durable._record_growth import grow_stream_if_half_full
 from ..messaging._encoding._serialization import PLAIN, SEALED, decode_frame
-from ..messaging._ports._growth_gate import GrowthGate
+from ..messaging._ports._room_gate import RoomGate
 from ..messaging._ports._sending_port import Port
 from ..messaging._sites._site_placement import site_of
 from ..storage import Bucket, Delete, Put
@@ -29,7 +29,7 @@ from ..storage._pending_write import REFUSALS, OutcomeUnknown, PendingWrite
 from ..storage._store_access import get_confirmed
 from ..storage.leases._leader_election import open_election_bucket
 from ..transports._current_reads import CurrentRead, read_current
-from ..transports._interface import Inspecting, SignatureSharing, StoredMessage, Write, makes_streams
+from ..transports._interface import Inspecting, SignatureSharing, Stored, StoredMessage, Write, makes_streams
 from ..transports._stream_specs import Append
 from ._clock import BrokerClock
 from ._log_poll import LogPoll
@@ -41,6 +41,8 @@ READS_AT_ONCE = 64
 WARN_EVERY_S = 600.0
 SLOW_S = 1.0
 """A copy whose call to the storage takes longer must prove with stored heartbeats that it still works."""
+LAST_HOP = 1000
+"""A commit that has passed the gate, or that has only markers, may use all of the log's reserve."""
 _delay_s = partial(backoff_s, first_s=0.1, max_s=2.0)
 
 
@@ -241,15 +243,25 @@ class EntityStore:
 
         `markers` has the new marker of each partition, and the sequence number that its last marker must have.
         """
-        if events:
-            await self._bus.shared(GrowthGate).wait(sum(len(frame) for _, frame in events), STORAGE_S)
+        gate, size = self._bus.shared(RoomGate), sum(len(frame) for _, frame in events)
+        if events and not gate.admits(size, count=len(events)):
+            hops = max(1, *(decode_frame(frame).hops for _, frame in events))
+            # The batch cannot be split, and it blocks all later commits. It therefore waits only for some room.
+            await gate.wait(0, hops, STORAGE_S)
         bodies = seal_events(self._host.port, events)
         writes: list[Write] = [
             Append(subject=each.subject, body=body) for each, body in zip(events, bodies, strict=True)
         ]
         for number, (body, expected) in markers.items():
             writes.append(Write(subject=f"{self._marker_prefix}{number}", body=body, expected=expected))
-        stored = await self.transport.store_all(writes, message_id=self.bucket.new_id())
+
+        def write(timeout_s: float) -> Awaitable[tuple[Stored, ...]]:
+            return self.transport.store_all(writes, message_id=self.bucket.new_id(), timeout_s=timeout_s)
+
+        try:
+            stored = await write(STORAGE_S)
+        except StorageFull:
+            stored = await gate.repeat(write, size, LAST_HOP, STORAGE_S, len(writes))
         return [each.sequence for each in stored[len(events) :]]
 
 

@@ -66,7 +66,6 @@ class Monitor(NodeExtension):
     | ``durable_waiting_events``, ``durable_retrying_events`` | ``durable`` |
     | ``entity_partitions``, ``entity_waiting_events``, ``entity_retrying_keys``, ``entity_commits_total`` | none |
     | ``entity_overdue_reminders``, ``entity_missing_types``, ``entity_bucket_full`` | none |
-    | ``entity_dropped_events_total`` | none |
     | ``tool_calls_total``, ``tool_failures_total``, ``tool_seconds_total`` | ``tool`` |
     | ``model_calls_total``, ``model_failures_total``, ``model_seconds_total``, ``model_cents_total`` | ``model`` |
     | ``model_tokens_total`` | ``model``; ``direction``: input or output |

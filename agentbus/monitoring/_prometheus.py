@@ -77,7 +77,6 @@ OF_ENTITIES = {
     "missing_types": _Family("entity_missing_types", "Recorded types that the copy does not handle.", counter=False),
     "bucket_full": _Family("entity_bucket_full", "Whether the entity's bucket is full.", counter=False),
     "commits": _Family("entity_commits", "Commits of the copy."),
-    "dropped_events": _Family("entity_dropped_events", "An upper bound on the unread events that the log dropped."),
 }
 OF_NODE = {
     "frames_sent": ("sent_frames", "Frames that the node sent."),

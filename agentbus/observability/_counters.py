@@ -233,7 +233,6 @@ class EntityStatistics:
         stalled_keys: The keys whose handler has run for more than a minute.
         commits: The commits since the start of the copy.
         missing_types: The recorded types that the copy does not handle. It holds no partition while there are any.
-        dropped_events: An upper bound on the events that the log has dropped before the copy read them.
         bucket_full: Whether the bucket refuses commits because it is full.
         error: The reason why the copy currently cannot use its storage, or an empty string.
     """
@@ -245,7 +244,6 @@ class EntityStatistics:
     stalled_keys: int = 0
     commits: int = 0
     missing_types: tuple[str, ...] = ()
-    dropped_events: int = 0
     bucket_full: bool = False
     error: str = ""
 

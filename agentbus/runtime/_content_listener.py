@@ -126,9 +126,9 @@ class LazyPayloadStore:
         """See `PayloadStore.add`."""
         return await self._open().add(kind, payload, subject)
 
-    async def keep(self, kind: str, payload: bytes, timeout_s: float, where: str = "") -> LargeMessage:
+    async def keep(self, kind: str, payload: bytes, timeout_s: float, where: str = "", hops: int = 0) -> LargeMessage:
         """See `PayloadStore.keep`."""
-        return await self._open().keep(kind, payload, timeout_s, where)
+        return await self._open().keep(kind, payload, timeout_s, where, hops)
 
     async def fetch(self, reference: LargeMessage, subject: str) -> bytes:
         """See `PayloadStore.fetch`."""

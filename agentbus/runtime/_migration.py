@@ -21,8 +21,10 @@ from typing import Any
 from .._support._storage_defaults import STORAGE_S
 from .._version import __version__
 from ..errors import ConfigurationError, NotConnected, Unauthorized
-from ..messaging._durable._durable_streams import dead_spec, log_spec, seen_spec
+from ..messaging._durable._durable_streams import content_spec, dead_spec, log_spec, seen_spec
 from ..messaging._durable._realm_event_history import history_spec
+from ..messaging._sites._site_placement import locate, outbox_name
+from ..messaging._sites._site_streams import content_outbox_name
 from ..observability._loggers import get_logger
 from ..transports._format_version import (
     FORMAT_VERSION,
@@ -34,7 +36,7 @@ from ..transports._format_version import (
 from ..transports._interface import Denial, Headers, has_role
 from ..transports._stream_specs import StreamLimits
 from ..transports.nats._domain_access import jetstream_of
-from ..transports.nats._stream_configuration import nanoseconds
+from ..transports.nats._stream_configuration import age_limit_s, nanoseconds, trimmed
 from ..transports.nats._transport import NatsTransport
 
 PING = "$SRV.PING"
@@ -166,9 +168,14 @@ async def _migrate_data(transport: NatsTransport, realm: str) -> None:
         now_s = (await transport.stream_state(log, timeout_s=STORAGE_S)).time_s
         await jetstream_of(transport).change(log, partial(with_migration_time, now_s), STORAGE_S)
     dead = dead_spec(realm, StreamLimits()).name
-    keeping_letters = partial(_keeping_dead_letters, log_config.get("max_age", 0))
+    keeping_letters = partial(_keeping_dead_letters, nanoseconds(age_limit_s(log_config)))
     await jetstream_of(transport).change(dead, keeping_letters, STORAGE_S)
     await jetstream_of(transport).change(seen_spec(realm, 1).name, _holding_records_of_calls, STORAGE_S)
+    # Up to format 7, the broker dropped events at the limits, whether or not they were finished.
+    content = content_spec(realm, StreamLimits()).name
+    outboxes = (outbox_name(realm), content_outbox_name(realm)) if await locate(transport, realm) else ()
+    for stream in (content, log, *outboxes):
+        await jetstream_of(transport).change(stream, trimmed, STORAGE_S)
 
 
 def _holding_records_of_calls(config: StreamConfig) -> StreamConfig:

@@ -12,15 +12,12 @@ from .._support._subjects import Subjects
 from ..errors import AgentBusError
 from ..limits import Limits
 from ..messaging._bus import Bus
-from ..messaging._durable._cleared_positions import ClearedPositions
 from ..messaging._durable._durable_stream_monitor import StreamMonitor
 from ..messaging._durable._durable_streams import DurableStreams
-from ..messaging._durable._reader_records import ReaderRecords
 from ..messaging._durable._realm_event_history import HistoryWriter
 from ..messaging._durable._site_monitor import SiteMonitor
-from ..messaging._durable._stream_growth import StreamGrowth
 from ..messaging._encoding._serialization import AgentFailed, full_name
-from ..messaging._ports._growth_gate import GrowthGate
+from ..messaging._ports._room_gate import ContentGate, RoomGate
 from ..messaging._ports._sending_port import Port
 from ..messaging._sites._site_placement import cut_off_hint
 from ..transports._interface import FrameGuard, StreamLimits, Transport
@@ -111,27 +108,13 @@ class NodeConnection:
             bus.trust_broker_only()
         self.streams = DurableStreams(self.transport, self._subjects, self._stream_limits)
         bus.shared(CleanContexts)
-        gate = bus.shared(GrowthGate)
-        gate.begin(self.streams, StreamGrowth(self.transport, self._subjects.realm, self._stream_limits))
-        self.stream_watch = StreamMonitor(
-            self.transport,
-            self.streams,
-            log,
-            dead=self._identity is None,
-            grow=gate.grow,
-            records=bus.shared(ReaderRecords),
-            cleared=bus.shared(ClearedPositions),
-        )
+        self.stream_watch = StreamMonitor(bus, self.streams, log, trusted=self._identity is None)
+        bus.shared(RoomGate).begin(lambda: self.streams.written, self.stream_watch)
+        bus.shared(ContentGate).begin(lambda: self.streams.content_written, self.stream_watch)
         self._sites = SiteMonitor(bus, self.streams, log)
         self.streams.when_ready = self._streams_ready
         self.port = Port(bus, bus.node, self._before_publishing)
         self.routes = SharedSubscriptions(bus, self.reporting.coalesced)
-
-    def note_connected(self) -> None:
-        """Checks for changes that the node may have missed while it was disconnected."""
-        self.check_setup()
-        if hasattr(self, "stream_watch"):
-            self.stream_watch.note_interruption()
 
     def check_setup(self) -> None:
         """Checks soon that no leaf node has a second log. This does nothing until the node uses the log."""
@@ -170,7 +153,8 @@ class NodeConnection:
             await self.content_door.close()
         if hasattr(self, "bus"):
             self.stream_watch.end()
-            self.bus.shared(GrowthGate).end()
+            self.bus.shared(RoomGate).end()
+            self.bus.shared(ContentGate).end()
             if not crash:
                 await self.bus.end_shared()
             await self.bus.shared(HistoryWriter).close(crash=crash)

@@ -20,11 +20,13 @@ INTERRUPTED_AFTER_S = 3.0
 class SourceState(NamedTuple):
     """The number of messages that a stream has yet to copy from a source, and the seconds since their last contact.
 
-    `silent_s` is infinite if there was no contact. `lag` is the value from the last contact.
+    `silent_s` is infinite if there was no contact. `lag` is the value from the last contact. `copied` is the
+    source's sequence number of the last copied message, which nats-server reports since version 2.15.1.
     """
 
     lag: int
     silent_s: float
+    copied: int = 0
 
     @property
     def active(self) -> bool:

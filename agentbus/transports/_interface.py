@@ -36,6 +36,7 @@ from ..limits import Watcher
 from ._stream_specs import (
     MAX_BATCH,
     ConsumerSpec,
+    DetailedPosition,
     Headers,
     Position,
     Stored,
@@ -639,6 +640,22 @@ class Inspecting(Protocol):
 
     async def delete_message(self, stream: str, sequence: int, *, timeout_s: float = 5.0) -> bool:
         """Delete one message. Return False if no message has this sequence number."""
+        ...
+
+
+@runtime_checkable
+class Listing(Protocol):
+    """An optional interface of transports that list streams and consumers.
+
+    agentbus needs it, and `Inspecting`, to find the finished events. Without it, the event log keeps all events.
+    """
+
+    async def stream_names(self, *, timeout_s: float = STORAGE_S) -> Sequence[str]:
+        """Return the names of all streams. Both methods may raise `StorageFailed`, `Unauthorized` or `Closed`."""
+        ...
+
+    async def consumer_positions(self, stream: str, *, timeout_s: float = STORAGE_S) -> Mapping[str, DetailedPosition]:
+        """Return the positions of all durable consumers of a stream, by name. An incomplete list is an error."""
         ...
 
 

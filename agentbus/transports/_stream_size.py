@@ -8,6 +8,8 @@ CHOSEN_KEY = "agentbus-chosen-bytes"
 """The stream metadata key for a size limit that a user has set."""
 GROWN_KEY = "agentbus-grown-bytes"
 """The stream metadata key for a size limit that agentbus has raised."""
+LENT_KEY = "agentbus-lent"
+"""The stream metadata key for the limits after `StreamSizing.lend`."""
 
 
 class StreamSize(NamedTuple):
@@ -31,6 +33,10 @@ class StreamSizing(Protocol):
 
     async def raise_default(self, limit: int) -> None:
         """Raise the limit, unless it is higher already or a user has chosen it."""
+        ...
+
+    async def lend(self, share: float) -> bool:
+        """Raise the limits by a share, even if a user has chosen them. Return False if that was already done."""
         ...
 
     async def record_choice(self) -> None:

@@ -234,13 +234,13 @@ async def test_a_full_bucket_is_reported_and_loses_nothing(sim, max_deliver):
     assert dead_lettered(node) == 0
 
 
-@pytest.mark.parametrize("cause", ["stopped", "frozen", "stuck", "none"])
+@pytest.mark.parametrize("cause", ["stopped", "frozen", "stuck"])
 @simulated
-async def test_events_that_the_log_has_dropped_are_reported(sim, monkeypatch, cause):
+async def test_events_of_a_key_outlast_the_age_limit(sim, monkeypatch, cause):
     monkeypatch.setattr(_machine, "READ_AHEAD_BYTES", 1)
-    limits, failing = StreamLimits(max_messages=100), {"x": OSError} if cause == "stuck" else {}
+    limits, failing = StreamLimits(max_age_s=5, duplicate_window_s=1), {"x": OSError} if cause == "stuck" else {}
     client = await sim.node("client", durable=limits)
-    node = await sim.node("a", agents=[Journal(failing)], durable=limits)
+    await sim.node("a", agents=[Journal(failing)], durable=limits)
     if cause == "stopped":
         await sim.stop("a")
     if cause == "frozen":
@@ -250,13 +250,10 @@ async def test_events_that_the_log_has_dropped_are_reported(sim, monkeypatch, ca
         await sim.sleep(0.2)
     failing.clear()
     sim.heal()
-    node = await sim.restart("a") if cause == "stopped" else node
-    missing = 120 - len(await lines(client, "k"))
-    await sim.sleep(3)
-    assert status(node).dropped_events >= missing
-    assert bool(missing) == bool(status(node).dropped_events) == (cause != "none")
-    for text in ("nearly full", "may be lost") if cause in ("stuck", "none") else ():
-        assert any(text in entry["event"] and entry["key"] == "k" for entry in sim.logs) == (cause == "stuck")
+    if cause == "stopped":
+        await sim.restart("a")
+    await sim.sleep(30)
+    assert len(await lines(client, "k")) == 120
 
 
 def limited(runs, max_deliver=1):
@@ -318,7 +315,7 @@ async def test_a_cycle_of_requests_refuses_one_request(sim, paths, refused):
 
 
 @simulated
-async def test_an_outbox_without_a_marker_is_sent_again_with_the_same_ids(sim, monkeypatch):
+async def test_an_outbox_is_not_sent_again_after_the_age_limit(sim, monkeypatch):
     send, ids = EntityStore.send, []
 
     class Listener(Agent):
@@ -337,11 +334,10 @@ async def test_an_outbox_without_a_marker_is_sent_again_with_the_same_ids(sim, m
     client = await sim.node("client", agents=[Listener()], durable=StreamLimits(max_age_s=200))
     await sim.node("a", agents=[Journal()])
     await note(client, "k", "x")
-    await sim.sleep(201)
+    await sim.sleep(230)
     await sim.restart("a")
     await sim.sleep(1)
-    assert ids == [ids[0]] * 2
-    assert sum("dropped the marker" in entry["event"] for entry in sim.logs) == 1
+    assert len(ids) == 1
 
 
 @pytest.mark.parametrize(("change", "takes_s"), [("start", 4), ("start", 40), ("upgrade", 4), ("stop", 4)])
@@ -450,21 +446,17 @@ async def test_a_dead_letter_never_returns_to_a_key_that_has_handled_it(sim, fix
 
 
 @simulated
-async def test_an_entity_without_events_misses_none_but_warns_of_its_bucket(sim):
+async def test_an_entity_without_events_warns_of_its_bucket(sim):
     class Asked(Journal):
         note = cancel = None
         max_bytes = 104_000
 
-    node = await sim.node("a", agents={"journal": Asked()}, durable=StreamLimits(max_messages=20))
+    node = await sim.node("a", agents={"journal": Asked()})
     for number in range(40):
         await lines(node, str(number), "x" * 2000)
     await sim.stop("a")
-    client = await sim.node("client")
-    for _ in range(40):
-        await note(client, "k", "x")
-    node = await sim.restart("a")
+    await sim.restart("a")
     await sim.sleep(3)
-    assert status(node).dropped_events == 0
     assert sum("entity is nearly full" in entry["event"] for entry in sim.logs) == 2
 
 

@@ -61,16 +61,14 @@ async def test_outage_is_retried_for_a_day_and_its_dead_letter_stays(sim):
 
 @pytest.mark.parametrize("host", ["stopped", "crashed"])
 @simulated
-async def test_events_wait_for_seven_days_and_each_reader_reports_their_loss(sim, host):
+async def test_events_wait_for_longer_than_the_age_limit(sim, host):
     shop = await Shop(sim, *READERS, signed=True).start()
     await shop.order(0)
-    await shop.pass_days(6.99, host, shop.order(1))
-    await shop.check_orders([0, 1])
-    assert not shop.losses()
-    await shop.pass_days(7.01, host, shop.order(2))
-    await shop.order(3)
-    await shop.check_orders([0, 1, 3])
-    assert len(set(shop.losses())) == 3
+    await shop.pass_days(8, host, shop.order(1))
+    await shop.order(2)
+    await sim.sleep(1)
+    assert await lines(shop.web, "orders") == ["0", "1", "2"]
+    assert shop.shipped == [0, 1, 2]
 
 
 @pytest.mark.parametrize("host", ["paused", "stopped", "crashed"])

@@ -43,7 +43,6 @@ CASES = {
     "AgentbusEntityLacksType": {"agentbus_entity_missing_types": ("0x88 1 1", "0x80 1x10")},
     "AgentbusEntityCannotCommit": {"agentbus_entity_bucket_full": ("0x90", "0x88 1 1")},
     "AgentbusRemindersOverdue": {"agentbus_entity_overdue_reminders": ("0x88 9 9", "0x80 9x10")},
-    "AgentbusEntityMissedEvents": {"agentbus_entity_dropped_events_total": ("0x90", "0x10 5x80")},
     "AgentbusCallsFail": {'agentbus_node_problem{kind="calls"}': ("1x60 stale", "1x90")},
     "AgentbusHandlerStuck": {'agentbus_node_problem{kind="stuck"}': ("1x60 stale", "1x90")},
     "AgentbusEventLoopBlocked": {'agentbus_node_problem{kind="blocked"}': ("1x60 stale", "1x90")},

@@ -131,30 +131,6 @@ async def test_an_offline_site_keeps_its_own_storage_and_errors_name_the_uplink(
                 await node.request(Note(text="anna"), Note, to=agent)
 
 
-async def test_an_outbox_that_overflows_offline_counts_the_lost_events_for_a_node_that_starts_later(tmp_path):
-    limits = StreamLimits(max_messages=10, shrink=True)
-    async with copying(tmp_path) as network:
-        async with network.node("north", "first", durable=limits) as first:
-            for _ in range(5):
-                stored = await first.publish(Note(text="copied"), durable=True)
-
-            async def noted():
-                position = await first.transport.last(first.streams.seen, "default.seen.first.copied")
-                return position is not None and str(stored.sequence).encode() in position.body
-
-            await first.streams.ensure_seen()
-            await poll_until(noted)
-        network.uplinks["north"].cut()
-        await network.linked("north", up=False)
-        with capture_logs() as logs:
-            async with network.node("north", "second", durable=limits) as second:
-                for _ in range(30):
-                    await second.publish(Note(text="waiting"), durable=True)
-                await poll_until(lambda: second.statistics().lost >= 20)
-                assert second.statistics().lost == 20
-    assert sum(line["lost"] for line in said(logs, "the outbox dropped")) == 20
-
-
 async def test_an_event_waits_for_its_content_without_using_an_attempt(tmp_path):
     heard = []
     async with (

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from agentbus import Context
+from agentbus import Context, _upward
 
 PACKAGE = Path(__file__).parents[2] / "agentbus"
 CORE = {
@@ -128,3 +128,7 @@ def test_the_checks_find_violations():
     tree = ast.parse("from ..messaging._bus import Bus\nfrom ..agents._agent import Agent\nctx._inbound, x._port()")
     assert list(private_imports(PACKAGE / "votes" / "_new.py", tree)) == ["agentbus.messaging._bus.Bus"]
     assert set(private_accesses(tree, only_in_core())) == {"ctx._inbound", "x._port"}
+
+
+def test_core_reaches_no_tool_through_upward():
+    assert not {part for module in _upward._EXPORTS for part in module.split(".")[1:2]} & TOOLS

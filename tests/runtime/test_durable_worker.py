@@ -426,14 +426,9 @@ def test_the_first_publish_ends_by_its_deadline_too() -> None:
 
 
 async def test_the_streams_limits_are_the_nodes(url: str) -> None:
-    log: list[tuple[float, str, Delivery | None]] = []
     async with Node(url, durable=StreamLimits(max_messages=3)) as node:
-        for number in range(6):
-            await node.publish(say(str(number)), durable=True)
-        assert node.streams.ready
-        async with Node(url, agents={"b": Billing(log)}, durable=StreamLimits(max_messages=3)):
-            await until(lambda: len(log) == 3)
-            assert [value for _, value, _ in log] == ["3", "4", "5"]
+        await node.publish(say("0"), durable=True)
+        assert (await node.transport.stream_state(node.streams.log)).limits.max_messages == 3
 
 
 async def test_realms_have_streams_of_their_own(url: str) -> None:

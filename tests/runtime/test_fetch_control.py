@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import pytest
 
-from agentbus import Agent, Message, Node, StreamLimits, on
+from agentbus import Agent, Message, Node, on
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Cluster, Simulation
 from agentbus.transport import ConsumerSpec, StreamSpec
@@ -190,19 +190,6 @@ def test_unreadable_events_are_not_fetched_one_by_one():
         sim.link(delay_s=(0.1, 0.1))
         node = await sim.node("a", agents=[encoder([])])
         await sim.until(lambda: received(node) == 30, timeout_s=1)
-
-    Simulation().run(scenario)
-
-
-def test_events_that_the_log_drops_behind_a_slow_handler_are_reported():
-    async def scenario(sim):
-        node = await sim.node("a", agents=[encoder([])], durable=StreamLimits(max_messages=10))
-        await sim.sleep(1)
-        await publish(node, [HANGS] * 3)
-        for _ in range(10):
-            await node.publish(Click(), durable=True)
-        await sim.sleep(15)
-        assert [each["at_most"] for each in sim.logs if "at_most" in each] == [2]
 
     Simulation().run(scenario)
 

@@ -65,6 +65,7 @@ class Broker:
     async def forget_versions(self):
         for stream in VERSIONED:
             await self.change(stream, metadata={})
+        await self.change(LOG, max_age=DAY_NS, discard="old")
 
     async def answer_pings(self, **metadata):
         async def answer(ping):
@@ -134,6 +135,20 @@ async def test_any_outdated_stream_starts_the_migration(broker, no_ping_wait, st
     assert await broker.versions() == ["8"] * 3
     assert (await broker.config(stream))["metadata"]["owner"] == "kept"
     assert [entry["format_version"] for entry in logs if entry["event"] == "realm migrated"] == [8]
+
+
+async def test_migration_keeps_waiting_events_and_their_payloads_from_being_dropped(broker, no_ping_wait):
+    content = "agentbus_default_content"
+    await broker.call(
+        f"STREAM.CREATE.{content}", {"name": content, "subjects": ["default.content.>"], "max_age": DAY_NS}
+    )
+    await broker.forget_versions()
+    async with Node(broker.url) as node:
+        assert (await node.transport.stream_state(LOG)).limits.max_age_s == 86400
+    for stream in (LOG, content):
+        config = await broker.config(stream)
+        assert (config["max_age"], config["discard"]) == (0, "new")
+    await handle_the_order(broker.url)
 
 
 @pytest.mark.parametrize(("days", "days_afterwards"), [(7, 0), (1, 0), (30, 30)], ids=["default", "log's", "chosen"])

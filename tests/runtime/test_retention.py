@@ -1,250 +1,487 @@
-"""Nodes warn before the log drops waiting events, and report exactly the events that it has dropped."""
+"""The log keeps each event until all its readers have finished it, and only unfinished events hold its space."""
 
-from random import Random
+import asyncio
+from contextlib import suppress
 
 import pytest
-from structlog.testing import capture_logs
 
-from agentbus import Agent, Backoff, Context, Message, Node, StreamLimits, on
+from agentbus import Agent, Backoff, Context, Message, StreamLimits, on, rpc
 from agentbus.entities import Entity
-from agentbus.messaging._durable import _durable_stream_monitor
-from agentbus.messaging._durable._retention import Reader, RetentionEstimator
+from agentbus.errors import StorageFull
+from agentbus.messaging._durable._finished_pages import FinishedPage, page_subject
 from agentbus.runtime._durable._durable_worker import DurableWorker
-from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Simulation
-from bench._harness.nats_server import NatsServer
-from bench._harness.waiting import until
+from agentbus.transports.memory._broker import MemoryBroker
+from tests.entities.journal import simulated
 
-pytestmark = pytest.mark.slow
-
-WARNING = "unhandled events are approaching a limit of their stream"
+LOG, CONTENT = "agentbus_default_log", "agentbus_default_content"
+WARNING = "unfinished events are filling their stream"
 SMALL = StreamLimits(max_messages=100)
+MAX_PAYLOAD, LARGE = 1 << 15, 40_000
+SIZES = pytest.mark.parametrize(
+    ("limits", "size", "fitting"),
+    [
+        (StreamLimits(max_messages=300), 0, 300),
+        (StreamLimits(max_bytes=100_000), 1000, 100),
+        (StreamLimits(max_bytes=200_000), LARGE, 20),
+    ],
+    ids=["count", "bytes", "large"],
+)
+DAY_S = 86400
+
+
+@pytest.fixture(autouse=True)
+def cheap_large_events(monkeypatch):
+    """A large event is hashed in a thread, which a simulation does not allow."""
+    monkeypatch.setitem(MemoryBroker.__init__.__kwdefaults__, "max_payload", MAX_PAYLOAD)
+
+    async def call(function, *arguments):
+        return function(*arguments)
+
+    monkeypatch.setattr(asyncio, "to_thread", call)
 
 
 class Order(Message, package="retention"):
+    number: int = 0
     customer: str = ""
+    data: bytes = b""
 
 
 class Click(Message, package="retention"):
     data: bytes = b""
 
 
-def billing(failures=0, delay_s=100.0):
+class Invoice(Message, package="retention"):
+    number: int = 0
+    data: bytes = b""
+
+
+def billing(handled, broken=(), topic=">", durable="billing"):
     class Billing(Agent):
-        @on(Order, durable="billing", backoff=Backoff(first_s=delay_s, max_s=delay_s))
+        @on(Order, topic=topic, durable=durable, backoff=Backoff(first_s=60, max_s=60))
         async def bill(self, order: Order, ctx: Context) -> None:
-            if ctx.delivery.attempt <= failures and order.customer != "cash":
+            if order.number in broken:
                 raise ConnectionError("The bank does not answer.")
+            handled.append(order.number)
 
     return Billing()
 
 
-class Totals(CheckpointedAgent):
-    singleton = True
+def customers(handled, broken=()):
+    class Customers(Entity):
+        state = Invoice
 
-    def snapshot(self):
-        return b""
+        @on(Order, key="customer", backoff=Backoff(first_s=60, max_s=60))
+        async def note(self, order: Order, ctx) -> None:
+            if order.number in broken:
+                raise ConnectionError("The bank does not answer.")
+            handled.append(order.number)
 
-    def restore(self, state):
-        pass
-
-    @on(Order, durable="sums")
-    async def add(self, order: Order, ctx: Context) -> None:
-        pass
-
-
-class Customers(Entity):
-    state = Order
-
-    @on(Order, key="customer")
-    async def note(self, order: Order, ctx) -> None:
-        pass
+    return Customers()
 
 
-async def publish(node, orders=0, clicks=0, size=0):
-    for event in [Order(customer="ada")] * orders + [Click(data=bytes(size))] * clicks:
-        await node.publish(event, durable=True)
+READERS = pytest.mark.parametrize("reader", [billing, customers])
+NAMES = {billing: "durable name billing", customers: "entity customers"}
 
 
-def losses(sim):
-    return [each for each in sim.logs if "dropped" in each["event"] and "at_most" in each]
+async def offer(node, numbers, size=0, topic=""):
+    """Publish orders, and return the numbers of those that were accepted, and the last refusal."""
+    accepted, refusal = [], None
+    for number in numbers:
+        try:
+            await node.publish(Order(number=number, customer=str(number), data=bytes(size)), topic=topic, durable=True)
+            accepted.append(number)
+        except StorageFull as error:
+            refusal = error
+    return accepted, refusal
+
+
+async def click(node, count, size=0):
+    for _ in range(count):
+        await node.publish(Click(data=bytes(size)), durable=True)
+
+
+async def absent(sim, agent, limits):
+    """Run a reader once, stop it, and return a node that publishes."""
+    await sim.node("office", agents=[agent], durable=limits)
+    await sim.sleep(2)
+    await sim.stop("office")
+    return await sim.node("shop", durable=limits)
+
+
+async def count_in(node, pattern=">", stream=LOG):
+    return sum((await node.transport.subjects(stream, pattern)).values())
 
 
 def warnings(logs):
     return {each["reader"]: each for each in logs if each["event"] == WARNING}
 
 
-@pytest.mark.parametrize("delay_s", [0.5, 100.0])
-@pytest.mark.parametrize("limits", [SMALL, StreamLimits(max_age_s=20.0, duplicate_window_s=1.0)], ids=["count", "age"])
-@pytest.mark.parametrize("restarts", [False, True])
-def test_retry_that_the_log_drops_is_counted_once(delay_s, limits, restarts):
-    async def scenario(sim):
-        shop = await sim.node("shop", durable=limits)
-        await sim.node("a", agents=[billing(10**6, delay_s)], durable=limits)
-        await publish(shop, orders=3)
+@SIZES
+@READERS
+@simulated
+async def test_full_log_refuses_events_and_resumes_when_its_reader_returns(sim, reader, limits, size, fitting):
+    handled = []
+    shop = await absent(sim, reader(handled), limits)
+    accepted, refusal = await offer(shop, range(2 * fitting), size)
+    assert fitting / 2 < len(accepted) < fitting
+    assert NAMES[reader] in str(refusal)
+    assert "durable rm billing" in str(refusal) or "--remove-entity customers" in str(refusal)
+    assert "StreamLimits(max_messages=...)" in str(refusal) or "cluster --max-bytes" in str(refusal)
+    assert NAMES[reader].split()[-1] in warnings(sim.logs)
+    await sim.restart("office")
+    await sim.sleep(15)
+    later, refusal = await offer(shop, range(1000, 1000 + 2 * fitting), size)
+    await sim.sleep(5)
+    assert refusal is None
+    assert sorted(handled) == accepted + later
+
+
+@pytest.mark.parametrize("size", [0, LARGE])
+@READERS
+@simulated
+async def test_waiting_events_outlast_a_month_and_finished_ones_do_not(sim, reader, size):
+    handled = []
+    shop = await absent(sim, reader(handled), StreamLimits())
+    await offer(shop, range(3), size)
+    await click(shop, 2, size)
+    await sim.stop("shop")
+    await sim.skip(31 * DAY_S)
+    shop = await sim.restart("shop")
+    await click(shop, 1)
+    await sim.sleep(15)
+    assert await count_in(shop, "default.log.retention-Click") == 1
+    await sim.restart("office")
+    await sim.sleep(15)
+    assert sorted(handled) == [0, 1, 2]
+    await sim.skip(2 * 3600)
+    await sim.sleep(15)
+    assert await count_in(shop, "default.log.retention-Order") == 0
+    assert not size or await count_in(shop, stream=CONTENT) == 0
+
+
+@simulated
+async def test_new_subscriber_replays_the_finished_events_within_the_limits(sim):
+    shop, handled = await sim.node("shop", durable=SMALL), []
+    await offer(shop, range(300))
+    await sim.node("office", agents=[billing(handled)], durable=SMALL)
+    await sim.sleep(1)
+    assert len(handled) >= 55
+    assert handled == list(range(300 - len(handled), 300))
+
+
+@SIZES
+@READERS
+@simulated
+async def test_abandoned_reader_holds_only_its_own_events(sim, reader, limits, size, fitting):
+    handled = []
+    shop = await absent(sim, reader(handled), limits)
+    await offer(shop, range(10), size)
+    await click(shop, 3 * fitting, size)
+    await sim.restart("office")
+    await sim.sleep(15)
+    assert sorted(handled) == list(range(10))
+
+
+@simulated
+async def test_abandoned_reader_of_one_topic_does_not_hold_the_other_topics(sim):
+    handled = []
+    shop = await absent(sim, billing(handled, topic="eu.*"), SMALL)
+    await offer(shop, range(10), topic="eu.fr")
+    for topic in ("us.ny", "eu", ""):
+        assert (await offer(shop, range(100, 200), topic=topic))[1] is None
+    await sim.restart("office")
+    await sim.sleep(5)
+    assert handled == list(range(10))
+
+
+@SIZES
+@READERS
+@simulated
+async def test_failing_events_do_not_hold_the_finished_events_of_their_subject(sim, reader, limits, size, fitting):
+    handled, broken = [], {0, 7, fitting}
+    for name in ("office", "branch"):
+        await sim.node(name, agents=[reader(handled, broken)], durable=limits)
+    await sim.sleep(15)
+    _, refusal = await offer(await sim.node("shop", durable=limits), range(3 * fitting), size)
+    assert refusal is None
+    broken.clear()
+    await sim.sleep(90)
+    assert sorted(handled) == list(range(3 * fitting))
+
+
+@simulated
+async def test_event_stays_until_each_of_two_names_has_finished_it(sim):
+    first, second, broken = [], [], [{0, 5}, {1, 6}]
+    agents = {"a": billing(first, broken[0]), "b": billing(second, broken[1], durable="audit")}
+    office = await sim.node("office", agents=agents, durable=SMALL)
+    assert (await offer(office, range(300)))[1] is None
+    for each in broken:
+        each.clear()
+    await sim.sleep(90)
+    assert sorted(first) == sorted(second) == list(range(300))
+    await click(office, 100)
+    assert await count_in(office, page_subject("default"), "agentbus_default_seen") == 0
+
+
+@simulated
+async def test_sleeping_turn_does_not_hold_the_finished_turns(sim):
+    class Worker(Agent):
+        @rpc(Order, Invoice, durable=True)
+        async def work(self, order: Order, ctx: Context) -> Invoice:
+            if not order.number:
+                await ctx.sleep(600)
+            return Invoice(number=order.number)
+
+    office = await sim.node("office", agents=[Worker()], durable=SMALL)
+    sleeper = asyncio.ensure_future(office.request(Order(), Invoice, to="worker", timeout_s=1000))
+    for number in range(1, 200):
+        await office.request(Order(number=number), Invoice, to="worker", timeout_s=60)
+    assert (await sleeper).number == 0
+
+
+@pytest.mark.parametrize("page", [FinishedPage("", [1, 2, 3]), FinishedPage("earlier", [1]), None])
+@simulated
+async def test_page_cannot_finish_undelivered_events_or_those_of_an_earlier_consumer(sim, page):
+    handled, broken = [], {0}
+    shop = await absent(sim, billing(handled, broken), SMALL)
+    await offer(shop, range(3))
+    if page and page.created:
+        await sim.restart("office")
         await sim.sleep(1)
-        if restarts:
-            await sim.stop("a")
-        await publish(shop, clicks=100)
-        await sim.sleep(30)
-        for name in ("b", "c"):
-            await sim.node(name, agents=[billing()], durable=limits)
-        await sim.sleep(30)
-        assert sum(each["lost"] for each in losses(sim)) == 3
-
-    Simulation(seed=1).run(scenario)
-
-
-@pytest.mark.parametrize("ending", ["kill", "stop"])
-@pytest.mark.parametrize("successors_start", ["before", "after"])
-@pytest.mark.parametrize("is_handled", [False, True])
-def test_retry_of_an_ended_node_is_reported_unless_another_node_handles_it(ending, successors_start, is_handled):
-    async def start_successors(sim):
-        for name in "bc":
-            await sim.node(name, agents=[billing()], durable=SMALL)
-
-    async def scenario(sim):
-        shop = await sim.node("shop", durable=SMALL)
-        await sim.node("a", agents=[billing(1)], durable=SMALL)
-        await publish(shop, orders=3)
-        await sim.sleep(0.1)
-        if successors_start == "before":
-            await start_successors(sim)
-        await sim.sleep(0.5)
-        await shop.publish(Order(customer="cash"), durable=True)  # a delivery that the record does not count
-        await sim.sleep(0.1)
-        if ending == "kill":
-            sim.crash("a")
-        else:
-            await sim.stop("a")
-        if not is_handled:
-            await publish(shop, clicks=100)
-        if successors_start == "after":
-            await start_successors(sim)
-        await sim.sleep(150)
-        await publish(shop, clicks=100)
-        await sim.sleep(30)
-        assert [(each["lost"], each["at_most"]) for each in losses(sim)] == ([] if is_handled else [(3, 3)])
-
-    Simulation(seed=1).run(scenario)
+        await sim.stop("office")
+    await shop.streams.ensure_seen()
+    subject = page_subject("default", "shop", "billing--retention-Order", "x")
+    await shop.transport.store(subject, page.encode() if page else b"[1", message_id="x")
+    await click(shop, 200)
+    broken.clear()
+    await sim.restart("office")
+    await sim.sleep(90)
+    assert sorted(handled) == [0, 1, 2]
 
 
-@pytest.mark.parametrize("nodes", ["a", "abc"])
-def test_retry_that_any_node_has_handled_is_not_reported(nodes):
-    async def scenario(sim):
-        for name in nodes:
-            node = await sim.node(name, agents=[billing(1, 1.0)], durable=SMALL)
-        await publish(node, orders=7)
-        await sim.sleep(5)
-        await publish(node, clicks=150)
-        await sim.sleep(30)
-        assert not losses(sim)
+def invoicing(size):
+    class Invoicing(Agent):
+        @on(Order, durable="invoicing")
+        async def bill(self, order: Order, ctx: Context) -> None:
+            for _ in range(2):
+                await ctx.publish(Invoice(number=order.number, data=bytes(size)), durable=True)
 
-    Simulation(seed=1).run(scenario)
+    return Invoicing()
 
 
-@pytest.mark.parametrize("agent", [Totals, Customers])
-@pytest.mark.parametrize("orders", [0, 1])
-def test_quiet_reader_reports_only_the_gap_of_its_downtime(agent, orders):
-    async def scenario(sim):
-        shop = await sim.node("shop", durable=SMALL)
-        await sim.node("a", agents=[agent()], durable=SMALL)
-        await publish(shop, orders=orders)
-        for _ in range(2):
-            await sim.sleep(3)
-            await publish(shop, clicks=150)
-        await sim.sleep(0 if agent is Totals else 2)
-        await sim.stop("a")
-        await sim.node("b", agents=[agent()], durable=SMALL)
-        await sim.sleep(5)
-        assert not losses(sim)
+def invoicing_entity(size):
+    class Invoicing(Entity):
+        state = Invoice
 
-        await sim.stop("b")
-        await publish(shop, orders=2, clicks=100)
-        await sim.node("c", agents=[agent()], durable=SMALL)
-        await sim.sleep(5)
-        assert [each["at_most"] >= 2 for each in losses(sim)] == [True]
+        @on(Order, key="number")
+        async def bill(self, order: Order, ctx) -> None:
+            if order.number % 30 == 0:
+                await ctx.publish(Invoice(number=order.number, data=bytes(size)), durable=True)
 
-    Simulation(seed=1).run(scenario)
+    return Invoicing()
 
 
-@pytest.mark.parametrize("agent", [billing, Totals, Customers])
-@pytest.mark.parametrize("limits", [SMALL, StreamLimits(max_age_s=60.0, duplicate_window_s=1.0)], ids=["count", "age"])
-def test_stopped_reader_does_not_report_other_types_from_before_its_stop(agent, limits):
-    async def scenario(sim):
-        shop = await sim.node("shop", durable=limits)
-        await sim.node("a", agents=[agent()], durable=limits)
-        await sim.sleep(3)
-        await publish(shop, clicks=90)
-        await publish(shop, orders=1, clicks=5)
-        await sim.sleep(12)
-        await sim.stop("a")
-        await sim.sleep(70)
-        await publish(shop, clicks=100)
-        await sim.node("b", agents=[agent()], durable=limits)
-        await sim.sleep(15)
-        assert not losses(sim)
+def mailing(sent, size):
+    class Mailing(Agent):
+        @on(Invoice, durable="mailing")
+        async def send(self, invoice: Invoice, ctx: Context) -> None:
+            await asyncio.sleep(0.1)
+            await ctx.publish(Click(data=bytes(size)), durable=True)
+            sent.append(invoice.number)
 
-    Simulation(seed=1).run(scenario)
+    return Mailing()
 
 
-@pytest.mark.parametrize("ending", ["kill", "stop"])
-@pytest.mark.parametrize("orders", [0, 1])
-def test_quiet_consumer_reports_only_the_gap_of_its_downtime(ending, orders):
-    async def scenario(sim):
-        shop = await sim.node("shop", durable=SMALL)
-        await shop.streams.ensure()
-        await sim.node("a", agents=[billing()])
-        await publish(shop, orders=orders, clicks=250)
-        if ending == "kill":
-            await sim.sleep(11)
-            sim.crash("a")
-        else:
-            await sim.stop("a")
-        await sim.node("b", agents=[billing()])
-        await sim.stop("b")
-        assert not losses(sim)
-        await publish(shop, orders=2, clicks=100)
-        await sim.node("c", agents=[billing()])
-        assert [each["at_most"] for each in losses(sim)] == [2]
-
-    Simulation(seed=1).run(scenario)
+@pytest.mark.parametrize(
+    ("limits", "size", "fitting"),
+    [(StreamLimits(max_messages=200), 0, 200), (StreamLimits(max_bytes=700_000), LARGE, 70)],
+    ids=["small", "large"],
+)
+@pytest.mark.slow
+@simulated
+async def test_full_log_drains_through_a_chain_of_publishing_handlers(sim, limits, size, fitting):
+    sent = []
+    await sim.node("office", agents=[invoicing(size), mailing(sent, size)], durable=limits)
+    await sim.stop("office")
+    accepted, refusal = await offer(await sim.node("shop", durable=limits), range(fitting), size)
+    assert refusal is not None
+    office = await sim.restart("office")
+    await sim.until(lambda: len(sent) >= 2 * len(accepted), timeout_s=600, every_s=1)
+    assert sorted(sent) == sorted(2 * accepted)
+    assert not await office.dead_letters.ls()
 
 
-@pytest.mark.parametrize(("begin", "end"), [("pause", "resume"), ("disconnect", "reconnect")])
-@pytest.mark.parametrize(("clicks", "later_orders"), [(50, 1), (110, 0), (110, 1)])
-def test_idle_consumer_reports_only_the_gap_of_a_short_outage(begin, end, clicks, later_orders):
-    async def scenario(sim):
-        shop = await sim.node("shop", durable=SMALL)
-        await sim.node("a", agents=[billing()], durable=SMALL)
-        await sim.sleep(41)
-        getattr(sim, begin)("a")
-        await publish(shop, orders=3, clicks=clicks)
-        await publish(shop, orders=later_orders)
-        await sim.sleep(2)
-        getattr(sim, end)("a")
-        await sim.sleep(30)
-        await publish(shop, clicks=150)
-        await sim.sleep(15)
-        assert [each["at_most"] >= 3 for each in losses(sim)] == ([True] if clicks > SMALL.max_messages else [])
-
-    Simulation(seed=1).run(scenario)
+@simulated
+async def test_full_log_drains_through_an_entity_that_publishes(sim):
+    sent, limits = [], StreamLimits(max_bytes=300_000)
+    await sim.node("office", agents=[invoicing_entity(1000), mailing(sent, 0)], durable=limits)
+    await sim.sleep(2)
+    await sim.stop("office")
+    accepted, refusal = await offer(await sim.node("shop", durable=limits), range(1, 300), 1000)
+    assert refusal is not None
+    await sim.restart("office")
+    await sim.sleep(60)
+    assert sorted(sent) == [each for each in accepted if each % 30 == 0]
 
 
-def test_events_that_another_node_handled_during_an_outage_are_not_reported():
-    async def scenario(sim):
-        await sim.node("a", agents=[billing()], durable=SMALL)
-        other = await sim.node("b", agents=[billing()], durable=SMALL)
-        await sim.sleep(11)
-        sim.disconnect("a")
-        for _ in range(3):
-            await publish(other, orders=1, clicks=50)
-            await sim.sleep(1)
-        sim.reconnect("a")
-        await sim.sleep(30)
-        assert not losses(sim)
+@simulated
+async def test_burst_leaves_the_reserve_to_the_handlers(sim):
+    shop = await absent(sim, billing([]), StreamLimits(max_messages=1000))
+    await asyncio.gather(*(offer(shop, [number]) for number in range(2000)))
+    assert 800 < await count_in(shop) <= 875
 
-    Simulation(seed=1).run(scenario)
+
+@simulated
+async def test_entity_does_not_publish_again_after_the_log_has_turned_over(sim):
+    """The record still lists the events of a commit if its holder dies after it has sent them."""
+    sent = []
+    await sim.node("post", agents=[mailing(sent, 0)], durable=SMALL)
+    office = await sim.node("office", agents=[invoicing_entity(0)], durable=SMALL)
+    shop = await sim.node("shop", durable=SMALL)
+    await sim.sleep(2)
+    store_all = office.transport.store_all
+
+    async def die_after_sending(writes, **options):
+        stored = await store_all(writes, **options)
+        if any("Invoice" in each.subject for each in writes):
+            await asyncio.Event().wait()
+        return stored
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(type(office.transport), "store_all", lambda _, writes, **more: die_after_sending(writes, **more))
+        await offer(shop, [30])
+        await sim.sleep(1)
+        sim.crash("office")
+    await click(shop, 300)
+    await sim.skip(8 * DAY_S)
+    await sim.restart("office")
+    await sim.sleep(60)
+    assert sent == [30]
+
+
+@simulated
+async def test_crashed_handler_does_not_publish_again_after_a_month(sim):
+    """The event that a busy handler has published is the only record of that call."""
+    sent, hangs = [], {3}
+
+    class Invoicing(Agent):
+        @on(Order, durable="invoicing")
+        async def bill(self, order: Order, ctx: Context) -> None:
+            await ctx.publish(Invoice(number=order.number), durable=True)
+            if order.number in hangs:
+                await asyncio.Event().wait()
+
+    shop = await sim.node("shop", agents=[mailing(sent, 0)])
+    await sim.node("office", agents=[Invoicing()])
+    await offer(shop, range(4))
+    await sim.sleep(0.5)
+    sim.crash("office")
+    hangs.clear()
+    await sim.skip(31 * DAY_S)
+    await sim.sleep(15)
+    await sim.restart("office")
+    await sim.sleep(60)
+    assert sent == [0, 1, 2, 3]
+
+
+@pytest.mark.parametrize("size", [0, LARGE])
+@simulated
+async def test_retried_dead_letter_waits_for_its_reader(sim, size):
+    handled, failing, limits = [], [True], StreamLimits(max_bytes=200_000, max_messages=100)
+
+    class Billing(Agent):
+        @on(Order, durable="billing", max_deliver=1)
+        async def bill(self, order: Order, ctx: Context) -> None:
+            if failing:
+                raise ValueError("broken")
+            handled.append(len(order.data))
+
+    shop = await sim.node("shop", durable=limits)
+    await sim.node("office", agents=[Billing()], durable=limits)
+    await offer(shop, [1], size)
+    await sim.sleep(5)
+    await sim.stop("office")
+    await shop.dead_letters.retry((await shop.dead_letters.ls())[0].number)
+    await click(shop, 40 if size else 200, size)
+    await sim.skip(8 * DAY_S)
+    failing.clear()
+    await sim.restart("office")
+    await sim.sleep(5)
+    assert handled == [size]
+
+
+@simulated
+async def test_payload_without_an_event_is_removed_after_an_hour(sim):
+    shop = await sim.node("shop")
+    await click(shop, 1)
+    await shop.bus.departures.keep("retention.Order", bytes(LARGE), 5.0)
+    await sim.skip(1800)
+    assert await count_in(shop, stream=CONTENT)
+    await sim.skip(2 * 3600)
+    await sim.sleep(15)
+    assert not await count_in(shop, stream=CONTENT)
+
+
+@simulated
+async def test_payload_of_the_last_release_stays_while_an_event_from_its_time_waits(sim):
+    shop = await absent(sim, billing([]), StreamLimits())
+    await shop.bus.departures.keep("retention.Order", bytes(LARGE), 5.0, "shop.1f-7")
+    await offer(shop, [1])
+    await sim.skip(8 * DAY_S)
+    await sim.sleep(15)
+    assert await count_in(shop, stream=CONTENT)
+    await sim.restart("office")
+    await sim.skip(2 * 3600)
+    await sim.sleep(15)
+    assert not await count_in(shop, stream=CONTENT)
+
+
+@simulated
+async def test_warning_comes_at_half_of_the_limit_and_not_for_finished_events(sim):
+    shop = await absent(sim, billing([]), SMALL)
+    await offer(shop, range(10))
+    await click(shop, 200)
+    await offer(shop, range(35))
+    await sim.sleep(400)
+    assert not warnings(sim.logs)
+    await offer(shop, range(10))
+    await sim.sleep(400)
+    assert warnings(sim.logs)["billing"]["used"] in {f"{each}% of max_messages" for each in range(50, 56)}
+
+
+@SIZES
+@READERS
+@simulated
+async def test_explicit_option_drops_the_oldest_events_and_counts_them(sim, reader, limits, size, fitting):
+    handled = []
+    limits = StreamLimits(max_bytes=limits.max_bytes, max_messages=limits.max_messages, drop_unfinished=True)
+    shop = await absent(sim, reader(handled), limits)
+    assert (await offer(shop, range(2 * fitting), size))[1] is None
+    await sim.sleep(15)
+    await sim.restart("office")
+    await sim.sleep(15)
+    lost = shop.statistics().lost
+    assert lost >= fitting
+    assert sorted(handled) == list(range(lost, 2 * fitting))
+    assert sum(each["lost"] for each in sim.logs if "were dropped" in each["event"]) == lost
+
+
+@simulated
+async def test_explicit_option_applies_the_age_limit(sim):
+    shop = await absent(sim, billing([]), StreamLimits(max_age_s=600, drop_unfinished=True))
+    await offer(shop, range(3))
+    await sim.sleep(700)
+    assert shop.statistics().lost == 3
+
+
+@simulated
+async def test_damaged_entity_holds_the_whole_log_and_is_named(sim):
+    shop = await absent(sim, customers([]), SMALL)
+    await shop.transport.store("$KV.default_entity-customers.types", b"\xff", message_id="x")
+    with suppress(StorageFull):
+        await click(shop, 100)
+    assert "entity customers" in str((await offer(shop, [1]))[1])
 
 
 def test_event_that_arrives_after_its_agents_stop_is_returned_silently(monkeypatch):
@@ -252,124 +489,14 @@ def test_event_that_arrives_after_its_agents_stop_is_returned_silently(monkeypat
         late = []
         with monkeypatch.context() as patch:
             patch.setattr(DurableWorker, "offer", lambda *arguments: late.append(arguments))
-            node = await sim.node("a", agents=[billing()])
-            await publish(node, orders=1)
+            node = await sim.node("a", agents=[billing([])])
+            await offer(node, [1])
             await sim.sleep(1)
             await node.remove("billing")
         DurableWorker.offer(*late[0])
-        successor = await sim.node("b", agents=[billing()])
+        successor = await sim.node("b", agents=[billing([])])
         await sim.sleep(2)
         assert successor.agent_statistics("billing").behaviors["bill"].handled == 1
         assert not [each for each in sim.logs if "dropped" in each["event"]]
 
     Simulation(seed=1).run(scenario)
-
-
-def test_entity_ignores_other_types_that_its_start_or_a_burst_pushes_out():
-    async def scenario(sim):
-        shop = await sim.node("shop", durable=SMALL)
-        await publish(shop, clicks=150)
-        await sim.node("a", agents=[Customers()])
-        await sim.sleep(5.5)
-        assert not losses(sim)
-        await publish(shop, clicks=300)
-        await publish(shop, orders=1)
-        await sim.sleep(5)
-        assert not losses(sim)
-
-    Simulation(seed=1).run(scenario)
-
-
-@pytest.mark.parametrize("seed", range(3))
-def test_estimate_finds_the_few_events_that_hold_the_bytes(seed):
-    async def scenario(sim):
-        node, rng = await sim.node("a", durable=StreamLimits(max_bytes=10_400_000)), Random(seed)
-        for _ in range(20):
-            large = rng.randrange(50)
-            for number in range(50):
-                await publish(node, clicks=1, size=500_000 if number == large else 10)
-        state = await node.transport.stream_state(node.streams.log)
-        estimator = RetentionEstimator(node.transport, "default", node.streams.log)
-        for percent in (15, 25, 40, 60, 75, 95):
-            danger = await estimator.judge(state, Reader("entity", "a"), 1001 - 10 * percent)
-            assert bool(danger) == (percent > 50)
-
-    Simulation(seed=1).run(scenario)
-
-
-def test_content_follows_a_lower_age_limit_but_keeps_its_size():
-    async def scenario(sim):
-        for name, size, age_s in (("a", 8 << 20, 9000.0), ("b", 1 << 20, 400.0)):
-            node = await sim.node(name, durable=StreamLimits(max_bytes=size, max_age_s=age_s, shrink=True))
-            await node.streams.ensure_content()
-        limits = (await node.transport.stream_state(node.streams.content)).limits
-        assert (limits.max_bytes, limits.max_age_s) == (32 << 20, 4000.0)
-
-    Simulation(seed=1).run(scenario)
-
-
-@pytest.mark.parametrize("handled", [0, 1])
-def test_singleton_reports_events_that_have_all_expired(handled):
-    async def scenario(sim):
-        shop = await sim.node("shop", durable=StreamLimits(max_age_s=20.0, duplicate_window_s=1.0))
-        await shop.streams.ensure()
-        await sim.node("a", agents=[Totals()])
-        await publish(shop, orders=handled)
-        await sim.sleep(2)
-        await sim.stop("a")
-        await publish(shop, orders=2)
-        await sim.sleep(30)
-        await sim.node("b", agents=[Totals()])
-        await sim.sleep(2)
-        assert [each["at_most"] >= 2 for each in losses(sim)] == [True]
-
-    Simulation(seed=1).run(scenario)
-
-
-@pytest.mark.parametrize(
-    ("before", "after", "warns"), [((200, 0), (6, 100_000), True), ((6, 100_000), (200, 0), False)]
-)
-def test_warning_counts_bytes_instead_of_events(before, after, warns):
-    async def scenario(sim):
-        node = await sim.node("a", agents=[billing(9)], durable=StreamLimits(max_bytes=1 << 20))
-        await publish(node, 0, *before)
-        await publish(node, 1, *after)
-        await sim.sleep(11)
-        assert bool(warnings(sim.logs)) == warns
-
-    Simulation(seed=1).run(scenario)
-
-
-def test_warning_comes_at_half_of_the_age_limit():
-    async def scenario(sim):
-        node = await sim.node("a", agents=[billing(99)], durable=StreamLimits(max_age_s=590.0))
-        await publish(node, orders=1)
-        await sim.sleep(290)
-        assert not warnings(sim.logs)
-        await sim.sleep(30)
-        assert warnings(sim.logs)["billing"]["remaining"] == "4 minutes"
-
-    Simulation(seed=1).run(scenario)
-
-
-async def fill_behind_stopped_readers(shop, make_office):
-    """Fill 60% of a log of 1 MiB while a consumer, a singleton and an entity are down."""
-    async with make_office([billing(), Totals(), Customers()]) as office:
-        await publish(shop, orders=1)
-        await until(lambda: office.agent_statistics("totals").behaviors["add"].handled)
-        await until(lambda: office.agent_statistics("customers").behaviors["note"].handled)
-    await publish(shop, orders=1, clicks=6, size=100_000)
-
-
-async def test_publisher_warns_of_stopped_readers(tmp_path, monkeypatch):
-    monkeypatch.setattr(_durable_stream_monitor, "LOOK_S", 0.2)
-    server, limits = NatsServer(tmp_path).start(), StreamLimits(max_bytes=1 << 20)
-    try:
-        with capture_logs() as logs:
-            async with Node(server.url, durable=limits) as shop:
-                await fill_behind_stopped_readers(shop, lambda agents: Node(server.url, agents=agents, durable=limits))
-                await until(lambda: warnings(logs))
-    finally:
-        server.stop()
-    assert set(warnings(logs)) == {"billing", "totals", "customers"}
-    assert "agentbus durable rm billing" in warnings(logs)["billing"]["remedy"]

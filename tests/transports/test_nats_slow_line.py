@@ -2,13 +2,11 @@
 
 import asyncio
 import random
-from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
 
 from agentbus.errors import StorageFailed
-from agentbus.messaging._durable._loss_detection import LossDetector
 from agentbus.storage import Bucket, Checkpoints
 from agentbus.transports._interface import ConsumerSpec, StreamSpec
 from agentbus.transports._receive_window import INITIAL_BYTES, receive_window
@@ -110,21 +108,6 @@ async def test_large_checkpoint_travels_in_small_pieces(shop, size):
     await Checkpoints(bucket).save("till", state)
     assert max(len(entry.value) for entry in await bucket.entries("till.>")) <= INITIAL_BYTES
     assert (await Checkpoints(bucket).load("till")).state == state
-
-
-@pytest.mark.parametrize(("dropped", "certain"), [(1, 0), (3, 2)])
-async def test_loss_is_reported_without_downloading_an_event_on_a_busy_line(shop, dropped, certain):
-    spec = ConsumerSpec(stream=LOG.name, name="behind", filters=("shop.log.a",))
-    (await shop.office.consume(spec, lambda job: None)).stop()
-    await shop.office.flush()
-    await store(shop.office, ["shop.log.b", *["shop.log.a"] * 3], 100_000)
-    receive_window(shop.transport).join(lambda: None).requested(1000)
-    detector = LossDetector(shop.transport, spec)
-    detector.subscribe(lambda: 0)
-    assert await detector.check(await shop.office.stream_state(LOG.name)) == (0, 0)
-    assert shop.line.down.bytes < 100_000
-    shortened = replace(await shop.office.stream_state(LOG.name), first=dropped + 1)
-    assert await detector.check(shortened) == (certain, dropped)
 
 
 async def test_listing_has_the_last_value_of_every_size(shop):

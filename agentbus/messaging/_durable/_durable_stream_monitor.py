@@ -1,237 +1,178 @@
-"""Monitors the realm's streams for durable events.
-
-The monitor warns of readers whose waiting events approach a limit, reports events that were dropped before they were
-handled, and removes payloads that are not needed.
-"""
+"""Checks the realm's streams for durable events: it enlarges and trims them, and warns before they are full."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from contextvars import Context
 from functools import partial
 from math import inf
+from typing import cast
 
 from structlog.typing import FilteringBoundLogger
 
-from ... import _upward as upward
-from ..._concurrency._tasks import cancel, restarting, spawn
-from ...errors import AgentBusError, Unauthorized
-from ...transports._domains import DomainTransport
-from ...transports._interface import ConsumerSpec, Inspecting, RestrictedTransport, StreamState, Transport
-from ._cleared_positions import ClearedPositions, cleared_position
+from ..._concurrency._tasks import cancel, restarting, spawn, wait_for_event
+from ...errors import AgentBusError, StorageFull
+from ...transports._interface import Inspecting, StreamState, makes_streams
+from .._bus import Bus
+from .._ports._room_gate import RoomGate
+from .._sites._site_placement import Placement, in_domain
 from ._durable_streams import DurableStreams
-from ._loss_detection import Loss, LossDetector
 from ._reader_records import ReaderRecords
-from ._retention import EndangeredReader, Reader, RetentionEstimator, RetentionWarnings
+from ._retention import HOLDER_KEY, USUAL, Reader, full_error
+from ._room_reports import DeadLetterWatch, RoomReports
 from ._seen_horizon import SeenTrimmer
+from ._stream_growth import FULL_BYTES, GROW_AT_BYTES, StreamGrowth, lend_room
+from ._trimming._copies import layout_of
+from ._trimming._trimmer import Trimmer
 
-LOOK_S = 10.0
-"""Seconds between two checks."""
-TICK_S, PAUSE_S = 1.0, 1.5
-"""A node with consumers runs a timer of `TICK_S` seconds. If it takes longer than `PAUSE_S`, the node was paused."""
-FIRST_CHECK_S = 2.0
-"""Seconds for which the first check may delay a subscriber, for example one that may not read single events."""
-NEARLY_FULL, CALM = 0.8, 0.7
-"""A warning is logged above the first fraction of a limit. It can repeat after usage has fallen below the second."""
-SURVEY_S, SURVEY_SHARE = 300.0, 0.02
-"""A log that is full of handled events is normal. Its readers are therefore checked again only after these seconds, or
-after this fraction of the log's events or of its age limit."""
+LOOK_S, CROWDED_S = 10.0, 1.0
+"""Seconds between two checks, usually and soon after a stream was above its mark."""
 
 
 class StreamMonitor:
-    """Checks the realm's streams periodically on behalf of one node.
+    """Checks the realm's streams on behalf of one node. Implements `RoomMaker`.
 
     Args:
-        transport: The connection to the broker.
-        streams: The realm's streams.
-        log: Receives the warnings.
-        dead: Whether this node may read the state of the dead-letter stream.
-        grow: Enlarges the streams, which other clients may be filling.
-        records: The node's records of readers. Without them, only the node's own consumers are checked.
-        cleared: Stores the positions of the node's quiet consumers.
-
-    Attributes:
-        on_log_state: For each consumer, a function that receives the log's state at each check, unless the consumer
-            is quiet.
+        trusted: Whether this node changes the streams. In a realm with identities, only the enroller does.
     """
 
-    def __init__(
-        self,
-        transport: Transport,
-        streams: DurableStreams,
-        log: FilteringBoundLogger,
-        *,
-        dead: bool = True,
-        grow: Callable[[], Awaitable[object]] | None = None,
-        records: ReaderRecords | None = None,
-        cleared: ClearedPositions | None = None,
-    ) -> None:
-        self._wire = transport
+    def __init__(self, bus: Bus, streams: DurableStreams, log: FilteringBoundLogger, *, trusted: bool) -> None:
+        self._bus = bus
+        self._transport = bus.transport
         self._streams = streams
-        self._log = log
-        self._grow = grow
-        self._records = records
-        self._cleared = cleared
-        if cleared is not None:
-            cleared.before_close = self._check_stopped
-        looks = (self._look_at_log, self._look_at_content, SeenTrimmer(transport, streams).trim_if_due)
-        self._looks = (*looks, self._look_at_dead) if dead else looks
-        self._retention = RetentionEstimator(transport, streams.subjects.realm, streams.log)
-        self._warnings = RetentionWarnings()
-        self._survey: upward.ReaderSurvey | None = None
-        self._surveyed = 0, -inf  # the log's last sequence number and the loop time at the last survey
-        self._full: set[str] = set()
-        self._readers: dict[str, tuple[LossDetector, Callable[[int], None]]] = {}
-        self.on_log_state: dict[str, Callable[[StreamState], None]] = {}
+        self._realm = streams.subjects.realm
+        self._trusted = trusted
+        self._growth = StreamGrowth(bus.transport, self._realm, streams.limits)
+        self._gate = bus.shared(RoomGate)  # A node that publishes rarely must not rely on an old state.
+        self._reports = RoomReports(bus, log)
+        self._dead = DeadLetterWatch(bus.transport, streams, log)
+        self._seen = SeenTrimmer(bus.transport, streams)
+        self._trimmers: dict[Placement | None, Trimmer] = {}
+        self._consumers: set[str] = set()
+        self._wanted: dict[str, float] = {}  # the room for which events wait in each stream
+        self._crowded_s = -inf  # when a stream was last above its mark
+        self._grown_s = -inf
+        self._wake = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
-        self._pause_watch: asyncio.Task[None] | None = None
 
     def begin(self) -> None:
         """Check the streams now, and then every `LOOK_S` seconds."""
-        if self._task is None and isinstance(self._wire, Inspecting):
-            self._task = spawn(restarting(partial(self._run, self._wire)), "streams: watch")
+        if self._task is None and isinstance(self._transport, Inspecting):
+            self._task = spawn(restarting(self._run), "streams: watch", context=Context())
 
     def end(self) -> None:
         """Stop the checks."""
         cancel(self._task)
-        cancel(self._pause_watch)
-        if self._records is not None:
-            self._records.end()
+        self._bus.shared(ReaderRecords).end()
 
-    async def read_by(
-        self, spec: ConsumerSpec, received: Callable[[], int], lost: Callable[[int], None]
-    ) -> LossDetector:
-        """Register a consumer of the log, and check it. Call this before consuming, because a delivery closes the gap.
+    def read_by(self, consumer: str, durable: str, lost: Callable[[int], None]) -> None:
+        """Register a consumer of this node. `lost` receives the number of its events that this node has dropped."""
+        self._consumers.add(consumer)
+        self._reports.on_loss[durable] = lost
+        self._bus.shared(ReaderRecords).note_consumer(consumer)
 
-        Args:
-            spec: The consumer.
-            received: Returns the number of events that the subscriber has received.
-            lost: Called with the number of the consumer's events that are known to have been dropped.
-        """
-        stored = partial(cleared_position, self._wire, self._streams.subjects.realm, spec.name)
-        detector = self._readers[spec.name][0] if spec.name in self._readers else LossDetector(self._wire, spec, stored)
-        self._readers[spec.name] = detector, lost
-        detector.subscribe(received)
-        if isinstance(self._wire, Inspecting):
-            self._pause_watch = self._pause_watch or spawn(self._watch_pauses(), "streams: pauses")
-            try:
-                async with asyncio.timeout(FIRST_CHECK_S):
-                    await self._look_at(await self._wire.stream_state(spec.stream), spec.name)
-            except (AgentBusError, TimeoutError) as error:
-                self._log.debug("a consumer could not be checked", consumer=spec.name, error=str(error))
-        return detector
+    # -- RoomMaker -----------------------------------------------------------------------------------------------------
 
-    def note_interruption(self) -> None:
-        """Note that the node could not ask for events until now, so that even an idle consumer may have lost some."""
-        for detector, _ in self._readers.values():
-            detector.note_interruption()
+    def note_usage(self, stream: str, state: StreamState, wanted: float) -> None:
+        if wanted:
+            self._wanted[stream] = max(wanted, self._wanted.get(stream, 0.0))
+        if self._trusted and (wanted or state.fullest[1] >= USUAL.start or _may_grow(state)):
+            self._wake.set()
 
-    async def _watch_pauses(self) -> None:
-        now = asyncio.get_running_loop().time
+    async def lend_room(self, stream: str) -> bool:
+        with suppress(AgentBusError):
+            return self._trusted and await lend_room(self._transport, stream)
+        return False
+
+    async def full_error(self, stream: str, state: StreamState) -> StorageFull:
+        reader = await self._largest_reader(stream)
+        place = self._streams.place
+        if reader is None and place is not None and not place.at_hub:  # The enroller cannot reach this site.
+            reader = Reader("uplink", place.hub)
+        if reader is not None and reader.kind == "log":
+            copy = self._streams.content if stream == self._streams.content_written else self._streams.log
+            if (behind := await self._largest_reader(copy)) is not None:
+                stream, reader = copy, behind
+        return full_error(self._realm, stream, state.fullest[0], reader)
+
+    async def _largest_reader(self, stream: str) -> Reader | None:
+        if self._trusted:
+            return self._trimmer(self._streams.place).largest.get(stream)
+        with suppress(AgentBusError):
+            if (layout := await layout_of(self._transport, stream)) is not None:
+                return Reader.decode(layout.metadata.get(HOLDER_KEY, ""))
+        return None
+
+    # -- the periodic work ---------------------------------------------------------------------------------------------
+
+    async def _run(self) -> None:
+        looked_s = -inf
         while True:
-            began_s = now()
-            await asyncio.sleep(TICK_S)
-            if now() - began_s > PAUSE_S:
-                self.note_interruption()
+            self._wake.clear()
+            if self._bus.loop.time() - looked_s >= LOOK_S:
+                looked_s = self._bus.loop.time()
+                await self._look()
+            if self._trusted and makes_streams(self._transport):
+                await self._attempt(self._make_room)
+            pause_s = CROWDED_S if self._crowded_s > looked_s - LOOK_S else looked_s + LOOK_S - self._bus.loop.time()
+            await wait_for_event(self._wake, max(pause_s, CROWDED_S))
 
-    async def _run(self, transport: Inspecting) -> None:
-        while True:
-            if self._grow is not None:
-                await self._grow()
-            for look in self._looks:
-                try:
-                    await look(transport)
-                except AgentBusError as error:  # disconnected, or a permission is missing
-                    self._log.debug("a stream could not be checked", error=str(error))
-            await asyncio.sleep(LOOK_S)
+    async def _attempt(self, work: Callable[[], Awaitable[object]]) -> None:
+        try:
+            await work()
+        except AgentBusError as error:
+            self._reports.failed(error)
 
-    async def _look_at_log(self, transport: Inspecting) -> None:
-        state = await transport.stream_state(self._streams.log)
-        for consumer, (detector, _) in list(self._readers.items()):
-            await self._look_at(state, consumer)
-            if not detector.is_quiet and consumer in self.on_log_state:
-                self.on_log_state[consumer](state)
-        await self._save_positions(state)
-        last, surveyed_s = self._surveyed
-        now_s = asyncio.get_running_loop().time()
-        pause_s = min(SURVEY_S, SURVEY_SHARE * state.limits.max_age_s or inf)
-        if abs(state.last - last) > SURVEY_SHARE * state.messages or now_s - surveyed_s >= pause_s:
-            endangered = await self._endangered(state) if await self._retention.may_endanger(state) else []
-            self._warnings.update(self._log, endangered, now_s)
-            self._surveyed = state.last, now_s
+    async def _look(self) -> None:
+        for consumer in self._consumers:
+            self._bus.shared(ReaderRecords).note_consumer(consumer)
+        if self._trusted:
+            await self._attempt(partial(self._seen.trim_if_due, cast("Inspecting", self._transport)))
+        with suppress(AgentBusError):  # disconnected, or a permission is missing
+            if self._trusted:
+                await self._dead.check()
+            elif self._gate.is_used:
+                self._gate.refresh(await cast("Inspecting", self._transport).stream_state(self._streams.written))
 
-    async def _endangered(self, state: StreamState) -> list[EndangeredReader]:
-        """Check all readers of the realm. If the broker does not list them, check the consumers of this node."""
-        if self._records is not None and isinstance(self._wire, DomainTransport):
-            self._survey = self._survey or upward.ReaderSurvey(self._wire, self._streams.subjects.realm, self._records)
-            with suppress(Unauthorized):
-                return await self._survey.read(state)
-        found = [
-            await self._retention.judge(state, Reader("durable name", consumer.rpartition("--")[0]), oldest)
-            for consumer, (detector, _) in list(self._readers.items())
-            if (oldest := await detector.oldest_unhandled())
-        ]
-        return [each for each in found if each is not None]
+    def _trimmer(self, place: Placement | None) -> Trimmer:
+        if place not in self._trimmers:
+            is_own = place == self._streams.place
+            transport = self._transport if place is None else in_domain(self._transport, place.domain)
+            drop = self._reports.dropped if self._streams.limits.drop_unfinished and is_own else None
+            self._trimmers[place] = Trimmer(transport, self._realm, place, outboxes=is_own, drop=drop)
+        return self._trimmers[place]
 
-    async def _look_at(self, state: StreamState, consumer: str) -> None:
-        """Report events that the log dropped before a consumer received them."""
-        if self._records is not None:
-            self._records.note_consumer(consumer)
-        self.report(consumer, state, await self._readers[consumer][0].check(state))
+    async def _make_room(self) -> None:
+        place = self._streams.place
+        trimmer = self._trimmer(place)
+        wanted, self._wanted = self._wanted, {}
+        states = await trimmer.read_states()
+        if self._bus.loop.time() - self._grown_s >= LOOK_S or any(map(_may_grow, states.values())):
+            self._grown_s = self._bus.loop.time()
+            with suppress(AgentBusError):  # The next check tries again.
+                if await self._growth.check(place):
+                    states, wanted = await trimmer.read_states(), {}
+        if (written := states.get(self._streams.written)) is not None:
+            self._gate.refresh(written)
+        if any(state.fullest[1] >= USUAL.start for state in states.values()):
+            self._crowded_s = self._bus.loop.time()
+        if not trimmer.is_due(states, wanted):
+            self._wanted = wanted | self._wanted
+            return
+        await trimmer.trim(states, wanted)
+        self._reports.warn(trimmer.holders)
+        # A place without a running node stops copying when its log is full, even if nobody reads that log.
+        for reader in {each for each in trimmer.largest.values() if each.kind == "uplink"} if place else ():
+            assert place is not None
+            await self._attempt(partial(_trim_if_due, self._trimmer(Placement(reader.name, place.hub))))
 
-    async def _check_stopped(self) -> None:
-        """Store the last positions of a stopping node, unless the log is far from dropping any event."""
-        stopped = {consumer: detector for consumer, (detector, _) in self._readers.items() if detector.has_just_stopped}
-        if stopped and isinstance(self._wire, Inspecting):
-            state = await self._wire.stream_state(self._streams.log)
-            if state.first > 1 or await self._retention.may_endanger(state):
-                for consumer, detector in stopped.items():
-                    self.report(consumer, state, await detector.check(state, closing=True))
-                await self._save_positions(state, closing=True)
 
-    async def _save_positions(self, state: StreamState, *, closing: bool = False) -> None:
-        if self._cleared is not None:
-            save = partial(self._cleared.save, self._streams, state=state, closing=closing)
-            await asyncio.gather(*(save(name, each.ahead) for name, (each, _) in self._readers.items() if each.ahead))
+async def _trim_if_due(trimmer: Trimmer) -> None:
+    if trimmer.is_due(states := await trimmer.read_states(), {}):
+        await trimmer.trim(states, {})
 
-    def report(self, consumer: str, state: StreamState, loss: Loss) -> None:
-        """Log and count a loss of a consumer that `read_by` has registered."""
-        if loss.at_most:
-            self._dropped(consumer, state, loss)
-            self._readers[consumer][1](loss.certain)
 
-    async def _look_at_content(self, transport: Inspecting) -> None:
-        """Remove the payloads of events that the log has dropped. In a realm with identities, the age limit does
-        that."""
-        if not isinstance(transport, RestrictedTransport) or transport.makes_streams:
-            await self._streams.drop_content()
-
-    async def _look_at_dead(self, transport: Inspecting) -> None:
-        state = await transport.stream_state(self._streams.dead)
-        remedy = f"drop or retry dead letters: {self._streams.subjects.command('dead ls')}"
-        if state.fullest[0] == "max_bytes":
-            remedy += f", or enlarge the stream: {self._streams.subjects.command('cluster --max-bytes dead=SIZE')}"
-        self._warn(self._streams.dead, *state.fullest, remedy)
-
-    def _warn(self, stream: str, setting: str, share: float, remedy: str) -> None:
-        if share >= NEARLY_FULL and stream not in self._full:
-            self._full.add(stream)
-            self._log.warning("a stream is nearly full", stream=stream, full=f"{share:.0%} of {setting}", remedy=remedy)
-        elif share < CALM:
-            self._full.discard(stream)
-
-    def _dropped(self, consumer: str, state: StreamState, loss: Loss) -> None:
-        setting, share = state.fullest
-        if share < NEARLY_FULL:
-            setting = "max_age_s"
-        self._log.error(
-            "durable events were dropped before they were handled"
-            if loss.certain
-            else "durable events may have been dropped before they were handled",
-            consumer=consumer,
-            lost=loss.certain,
-            at_most=loss.at_most,
-            by=setting,
-            remedy=f"raise it by Node(durable=StreamLimits({setting}=...)), or add nodes that handle them",
-        )
+def _may_grow(state: StreamState) -> bool:
+    return state.size >= GROW_AT_BYTES and 0 < state.limits.max_bytes < FULL_BYTES

@@ -13,11 +13,11 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 
-from ..._support._storage_defaults import FOREVER, default, is_default
+from ..._support._storage_defaults import FOREVER, default
 from ..._support._subjects import Subjects
 from ...errors import StorageFailed
 from ...observability._loggers import get_logger
-from ...transports._interface import Inspecting, Transport
+from ...transports._interface import Transport
 from ...transports._stream_specs import StreamLimits, StreamSpec, WriteRefused
 from .._sites._site_placement import Placement, locate, outbox_name
 from .._sites._site_streams import content_outbox_name, content_pair, ensure_pair, keep_returned_letters_local, log_pair
@@ -46,16 +46,22 @@ previous piece."""
 CONTENT_SHARE = 4
 """The size of the content stream, as a multiple of the log's size."""
 CONTENT_MARGIN_S = 3600.0
-"""Seconds for which a payload outlives its event. The payload is stored before the event."""
+"""The longest time in seconds between storing a payload and storing its event."""
 SEEN_BYTES = 64 << 20
 """The initial size of the stream of seen events (see `_record_growth`). A page takes a few hundred bytes, and each
 combination of key, consumer and node up to 512 KiB. While the stream is full, no signed event is handled."""
 
 
 def log_spec(realm: str, limits: StreamLimits) -> StreamSpec:
-    """Describe the stream of published events."""
+    """Describe the stream of published events. Only `_trimming` removes them."""
     return StreamSpec(
-        name=f"agentbus_{realm}_log", subjects=(f"{realm}.log.>",), limits=limits, bursts=True, shrink=limits.shrink
+        name=f"agentbus_{realm}_log",
+        subjects=(f"{realm}.log.>",),
+        limits=limits,
+        bursts=True,
+        refuse_when_full=True,
+        trimmed=True,
+        shrink=limits.shrink,
     )
 
 
@@ -102,27 +108,21 @@ def seen_spec(realm: str, replicas: int) -> StreamSpec:
     )
 
 
-def content_spec(realm: str, limits: StreamLimits, log_age_s: float | None = None) -> StreamSpec:
-    """Describe the stream of the payloads of large events.
-
-    When it is full, it refuses new payloads, because the oldest ones may belong to events that are still in the log.
-
-    Args:
-        limits: The limits of the log.
-        log_age_s: The log's actual age limit, if it is known. It may differ from `limits`.
-    """
-    size, age_s = limits.max_bytes, limits.max_age_s if log_age_s is None else log_age_s
+def content_spec(realm: str, limits: StreamLimits) -> StreamSpec:
+    """Describe the stream of the payloads of large events, given the limits of the log."""
+    size = limits.max_bytes
     room = size if size < 0 else CONTENT_SHARE * size
     return StreamSpec(
         name=f"agentbus_{realm}_content",
         subjects=(f"{realm}.content.>",),
         limits=StreamLimits(
             max_bytes=default(room) if size == StreamLimits().max_bytes else room,
-            max_age_s=age_s + CONTENT_MARGIN_S if age_s else 0.0,
+            max_age_s=0.0,
             replicas=limits.replicas,
         ),
         per_subject=1,
         refuse_when_full=True,
+        trimmed=True,
         shrink=False,
     )
 
@@ -130,7 +130,7 @@ def content_spec(realm: str, limits: StreamLimits, log_age_s: float | None = Non
 async def ensure_content_streams(
     transport: Transport, realm: str, limits: StreamLimits, place: Placement | None
 ) -> None:
-    """Create or update the content streams of a site or hub from the log's `limits`. The log must exist."""
+    """Create or update the content streams of a site or hub from the log's `limits`."""
 
     async def ensure(spec: StreamSpec) -> None:
         if place is None:
@@ -138,14 +138,9 @@ async def ensure_content_streams(
         else:
             await ensure_pair(transport, *content_pair(realm, place, spec))
 
-    log_age_s = None
-    if isinstance(transport, Inspecting):
-        log_age_s = (await transport.stream_state(log_spec(realm, limits).name)).limits.max_age_s
-    wanted = content_spec(realm, limits, log_age_s)
+    wanted = content_spec(realm, limits)
     size, usual = wanted.limits.max_bytes, CONTENT_SHARE * StreamLimits().max_bytes
     modest = replace(wanted, limits=replace(wanted.limits, max_bytes=default(min(size, usual))))
-    if limits.shrink and not is_default(limits.max_age_s):  # A lower size could drop the payloads of waiting events.
-        await ensure(replace(modest, shrink=True))
     try:
         await ensure(wanted)
     except WriteRefused as error:
@@ -179,11 +174,10 @@ class DurableStreams:
         self.subjects = subjects
         self._specs = (log_spec(subjects.realm, limits), dead_spec(subjects.realm, limits))
         self._seen = seen_spec(subjects.realm, limits.replicas)
-        self._realm, self._limits = subjects.realm, limits
+        self._realm, self.limits = subjects.realm, limits
         self._lock = asyncio.Lock()
         self._ready = False
         self._seen_ready = self._content_ready = False
-        self._dropped: dict[str, tuple[int, float]] = {}  # a log's oldest event at the last drop, and the margin
         self.place: Placement | None = None
         self.content = content_spec(subjects.realm, limits).name
         self.log, self.dead = (spec.name for spec in self._specs)
@@ -198,7 +192,7 @@ class DurableStreams:
     @property
     def replicas(self) -> int:
         """The number of replicas that this node asks for."""
-        return self._limits.replicas
+        return self.limits.replicas
 
     async def ensure(self) -> None:
         """Create the log and the dead-letter stream if necessary. Raises `StorageFailed`, `NotConnected`."""
@@ -242,6 +236,11 @@ class DurableStreams:
         return outbox_name(self._realm), f"{self._realm}.local.{subject.removeprefix(f'{self._realm}.log.')}"
 
     @property
+    def written(self) -> str:
+        """The stream that captures the events that this node publishes."""
+        return self.log if self.place is None else outbox_name(self._realm)
+
+    @property
     def content_written(self) -> str:
         """The stream that captures the payloads that this node stores."""
         return self.content if self.place is None else content_outbox_name(self._realm)
@@ -272,35 +271,5 @@ class DurableStreams:
                 await self._create_content(self.place)
 
     async def _create_content(self, place: Placement | None) -> None:
-        await ensure_content_streams(self._transport, self._realm, self._limits, place)
+        await ensure_content_streams(self._transport, self._realm, self.limits, place)
         self._content_ready = True
-
-    async def drop_content(self, margin_s: float = CONTENT_MARGIN_S) -> int:
-        """Remove the payloads of events that the log has dropped, and return the number of removed messages.
-
-        The node needs the permission to purge streams. JetStream cannot link messages of two streams, so they are
-        matched by time: a payload is stored just before its event. Retrying a dead letter stores its payload again.
-
-        Args:
-            margin_s: How long before its event a payload may have been stored.
-        """
-        if not self._content_ready:
-            return 0
-        count = await self._drop(self.log, self.content, margin_s)
-        if self.place is not None:
-            count += await self._drop(outbox_name(self._realm), self.content_written, margin_s)
-        return count
-
-    async def _drop(self, log: str, content: str, margin_s: float) -> int:
-        oldest = await self._transport.after(log, f"{self._realm}.>", 0)
-        if oldest is None or self._dropped.get(log) == (
-            oldest.sequence,
-            margin_s,
-        ):  # a scan downloads pieces of payloads
-            return 0
-        pattern, before, number = f"{self._realm}.content.>", oldest.time_s - margin_s, 0
-        while (message := await self._transport.after(content, pattern, number)) and message.time_s < before:
-            number = message.sequence
-        count = await self._transport.purge(content, pattern, before=number + 1) if number else 0
-        self._dropped[log] = oldest.sequence, margin_s
-        return count

@@ -1,4 +1,4 @@
-"""Lets nodes with identities find the log's readers, so that they can warn of a reader that is down.
+"""Lets nodes with identities find the log's readers, which an entity needs when it takes over from one.
 
 Such a node may neither list consumers nor read the bucket of another node's entity. Readers therefore describe
 themselves in ``{realm}.seen.{node}.reader.{kind}.{name}``, where the newest record of any node counts. The record of a

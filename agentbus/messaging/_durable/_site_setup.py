@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from ...transports._interface import Inspecting, Transport
+from ...transports._interface import Transport
 from ...transports._stream_specs import StreamLimits
 from .._sites._site_placement import Placement, in_domain
 from .._sites._site_streams import content_pair, ensure_pair, log_pair, placed_history
@@ -23,12 +23,10 @@ async def set_up_streams(
         StorageFailed, NotConnected, Unauthorized.
     """
     limits, there = limits or StreamLimits(), in_domain(transport, place.domain)
-    assert isinstance(there, Inspecting)
     outbox, log = log_pair(realm, place, log_spec(realm, limits))
     await ensure_pair(there, replace(outbox, exact=True), replace(log, exact=True))
     await there.ensure_stream(dead_spec(realm, limits))
     await there.ensure_stream(seen_spec(realm, limits.replicas))
     await there.ensure_stream(replace(placed_history(place, history_spec(realm, limits.replicas)), exact=True))
-    age_s = (await there.stream_state(log.name)).limits.max_age_s
-    outbox, content = content_pair(realm, place, content_spec(realm, limits, age_s))
+    outbox, content = content_pair(realm, place, content_spec(realm, limits))
     await ensure_pair(there, outbox, replace(content, exact=True))

@@ -5,7 +5,7 @@ used. A stream takes at most half of the storage that was unreserved before it g
 earlier steps, so any number of nodes can repeat the step, and a stream grows further when storage is added.
 
 Some streams grow before they are used. A site may be cut off from its enroller when it needs the room. When its uplink
-returns, the hub's log receives the whole backlog within seconds, and no publisher can hold that back.
+returns, the hub's log receives the whole backlog within seconds.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from ...transports._stream_specs import StreamLimits, WriteRefused
 from .._sites._site_placement import Placement, outbox_name
 from .._sites._site_streams import content_outbox_name
 from ._durable_streams import content_spec, log_spec
+from ._retention import RESERVE
 
 GROW_AT_BYTES = 32 << 20
 FULL_BYTES = 2 << 30
@@ -75,13 +76,6 @@ class StreamGrowth:
         self._retry_s: dict[tuple[str, bool], float] = {}  # by a stream's name, and whether it needed the room
         self._warned: set[str] = set()
 
-    async def size_before_growth(self, place: Placement | None) -> StreamSize | None:
-        """Return the size of the stream that captures events, or None if no growth is expected."""
-        stream = _streams_of(self._realm, place)[0]
-        sizing = stream_sizing(self._transport, stream.name, stream.initial)
-        size = await sizing.read() if sizing and stream.name not in self._warned else None
-        return size if size and size.is_default and size.limit == stream.initial else None
-
     async def check(self, place: Placement | None) -> bool:
         """Enlarge the streams that need it, and return whether any has grown. Raises `AgentBusError`."""
         grown = False
@@ -125,6 +119,12 @@ class StreamGrowth:
                 reason=reason,
                 remedy=f"add the missing storage or permission, or choose the size with `{command}`",
             )
+
+
+async def lend_room(transport: Transport, stream: str) -> bool:
+    """Give a stream a new reserve, once for each size that it is given. Raises `AgentBusError`."""
+    sizing = stream_sizing(transport, stream, 0)
+    return sizing is not None and await sizing.lend(RESERVE)
 
 
 async def _affordable(sizing: StreamSizing, initial: int, present: int, *, partly: bool) -> int:

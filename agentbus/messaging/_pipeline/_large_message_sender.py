@@ -27,10 +27,10 @@ class PayloadStore(Protocol):
         `ContentFailed`."""
         ...
 
-    async def keep(self, kind: str, payload: bytes, timeout_s: float, where: str = "") -> LargeMessage:
+    async def keep(self, kind: str, payload: bytes, timeout_s: float, where: str = "", hops: int = 0) -> LargeMessage:
         """Store the payload of a durable event in the realm's content stream, where `fetch` also finds it.
 
-        `where` is the earlier location of a payload that is being restored.
+        `where` is the earlier location of a payload that is being restored. `hops` is that of the event.
 
         Raises:
             StorageFull, StorageFailed, Unauthorized.
@@ -67,10 +67,10 @@ class LargeMessageSender:
         except OSError as error:
             raise unkept(error) from error
 
-    async def keep(self, kind: str, payload: bytes, timeout_s: float, where: str = "") -> LargeMessage:
+    async def keep(self, kind: str, payload: bytes, timeout_s: float, where: str = "", hops: int = 0) -> LargeMessage:
         """Store a durable event's payload, and return the reference to publish; see `PayloadStore.keep`."""
         check_size(kind, len(payload))
-        return await self._carrier.keep(kind, payload, timeout_s, where)
+        return await self._carrier.keep(kind, payload, timeout_s, where, hops)
 
     def start(self, work: Coroutine[Any, Any, None], name: str) -> None:
         """Send a message in a background task, which `end` waits for and `close` cancels."""

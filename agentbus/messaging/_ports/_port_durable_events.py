@@ -6,6 +6,7 @@ import asyncio
 import secrets
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from functools import partial
 from threading import get_ident
 
 from google.protobuf.message import Message
@@ -37,9 +38,9 @@ from .._pipeline._batching import MessageBatch
 from ._batch_signing import BatchSigner
 from ._chosen_event_ids import ChosenEvent, content_of
 from ._durability_mismatch import DurabilityCheck
-from ._growth_gate import GrowthGate
 from ._port_base import LaneKey, PortBase, warn_of_default_package, with_room
 from ._publish_queue import PublishQueue
+from ._room_gate import RoomGate
 
 
 class DurableEventPort(PortBase):
@@ -103,11 +104,12 @@ class DurableEventPort(PortBase):
         with such an id may have `headers`.
 
         Raises:
-            StorageFailed, NotConnected, PayloadTooLarge, HopLimitExceeded.
+            StorageFull, StorageFailed, NotConnected, PayloadTooLarge, HopLimitExceeded.
         """
         self._check(lane, payload, cause, live=False)
         queue, size = self.bus.shared(PublishQueue), len(payload)
-        if queue.admits():
+        # The queue can be full of events that wait for the room that this event's handler is about to make.
+        if queue.admits() or (lane.hops and self.bus.shared(RoomGate).is_blocking):
             queue.enter(size)
         else:  # The header of a record promises that the write ends in time.
             timeout_s = await queue.wait(size, timeout_s, is_default=is_default(timeout_s) and headers is None)
@@ -131,8 +133,25 @@ class DurableEventPort(PortBase):
         bus, subject = self.bus, lane.subject
         if not self._streams_there:
             timeout_s = await self._make_streams(subject, timeout_s)
-        if not (gate := bus.shared(GrowthGate)).admits(len(payload)):
-            timeout_s = await gate.wait(len(payload), timeout_s)
+        if not (gate := bus.shared(RoomGate)).admits(len(payload), lane.hops):
+            timeout_s = await gate.wait(len(payload), lane.hops, timeout_s)
+        try:
+            return await self._write(lane, payload, cause, stable_id, chosen, headers, timeout_s)
+        except StorageFull:
+            write = partial(self._write, lane, payload, cause, stable_id, chosen, headers)
+            return await gate.repeat(write, len(payload), lane.hops, timeout_s)
+
+    async def _write(
+        self,
+        lane: MessageBatch,
+        payload: bytes,
+        cause: Cause | str,
+        stable_id: bytes,
+        chosen: ChosenEvent | None,
+        headers: Headers | None,
+        timeout_s: float,
+    ) -> Stored:
+        bus, subject = self.bus, lane.subject
         bus.release_events()
         number, stable = bus.take_numbers(1), stable_id.hex()
         any_sender = isinstance(cause, Cause) and cause.is_redelivery and cause.has_shared_id
@@ -180,19 +199,14 @@ class DurableEventPort(PortBase):
 
         Raises:
             PayloadTooLarge: The event exceeds the limit for large messages too.
-            StorageFull: The content stream has no room for the payload.
+            StorageFull: The log has no room for the event, or the content stream has none for the payload.
         """
         if self.bus.departures is None:
             return await self.store(subject, message, hops, cause, timeout_s)  # raises PayloadTooLarge
         await self._ensure_streams()
         warn_of_default_package(self.bus.transport, full_name(message))
         payload = serialize(message, bool(stable_id))
-        try:
-            large = await self.bus.departures.keep(full_name(message), payload, timeout_s)
-        except StorageFull:
-            if not await self.bus.shared(GrowthGate).grow():
-                raise
-            large = await self.bus.departures.keep(full_name(message), payload, timeout_s)
+        large = await self.bus.departures.keep(full_name(message), payload, timeout_s, hops=hops)
         lane = self.lane(subject, LARGE_TYPE, hops)
         return await self.store_payload(lane, serialize(large), cause, timeout_s, stable_id, chosen)
 
@@ -310,7 +324,7 @@ class DurableEventWriter:
         self._together = together
         self._signer = signer
         self.queue = sender.shared(PublishQueue)
-        self._admits = sender.shared(GrowthGate).admits
+        self._admits = sender.shared(RoomGate).admits
         self._frames = SingleFrames(lane.type_name, lane.source, sender.epoch)
         self._head = (lane.type_name, lane.source, sender.epoch, 0)
         self._identity = f"{lane.source}:{sender.epoch}:"
@@ -345,4 +359,13 @@ class DurableEventWriter:
 
         `timeout_s` counts from the first attempt. Raises the same errors as `store_in`.
         """
-        return await _store_again(self._sender, event, timeout_s)
+        sender = self._sender
+        try:
+            return await _store_again(sender, event, timeout_s)
+        except StorageFull:
+            return await sender.shared(RoomGate).repeat(
+                lambda left_s: _store_again(sender, event._replace(sent_s=sender.loop.time()), left_s),
+                len(event.body),
+                0,
+                timeout_s,
+            )

@@ -23,7 +23,7 @@ from ..._inspection._discovery import Service, StatisticsCensus, read_problems, 
 from ..._inspection._healing_log import log_place, read_events
 from ..._inspection._queries import CommandConnection
 from ..._lowlevel import full_name
-from ..._lowlevel.telemetry import HistoryEntry, HistoryWriter, follow_history, history_restores, history_state
+from ..._lowlevel.telemetry import HistoryEntry, follow_history, history_restores, history_state
 from ...errors import AgentBusError, StorageFailed
 from ...faults import Fault, PeerEvent
 from ...healing._codec import HealingAction
@@ -217,9 +217,6 @@ class NetworkFacts:
         if not self._comparing and "Servers" not in self.errors:
             self._comparing = True
             self.spawn(self._compare_replicas(), "Replicas")
-        for durable in self.broker.durables if "Durable names" not in self.errors else ():
-            if durable.lost:
-                self.node.bus.shared(HistoryWriter).add("lost", name=durable.name, count=durable.lost)
 
     async def _compare_replicas(self) -> None:
         await self._attempt("Replicas", lambda: self.broker.damage.compare(self.broker.cluster))

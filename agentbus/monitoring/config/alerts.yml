@@ -99,13 +99,6 @@ groups:
           summary: "Reminders of {{ $labels.agent_class }} on {{ $labels.instance }} are overdue."
           description: "A reminder waits for the earlier events of its key, and for a free handler."
           remedy: "Look for a handler that fails or hangs. If there is none, start more copies of the entity."
-      - alert: AgentbusEntityMissedEvents
-        expr: "agentbus_entity_dropped_events_total > 0"
-        labels: {"severity": "critical"}
-        annotations:
-          summary: "The log dropped events before {{ $labels.agent_class }} on {{ $labels.instance }} read them."
-          description: "If any of these events were for the entity, its state lacks their effects."
-          remedy: "Enlarge the log with agentbus cluster --max-bytes log=SIZE, and publish the missing events again. Other subscribers that have already handled these events will handle them again."
       - alert: AgentbusCrashLoop
         expr: "increase(agentbus_worker_restarts_total[5m]) > 2"
         labels: {"severity": "critical"}
@@ -279,15 +272,15 @@ groups:
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
-          description: "The events are dropped when the stream reaches its size limit or its age limit."
+          description: "The events stay in the log until they are handled. A full log refuses new events."
           remedy: "Start an agent with this durable name. If the name is no longer used, run agentbus durable rm NAME."
       - alert: AgentbusEventsAtRisk
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"at_risk\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
-          description: "The stream drops its oldest events at its limits, whether or not they were handled."
-          remedy: "Start more subscribers, or enlarge the stream with agentbus cluster --max-bytes log=SIZE."
+          description: "The stream keeps these events, and refuses new events when it is full."
+          remedy: "Let the reader catch up, remove it, or enlarge the stream with agentbus cluster --max-bytes log=SIZE."
       - alert: AgentbusEventsLost
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"lost\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}
@@ -421,13 +414,6 @@ groups:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "A reminder waits for the earlier events of its key, and for a free handler."
           remedy: "Look for a handler that fails or hangs. If there is none, start more copies of the entity."
-      - alert: AgentbusEntityMissedEvents
-        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"entity_dropped\"}[2m]))"
-        labels: {"severity": "critical", "scope": "realm"}
-        annotations:
-          summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
-          description: "If any of these events were for the entity, its state lacks their effects."
-          remedy: "Enlarge the log with agentbus cluster --max-bytes log=SIZE, and publish the missing events again. Other subscribers that have already handled these events will handle them again."
       - alert: AgentbusCrashLoop
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"crash_loop\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}

@@ -66,7 +66,6 @@ class FetchControl:
         self.reached = 0
         self._reached_before = 0  # the value of `reached` when the latest event arrived here
         self._ended_s = -inf  # when a handler last ended
-        self._full_s = -inf  # when the limit last may have kept events at the broker
         self._returned = 0  # an upper bound on the returned events that still wait at the broker
         self._last_returned = 0  # their highest sequence number
         self._task: asyncio.Task[None] | None = None  # runs while events wait
@@ -84,8 +83,6 @@ class FetchControl:
         if self._prefetch.note_duration(took_s) and self.demand.limit == self._most:
             return
         self.update()
-        if self._is_full(len(self._held.open) + 1):
-            self._full_s = now
 
     def skipped(self) -> None:
         """Notes an event that needs no handler, so that a long series of such events is not fetched one by one."""
@@ -114,14 +111,6 @@ class FetchControl:
         if len(held) < self._concurrency:
             return False
         return self.reached > max(self._reached_before, *(job.sequence for job in held))
-
-    def was_full_since(self, since_s: float) -> bool:
-        """Returns whether the limit may have kept events at the broker since this loop time."""
-        return self._full_s >= since_s or self._is_full(len(self._held.open))
-
-    def _is_full(self, held: int) -> bool:
-        """Up to half of the wanted events may be in transit."""
-        return self.demand.limit < self._most and 2 * held >= self._prefetch.wanted()
 
     # -- returning events ------------------------------------------------------------------------------------------
 

@@ -24,11 +24,12 @@ from ..._concurrency._retry import OutageLog
 from ..._support._subjects import Subjects
 from ...agents._agent import Agent
 from ...agents._decorators import every, on_start, on_stop, rpc
-from ...agents._handler_context import Context
+from ...agents._handler_context import Context, host_of
 from ...agents._supervision import Supervision
 from ...errors import AgentBusError, Busy, Refused
-from ...messaging._durable._durable_stream_monitor import StreamMonitor
+from ...messaging._durable._durable_stream_monitor import LOOK_S
 from ...messaging._durable._durable_streams import DurableStreams
+from ...messaging._durable._room_reports import DeadLetterWatch
 from ...observability._grace_period import GRACE_S, GracePeriod
 from ...transports._interface import StreamLimits
 from .._nkeys import KeyPair
@@ -46,6 +47,7 @@ from ._codec import EnrolmentGrant, EnrolmentRequest, decode_request, encode_gra
 from ._enrolment_decisions import RESERVED, EnrolmentDecider, EnrolmentTerms, RenewalPolicy, machine_node, policy_of
 from ._key_source import KeySource
 from ._key_updates import KeyRelay
+from ._log_trimming import TRIM_S, RealmTrimming
 from ._model import PROBE, RESERVATION, ROLE, Request
 from ._replay_record_room import GROWTH_CHECK_S, make_room_for_records
 from ._shared_register import SharedRegister, unrevoked
@@ -162,7 +164,8 @@ class Enroller(Agent):
         self._relay: KeyRelay | None = None
         self._storage_outage = GracePeriod(quiet_s=4 * GRACE_S)
         self._outages: dict[str, OutageLog] = {}
-        self._monitor: StreamMonitor | None = None
+        self._dead_letters: DeadLetterWatch | None = None
+        self._trimming: RealmTrimming | None = None
 
     @on_start
     async def _start_relay(self, ctx: Context) -> None:
@@ -181,21 +184,21 @@ class Enroller(Agent):
 
     @on_start
     async def make_streams(self, ctx: Context) -> None:
-        """Create the realm's streams, and monitor the size of the dead-letter stream, which ordinary nodes may not
-        do."""
+        """Create the realm's streams, which ordinary nodes may not do."""
         state = self._storage.state
         with suppress(TimeoutError, AgentBusError):  # Renewals must not wait for storage. `follow_layout` keeps trying.
             async with asyncio.timeout(START_S):
                 await self._streams.ensure(ctx, state)
-        streams = DurableStreams(ctx.transport, Subjects(ctx.realm), self._streams.limits(state))
-        self._monitor = StreamMonitor(ctx.transport, streams, ctx.log)
-        self._monitor.begin()
+        limits = self._streams.limits(state)
+        streams = DurableStreams(ctx.transport, Subjects(ctx.realm), limits)
+        self._dead_letters = DeadLetterWatch(ctx.transport, streams, ctx.log)
+        bus = host_of(ctx).port.bus
+        self._trimming = RealmTrimming(bus, ctx.log, lambda: self._storage.state, drops=limits.drop_unfinished)
 
     @on_stop
-    async def stop_looking(self, ctx: Context) -> None:
-        """Stops watching the streams."""
-        if self._monitor is not None:
-            self._monitor.end()
+    async def _stop_trimming(self, ctx: Context) -> None:
+        if self._trimming is not None:
+            self._trimming.close()
 
     @on_stop
     async def _save_register(self, ctx: Context) -> None:
@@ -278,6 +281,20 @@ class Enroller(Agent):
         state = self._storage.state
         sites = state.sites if is_hub(ctx, state) else ()
         await asyncio.gather(*(make_room_for_records(ctx.transport, state, site) for site in ("", *sites)))
+
+    @every(TRIM_S)
+    async def _trim_streams(self, ctx: Context) -> None:
+        """Remove the finished events that exceed the limits, here and at the sites."""
+        if self._trimming is not None:
+            state = self._storage.state
+            self._trimming.check_sites(state.sites if is_hub(ctx, state) else ())
+            await self._trimming.check_own(lambda: self._streams.grow(ctx, state))
+
+    @every(LOOK_S, immediately=True)
+    async def _watch_dead_letters(self, ctx: Context) -> None:
+        if self._dead_letters is not None:
+            with suppress(AgentBusError):  # The stream may not exist yet.
+                await self._dead_letters.check()
 
     @every(ROOM_S)
     async def add_optional_streams(self, ctx: Context) -> None:

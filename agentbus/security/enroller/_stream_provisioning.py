@@ -49,11 +49,12 @@ class StreamProvisioner:
         try:
             await self._create(ctx, state)
         except StorageFailed:  # A new bucket that cannot be created must not keep the log small.
-            await self._grow(ctx, state)
+            await self.grow(ctx, state)
             raise
-        await self._grow(ctx, state)
+        await self.grow(ctx, state)
 
-    async def _grow(self, ctx: Context, state: RealmState) -> None:
+    async def grow(self, ctx: Context, state: RealmState) -> None:
+        """Enlarge the streams that need it."""
         self._growth = self._growth or StreamGrowth(ctx.transport, state.public.realm, self.limits(state))
         with suppress(AgentBusError):  # The next call tries again.
             await self._growth.check(Placement(HUB) if is_hub(ctx, state) else None)

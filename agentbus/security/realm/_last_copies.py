@@ -23,6 +23,7 @@ from ...transports.embedded._store_check import _temporary_server  # pyright: ig
 from ...transports.nats._jetstream import STREAM_MISSING, ApiError
 from ...transports.nats._paging import list_subjects
 from ...transports.nats._snapshots import Json, call, request
+from ...transports.nats._stream_configuration import is_trimmed
 from ...transports.nats._transport import NatsTransport
 
 RECORD_BYTES = 34
@@ -81,6 +82,8 @@ async def _missing(cluster: NatsTransport, local: NatsTransport, name: str) -> s
         return ""
     if own["last_seq"] > theirs["state"]["last_seq"]:
         return f"the messages after number {theirs['state']['last_seq']}"
+    if is_trimmed(theirs["config"]):  # Any of its messages may have been removed on purpose.
+        return ""
     if theirs["config"]["max_msgs_per_subject"] > 0:
         return await _missing_keys(cluster, local, name)
     newest_dropped = min(own["last_seq"], theirs["state"]["first_seq"] - 1)

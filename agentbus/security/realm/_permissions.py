@@ -282,6 +282,7 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
                 *_streams(every, ("STREAM.INFO.{s}",), _MAKE),
                 *_streams(["*"], _VERIFY_STORE),
                 *_streams([epochs], _READ[1:]),
+                *trimming(layout),
                 f"{realm}.register.>",
                 *_streams([register], _READ, _MAKE),
             ),
@@ -317,6 +318,21 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
             ),
         ),
     }
+
+
+def trimming(layout: Layout, outboxes: Sequence[str] = ()) -> tuple[str, ...]:
+    """Return the calls with which an enroller finds the finished events, and removes them."""
+    realm = layout.realm
+    log, content, seen = (f"agentbus_{realm}_{kind}" for kind in ("log", "content", "seen"))
+    buckets = [name for name in layout.streams if name.startswith(entity_stream(realm, ""))]
+    return (
+        "$JS.API.STREAM.NAMES",
+        f"$JS.API.CONSUMER.LIST.{log}",
+        *_streams([log, content, seen, *outboxes, *buckets], _READ[1:]),
+        *_streams([log, content, seen, *outboxes], _RULE[:1]),
+        *_streams([log, *outboxes], _RULE[1:2]),
+        *_streams([log, *buckets], _CONSUME[2:]),  # A read compares the replicas if the leader may be damaged.
+    )
 
 
 def _withdrawn(layout: Layout) -> tuple[str, ...]:

@@ -11,17 +11,18 @@ the other sites, nor the hub's dead letters, claims or history. It cannot reach 
 
 A member chooses the subject of JetStream's reply, and the server forwards that reply over ``users`` without checking
 the member's permissions. That connection therefore carries no call that purges or deletes. It carries the writes to
-the hub's buckets and jobs on subjects that cannot be reply subjects (see `_site_write_route`).
+the hub's buckets and jobs on subjects that cannot be reply subjects (see `_site_write_route`), and
+likewise the calls with which the enroller removes a site's finished events.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection
 from dataclasses import replace
 
 from ..._support._storage_defaults import HUB
 from ...messaging._sites._site_server_config import server_name
-from ._permissions import Layout, Permissions, permissions
+from ._permissions import Layout, Permissions, permissions, trimming
 from ._site_write_route import UPLINK_WRITES, WRITE_REPLIES
 
 ACCOUNT_QUERY = "$SYS.REQ.SERVER.PING.ACCOUNTZ"
@@ -38,6 +39,11 @@ def site_inbox(site: str) -> str:
     return f"_SITE.{site}"
 
 
+def trimming_route(site: str) -> str:
+    """Return what replaces ``$JS.API`` in the calls with which the hub's enroller trims a site's streams."""
+    return f"_R_.trim.{site}"
+
+
 def with_sites(layout: Layout) -> dict[str, Permissions]:
     """Return the permissions of every role in a realm with sites."""
     realm = layout.realm
@@ -49,9 +55,10 @@ def with_sites(layout: Layout) -> dict[str, Permissions]:
     cleaning = [f"$JS.API.STREAM.{verb}.{stream}" for stream in outboxes for verb in ("PURGE", "MSG.DELETE", "DELETE")]
     probes = ("CREATE", "INFO", "MSG.NEXT", "DELETE")  # for the search for damaged replicas
     probing = [f"$JS.API.CONSUMER.{verb}.{stream}.*" for stream in outboxes for verb in probes]
+    trims = trimming(layout, outboxes)
     added = {
         "agent": reading,
-        "enroller": making,
+        "enroller": [*making, *trims, *(each.replace("$JS.API.", f"{trimming_route('*')}.") for each in trims)],
         "operator": [
             *reading,
             *making,
@@ -69,7 +76,7 @@ def with_sites(layout: Layout) -> dict[str, Permissions]:
     }
 
 
-def domain_mappings(sites: Iterable[str], hub_cluster: str) -> dict[str, list[dict[str, object]]]:
+def domain_mappings(sites: Collection[str], hub_cluster: str) -> dict[str, list[dict[str, object]]]:
     """Return the mappings with which each place answers the requests for its own JetStream domain.
 
     nats-server adds such mappings to the users' account when an uplink connects, and removes them whenever the account
@@ -78,11 +85,10 @@ def domain_mappings(sites: Iterable[str], hub_cluster: str) -> dict[str, list[di
     cluster name, so `push` reconnects its uplinks instead.
     """
     clusters = {site: server_name(site) for site in sites} | ({HUB: hub_cluster} if hub_cluster else {})
-    return {
-        f"$JS.{domain}.API.{suffix}": [{"subject": target, "weight": 100, "cluster": cluster}]
-        for domain, cluster in clusters.items()
-        for suffix, target in _DOMAIN_SUBJECTS.items()
-    }
+    routes = [(f"{trimming_route(site)}.>", "$JS.API.>", server_name(site)) for site in sites]
+    for domain, cluster in clusters.items():
+        routes += [(f"$JS.{domain}.API.{suffix}", target, cluster) for suffix, target in _DOMAIN_SUBJECTS.items()]
+    return {source: [{"subject": target, "weight": 100, "cluster": cluster}] for source, target, cluster in routes}
 
 
 def _also_at_hub(subjects: tuple[str, ...]) -> list[str]:

@@ -93,8 +93,6 @@ class DamageCheck:
 
     async def _suspicions(self, stream: str, *, is_confirmed: bool) -> list[Finding]:
         deleted = (await self._info(stream))["state"].get("num_deleted", 0)
-        if deleted and stream == f"agentbus_{self._realm}_log":
-            return [Finding(f"{stream} lacks {deleted:,} events. Unless you deleted them, its store is damaged.")]
         if not is_confirmed and deleted <= MAX_DELETED:
             details = await call(self._transport, f"STREAM.INFO.{stream}", {"deleted_details": True})
             lost: Json = details["state"].get("lost") or {}

@@ -36,7 +36,7 @@ from .._interface import (
     StreamSpec,
     StreamState,
 )
-from .._stream_specs import AMONG, EXPECTED, MESSAGE_ID, TTL, WriteRefused
+from .._stream_specs import AMONG, EXPECTED, MESSAGE_ID, TTL, DetailedPosition, WriteRefused
 from ._connection import BROKER, MESSAGE_BYTES, MemoryConnection, Observer, header_bytes
 from ._consumer import MemoryJob, PullSubscription, SettlementKind, UnsettledDelivery
 from ._faulty_network import FaultyNetwork, InFlightMessage
@@ -238,6 +238,10 @@ class MessageRouter:
     def position(self, stream: str, consumer: str) -> Position:
         """See `Inspecting.consumer_position`."""
         return self._storage.position(stream, consumer, _now())
+
+    def positions(self, stream: str) -> dict[str, DetailedPosition]:
+        """See `Listing.consumer_positions`."""
+        return self._storage.positions(stream, _now())
 
     def delete(self, stream: str, sequence: int) -> bool:
         """See `Inspecting.delete_message`."""

@@ -225,6 +225,7 @@ class MemoryStream:
             first=self.first_sequence,
             last=self.last_sequence,
             limits=self.spec.limits,
+            first_s=self._entries[self.first_sequence].stored_s if self._entries else 0.0,
             last_s=last.stored_s if last else 0.0,
         )
 
@@ -249,7 +250,7 @@ class MemoryStream:
             self._drop(heappop(self._mortal)[1])
         while entries:
             oldest = next(iter(entries.values()))
-            too_old = 0 < limits.max_age_s <= now - oldest.stored_at
+            too_old = not self.spec.trimmed and 0 < limits.max_age_s <= now - oldest.stored_at
             if not too_old and not self._above(len(entries), self._bytes):
                 break
             self._drop(oldest.sequence)

@@ -28,7 +28,7 @@ from .._interface import (
     StreamState,
     Write,
 )
-from .._stream_specs import WriteRefused, stamped, stamped_batch
+from .._stream_specs import DetailedPosition, WriteRefused, stamped, stamped_batch
 from ._broker import MemoryBroker
 from ._connection import MESSAGE_BYTES, MemoryConnection, header_bytes
 from ._consumer import PullSubscription
@@ -218,6 +218,15 @@ class MemoryTransport:
     async def consumer_position(self, stream: str, consumer: str, *, timeout_s: float = 5.0) -> Position:
         """Return a consumer's position in a stream. See `Inspecting.consumer_position`."""
         return await self._tried(lambda: self._exchange.position(stream, consumer), f"consumer {consumer}", timeout_s)
+
+    async def stream_names(self, *, timeout_s: float = STORAGE_S) -> list[str]:
+        """Return the names of all streams. See `Listing.stream_names`."""
+        storage = self._exchange.storage
+        return await self._tried(lambda: [each.spec.name for each in storage.streams], "streams", timeout_s)
+
+    async def consumer_positions(self, stream: str, *, timeout_s: float = STORAGE_S) -> dict[str, DetailedPosition]:
+        """Return the positions of a stream's consumers. See `Listing.consumer_positions`."""
+        return await self._tried(lambda: self._exchange.positions(stream), f"consumers of {stream}", timeout_s)
 
     async def delete_message(self, stream: str, sequence: int, *, timeout_s: float = 5.0) -> bool:
         """Delete one message, or return False if no message has this sequence number."""

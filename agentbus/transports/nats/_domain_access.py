@@ -8,26 +8,31 @@ from __future__ import annotations
 import asyncio
 import copy
 import json
+import re
 import secrets
+from base64 import b64decode
 from collections.abc import Callable
 from contextlib import suppress
 from math import inf
 from typing import Any, Self
 
+from ..._support._storage_defaults import STORAGE_S
 from ..._support._subjects import check_name
 from .._domains import EXPECTED_STREAM, NO_STREAM, SourceState, StreamLayout
 from .._interface import Headers
+from .._stream_specs import DetailedPosition
 from ._jetstream import STREAM_MISSING, ApiError, JetStream
 from ._lost_messages import LostMessageFinder
+from ._protocol_parser import parse_headers
 from ._reconnect import ConnectionSupervisor
 from ._replica_probes import ReplicaProbes
 from ._restore_detection import RestoreDetector
-from ._stream_configuration import state_of, without_rollups
+from ._stream_configuration import position_of, state_of, without_rollups
 from ._stream_get_and_delete import StreamMessageApi
 from ._stream_publisher import StreamPublisher
 from ._stream_sizing import JetStreamSizing
 
-_WRONG_STREAM = 10060
+_WRONG_STREAM, _NO_MESSAGE = 10060, 10037
 
 
 class DomainAccess:
@@ -67,6 +72,32 @@ class DomainAccess:
     async def _call_if_permitted(self, call: str, request: dict[str, Any], timeout_s: float) -> dict[str, Any]:
         deadline = asyncio.get_running_loop().time() + timeout_s
         return await self._stream.api_if_permitted(call, request, f"{call} was not answered", deadline)
+
+    async def stream_names(self, *, timeout_s: float = STORAGE_S) -> list[str]:
+        """Return the names of all streams. See `Listing.stream_names`."""
+        return await self._stream.listed("STREAM.NAMES", "streams", asyncio.get_running_loop().time() + timeout_s)
+
+    async def consumer_positions(self, stream: str, *, timeout_s: float = STORAGE_S) -> dict[str, DetailedPosition]:
+        """Return the positions of a stream's durable consumers. See `Listing.consumer_positions`."""
+        deadline = asyncio.get_running_loop().time() + timeout_s
+        found = await self._stream.listed(f"CONSUMER.LIST.{stream}", "consumers", deadline)
+        return {each["name"]: position_of(each) for each in found if each["config"].get("durable_name")}
+
+    async def _origin_of(self, stream: str, sequence: int) -> str:
+        """Return a name for the source from which a stream has copied a message, or an empty string."""
+        try:
+            found = await self._call_if_permitted(f"STREAM.MSG.GET.{stream}", {"seq": sequence}, STORAGE_S)
+        except ApiError as error:
+            if error.number != _NO_MESSAGE:
+                raise
+            return ""
+        block = b64decode(found["message"].get("hdrs", ""))
+        return parse_headers(block).get("Nats-Stream-Source", "").partition(" ")[0] if block else ""
+
+    @property
+    def _purges_patterns(self) -> bool:
+        """Before 2.15.1, purging one of a consumer's filters makes it skip the messages of its other filters."""
+        return [int(each) for each in re.findall(r"\d+", self.server_version)[:3]] >= [2, 15, 1]
 
     @property
     def domain(self) -> str:
@@ -119,8 +150,8 @@ class DomainAccess:
         return self._views[domain]
 
     def reroute(self, prefix: str, replacement: str) -> None:
-        """Make `store` replace this prefix of a subject."""
-        self._stream.routes[prefix] = replacement
+        """Replace this prefix of the subjects of writes and JetStream calls, in preference to earlier replacements."""
+        self._stream.routes = {prefix: replacement} | self._stream.routes | {prefix: replacement}
 
     async def stream_layout(self, stream: str, *, timeout_s: float = 5.0) -> StreamLayout | None:
         """Return a stream's subjects, sources and state, or None if it does not exist."""
@@ -135,7 +166,8 @@ class DomainAccess:
         sources = {_domain_of(source): SourceState(0, inf) for source in config.get("sources", ())}
         for source in found.get("sources", ()):
             silent_ns = -1 if source.get("error") else source.get("active", -1)
-            sources[_domain_of(source)] = SourceState(source.get("lag", 0), inf if silent_ns < 0 else silent_ns / 1e9)
+            silent_s = inf if silent_ns < 0 else silent_ns / 1e9
+            sources[_domain_of(source)] = SourceState(source.get("lag", 0), silent_s, source.get("seq", 0))
         return StreamLayout(
             subjects=tuple(config.get("subjects", ())),
             metadata=config.get("metadata", {}),

@@ -4,20 +4,14 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
-from typing import Any, cast
 
 import pytest
 from google.protobuf.wrappers_pb2 import BytesValue
 
 from agentbus import Agent, Context, Node, on
-from agentbus._support._subjects import Subjects
 from agentbus.content._large_durable_events import DurablePayloadStore
-from agentbus.errors import Refused, StorageFull
-from agentbus.messaging._durable._durable_streams import CONTENT_MARGIN_S, DurableStreams, content_spec
-from agentbus.transport import StreamLimits
-from agentbus.transports._interface import StoredMessage, Transport
+from agentbus.errors import Refused
 from bench._harness.nats_server import NatsServer
 from bench._harness.waiting import until
 
@@ -47,21 +41,6 @@ class Archive(Agent):
         if not self.willing:
             raise Refused("not now")
         self.heard.append(event.value)
-
-
-class Reading:
-    """A transport that notes from which streams it reads."""
-
-    def __init__(self, transport: Transport) -> None:
-        self._transport = transport
-        self.read: list[str] = []
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._transport, name)
-
-    async def after(self, stream: str, subject: str, sequence: int) -> StoredMessage | None:
-        self.read.append(stream)
-        return await self._transport.after(stream, subject, sequence)
 
 
 async def test_small_pieces_replace_an_expiring_copy_with_large_pieces(url: str, tmp_path: Path) -> None:
@@ -103,50 +82,6 @@ async def test_a_dead_letter_keeps_its_content_and_can_be_given_back(url: str, t
         assert not await node.transport.subjects(node.streams.dead, "default.dead.>"), "the content went, too"
 
 
-async def test_a_full_stream_refuses_and_keeps_what_it_has(url: str, tmp_path: Path) -> None:
-    archive = Archive()
-    limits = StreamLimits(max_bytes=2 << 20)  # of the log: the content may have four times that
-    async with Node(url, content=tmp_path / "a", durable=limits) as node:
-        for _ in range(2):
-            await node.publish(BytesValue(value=LARGE), durable=True)
-        with pytest.raises(StorageFull, match="has no room for it"):
-            await node.publish(BytesValue(value=LARGE), durable=True)
-        await node.add(archive)
-        await until(lambda: len(archive.heard) == 2)
-        assert archive.heard == [LARGE, LARGE]
-
-
-async def test_content_goes_with_its_event(url: str, tmp_path: Path) -> None:
-    async with Node(url, content=tmp_path / "a") as node:
-        for data in (LARGE, LARGE[1:]):
-            await node.publish(BytesValue(value=data), durable=True)
-        log, content = node.streams.log, node.streams.content
-        pieces = await node.transport.subjects(content, "default.content.>")
-        second = await node.transport.after(log, "default.log.>", 1)
-        its_first = await node.transport.after(content, "default.content.>", len(pieces) // 2)
-        assert second is not None
-        assert its_first is not None
-        margin_s = second.time_s - its_first.time_s
-        await node.transport.purge(log, "default.log.>", before=2)  # as its limits do
-        assert await node.streams.drop_content(margin_s) == len(pieces) // 2
-        assert await node.streams.drop_content(margin_s) == 0
-
-
-async def test_content_is_only_read_after_the_log_has_dropped_events(tmp_path: Path) -> None:
-    async with Node("memory://kept", content=tmp_path / "a") as node:
-        for data in (LARGE, LARGE[1:]):
-            await node.publish(BytesValue(value=data), durable=True)
-        transport = Reading(node.transport)
-        streams = DurableStreams(cast("Transport", transport), Subjects("default"), StreamLimits())
-        await streams.ensure_content()
-        for _ in range(3):
-            assert await streams.drop_content() == 0
-        assert transport.read.count(streams.content) == 1
-        await node.transport.purge(streams.log, "default.log.>", before=2)
-        assert await streams.drop_content() == 0
-        assert transport.read.count(streams.content) == 2
-
-
 async def test_content_that_was_dropped_makes_a_dead_letter(url: str, tmp_path: Path) -> None:
     archive = Archive()
     async with Node(url, content=tmp_path / "a") as node:
@@ -157,11 +92,3 @@ async def test_content_that_was_dropped_makes_a_dead_letter(url: str, tmp_path: 
         (letter,) = await node.dead_letters.ls()
         assert "has dropped the content" in letter.reason
         await node.dead_letters.drop(letter.number)
-
-
-def test_content_is_kept_longer_than_its_events() -> None:
-    limits = StreamLimits(max_age_s=100.0, max_bytes=1000)
-    spec = content_spec("city", limits)
-    assert (spec.limits.max_age_s, spec.limits.max_bytes) == (100.0 + CONTENT_MARGIN_S, 4000)
-    assert content_spec("city", limits, 500.0).limits.max_age_s == 500.0 + CONTENT_MARGIN_S
-    assert content_spec("city", replace(limits, max_age_s=0.0, max_bytes=-1)).limits.max_age_s == 0.0

@@ -10,16 +10,14 @@ from agentbus.entities._follower import PacedFollower
 from agentbus.entities._intake import LogEnd
 from agentbus.errors import StorageFailed
 from agentbus.messaging._durable._log_witness import LogWitness
-from tests.entities.journal import Noted, lines, note, simulated, status
+from tests.entities.journal import Noted, lines, note, simulated
 from tests.rare_moments import HeldCall, lose_at_leader, mark_restore, was_logged
 
 from .copies import NEIGHBOR, NUMBER, Watched, change_record, start
 
 
 async def load(node, service, alive=()):
-    return await _takeover.load_partitions(
-        node.cells["journal"], service._store, [NUMBER], alive, service._decoder.filters
-    )
+    return await _takeover.load_partitions(node.cells["journal"], service._store, [NUMBER], alive)
 
 
 async def log_state(node):
@@ -157,19 +155,6 @@ async def test_a_waiting_event_that_the_log_has_dropped_is_reported(sim, lost):
     await start(sim, name="b")
     assert await lines(client, "k", timeout_s=10) == ["last" if lost == "first" else "first"]
     assert was_logged(sim, "waiting events of a key may be lost")
-
-
-@simulated
-async def test_an_unread_event_that_the_log_has_dropped_is_counted(sim):
-    await start(sim)
-    await sim.stop("a")
-    client = await sim.node("client")
-    await note(client, "k", "lost")
-    await client.transport.purge(client.streams.log, ">")
-    await note(client, "k", "kept")
-    node, _ = await start(sim, name="b")
-    await sim.sleep(2)
-    assert status(node).dropped_events > 0
 
 
 @simulated

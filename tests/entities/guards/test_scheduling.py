@@ -157,18 +157,6 @@ async def test_a_result_is_not_applied_if_its_partition_is_lost_while_it_gets_ro
 
 
 @simulated
-async def test_an_event_that_is_dropped_while_the_reader_is_paused_is_counted(sim, monkeypatch):
-    node, service = await start(sim)
-    monkeypatch.setattr(service.scheduler, "room", lambda: 0)
-    await note(node, "k", "x")
-    await sim.sleep(1.1)
-    await note(node, "k", "lost")
-    await node.transport.purge(node.streams.log, ">")
-    await sim.sleep(2.1)
-    assert service.statistics().dropped_events > 0
-
-
-@simulated
 async def test_a_partition_waits_for_a_commit_with_room_for_its_replay_windows(sim, monkeypatch):
     _, service = await start(sim)
     with monkeypatch.context() as patch:

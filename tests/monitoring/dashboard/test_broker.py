@@ -18,7 +18,6 @@ from agentbus._inspection._queries import CommandConnection
 from agentbus._web import WebServer, web_app
 from agentbus.cli._main import parse
 from agentbus.demos._temporary_realm import secured
-from agentbus.messaging._durable import _durable_stream_monitor
 from agentbus.messaging._durable._realm_event_history import HistoryWriter
 from agentbus.monitoring._dashboard import _network, _notifier
 from agentbus.runtime._singletons import _unsaved_events
@@ -135,15 +134,9 @@ async def test_a_full_stream_is_a_problem_only_with_unhandled_events(server):
         await sell(till, 2)
         found = [before["books"], (await durables(observer))["books"]]
         assert began_s - 0.5 < found[1].oldest_s < time.time() + 0.5
-        for count in (15, 10):
-            await sell(till, count)
-            found.append((await durables(observer))["books"])
-    assert [(each.waiting, each.at_risk, each.lost) for each in found] == [
-        (0, "", 0),
-        (2, "", 0),
-        (17, "max_messages", 0),
-        (20, "max_messages", 7),
-    ]
+        await sell(till, 15)
+        found.append((await durables(observer))["books"])
+    assert [(each.waiting, each.at_risk) for each in found] == [(0, ""), (2, ""), (17, "max_messages")]
     assert found[0].types == ["observed_shop.Sale"]
 
 
@@ -175,7 +168,7 @@ async def test_a_singleton_has_the_backlog_of_its_checkpoint_and_not_of_its_old_
 
 @pytest.mark.slow
 async def test_a_stopped_subscriber_is_posted_and_exported_and_so_is_its_end(server, tmp_path):
-    limits, books = StreamLimits(max_messages=10), Books()
+    limits, books = StreamLimits(max_messages=10, drop_unfinished=True), Books()
     async with (
         webhook() as (url, posts),
         Node(server.url, realm="shop", durable=limits) as till,
@@ -188,16 +181,16 @@ async def test_a_stopped_subscriber_is_posted_and_exported_and_so_is_its_end(ser
         await sell(till, 3)
         await until(lambda: len(posts) == 2)
         assert posts[1]["title"] in (await agentbus("doctor", "--url", server.url, "--realm", "shop")).out
-        await sell(till, 17)
+        await sell(till, 2)
         await view(page, "problems", lambda v: cards(v) == {"no_subscriber/books": ["lost/books"], "at_risk/books": []})
         await until(lambda: len(posts) == 3)
         assert posts[2]["cause"] == posts[0]["title"] == "No agent subscribes to books"
 
         reader = {"Authorization": f"Bearer {page.dashboard.metrics_token_file.read_text().strip()}"}
         metrics = (await page.get("/metrics", headers=reader)).raise_for_status().text.splitlines()
-        assert 'agentbus_realm_durable_waiting_events{durable="books",realm="shop"} 10.0' in metrics
+        assert 'agentbus_realm_durable_waiting_events{durable="books",realm="shop"} 6.0' in metrics
         assert (
-            'agentbus_realm_problem{kind="no_subscriber",realm="shop",title="No agent subscribes to books"} 10.0'
+            'agentbus_realm_problem{kind="no_subscriber",realm="shop",title="No agent subscribes to books"} 6.0'
             in metrics
         )
         assert [line for line in metrics if "at_risk" in line]
@@ -224,11 +217,10 @@ async def test_a_stopped_subscriber_is_posted_and_exported_and_so_is_its_end(ser
     assert ('kind="broker"' in metrics, "durable_waiting_events" in metrics) == (True, False)
 
 
-async def test_a_loss_that_a_node_has_counted_outlives_the_node(server, tmp_path, monkeypatch):
-    monkeypatch.setattr(_durable_stream_monitor, "LOOK_S", 0.05)
-    books = Books()
+async def test_a_loss_that_a_node_has_counted_outlives_the_node(server, tmp_path):
+    books, limits = Books(), StreamLimits(max_messages=5, drop_unfinished=True)
     books.free.clear()
-    async with Node(server.url, realm="shop", agents=[books], durable=StreamLimits(max_messages=5), drain_s=0) as node:
+    async with Node(server.url, realm="shop", agents=[books], durable=limits, drain_s=0) as node:
         while not node.agent_statistics("books").behaviors["book"].lost:
             await sell(node, 1)
     async with opened(tmp_path, server.url) as page:

@@ -26,8 +26,8 @@ async def problem(page, key):
 
 
 @pytest.mark.slow
-async def test_stopped_entity_shows_its_backlog_and_then_its_dropped_events(server, tmp_path):
-    options, monitor = {"realm": "shop", "durable": StreamLimits(max_messages=50)}, Monitor(port=0)
+async def test_stopped_entity_shows_its_backlog_and_then_that_it_fills_the_log(server, tmp_path):
+    options, monitor = {"realm": "shop", "durable": StreamLimits(max_messages=200)}, Monitor(port=0)
     async with Node(server.url, **options) as till, opened(tmp_path, server.url) as page:
         async with Node(server.url, name="bar", agents=[Tabs(), monitor], **options):
             row = {"name": "tabs", "holders": {"bar": 16}, "unheld": 0, "waiting": 0, "overdue": 0}
@@ -41,10 +41,9 @@ async def test_stopped_entity_shows_its_backlog_and_then_its_dropped_events(serv
         assert (
             'agentbus_realm_entity_waiting_events{agent="tabs",realm="shop"} 3.0' in (await page.get("/metrics")).text
         )
-        for _ in range(60):
+        for _ in range(110):
             await charge(till, "ann", 1)
-        async with Node(server.url, agents=[Tabs()], **options):
-            await problem(page, "entity_dropped/tabs")
+        await problem(page, "at_risk/entity/tabs")
 
 
 @pytest.mark.slow

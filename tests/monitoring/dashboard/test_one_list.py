@@ -10,14 +10,12 @@ import pytest
 from agentbus import Agent, Node
 from agentbus._concurrency._tasks import background
 from agentbus._inspection._broker_observer import BrokerObserver
-from agentbus._inspection._broker_problems import _at_risk
 from agentbus._inspection._cluster_state import ClusterState, ServerStatus, StreamStatus, name_replicas
 from agentbus._inspection._discovery import Service, read_problems
 from agentbus._inspection._problem_collector import current_problems
 from agentbus._inspection._queries import CommandConnection
 from agentbus._support import _disk_space
 from agentbus.errors import NoResponders
-from agentbus.messaging._durable._retention import EndangeredReader
 from agentbus.messaging._requests import _call_outcomes
 from agentbus.observability._counters import Outage
 from agentbus.runtime import _problem_reporter
@@ -224,10 +222,3 @@ def test_absent_server_is_recognized_by_its_peer_id():
     replicas = [{"name": "Server name unknown at this time", "peer": "mWnhil4h"}, {"name": "other", "peer": "x"}]
     name_replicas([{"cluster": {"replicas": replicas}}, {}], ["prod-1", "prod-3"])
     assert [each["name"] for each in replicas] == ["prod-3", "other"]
-
-
-def test_risk_mentions_the_events_that_are_already_gone():
-    readers = [
-        EndangeredReader(realm="r", kind="entity", name=name, limit="max_bytes", used=1, remaining_s=0) for name in "ab"
-    ]
-    assert ["already" in each.error for each in _at_risk(readers, {("entity", "a")})] == [True, False]

@@ -31,7 +31,7 @@ NO_WAITING_FOR_OUTAGES = (_retry_policy.Attempts, "patient", lambda self, now_s:
 NO_HTTP_STATUSES = (HttpFailure, "is_outage", False)
 NO_LIMIT_OF_ATTEMPTS = (_retry_policy.RetryPolicy, "spent", lambda self, attempts: False)
 NO_STORED_ATTEMPTS = (_delivery_attempt_store, "decode_page", lambda stored: {})
-NO_BACKLOG_IN_THE_LOG = node_options(durable=StreamLimits(max_messages=2))
+NO_BACKLOG_IN_THE_LOG = node_options(durable=StreamLimits(max_messages=2, drop_unfinished=True))
 NO_STABLE_KEYS = (Attempt, "key", lambda self, *labels: randbytes(16).hex())
 NO_STABLE_IDS = (Attempt, "_take", lambda self, *message: randbytes(16))
 NO_ROLLBACK = (_entity, "rolling_back", lambda handler: handler)

@@ -5,13 +5,13 @@ from contextlib import suppress
 
 import pytest
 
-from agentbus import AgentBusError, Context, StreamLimits, Supervision, on, on_start, rpc
+from agentbus import AgentBusError, Context, Supervision, on, on_start, rpc
 from agentbus.errors import ConfigurationError
 from agentbus.runtime._singletons import _stream_reader
 from agentbus.storage import Bucket, Checkpoints
 from agentbus.testing import Simulation
 
-from .till import Booked, Fare, PlainTill, Till, booked, logged, pay, state_of
+from .till import Booked, Fare, PlainTill, Till, booked, pay
 
 
 class SlowToStart(Till):
@@ -317,23 +317,5 @@ def test_program_that_edits_the_checkpoint_keeps_the_position():
         await sim.restart("a")
         await sim.sleep(1)
         assert list((await booked(rider)).numbers) == [99, 3]
-
-    Simulation().run(scenario)
-
-
-def test_events_that_the_stream_dropped_before_they_were_read_are_reported():
-    async def scenario(sim):
-        limits = StreamLimits(max_messages=5)
-        rider = await sim.node("rider", durable=limits)
-        await sim.node("a", agents=[Till()], durable=limits)
-        await pay(rider, range(2), 0.1)
-        await sim.stop("a")
-        await pay(rider, range(2, 10))
-        node = await sim.restart("a")
-        await sim.sleep(1)
-        assert state_of(node) == "running"
-        assert list((await booked(rider)).numbers) == [0, 1, 5, 6, 7, 8, 9]
-        assert [entry["at_most"] for entry in sim.logs if "before this singleton read them" in entry["event"]] == [3]
-        assert len(logged(sim, "error")) == 1
 
     Simulation().run(scenario)

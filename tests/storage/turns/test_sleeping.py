@@ -7,9 +7,8 @@ from math import inf, nan
 
 import pytest
 
-from agentbus import Agent, AgentBusError, Message, StreamLimits, rpc
+from agentbus import Agent, AgentBusError, Message, rpc
 from agentbus.errors import ConfigurationError, Refused
-from agentbus.messaging._durable._retention import Reader, RetentionEstimator
 from agentbus.testing import Simulation
 from bench._harness.realm_servers import World
 from tests.entities.journal import simulated
@@ -231,25 +230,6 @@ def test_turn_sleeps_for_days_without_a_warning():
         assert [entry["event"] for entry in sim.logs if entry["level"] in ("warning", "error")] == []
 
     Simulation(seed=1, signed=True).run(scenario)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("age_s", "is_hosted", "is_reported"), [(600, True, False), (600, False, True), (920, True, True)]
-)
-@simulated
-async def test_old_sleeping_turn_is_endangered_only_without_a_host_or_near_the_limit(
-    sim, age_s, is_hosted, is_reported
-):
-    web = await sim.node("web")
-    await sim.node("host", agents=[planner(lambda ctx: ctx.sleep(930))], durable=StreamLimits(max_age_s=1000))
-    await start(web)
-    await sim.skip(age_s)
-    if not is_hosted:
-        await sim.stop("host")
-    log = await web.bus.transport.stream_state(web.streams.log)
-    estimator = RetentionEstimator(web.bus.transport, "default", web.streams.log)
-    assert bool(await estimator.judge(log, Reader("durable name", "turns-planner-plan"), log.first)) is is_reported
 
 
 @simulated

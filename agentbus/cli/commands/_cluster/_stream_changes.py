@@ -11,11 +11,10 @@ from typing import Any
 from agentbus._inspection._cluster_state import ClusterState, StreamStatus, is_offline
 from agentbus._inspection._queries import CommandConnection
 from agentbus.errors import DeadlineExceeded, StorageFailed
-from agentbus.messaging._durable._durable_streams import CONTENT_MARGIN_S
 from agentbus.transports._stream_size import CHOSEN_KEY
 from agentbus.transports.nats._api_calls import call_jetstream, list_all
 from agentbus.transports.nats._jetstream import ApiError
-from agentbus.transports.nats._stream_configuration import nanoseconds
+from agentbus.transports.nats._stream_configuration import age_limit_s, trimmed
 
 from ..._error_output import UsageError
 from ..._output import note
@@ -61,16 +60,14 @@ def retention_days(text: str) -> int:
 
 
 async def keep_longer(link: CommandConnection, state: ClusterState, realm: str, days: int, timeout_s: float) -> None:
-    """Raise the age limits of the content streams, and then of the log and the outbox. No limit is lowered."""
-    _named(state.streams, realm, "log")
-    existing = {stream.name for stream in state.streams}
-    for kind, margin_s in (("content", CONTENT_MARGIN_S), ("content_out", CONTENT_MARGIN_S), ("log", 0), ("out", 0)):
-        if (name := f"agentbus_{realm}_{kind}") in existing:
-            age = nanoseconds(days * DAY_S + margin_s)
-            if 0 < (await call_jetstream(link, f"STREAM.INFO.{name}", {}, timeout_s))["config"]["max_age"] < age:
-                await apply_changes(link, {name: {"max_age": age}}, timeout_s)
-            else:
-                note(f"{name} already keeps its messages for at least that long.")
+    """Raise the time for which the log keeps finished events. No limit is lowered."""
+    name = _named(state.streams, realm, "log").name
+    config = (await call_jetstream(link, f"STREAM.INFO.{name}", {}, timeout_s))["config"]
+    if 0 < age_limit_s(config) < days * DAY_S:
+        await call_jetstream(link, f"STREAM.UPDATE.{name}", trimmed(config, days * DAY_S), timeout_s)
+        note(f"{name}: the age limit is now {days} days")
+    else:
+        note(f"{name} already keeps its messages for at least that long.")
 
 
 def _named(streams: Sequence[StreamStatus], realm: str, name: str) -> StreamStatus:
@@ -96,8 +93,6 @@ async def apply_changes(link: CommandConnection, changes: Changes, timeout_s: fl
             ) from None
         if "max_bytes" in settings:
             note(f"{name}: the limit is now {sized(settings['max_bytes'])}")
-        if "max_age" in settings:
-            note(f"{name}: the age limit is now {settings['max_age'] / nanoseconds(DAY_S):.4g} days")
         if "num_replicas" in settings:
             note(f"{name}: raising from {config['num_replicas']} to {settings['num_replicas']} replicas")
 
