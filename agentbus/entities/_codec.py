@@ -7,6 +7,7 @@ from struct import Struct
 
 from ..wire.v1.entities_pb2 import (
     DeleteEntityKey,
+    EntityChunks,
     EntityCopy,
     EntityCutover,
     EntityEntry,
@@ -28,7 +29,7 @@ from ..wire.v1.entities_pb2 import (
 )
 from ..wire.v1.frame_pb2 import Frame
 from ..wire.v1.receipts_pb2 import ReceiptDirectory, ReceiptPage
-from ._model import KeyEntry, Receipt, Reminder, Schedule, Series
+from ._model import NO_CHUNKS, Chunks, EntryChunks, KeyEntry, OutgoingEvent, Receipt, Reminder, Schedule, Series
 
 __all__ = [
     "DeleteEntityKey",
@@ -55,20 +56,63 @@ DUE = Struct(">d")
 """An entry of the index of reminders."""
 
 
-def encode_entry(entry: KeyEntry) -> bytes:
-    """Serialize the state and the reminders of a key."""
-    wire = EntityEntry(state=entry.state, version=entry.version)
-    for due_s, name, frame, series, occurrences in entry.reminders:
+def encode_entry(state: bytes, reminders: bytes = b"", version: int = 0, chunks: EntryChunks = NO_CHUNKS) -> bytes:
+    """Serialize a key's entry, without the parts that are in `chunks`. `reminders` comes from `encode_reminders`."""
+    wire = EntityEntry(state=b"" if chunks.state else state, version=version)
+    if chunks.state:
+        wire.state_chunks.CopyFrom(encode_chunks(chunks.state))
+    if chunks.reminders:
+        wire.reminder_chunks.CopyFrom(encode_chunks(chunks.reminders))
+        return wire.SerializeToString()
+    return wire.SerializeToString() + reminders  # Concatenation merges protobuf messages.
+
+
+def encode_reminders(reminders: Iterable[Reminder]) -> bytes:
+    """Serialize an entry that has only reminders."""
+    wire = EntityEntry()
+    for due_s, name, frame, series, occurrences in reminders:
         added = wire.reminders.add(due_s=due_s, name=name, frame=frame, occurrences=occurrences)
         if series is not None:
             added.series.CopyFrom(_encode_series(series))
     return wire.SerializeToString()
 
 
-def decode_entry(value: bytes) -> KeyEntry:
-    """Parse the result of `encode_entry`. Raises `DecodeError`."""
+def decode_entry(value: bytes) -> tuple[KeyEntry, EntryChunks]:
+    """Parse the result of `encode_entry`. The entry lacks the parts that are in chunks. Raises `DecodeError`."""
     wire = EntityEntry.FromString(value)
-    return KeyEntry(wire.state, tuple(map(_decode_reminder, wire.reminders)), version=wire.version)
+    entry = KeyEntry(wire.state, tuple(map(_decode_reminder, wire.reminders)), version=wire.version)
+    if wire.HasField("state_chunks") or wire.HasField("reminder_chunks"):
+        return entry, EntryChunks(decode_chunks(wire.state_chunks), decode_chunks(wire.reminder_chunks))
+    return entry, NO_CHUNKS
+
+
+def with_chunks(entry: KeyEntry, state: bytes, reminders: bytes) -> KeyEntry:
+    """Complete a result of `decode_entry` with the values of its chunks. A part without chunks is passed as empty."""
+    decoded = tuple(map(_decode_reminder, EntityEntry.FromString(reminders).reminders))
+    return KeyEntry(state or entry.state, decoded or entry.reminders, entry.version)
+
+
+def encode_chunks(chunks: Chunks) -> EntityChunks:
+    """Convert a reference to chunks."""
+    return EntityChunks(name=chunks.name, count=chunks.length, digest=chunks.digest)
+
+
+def decode_chunks(wire: EntityChunks) -> Chunks | None:
+    """Convert a reference to chunks, or return None if its field is not set."""
+    return Chunks(wire.name, wire.count, wire.digest) if wire.count else None
+
+
+def encode_outbox(events: Iterable[OutgoingEvent]) -> bytes:
+    """Serialize a record that has only outgoing events."""
+    wire = EntityPartition()
+    for subject, frame in events:
+        wire.outbox.add(subject=subject, frame=frame)
+    return wire.SerializeToString()
+
+
+def decode_outbox(wire: EntityPartition) -> list[OutgoingEvent]:
+    """Return the outgoing events in a record."""
+    return [OutgoingEvent(each.subject, each.frame) for each in wire.outbox]
 
 
 def _decode_reminder(wire: EntityReminder) -> Reminder:

@@ -26,6 +26,8 @@ class EntryCache:
 
     def put(self, key: str, entry: KeyEntry) -> None:
         """Add the entry of a key whose lane closes."""
+        if entry.size > CACHED_BYTES:  # `EntryReader` has its chunks.
+            return
         self._entries[key] = entry
         self._bytes += entry.size
         while len(self._entries) > CACHED_KEYS or self._bytes > CACHED_BYTES:

@@ -2,7 +2,7 @@
 
 Such a reply is written in parts before the commit of its receipt, which holds only the reply's hash. The hash also
 names the parts, so a copy that has lost the partition cannot replace them with another reply. The parts outlive their
-receipt, and simply expire if the commit fails.
+receipt, and simply expire if the commit fails. The chunks of `_chunks` differ in that a commit deletes them.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from math import ceil
 from ..errors import StorageFull
 from ..storage import Put
 from ..storage._bucket_reserve import OVERHEAD_BYTES
-from ._model import MAX_REPLY_BYTES, Receipt
+from ._model import Receipt, inline_bytes
 from ._receipt_book import BLOCK_SHARE, directory_key
 from ._store import EntityStore
 
@@ -33,7 +33,7 @@ class LargeReplies:
     def __init__(self, store: EntityStore, keep_s: float) -> None:
         self._store = store
         self._ttl_s = ceil(keep_s * (1 + 2 * BLOCK_SHARE) + COMMIT_S)
-        self.part_bytes = min(MAX_REPLY_BYTES, store.transport.max_payload // 2)
+        self.part_bytes = inline_bytes(store.transport.max_payload)
 
     async def detach(self, partition: int, receipt: Receipt) -> Receipt | None:
         """Store the reply of a receipt if it is large. Return the receipt to commit, or None if there is no room."""

@@ -8,14 +8,13 @@ from contextlib import closing
 from functools import partial
 from itertools import islice
 
-from google.protobuf.message import DecodeError
-
+from ..errors import AgentBusError
 from ..transports._current_reads import read_current
 from ..transports._interface import StoredMessage
-from ._codec import DUE, decode_entry
+from ._codec import DUE
 from ._follower import PacedFollower
 from ._machine import Lane, Partition
-from ._model import ABSENT, KeyEntry, entry_key, key_of
+from ._model import EntryChunks, KeyEntry, entry_key, key_of
 from ._store import READS_AT_ONCE, EntityStore
 
 INDEX_CHUNK = 1024
@@ -51,21 +50,20 @@ class EntryLoader:
             while lanes := list(islice(self.waiting, READS_AT_ONCE)):
                 found = await self._store.persist(partial(self._store.read, [entry_key(lane.key) for lane in lanes]))
                 for lane, stored in zip(lanes, found, strict=True):
+                    entry, chunks = await self._complete(lane.key, stored)
                     del self.waiting[lane]
-                    lane.set_entry(entry_of(stored))
+                    lane.partition.set_entry_chunks(lane.key, chunks)
+                    lane.set_entry(entry)
                     self._loaded(lane)
                 self._progressed()
             self._wanted.clear()
 
-
-def entry_of(stored: StoredMessage | None) -> KeyEntry:
-    """Return the entry that a read of a key has found."""
-    if stored is None or not stored.body:
-        return ABSENT
-    try:
-        return decode_entry(stored.body)
-    except DecodeError:  # The key's handlers fail on this state, and an operator can delete it.
-        return KeyEntry(stored.body)
+    async def _complete(self, key: str, stored: StoredMessage | None) -> tuple[KeyEntry, EntryChunks]:
+        complete = self._store.entries.complete
+        try:  # Most entries need no further read, and a retry loop would slow them down.
+            return await complete(key, stored)
+        except AgentBusError:
+            return await self._store.persist(partial(complete, key, stored))
 
 
 async def load_index(store: EntityStore, partitions: Mapping[str, Partition], progressed: Callable[[], None]) -> None:

@@ -10,24 +10,26 @@ from hashlib import blake2b
 from math import inf
 from typing import NamedTuple
 
+from .._support._message_limits import MAX_MESSAGE_BYTES
 from .._support._storage_defaults import ENTITY_PREFIX
 from ..errors import SchemaMismatch
 
 PARTITIONS = 16
 MAX_KEY_BYTES = 256
-MAX_STATE_BYTES = 512 << 10
-MAX_EVENTS = 256
-MAX_EVENT_BYTES = 512 << 10
-"""The limits of the durable events of one handler."""
+MAX_STATE_BYTES = 32 << 20
+MAX_EVENT_BYTES = MAX_MESSAGE_BYTES
+"""The limit of the durable events of one handler."""
 MAX_REMINDERS = 256
-MAX_REMINDER_BYTES = 256 << 10
+MAX_REMINDER_BYTES = MAX_MESSAGE_BYTES
 """The limits of the reminders of one key."""
+MAX_INLINE_BYTES = 512 << 10
+"""See `inline_bytes`."""
 SERIES_BYTES = 96
 """The size of a stored `Series` without its cron expression."""
-MAX_REPLY_BYTES = 512 << 10
-"""The limit of a reply in a page of receipts. See `_large_replies`."""
 RECEIPT_WRITES = 3
-"""The most writes that the receipts of one partition add to a commit."""
+"""The most writes that one page of receipts adds to a commit."""
+MAX_RECEIPT_PAGES = 200
+"""The pages that the receipts of one handler may fill, so that their writes fit into a batch."""
 NO_KEY = ""
 """Stands for the key of events without a usable key, so that exactly one copy makes them dead letters."""
 TYPES_KEY = "types"
@@ -117,6 +119,26 @@ class KeyEntry:
 
 
 ABSENT = KeyEntry()
+DAMAGED = KeyEntry(b"damaged", version=-1)
+"""Stands for an entry that cannot be read. No release has its version, so no handler starts from it."""
+
+
+class Chunks(NamedTuple):
+    """Refers to a value that is stored in chunks. `length` is their number. See `EntityChunks`."""
+
+    name: str
+    length: int
+    digest: bytes
+
+
+class EntryChunks(NamedTuple):
+    """The parts of a stored entry that are in chunks."""
+
+    state: Chunks | None = None
+    reminders: Chunks | None = None
+
+
+NO_CHUNKS = EntryChunks()
 
 
 class OutgoingEvent(NamedTuple):
@@ -151,6 +173,11 @@ class Receipt:
 
     def __post_init__(self) -> None:
         self.size = len(self.digest) + len(self.content) + len(self.reply) + (18 if self.parts else 14)
+
+
+def inline_bytes(max_payload: int) -> int:
+    """Return the largest state, outbox or reply that is stored without chunks. Reminders may have half of that size."""
+    return min(MAX_INLINE_BYTES, max_payload // 2)
 
 
 def receipt_digest(key: str, label: str, content: bytes = b"") -> bytes:
@@ -197,6 +224,21 @@ def entry_key(key: str) -> str:
 def due_key(key: str) -> str:
     """Return the name of a key's entry in the index of reminders."""
     return f"due.{partition_of(key)}.{key_token(key)}"
+
+
+def chunks_name(key: str, part: str) -> str:
+    """Return the start of the names of the chunks of a key's state or reminders. It is short, for the record's sake."""
+    return f"{blake2b(key.encode(), digest_size=16).hexdigest()}-{part}"
+
+
+def outbox_name(partition: int) -> str:
+    """Return the name of the chunks of a partition's outgoing events."""
+    return f"outbox-{partition}"
+
+
+def chunk_keys(name: str, length: int) -> list[str]:
+    """Return the names of a value's chunks in the bucket."""
+    return [f"chunk.{name}.{number}" for number in range(length)]
 
 
 def record_key(partition: int) -> str:

@@ -7,7 +7,7 @@ from math import inf
 
 from ..messaging._durable._log_witness import LogWitness
 from ._handover import TRANSITIONS, PartitionState, Phase
-from ._model import OutgoingEvent
+from ._model import Chunks, EntryChunks, OutgoingEvent
 
 _TAKEN = Phase(PartitionState.ACTIVE, -inf)
 _SERVING = (PartitionState.ACTIVE, PartitionState.SURPLUS, PartitionState.REOPENED)
@@ -37,7 +37,10 @@ class PartitionHeader:
         position, time_s: The lanes have received all events up to this sequence number and this time.
         position_s, oldest: The storage time of the message at `position`, and the log's first message. See `_rewinds`.
         handled_s: The latest time of a committed handler. A new lane starts there, so idle keys need no stored time.
-        commit, outbox, restores: See `EntityPartition`.
+        commit, outbox, outbox_chunks, loose, restores: See `EntityPartition`. The holder also has the events of
+            `outbox_chunks` in `outbox`, once it has read them.
+        outbox_sent: How many events of `outbox` are in the log.
+        entry_chunks: The chunks of each large entry that this holder has loaded or committed.
         recovering: Whether the last holder has crashed recently. Keys are then listed in the record before their
             handlers start, so that an event that kills each holder is found.
         phase: The state, which `_handover` describes.
@@ -56,6 +59,10 @@ class PartitionHeader:
     handled_s: float = 0.0
     commit: int = 0
     outbox: list[OutgoingEvent] = field(default_factory=list[OutgoingEvent])
+    outbox_chunks: Chunks | None = None
+    outbox_sent: int = 0
+    loose: dict[str, int] = field(default_factory=dict[str, int])
+    entry_chunks: dict[str, EntryChunks] = field(default_factory=dict[str, EntryChunks])
     restores: tuple[float, ...] = ()
     fence: CommitFence = field(default_factory=CommitFence)
     recovering: bool = False
@@ -95,8 +102,46 @@ class PartitionHeader:
 
     def clear_outbox(self) -> None:
         """Forget the outgoing events, which are in the log. The next record then omits them."""
+        if self.outbox_chunks:
+            self.add_loose(self.outbox_chunks)
         self.outbox = []
+        self.outbox_chunks = None
+        self.outbox_sent = 0
         self.dirty = True
+
+    def set_outbox_chunks(self, chunks: Chunks) -> None:
+        """Have the record refer to chunks instead of containing the outgoing events."""
+        self.outbox_chunks = chunks
+
+    def load_outbox(self, events: list[OutgoingEvent]) -> None:
+        """Take the events that were read from `outbox_chunks`."""
+        self.outbox = events
+
+    def replace_event(self, index: int, event: OutgoingEvent) -> None:
+        """Replace a large outgoing event with one that refers to its stored payload."""
+        self.outbox[index] = event
+
+    def mark_sent(self, count: int) -> None:
+        """Note how many of the outgoing events are in the log."""
+        self.outbox_sent = count
+
+    def set_entry_chunks(self, key: str, chunks: EntryChunks) -> None:
+        """Note which chunks a key's stored entry refers to."""
+        if any(chunks):
+            self.entry_chunks[key] = chunks
+        else:
+            self.entry_chunks.pop(key, None)
+
+    def add_loose(self, chunks: Chunks) -> None:
+        """Have the next commit delete chunks."""
+        self.loose[chunks.name] = max(chunks.length, self.loose.get(chunks.name, 0))
+        self.dirty = True
+
+    def take_loose(self) -> dict[str, int]:
+        """Return the loose chunks for a commit that deletes them."""
+        loose = self.loose
+        self.loose = {}
+        return loose
 
     @property
     def witness(self) -> LogWitness:

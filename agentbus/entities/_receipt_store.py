@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 
 from ..messaging._durable._receipt_expiry import RENEWAL_SHARE
@@ -12,7 +12,7 @@ from ..storage import Put
 from ._codec import ReceiptDirectory, decode_receipts
 from ._large_replies import LargeReplies
 from ._machine import Outcome, Partition
-from ._model import MAX_REPLY_BYTES, PARTITIONS, Receipt
+from ._model import MAX_INLINE_BYTES, PARTITIONS, Receipt
 from ._receipt_book import PageLimits, ReceiptBook, directory_key
 from ._store import EntityStore
 
@@ -96,13 +96,15 @@ class ReceiptStore:
     def changes(self, outcomes: Iterable[Outcome]) -> list[Put]:
         """Return the writes for the outcomes of a commit."""
         # The index of a block is written when the block ends, so the open blocks must fit into the bucket's reserve.
-        block_bytes = min(self.replies.part_bytes, self._store.bucket.reserve.size // PARTITIONS or MAX_REPLY_BYTES)
+        block_bytes = min(self.replies.part_bytes, self._store.bucket.reserve.size // PARTITIONS or MAX_INLINE_BYTES)
         limits = PageLimits(self._keep_s, min(PAGE_BYTES, block_bytes), block_bytes)
-        return [
-            write
+        writes = {  # A commit with several pages may change the directory or a page more than once.
+            write.key: write
             for partition, receipts in _by_partition(outcomes).items()
-            for write in self._books[partition].changes(receipts, self._store.clock.now(), limits)
-        ]
+            for page in _pages(receipts, self.replies.part_bytes)
+            for write in self._books[partition].changes(page, self._store.clock.now(), limits)
+        }
+        return list(writes.values())
 
     def committed(self, outcomes: Iterable[Outcome]) -> None:
         """Record that the result of `changes` is stored."""
@@ -117,6 +119,19 @@ class ReceiptStore:
         """Drop the book of a partition that is no longer held."""
         self._books.pop(partition, None)
         self._last_found.pop(partition, None)
+
+
+def _pages(receipts: Sequence[Receipt], most_bytes: int) -> Iterator[Sequence[Receipt]]:
+    """Divide receipts into runs that each fit into a message."""
+    start = 0
+    size = 0
+    for index, receipt in enumerate(receipts):
+        if size and size + receipt.size > most_bytes:
+            yield receipts[start:index]
+            start = index
+            size = 0
+        size += receipt.size
+    yield receipts[start:]
 
 
 def _by_partition(outcomes: Iterable[Outcome]) -> dict[Partition, list[Receipt]]:

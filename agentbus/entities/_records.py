@@ -5,9 +5,8 @@ from __future__ import annotations
 from ..messaging._durable._log_witness import LogWitness
 from ..messaging._durable._retry_policy import Attempts
 from ._attempts import AttemptHistory
-from ._codec import EntityOpenKey, EntityPartition
+from ._codec import EntityOpenKey, EntityPartition, decode_chunks, decode_outbox, encode_chunks, encode_outbox
 from ._machine import Partition
-from ._model import OutgoingEvent
 from ._partition_header import CommitFence
 
 
@@ -36,8 +35,12 @@ def encode_record(partition: Partition, holder: EntityPartition) -> bytes:
             added.charged = attempts.charged
             added.first_attempt_s = attempts.first_s
             added.sent = lane.history.sent
-    for subject, frame in partition.outbox:
-        wire.outbox.add(subject=subject, frame=frame)
+    if partition.loose:
+        wire.loose.update(partition.loose)
+    if partition.outbox_chunks:
+        wire.outbox_chunks.CopyFrom(encode_chunks(partition.outbox_chunks))
+    elif partition.outbox:
+        return wire.SerializeToString() + encode_outbox(partition.outbox)  # Concatenation merges protobuf messages.
     return wire.SerializeToString()
 
 
@@ -52,7 +55,9 @@ def decode_record(number: int, wire: EntityPartition, revision: int = 0, *, cras
         oldest=LogWitness(wire.oldest, wire.oldest_s),
         handled_s=wire.handled_s,
         commit=wire.commit,
-        outbox=[OutgoingEvent(each.subject, each.frame) for each in wire.outbox],
+        outbox=decode_outbox(wire),
+        outbox_chunks=decode_chunks(wire.outbox_chunks),
+        loose=dict(wire.loose),
         restores=tuple(wire.restores),
         fence=CommitFence(revision=revision),
         recovering=crashed,

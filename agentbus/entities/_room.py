@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 from ..storage._bucket_reserve import OVERHEAD_BYTES
 from ._changes import Transaction
 from ._machine import Lane, Partition
-from ._model import KeyEntry, Receipt
+from ._model import KeyEntry, OutgoingEvent, Receipt, inline_bytes
 from ._receipt_book import stored_bytes
 from ._store import EntityStore
 
@@ -42,13 +42,25 @@ class BucketRoom:
         self.waiting: dict[Lane, tuple[Transaction, Callable[[], None]]] = {}
 
     async def take(
-        self, lane: Lane, entry: KeyEntry, receipts: Sequence[Receipt], now_s: float, *, borrow: bool = False
+        self,
+        lane: Lane,
+        entry: KeyEntry,
+        receipts: Sequence[Receipt],
+        now_s: float,
+        *,
+        events: Sequence[OutgoingEvent] = (),
+        borrow: bool = False,
     ) -> bool:
         """Return whether a lane's result fits. If so, the caller must add its outcome before any ``await``."""
         assert lane.entry is not None
         growth = _stored_bytes(lane.key, entry) - _stored_bytes(lane.key, lane.entry)
         if receipts:
             growth += stored_bytes(receipts)
+        inline = inline_bytes(self._store.transport.max_payload)
+        if entry.size > inline // 2 and (size := _new_chunk_bytes(lane.entry, entry, inline)):
+            growth = max(growth, size + stored_bytes(receipts))  # The old chunks stay until the commit.
+        if events and (size := sum(each.size for each in events)) > inline:
+            growth = max(0, growth) + size
         if growth <= 0:
             return True
         self._is_filling.set()
@@ -84,7 +96,7 @@ class BucketRoom:
         """Apply a lane's waiting result if it has one, and the result fits."""
         if (waiting := self.waiting.get(lane)) is not None:
             result, apply = waiting
-            fits = await self.take(lane, result.entry, result.receipts, now_s, borrow=borrow)
+            fits = await self.take(lane, result.entry, result.receipts, now_s, events=result.events, borrow=borrow)
             if fits and self.waiting.get(lane) is waiting:
                 self.discard(lane)
                 apply()
@@ -107,6 +119,14 @@ class BucketRoom:
             await asyncio.sleep(POLL_S)
             self._is_filling.clear()
             await self._store.grow()
+
+
+def _new_chunk_bytes(before: KeyEntry, entry: KeyEntry, inline: int) -> int:
+    state = len(entry.state)
+    reminders = entry.size - state
+    has_new_state = state > inline and entry.state != before.state
+    has_new_reminders = reminders > inline // 2 and entry.reminders != before.reminders
+    return has_new_state * state + has_new_reminders * reminders
 
 
 def _stored_bytes(key: str, entry: KeyEntry) -> int:

@@ -7,7 +7,7 @@ follows the stream up to a fixed position, and then fetches the listed keys that
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, closing, suppress
 from typing import Any, cast
 
@@ -24,10 +24,11 @@ from ..transports._current_reads import read_current
 from ..transports._domains import DomainTransport
 from ..transports._interface import StoredMessage, Transport
 from ..transports._stream_specs import NoStream
-from ._codec import EntityTypes, decode_entry
+from ._codec import EntityTypes
 from ._entity import Entity
+from ._entry_reader import EntryReader
 from ._follower import PacedFollower
-from ._model import PARTITIONS, TYPES_KEY, bucket_name, key_of
+from ._model import PARTITIONS, TYPES_KEY, KeyEntry, bucket_name, key_of
 from ._release_options import release_of
 from ._releases._conversion import StateConverter
 from ._releases._fields import described_fields, message_changes
@@ -41,7 +42,7 @@ async def read_states(node: Speaker, entity: Entity, *, name: str | None = None)
 
     The result is not a snapshot. A key that exists during the whole iteration is yielded once, and a key that is
     created or deleted meanwhile may be missing. A key that has only reminders has an empty state. The iterator holds
-    the names of a sixteenth of the keys in memory, and about 16 MiB of states.
+    the names of a sixteenth of the keys in memory, about 16 MiB of small states, and one large state.
 
     With identities, the node needs the identity of an operator or of the entity. With sites, it must be connected to
     the entity's home site.
@@ -56,7 +57,8 @@ async def read_states(node: Speaker, entity: Entity, *, name: str | None = None)
         AgentNotFound: The entity has never run.
         Unauthorized: The identity may not read the entity.
         SchemaMismatch: The class would misread the states, or a key's state cannot be parsed or converted.
-        StorageFailed, NotConnected: The broker is unavailable. Start the iteration again.
+        StorageFailed, NotConnected: The broker is unavailable, or a large state changes faster than it can be read.
+            Start the iteration again.
     """
     if not isinstance(cast("object", entity), Entity) or not hasattr(type(entity), "state"):
         raise ConfigurationError(
@@ -66,11 +68,13 @@ async def read_states(node: Speaker, entity: Entity, *, name: str | None = None)
     name = check_name(default_name_of(entity) if name is None else name, "entity")
     scan = _BucketScan(*transport_and_realm(node), name)
     converter = _converter(entity, name, await scan.record())
+    reader = EntryReader(scan.read)
     for partition in range(PARTITIONS):
         async with aclosing(scan.entries(partition)) as entries:
             async for stored in entries:
                 key = key_of(stored.subject)
-                if (state := _state(converter, key, stored.body)) is not None:
+                entry, _ = await reader.complete(key, stored)
+                if (state := _state(converter, key, entry)) is not None:
                     yield key, state
 
 
@@ -95,10 +99,9 @@ def _converter(entity: Entity, name: str, record: EntityTypes) -> StateConverter
     return converter
 
 
-def _state(converter: StateConverter, key: str, body: bytes) -> Message | None:
+def _state(converter: StateConverter, key: str, entry: KeyEntry) -> Message | None:
     """Return None for a deleted key, which leaves an empty marker or the tombstones of its series."""
     try:
-        entry = decode_entry(body)
         if not entry.state and all(each.cancelled for each in entry.reminders):
             return None
         return converter.state.FromString(converter.current(key, entry).state)
@@ -137,6 +140,10 @@ class _BucketScan:
                 f"realm {self._realm!r} has no entity {self._name!r}. Pass name= with a name from `agentbus entity ls`."
             )
         return EntityTypes.FromString(stored.body)
+
+    async def read(self, names: Sequence[str]) -> Sequence[StoredMessage | None]:
+        """Return the last write of each name in the bucket."""
+        return (await read_current(self._transport, self._stream, [self._prefix + each for each in names])).messages
 
     async def entries(self, partition: int) -> AsyncGenerator[StoredMessage]:
         """Yield one message for each key of a partition, including the deleted keys."""

@@ -32,12 +32,14 @@ from ..transports._current_reads import CurrentRead, read_current
 from ..transports._interface import Inspecting, SignatureSharing, StoredMessage, Write, makes_streams
 from ..transports._stream_specs import Append
 from ._clock import BrokerClock
+from ._entry_reader import EntryReader
 from ._log_poll import LogPoll
-from ._model import TYPES_KEY, OutgoingEvent, bucket_name
+from ._model import MAX_STATE_BYTES, TYPES_KEY, OutgoingEvent, bucket_name
 
 T = TypeVar("T")
 READS_AT_ONCE = 64
-"""The replies to this many reads of the largest state fit into the broker's buffer for one connection."""
+"""The replies to this many reads of the largest entry fit into the broker's buffer for one connection."""
+CACHED_CHUNK_BYTES = 2 * MAX_STATE_BYTES
 WARN_EVERY_S = 600.0
 SLOW_S = 1.0
 """A copy whose call to the storage takes longer must prove with stored heartbeats that it still works."""
@@ -64,6 +66,7 @@ class EntityStore:
         self.transport = self._bus.transport
         name = f"{self._bus.subjects.realm}_{bucket_name(host.name)}"
         self.bucket = BucketStream(self.transport, name, STORAGE_S, partial(secrets.token_hex, 8))
+        self.entries = EntryReader(self.read, CACHED_CHUNK_BYTES)
         self._may_grow = False
         self._marker_stream = ""
         self._marker_prefix = ""

@@ -8,7 +8,7 @@ from pathlib import Path
 from agentbus import Node
 from agentbus.entities import read_states
 from agentbus.entities._codec import encode_entry
-from agentbus.entities._model import KeyEntry, bucket_name, entry_key
+from agentbus.entities._model import bucket_name, entry_key
 
 from .._harness.processes import child
 from ..child import Channel
@@ -26,7 +26,7 @@ async def _fill(place: Fleet, keys: int) -> None:
     transport = place.caller.transport
     for key in range(1, keys + 1):
         subject = f"$KV.{place.realm}_{bucket_name(NAME)}.{entry_key(str(key))}"
-        body = encode_entry(KeyEntry(Count(value=key).SerializeToString()))
+        body = encode_entry(Count(value=key).SerializeToString())
         if key % 1000 and key < keys:
             transport.send(subject, body)
         else:

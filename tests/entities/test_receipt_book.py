@@ -66,11 +66,21 @@ def test_commit_takes_only_the_receipts_that_fit_into_one_page_and_counts_their_
     partition = Partition(0)
     lane = partition.lane("k")
     lane.set_entry(ABSENT)
-    for size in (1000, 400, 400, 400):
+    for size in (900, 400, 400, 400):
         lane.add_outcome(receipts=[Receipt(bytes(16), reply=bytes(size))])
-    rooms = [BatchRoom(100, 100, outbox_bytes=1000) for _ in range(3)]
+    rooms = [BatchRoom(100, inline_bytes=1000) for _ in range(3)]
     assert [len(partition.take_outcomes(room)) for room in rooms] == [1, 2, 1]
     assert {room.writes for room in rooms} == {100 - RECEIPT_WRITES}
+
+
+def test_only_the_first_outcome_of_a_commit_may_have_several_pages_of_receipts():
+    lane = Partition(0).lane("k")
+    lane.set_entry(ABSENT)
+    lane.add_outcome(receipts=[Receipt(bytes(16))] * 100)
+    room = BatchRoom(100, inline_bytes=1000)
+    assert lane.partition.take_outcomes(room, is_first=False) == []
+    assert len(lane.partition.take_outcomes(room)) == 1
+    assert room.writes <= 100 - 4 * RECEIPT_WRITES
 
 
 @pytest.mark.parametrize(("first_s", "keep_s"), [(1e6, 30.0), (0.0, 1e6)])

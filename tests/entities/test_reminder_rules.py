@@ -6,8 +6,6 @@ import pytest
 
 from agentbus.entities import _changes, _dead_letters, _dead_reminders, reminder
 from agentbus.entities._codec import DeleteEntityKey, EntityKeyDeleted
-from agentbus.entities._loading import entry_of
-from agentbus.entities._model import entry_key
 from tests.rare_moments import HeldCall
 
 from .guards.copies import NEIGHBOR, Watched, changes_a_key, start
@@ -109,8 +107,7 @@ async def test_a_dead_reminder_is_retried_only_if_its_key_still_wants_it(sim, ch
     node, service = await start(sim, name="b")
     await retry_letters(node)
     assert (await lines(node, "k")).count("ring x") == (change == "none")
-    (stored,) = await service._store.read([entry_key("k")])
-    assert not any(each.dead for each in entry_of(stored).reminders)
+    assert not any(each.dead for each in (await service._store.entries.read("k")).reminders)
 
 
 @simulated

@@ -157,11 +157,10 @@ def acting(action, **options):
 @pytest.mark.parametrize(
     ("state", "events", "size", "reminders", "problem"),
     [
-        (1 << 19, 0, 0, 0, "bytes of state"),
-        (0, 257, 0, 0, "257 outgoing"),
-        (0, 2, 1 << 18, 0, "bytes of outgoing"),
+        (32 << 20, 0, 0, 0, "bytes of state"),
+        (0, 2, 32 << 20, 0, "bytes of outgoing"),
         (0, 0, 0, 257, "257 reminders"),
-        (0, 0, 1 << 18, 1, "bytes of reminders"),
+        (0, 0, 32 << 20, 2, "bytes of reminders"),
     ],
 )
 @simulated
@@ -182,7 +181,7 @@ async def test_a_handler_above_a_limit_commits_nothing(sim, state, events, size,
 @pytest.mark.slow
 @pytest.mark.parametrize(("count", "size"), [(256, 1), (1, 500_000)])
 @simulated
-async def test_handlers_at_the_limits_are_divided_among_commits(sim, count, size):
+async def test_handlers_with_many_or_large_events_are_divided_among_commits(sim, count, size):
     async def publish(ctx):
         for _ in range(count):
             await ctx.publish(Noted(key=ctx.key, text="x" * size), durable=True)

@@ -19,9 +19,10 @@ starts with a dash.
 from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any, TypeVar
 
 from google.protobuf.message import Message
@@ -40,25 +41,31 @@ from agentbus.entities._codec import (
     EntityWorkSkipped,
     RemoveEntityType,
     SkipEntityWork,
-    decode_entry,
     reminder_message,
 )
+from agentbus.entities._entry_reader import EntryReader
 from agentbus.entities._model import (
+    ABSENT,
+    DAMAGED,
     PARTITIONS,
     TYPES_KEY,
     Reminder,
     bucket_name,
     checked_key,
-    entry_key,
     key_of,
     partition_of,
     record_key,
 )
+from agentbus.entities._releases._conversion import damaged
 from agentbus.errors import AgentNotFound, DeadlineExceeded, NoResponders, Refused, SchemaMismatch, Unauthorized
 from agentbus.runtime._node import Node
 from agentbus.storage import Bucket
+from agentbus.storage._bucket_stream import BucketStream
 from agentbus.storage._declarations import decode_history
+from agentbus.storage._store_access import stream_of
+from agentbus.transports._current_reads import read_current
 from agentbus.transports._domains import DomainTransport
+from agentbus.transports._interface import StoredMessage
 from agentbus.transports.nats._api_calls import allow_for_election
 
 from .._broker_connection import a_node, linked
@@ -199,18 +206,22 @@ async def _keys(arguments: Namespace) -> None:
             line(listed_name(key))
 
 
+async def _read(bucket: BucketStream, names: Sequence[str]) -> Sequence[StoredMessage | None]:
+    return (await read_current(bucket.transport, bucket.name, [bucket.subject(each) for each in names])).messages
+
+
 async def _show(arguments: Namespace) -> None:
     key = _key(arguments)
     async with _opened(arguments) as (_, bucket):
-        stored, recorded = await bucket.get(entry_key(key)), await bucket.get(TYPES_KEY)
+        entry = await EntryReader(partial(_read, stream_of(bucket))).read(key)
+        recorded = await bucket.get(TYPES_KEY)
         unfinished = (await _unfinished(bucket, partition_of(key))).get(key)
-    if stored is None and unfinished is None:
+    if entry is ABSENT and unfinished is None:
         raise _no_such_key(arguments)
-    entry, types, known = (
-        decode_entry(stored.value if stored else b""),
-        EntityTypes.FromString(recorded.value if recorded else b""),
-        KnownTypes(),
-    )
+    if entry is DAMAGED:
+        raise damaged(key)
+    types = EntityTypes.FromString(recorded.value if recorded else b"")
+    known = KnownTypes()
     if types.files:
         known.add_set(types.files, f"the description of {types.state}")
     reminders = [_reminder(known, each) for each in entry.reminders if not each.dead and not each.cancelled]

@@ -14,8 +14,8 @@ from ...declared._field_type_changes import without_fields
 from ...errors import SchemaMismatch, error_text
 from ...messaging._encoding._serialization import full_name, serialize
 from ...storage._declarations import Refusal
-from .._codec import EntityTypes, decode_entry
-from .._model import MAX_STATE_BYTES, PARTITIONS, KeyEntry, key_of
+from .._codec import EntityTypes
+from .._model import DAMAGED, MAX_STATE_BYTES, PARTITIONS, KeyEntry, key_of
 from .._store import EntityStore
 from ._declaration import EntityRelease
 from ._fields import container_of
@@ -27,7 +27,14 @@ SAMPLE_READS = 64
 
 
 class ConversionFailed(SchemaMismatch):
-    """`upgrade_state` has failed for one key."""
+    """`upgrade_state` has failed for one key, or its entry is damaged."""
+
+
+def damaged(key: str) -> ConversionFailed:
+    """Return the error for a key whose entry is `DAMAGED`."""
+    return ConversionFailed(
+        f"the stored state of key {key!r} is damaged. Restore a backup, or delete the key with `agentbus entity rm`."
+    )
 
 
 class StateConverter:
@@ -59,6 +66,8 @@ class StateConverter:
             return entry
         if entry.version == self.version:
             return entry.with_state(self._without_retired(entry.state), self.version) if self._retired else entry
+        if entry is DAMAGED:
+            raise damaged(key)
         version = entry.version or self._first_version
         try:
             state = self._upgraded(entry.state, version)
@@ -138,9 +147,10 @@ async def _sample(store: EntityStore, partition: int) -> dict[str, KeyEntry]:
     for reads in range(SAMPLE_READS):
         if stored is None or len(entries) == SAMPLE_KEYS:
             break
-        with suppress(DecodeError):
-            if (entry := decode_entry(stored.body)).state:
-                entries[key_of(stored.subject)] = entry
+        key = key_of(stored.subject)
+        entry, _ = await store.entries.complete(key, stored)
+        if entry.state and entry is not DAMAGED:
+            entries[key] = entry
         stored = await store.transport.after(store.bucket.name, pattern, stored.sequence if reads else 0)
     return entries
 

@@ -14,8 +14,8 @@ from google.protobuf.message import DecodeError, Message
 from ...errors import SchemaMismatch
 from ...messaging._encoding._serialization import full_name
 from ...storage._declarations import Refusal
-from .._codec import EntityTypes, decode_entry, reminder_message
-from .._model import entry_key, key_of
+from .._codec import EntityTypes, reminder_message
+from .._model import key_of
 from .._store import EntityStore
 from ._conversion import has_unknown_fields
 from ._fields import described_fields, message_changes
@@ -49,9 +49,9 @@ async def _is_pending(store: EntityStore, kind: type[Message]) -> bool:
             return False
         after = due.sequence
         if due.body:
-            (stored,) = await store.read([entry_key(key_of(due.subject))])
+            entry = await store.entries.read(key_of(due.subject))
             with suppress(DecodeError):
-                messages = map(reminder_message, decode_entry(stored.body if stored else b"").reminders)
+                messages = map(reminder_message, entry.reminders)
                 if any(name == full_name(kind) and _loses_values(kind, payload) for name, payload in messages):
                     return True
     return True

@@ -6,14 +6,28 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class EntityEntry(_message.Message):
-    __slots__ = ("state", "reminders", "version")
+    __slots__ = ("state", "reminders", "version", "state_chunks", "reminder_chunks")
     STATE_FIELD_NUMBER: _ClassVar[int]
     REMINDERS_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
+    STATE_CHUNKS_FIELD_NUMBER: _ClassVar[int]
+    REMINDER_CHUNKS_FIELD_NUMBER: _ClassVar[int]
     state: bytes
     reminders: _containers.RepeatedCompositeFieldContainer[EntityReminder]
     version: int
-    def __init__(self, state: _Optional[bytes] = ..., reminders: _Optional[_Iterable[_Union[EntityReminder, _Mapping]]] = ..., version: _Optional[int] = ...) -> None: ...
+    state_chunks: EntityChunks
+    reminder_chunks: EntityChunks
+    def __init__(self, state: _Optional[bytes] = ..., reminders: _Optional[_Iterable[_Union[EntityReminder, _Mapping]]] = ..., version: _Optional[int] = ..., state_chunks: _Optional[_Union[EntityChunks, _Mapping]] = ..., reminder_chunks: _Optional[_Union[EntityChunks, _Mapping]] = ...) -> None: ...
+
+class EntityChunks(_message.Message):
+    __slots__ = ("name", "count", "digest")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    DIGEST_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    count: int
+    digest: bytes
+    def __init__(self, name: _Optional[str] = ..., count: _Optional[int] = ..., digest: _Optional[bytes] = ...) -> None: ...
 
 class EntityReminder(_message.Message):
     __slots__ = ("name", "due_s", "frame", "series", "occurrences")
@@ -48,7 +62,14 @@ class EntitySeries(_message.Message):
     def __init__(self, start_s: _Optional[float] = ..., every_s: _Optional[float] = ..., cron: _Optional[str] = ..., timezone: _Optional[str] = ..., id: _Optional[bytes] = ..., next_s: _Optional[float] = ..., counted_s: _Optional[float] = ...) -> None: ...
 
 class EntityPartition(_message.Message):
-    __slots__ = ("holder", "position", "time_s", "open", "commit", "outbox", "types", "restores", "epoch", "position_s", "oldest", "oldest_s", "handled_s")
+    __slots__ = ("holder", "position", "time_s", "open", "commit", "outbox", "types", "restores", "epoch", "position_s", "oldest", "oldest_s", "handled_s", "outbox_chunks", "loose")
+    class LooseEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
     HOLDER_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
     TIME_S_FIELD_NUMBER: _ClassVar[int]
@@ -62,6 +83,8 @@ class EntityPartition(_message.Message):
     OLDEST_FIELD_NUMBER: _ClassVar[int]
     OLDEST_S_FIELD_NUMBER: _ClassVar[int]
     HANDLED_S_FIELD_NUMBER: _ClassVar[int]
+    OUTBOX_CHUNKS_FIELD_NUMBER: _ClassVar[int]
+    LOOSE_FIELD_NUMBER: _ClassVar[int]
     holder: str
     position: int
     time_s: float
@@ -75,7 +98,9 @@ class EntityPartition(_message.Message):
     oldest: int
     oldest_s: float
     handled_s: float
-    def __init__(self, holder: _Optional[str] = ..., position: _Optional[int] = ..., time_s: _Optional[float] = ..., open: _Optional[_Iterable[_Union[EntityOpenKey, _Mapping]]] = ..., commit: _Optional[int] = ..., outbox: _Optional[_Iterable[_Union[EntityEvent, _Mapping]]] = ..., types: _Optional[_Iterable[str]] = ..., restores: _Optional[_Iterable[float]] = ..., epoch: _Optional[int] = ..., position_s: _Optional[float] = ..., oldest: _Optional[int] = ..., oldest_s: _Optional[float] = ..., handled_s: _Optional[float] = ...) -> None: ...
+    outbox_chunks: EntityChunks
+    loose: _containers.ScalarMap[str, int]
+    def __init__(self, holder: _Optional[str] = ..., position: _Optional[int] = ..., time_s: _Optional[float] = ..., open: _Optional[_Iterable[_Union[EntityOpenKey, _Mapping]]] = ..., commit: _Optional[int] = ..., outbox: _Optional[_Iterable[_Union[EntityEvent, _Mapping]]] = ..., types: _Optional[_Iterable[str]] = ..., restores: _Optional[_Iterable[float]] = ..., epoch: _Optional[int] = ..., position_s: _Optional[float] = ..., oldest: _Optional[int] = ..., oldest_s: _Optional[float] = ..., handled_s: _Optional[float] = ..., outbox_chunks: _Optional[_Union[EntityChunks, _Mapping]] = ..., loose: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
 class EntityOpenKey(_message.Message):
     __slots__ = ("key", "first", "last", "unverified", "attempted", "attempts", "charged", "first_attempt_s", "crashes", "running", "cancelled", "time_s", "sent")
@@ -116,10 +141,12 @@ class EntityEvent(_message.Message):
     def __init__(self, subject: _Optional[str] = ..., frame: _Optional[bytes] = ...) -> None: ...
 
 class EntityMarker(_message.Message):
-    __slots__ = ("commit",)
+    __slots__ = ("commit", "sent")
     COMMIT_FIELD_NUMBER: _ClassVar[int]
+    SENT_FIELD_NUMBER: _ClassVar[int]
     commit: int
-    def __init__(self, commit: _Optional[int] = ...) -> None: ...
+    sent: int
+    def __init__(self, commit: _Optional[int] = ..., sent: _Optional[int] = ...) -> None: ...
 
 class EntityTypes(_message.Message):
     __slots__ = ("types", "state", "files", "history", "first_version", "fields", "methods", "active_methods", "cutovers", "unused", "events")

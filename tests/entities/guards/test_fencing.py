@@ -5,13 +5,13 @@ from contextlib import suppress
 
 import pytest
 
-from agentbus.entities._commits import MAX_BATCH
 from agentbus.entities._machine import Partition
 from agentbus.entities._model import OutgoingEvent
 from agentbus.entities._store import PartitionLost
 from agentbus.entities._takeover import lost_partitions
 from agentbus.errors import Conflict, DeadlineExceeded, StorageFailed, StorageFull
 from agentbus.messaging._encoding._frames import encode_frame
+from agentbus.transports._stream_specs import MAX_BATCH
 from tests.entities.journal import Journal, Noted, lines, note, published, simulated
 from tests.rare_moments import HeldCall, was_logged
 

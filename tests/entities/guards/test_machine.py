@@ -120,7 +120,7 @@ def test_a_record_releases_a_partition_only_with_its_last_outcome():
     for state in (PartitionState.SURPLUS, PartitionState.DRAINING, PartitionState.RELEASING):
         lane.partition.enter(state, 0.0)
     assert EntityPartition.FromString(encode_record(lane.partition, holder)).holder == "a"
-    lane.partition.take_outcomes(BatchRoom(9, 9))
+    lane.partition.take_outcomes(BatchRoom(9))
     assert EntityPartition.FromString(encode_record(lane.partition, holder)).holder == ""
 
 
@@ -133,12 +133,12 @@ def test_a_partition_is_full_at_the_limits_of_its_record(keys, unverified):
     assert partition.full
 
 
-@pytest.mark.parametrize("limit", [{"writes": 2}, {"events": 1}, {"size": 1}, {"outbox_bytes": 1}])
+@pytest.mark.parametrize("limit", [{"writes": 2}, {"size": 1}, {"inline_bytes": 1}])
 def test_a_commit_leaves_the_outcomes_that_do_not_fit(limit):
     lane = lane_with()
     for state in (b"1", b"2"):
         lane.add_outcome(entry=KeyEntry(state), events=[OutgoingEvent("s", state)])
-    assert len(lane.partition.take_outcomes(BatchRoom(**{"writes": 9, "events": 9} | limit))) == 1
+    assert len(lane.partition.take_outcomes(BatchRoom(**{"writes": 9} | limit))) == 1
     assert lane.partition.outbox == [OutgoingEvent("s", b"1")]
 
 
