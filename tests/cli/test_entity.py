@@ -2,6 +2,7 @@
 
 import json
 import time
+from base64 import b64decode
 from datetime import datetime
 
 import pytest
@@ -11,6 +12,7 @@ from agentbus.security import Identity
 from agentbus.security._enrolment_renewal import NewcomerEvidence
 from bench._harness.machine_fleet import Fleet, eventually
 from bench._harness.nats_server import NatsServer
+from tests.entities.archive import Archive, bucket_of, data, fill
 from tests.entities.journal import Journal, lines, note, status
 
 from .commands import agentbus
@@ -37,6 +39,19 @@ async def failure(*words):
     assert ended.status != 0
     assert "Traceback" not in ended.err
     return ended.err
+
+
+async def test_show_reads_a_state_and_reminders_from_their_chunks(url):
+    words = ("entity", "show", "archive", "k", f"--url={url}")
+    async with Node(url, agents=[Archive()]) as node:
+        await fill(node, 600_000, 1)
+        await fill(node, 300_000, 2, remind_s=3600)
+        (shown,) = await records(*words)
+        assert b64decode(shown["state"]["data"]) == data(600_000, 1)
+        assert b64decode(shown["reminders"][0]["message"]["data"]) == data(300_000, 2)
+        bucket = await bucket_of(node)
+        await bucket.delete((await bucket.keys("chunk.>"))[0])
+        assert "is damaged" in await failure(*words)
 
 
 async def test_keys_are_deleted_by_their_holder_and_read_without_it(url):

@@ -80,7 +80,7 @@ async def test_a_read_sees_a_change_only_after_its_commit(sim):
 @simulated
 async def test_a_read_reports_a_failure_of_the_bucket(sim):
     node, service = await start(sim, Readable())
-    HeldCall(service._store, "read").release(StorageFailed("the bucket has no leader"))
+    HeldCall(service._store.entries, "read").release(StorageFailed("the bucket has no leader"))
     with pytest.raises(AgentBusError, match="no leader"):
         await peek(node)
 

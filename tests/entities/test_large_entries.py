@@ -8,7 +8,7 @@ from agentbus import Node
 from agentbus.entities import read_states
 from agentbus.entities._codec import DeleteEntityKey, EntityEntry, EntityKeyDeleted
 from agentbus.entities._entry_reader import ATTEMPTS, EntryReader
-from agentbus.entities._model import entry_key
+from agentbus.entities._model import entry_key, partition_of
 from agentbus.errors import AgentBusError, SchemaMismatch, StorageFailed, StorageFull
 from agentbus.testing import Cluster
 from tests.rare_moments import HeldCall
@@ -134,6 +134,23 @@ async def test_chunks_keep_to_the_batches_of_a_slow_line(sim, monkeypatch):
     batches = record_writes(service)
     await fill(node, 2 * MIB)
     assert max(sum(len(each.value) for each in batch) for batch in batches) < 300_000
+
+
+@simulated
+async def test_partitions_whose_states_each_fill_a_commit_take_turns(sim, monkeypatch):
+    node, service = await start(sim)
+    slow_line(monkeypatch, node)
+    first = HeldCall(service._store, "write")
+    keys = list({partition_of(key): key for key in "abcdefgh"}.values())[:3]
+    for seed in range(4):
+        for key in keys:
+            await node.publish(Fill(key=key, size=300_000, seed=seed), durable=True)
+    await sim.sleep(0.1)
+    batches = record_writes(service)
+    first.release()
+    await sim.sleep(1)
+    written = [each.key for batch in batches for each in batch if each.key.startswith("key.")]
+    assert set(written[:3]) == set(map(entry_key, keys))
 
 
 @simulated

@@ -73,14 +73,14 @@ def test_commit_takes_only_the_receipts_that_fit_into_one_page_and_counts_their_
     assert {room.writes for room in rooms} == {100 - RECEIPT_WRITES}
 
 
-def test_only_the_first_outcome_of_a_commit_may_have_several_pages_of_receipts():
+def test_only_the_first_outcome_of_a_commit_may_exceed_the_room_with_its_receipts():
     lane = Partition(0).lane("k")
     lane.set_entry(ABSENT)
     lane.add_outcome(receipts=[Receipt(bytes(16))] * 100)
-    room = BatchRoom(100, inline_bytes=1000)
+    room = BatchRoom(10, inline_bytes=1000)
     assert lane.partition.take_outcomes(room, is_first=False) == []
     assert len(lane.partition.take_outcomes(room)) == 1
-    assert room.writes <= 100 - 4 * RECEIPT_WRITES
+    assert room.writes <= 10 - 4 * RECEIPT_WRITES
 
 
 @pytest.mark.parametrize(("first_s", "keep_s"), [(1e6, 30.0), (0.0, 1e6)])

@@ -148,9 +148,10 @@ async def test_no_handler_starts_while_its_agent_is_not_running(sim, monkeypatch
 
 
 @simulated
-async def test_a_request_that_makes_the_state_too_large_commits_nothing(sim):
+async def test_a_request_that_makes_the_state_too_large_commits_nothing(sim, monkeypatch):
+    monkeypatch.setattr("agentbus.entities._changes.MAX_STATE_BYTES", 1000)
     node, _ = await start(sim)
     assert await lines(node, "k", "x") == ["x"]
     with pytest.raises(AgentBusError, match="bytes of state"):
-        await lines(node, "k", "y" * 600_000)
+        await lines(node, "k", "y" * 1000)
     assert await lines(node, "k") == ["x"]

@@ -6,13 +6,13 @@ from math import inf
 import pytest
 
 from agentbus.entities._codec import DUE
-from agentbus.entities._commits import MAX_BATCH
 from agentbus.entities._intake import LogEnd
 from agentbus.entities._loading import load_index
 from agentbus.entities._model import due_key
 from agentbus.messaging._durable._retry_policy import Attempts, RetryPolicy
 from agentbus.messaging._encoding._inbound_message import Inbound
 from agentbus.storage import Delete, Put
+from agentbus.transports._stream_specs import MAX_BATCH
 from tests.entities.journal import Journal, Lines, Read, lines, note, simulated
 from tests.entities.test_signed import member
 from tests.rare_moments import HeldCall
