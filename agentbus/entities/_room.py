@@ -30,7 +30,7 @@ class BucketRoom:
     Attributes:
         checking: The number of results that wait for a read of the bucket's size.
         waiting: The result of each lane that has no room, and the function that applies the result.
-        waiting_bytes: The size of the entries in those results.
+        waiting_bytes: The size of the entries and the events in those results.
     """
 
     def __init__(self, store: EntityStore) -> None:
@@ -78,7 +78,7 @@ class BucketRoom:
     def wait(self, lane: Lane, result: Transaction, apply: Callable[[], None]) -> None:
         """Call `apply` when the lane's result fits."""
         self.waiting[lane] = result, apply
-        self.waiting_bytes += result.entry.size
+        self.waiting_bytes += _memory_bytes(result)
         self._wanted.set()
 
     def forget(self, partition: Partition) -> None:
@@ -90,7 +90,7 @@ class BucketRoom:
     def discard(self, lane: Lane) -> None:
         """Drop a lane's waiting result."""
         result, _ = self.waiting.pop(lane)
-        self.waiting_bytes -= result.entry.size
+        self.waiting_bytes -= _memory_bytes(result)
 
     async def try_apply(self, lane: Lane, now_s: float, *, borrow: bool = False) -> None:
         """Apply a lane's waiting result if it has one, and the result fits."""
@@ -119,6 +119,10 @@ class BucketRoom:
             await asyncio.sleep(POLL_S)
             self._is_filling.clear()
             await self._store.grow()
+
+
+def _memory_bytes(result: Transaction) -> int:
+    return result.entry.size + sum(each.size for each in result.events)
 
 
 def _new_chunk_bytes(before: KeyEntry, entry: KeyEntry, inline: int) -> int:

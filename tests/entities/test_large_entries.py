@@ -166,7 +166,7 @@ async def test_a_large_state_is_neither_written_for_a_reminder_nor_downloaded_by
     assert not any(map(has_chunks, batches))
 
 
-@pytest.mark.parametrize("size", [300_000, 3 * MIB])
+@pytest.mark.parametrize("size", [300_000, pytest.param(3 * MIB, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("fails", [False, True])
 @simulated
 async def test_a_large_reminder_survives_a_crash_and_a_dead_letter(sim, monkeypatch, size, fails):

@@ -104,7 +104,7 @@ async def test_a_successor_that_crashes_too_repeats_nothing(sim, monkeypatch):
     assert await numbers(client) == list(range(12))
 
 
-@pytest.mark.parametrize("size", [MIB - 2000, MIB - 300, 3 * MIB])
+@pytest.mark.parametrize("size", [MIB - 2000, MIB - 300, pytest.param(3 * MIB, marks=pytest.mark.slow)])
 @simulated
 async def test_events_above_the_limit_of_the_broker_keep_their_place_after_a_crash(sim, monkeypatch, size):
     without_threads(monkeypatch)
@@ -181,12 +181,13 @@ async def test_events_without_room_in_the_bucket_hold_up_only_their_key(sim):
     class Small(Archive):
         max_bytes = 2 * MIB
 
-    node, _ = await start(sim, agent=Small())
+    node, service = await start(sim, agent=Small())
     await node.publish(Announce(key="k", count=30, size=100_000), durable=True)
     await node.publish(Announce(key="l", count=10, size=100_000), durable=True)
     await sim.sleep(3)
     assert (await numbers(node), await numbers(node, "l")) == ([], list(range(10)))
     assert not was_logged(sim, "a commit of an entity was refused")
+    assert service.transactions.bucket_room.waiting_bytes > 3_000_000
 
 
 @pytest.mark.slow
