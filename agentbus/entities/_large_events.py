@@ -20,8 +20,10 @@ HEADER_BYTES = 1024
 def is_large(port: Port, event: OutgoingEvent) -> bool:
     """Return whether an event does not fit into one message of the log."""
     limit = port.bus.transport.max_payload
+    if len(event.frame) <= limit // 2:
+        return False
     sealing = port.bus.guard.overhead if port.bus.guard else 0
-    return len(event.frame) > limit // 2 and event.size + sealing + HEADER_BYTES > limit
+    return event.size + sealing + HEADER_BYTES > limit
 
 
 async def store_payload(port: Port, event: OutgoingEvent) -> tuple[OutgoingEvent, LargeMessage]:

@@ -109,11 +109,12 @@ async def test_an_interrupted_commit_changes_all_or_nothing(sim, monkeypatch, en
     if ending == "freeze":  # The successor uses the names that the frozen copy is about to write.
         await client.publish(Fill(key="k", size=MIB, seed=3), durable=True)
         await sim.sleep(1)
+        stored = await (await bucket_of(client)).entries("chunk.>")
         sim.thaw("a")
         held.release()
         await sim.sleep(5)
         assert await states(client) == [data(MIB, 3)]
-        assert await chunk_bytes(client) == stored_size(MIB)
+        assert await (await bucket_of(client)).entries("chunk.>") == stored
 
 
 @simulated

@@ -2,8 +2,10 @@
 
 import pytest
 
+from agentbus import Node
 from agentbus.entities import _changes
 from agentbus.errors import StorageFailed
+from agentbus.testing import Cluster
 from bench._harness.waiting import poll_until
 from tests.rare_moments import HeldCall, was_logged
 from tests.security.realm.conftest import worlds  # noqa: F401
@@ -104,7 +106,7 @@ async def test_a_successor_that_crashes_too_repeats_nothing(sim, monkeypatch):
     assert await numbers(client) == list(range(12))
 
 
-@pytest.mark.parametrize("size", [MIB - 2000, MIB - 300, pytest.param(3 * MIB, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("size", [MIB - 2000, MIB, pytest.param(3 * MIB, marks=pytest.mark.slow)])
 @simulated
 async def test_events_above_the_limit_of_the_broker_keep_their_place_after_a_crash(sim, monkeypatch, size):
     without_threads(monkeypatch)
@@ -188,6 +190,19 @@ async def test_events_without_room_in_the_bucket_hold_up_only_their_key(sim):
     assert (await numbers(node), await numbers(node, "l")) == ([], list(range(10)))
     assert not was_logged(sim, "a commit of an entity was refused")
     assert service.transactions.bucket_room.waiting_bytes > 3_000_000
+
+
+@pytest.mark.slow
+async def test_a_server_with_a_small_limit_stores_events_of_every_size_near_that_limit():
+    sizes, receiver = range(15_000, 16_500, 25), Receiver()
+    async with (
+        Cluster(1, settings={"max_payload": 16_384}) as cluster,
+        Node(cluster.url, agents=[Archive(), receiver]) as node,
+    ):
+        for size in sizes:
+            await node.publish(Announce(key="k", count=1, size=size), durable=True)
+        await poll_until(lambda: len(receiver.items) == len(sizes))
+        assert receiver.items == [(0, size) for size in sizes]
 
 
 @pytest.mark.slow
