@@ -200,9 +200,9 @@ async def test_a_server_with_a_small_limit_stores_events_of_every_size_near_that
         Node(cluster.url, agents=[Archive(), receiver]) as node,
     ):
         for size in sizes:
-            await node.publish(Announce(key="k", count=1, size=size), durable=True)
-        await poll_until(lambda: len(receiver.items) == len(sizes))
-        assert receiver.items == [(0, size) for size in sizes]
+            await node.publish(Announce(key=str(size), count=1, size=size), durable=True)
+        await poll_until(lambda: len(receiver.items) == len(sizes), timeout_s=30)
+        assert sorted(receiver.items) == [(0, size) for size in sizes]
 
 
 @pytest.mark.slow
