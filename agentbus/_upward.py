@@ -29,11 +29,12 @@ _EXPORTS = {
     "agentbus.conversations.tools._remote_tools": ("ToolQuery", "wanted"),
     "agentbus.detection._accusation_checks": ("Reproducer",),
     "agentbus.entities._changed_events": ("warn_of_changed_event",),
+    "agentbus.entities._singletons._definition": ("give_one_key",),
+    "agentbus.entities._singletons._checkpoint_runner": ("CheckpointRunner",),
     "agentbus.healing._settings": ("Healing",),
     "agentbus.monitoring._tracing": ("spans",),
     "agentbus.security._environment_identity": ("identity_source",),
     "agentbus.storage._declarations": ("ReleaseRefused",),
-    "agentbus.storage.checkpoints._release": ("CheckpointRelease",),
     "agentbus.storage.leases._rpc_key_locks": ("RealmLocks",),
     "agentbus.storage.leases._singleton_lease": ("SingletonLease",),
     "agentbus.storage.leases._singleton_schedule": ("SingletonSchedule",),
@@ -71,11 +72,12 @@ if TYPE_CHECKING:
     from .conversations.tools._remote_tools import wanted as wanted
     from .detection._accusation_checks import Reproducer as Reproducer
     from .entities._changed_events import warn_of_changed_event as warn_of_changed_event
+    from .entities._singletons._checkpoint_runner import CheckpointRunner as CheckpointRunner
+    from .entities._singletons._definition import give_one_key as give_one_key
     from .healing._settings import Healing as Healing
     from .monitoring._tracing import spans as spans
     from .security._environment_identity import identity_source as identity_source
     from .storage._declarations import ReleaseRefused as ReleaseRefused
-    from .storage.checkpoints._release import CheckpointRelease as CheckpointRelease
     from .storage.leases._rpc_key_locks import RealmLocks as RealmLocks
     from .storage.leases._singleton_lease import SingletonLease as SingletonLease
     from .storage.leases._singleton_schedule import SingletonSchedule as SingletonSchedule

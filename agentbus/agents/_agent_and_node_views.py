@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from .. import _upward as upward
 from ..messaging._encoding._inbound_message import Inbound
 
 if TYPE_CHECKING:
     import random
-    from collections.abc import Callable
+    from collections.abc import AsyncIterator, Callable
 
     from structlog.typing import FilteringBoundLogger
 
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from ._bidding_policies import PolicyState
     from ._middleware import Middleware
 
+T = TypeVar("T")
 Handled = tuple[Inbound, int]
 """A message that is being handled: its frame, and its index in the frame."""
 
@@ -156,6 +157,10 @@ class AgentView(Protocol):
 
     def superseded(self) -> None:
         """Reports that another process has taken over the agent's checkpoints."""
+        ...
+
+    def replies(self, generator: AsyncIterator[T]) -> AsyncIterator[T]:
+        """Wraps the generator of a streaming reply or a durable turn, which is no transaction."""
         ...
 
     async def caught_up(self) -> None:

@@ -317,14 +317,12 @@ def rpc(
         if durable and key is not None:
             raise DefinitionError(f"@rpc at {where}: durable turns have no keys, so leave key= out. Use ctx.session.")
         check_key_scope(where, key, key_scope)
-        if read_only and key is None:
-            raise DefinitionError(f'@rpc at {where}: read_only= reads one key of an entity. Add key="FIELD".')
         check_unread(where, unread_s, applies=parts and not durable)
         at_once = (
             concurrency
             if concurrency is not None
             else default(STREAMING_CONCURRENCY)
-            if parts or durable or key is not None
+            if parts or durable or read_only or key is not None
             else 1
         )
         check_counts(where, "rpc", concurrency=at_once, mailbox=mailbox, mailbox_bytes=mailbox_bytes)

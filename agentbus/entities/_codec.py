@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from struct import Struct
 
 from ..wire.v1.entities_pb2 import (
+    AgentSnapshot,
     DeleteEntityKey,
     EntityChunks,
     EntityCopy,
@@ -20,6 +21,7 @@ from ..wire.v1.entities_pb2 import (
     EntityPartition,
     EntityReminder,
     EntitySeries,
+    EntityTick,
     EntityTypes,
     EntityWaits,
     EntityWorkSkipped,
@@ -32,6 +34,7 @@ from ..wire.v1.receipts_pb2 import ReceiptDirectory, ReceiptPage
 from ._model import NO_CHUNKS, Chunks, EntryChunks, KeyEntry, OutgoingEvent, Receipt, Reminder, Schedule, Series
 
 __all__ = [
+    "AgentSnapshot",
     "DeleteEntityKey",
     "EntityCopy",
     "EntityCutover",
@@ -43,6 +46,7 @@ __all__ = [
     "EntityNodeHeartbeat",
     "EntityOpenKey",
     "EntityPartition",
+    "EntityTick",
     "EntityTypes",
     "EntityWaits",
     "ForwardedRequest",

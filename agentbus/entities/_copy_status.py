@@ -34,6 +34,11 @@ _FENCE_REMEDY = (
 )
 
 
+def missing_types_remedy(missing: Iterable[str]) -> str:
+    """Return what an operator can do about a copy that lacks recorded types."""
+    return _FENCE_REMEDY if any(each.startswith((STATE, KEYS)) for each in missing) else _TYPES_REMEDY
+
+
 class CopyStatus:
     """Reads the parts of one copy, and changes none of them."""
 
@@ -60,8 +65,9 @@ class CopyStatus:
         if self._now() - self._store.full_s < REFUSED_PAUSE_S:
             return self._store.full_error()
         if self._is_paused():
+            missing = self._types.missing
             return Busy(
-                f"no running copy of {self._host.name!r} handles {', '.join(self._types.missing)}. {self._remedy()}"
+                f"no running copy of {self._host.name!r} handles {', '.join(missing)}. {missing_types_remedy(missing)}"
             )
         return None
 
@@ -84,12 +90,8 @@ class CopyStatus:
             self._host.log.warning(
                 "this copy holds no keys, because it does not handle all types that the entity has recorded",
                 missing=list(self._reported_missing),
-                remedy=self._remedy(),
+                remedy=missing_types_remedy(self._types.missing),
             )
-
-    def _remedy(self) -> str:
-        is_fenced = any(each.startswith((STATE, KEYS)) for each in self._types.missing)
-        return _FENCE_REMEDY if is_fenced else _TYPES_REMEDY
 
     def statistics(self, intake: LogIntake, running: Iterable[Transaction], commits: int) -> EntityStatistics:
         """Return a snapshot of this copy's work."""

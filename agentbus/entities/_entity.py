@@ -5,7 +5,6 @@ from __future__ import annotations
 import ast
 import inspect
 from collections.abc import Callable, Collection, Coroutine, Mapping
-from copy import deepcopy
 from dataclasses import replace
 from textwrap import dedent
 from typing import Any, ClassVar, TypeVar, cast
@@ -13,20 +12,22 @@ from typing import Any, ClassVar, TypeVar, cast
 from google.protobuf.message import Message
 
 from .._support._storage_defaults import ENTITY_BYTES, is_default
-from ..agents._agent import Agent
+from ..agents._agent import Agent, is_singleton
 from ..agents._behavior_specs import Backoff, OnSpec, RpcSpec
 from ..agents._decorator_validation import check_brackets, check_method, usage_example
 from ..agents._decorators import on, rpc
 from ..agents._handler_context import Context
-from ..agents._middleware import Handler, Middleware
-from ..errors import DefinitionError, Unauthorized
+from ..agents._middleware import Middleware
+from ..errors import DefinitionError
 from ..messaging._encoding._serialization import is_message_type
-from ..runtime._durable._durable_consumer import OPERATOR
-from ._codec import DeleteEntityKey, EntityKeyDeleted, EntityTypes, EntityWorkSkipped, RemoveEntityType, SkipEntityWork
+from ._codec import DeleteEntityKey, EntityKeyDeleted, EntityTypes, RemoveEntityType
 from ._context import EntityContext, reminder_key
 from ._model import ABSENT
+from ._operators import require_operator, skip_entity_work
 from ._release_options import check_options
 from ._runner import EntityRunner
+from ._singletons._definition import give_one_key
+from ._undoing import rolling_back
 
 A = TypeVar("A")
 T = TypeVar("T", bound=Message)
@@ -61,8 +62,12 @@ class Entity(Agent):
     give the same result in every copy and release. If several methods handle an event, it runs as one transaction for
     each of its keys.
 
-    Any number of copies may run under the same name, and up to 16 share the keys. With 8 to 15 copies, the busiest copy
-    holds two of the 16 partitions. A frozen copy that resumes cannot commit changes to the keys that it has lost.
+    With ``singleton = True``, the class has one implicit key, and runs on one node at a time. Its methods have no
+    ``key=``, and each of its handlers, jobs and timers receives an `EntityContext`. See docs/guides/singletons.md.
+
+    Otherwise, any number of copies may run under the same name, and up to 16 share the keys. With 8 to 15 copies,
+    the busiest copy holds two of the 16 partitions. A frozen copy that resumes cannot commit changes to the keys that
+    it has lost.
 
     A cancelled handler is rolled back, even if it catches the `CancelledError`. agentbus cancels a handler if its key
     moves, if its agent stops or restarts, if healing detects that it is stuck, or if its request times out or is
@@ -146,7 +151,6 @@ class Entity(Agent):
     former_keys: ClassVar[Mapping[type[Message], Any]] = {}
     start_from: ClassVar[str | None] = None
     __agentbus_runner__ = EntityRunner
-    __agentbus_no_failover__ = "all copies of an entity share its keys"
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
         super().__init_subclass__(**kwargs)
@@ -169,10 +173,14 @@ class Entity(Agent):
             cls.state = cast("Any", _StateType(cls.state))
         if hasattr(cls, "__agentbus_checkpoints__"):
             raise DefinitionError(f"{cls.__qualname__} cannot have checkpoints too. Keep its data in ctx.state.")
-        events = tuple(_adapted(cls, spec) for spec in cls.behaviors.on)
-        reminders = [spec.type for spec in events if spec.key is reminder_key]
+        reminders = [spec.type for spec in cls.behaviors.on if spec.key is reminder_key]
         if len(set(reminders)) < len(reminders):
             raise DefinitionError(f"{cls.__qualname__} has two @reminder methods for one type. Give each its own type.")
+        if is_singleton(cls):
+            give_one_key(cls)
+            return
+        cls.__agentbus_runner__ = EntityRunner
+        events = tuple(_adapted(cls, spec) for spec in cls.behaviors.on)
         cls.behaviors = replace(cls.behaviors, on=events, rpc=tuple(_adapted(cls, spec) for spec in cls.behaviors.rpc))
 
     def upgrade_state(self, state: bytes, version: int) -> Message | bytes:
@@ -193,20 +201,16 @@ class Entity(Agent):
 
     @rpc(DeleteEntityKey, EntityKeyDeleted, key="key")
     async def _delete_entity_key(self, _: DeleteEntityKey, ctx: EntityContext[Any]) -> EntityKeyDeleted:
-        _require_operator(ctx)
+        require_operator(ctx)
         existed = ctx._transaction.entry != ABSENT  # pyright: ignore[reportPrivateUsage]
         ctx.delete()
         return EntityKeyDeleted(existed=existed)
 
-    @rpc(SkipEntityWork, EntityWorkSkipped, key="key", read_only=True)  # It must not wait for the blocked key.
-    async def _skip_entity_work(self, _: SkipEntityWork, ctx: EntityContext[Any]) -> EntityWorkSkipped:
-        _require_operator(ctx)
-        runner = cast("EntityRunner", ctx._host)  # pyright: ignore[reportPrivateUsage]
-        return await runner.service.scheduler.skipper.skip(ctx.key)
+    _skip_entity_work = skip_entity_work
 
     @rpc(RemoveEntityType, EntityTypes)
     async def _remove_entity_type(self, request: RemoveEntityType, ctx: Context) -> EntityTypes:
-        _require_operator(ctx)
+        require_operator(ctx)
         runner = cast("EntityRunner", ctx._host)  # pyright: ignore[reportPrivateUsage]
         return await runner.service.remove_type(request)
 
@@ -256,31 +260,6 @@ def reminder(
     return mark
 
 
-def rolling_back(handler: Handler) -> Handler:
-    """Undo a failed call before any middleware can repeat the call or ignore its error.
-
-    This is the innermost middleware, so it also replaces the handler of a repeated request with the stored result.
-    """
-
-    async def call(message: Any, ctx: Context) -> Message | None:
-        changes = cast("EntityContext[Any]", ctx)._transaction  # pyright: ignore[reportPrivateUsage]
-        changes.reached_handler = True
-        if isinstance(changes.stored_result, Exception):
-            raise changes.stored_result
-        if changes.stored_result is not None:
-            return deepcopy(changes.stored_result)  # Middleware may change the reply.
-        entry = changes.snapshot()
-        events = len(changes.events)
-        live = len(changes.live)
-        try:
-            return await handler(message, ctx)
-        except BaseException:
-            changes.roll_back(entry, events, live)
-            raise
-
-    return call
-
-
 def _adapted(cls: type[Entity], spec: SpecT) -> SpecT:
     """Check a behavior, and give it the defaults of an entity if it has a key."""
     if problem := _problem(cls, spec):
@@ -296,6 +275,8 @@ def _adapted(cls: type[Entity], spec: SpecT) -> SpecT:
 
 def _problem(cls: type[Entity], spec: OnSpec | RpcSpec) -> str:
     if spec.key is None:
+        if isinstance(spec, RpcSpec) and spec.read_only:
+            return 'read_only= reads one key of an entity. Add key="FIELD".'
         method = inspect.getattr_static(cls, spec.name).__get__(object(), cls)
         return 'only a behavior with a key gets an EntityContext. Add key="FIELD".' if _needs_key(method) else ""
     if isinstance(spec, OnSpec):
@@ -322,9 +303,3 @@ def _needs_key(method: Callable[..., object]) -> bool:
         return False
     used = {node.attr for node in nodes if isinstance(node, ast.Attribute) and ast.unparse(node.value) == "ctx"}
     return any(hasattr(EntityContext, name) and not hasattr(Context, name) for name in used)
-
-
-def _require_operator(ctx: Context) -> None:
-    inbound = ctx._inbound  # pyright: ignore[reportPrivateUsage]
-    if inbound is not None and inbound.opened is not None and inbound.opened.role != OPERATOR:
-        raise Unauthorized(f"{ctx.sender!r} may not administer the entity {ctx.me!r}. Use an operator's identity.")

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 
 from google.protobuf.message import DecodeError
 
@@ -53,9 +54,20 @@ class EntryReader:
 
     async def read(self, key: str) -> KeyEntry:
         """Return a key's committed entry, or `DAMAGED`. Raises the errors of the storage."""
-        (stored,) = await self._read([entry_key(key)])
-        entry, _ = await self.complete(key, stored)
+        entry, _ = await self.complete_key(key)
         return entry
+
+    async def complete_key(self, key: str) -> tuple[KeyEntry, EntryChunks]:
+        """Like `read`, and also return the chunks that the entry refers to."""
+        (stored,) = await self._read([entry_key(key)])
+        return await self.complete(key, stored)
+
+    async def version_of(self, key: str) -> int:
+        """Return the version of a key's entry without reading its chunks, or 0 if it is absent or damaged."""
+        (stored,) = await self._read([entry_key(key)])
+        with suppress(DecodeError):
+            return decode_entry(stored.body)[0].version if stored else 0
+        return 0
 
     async def complete(self, key: str, stored: StoredMessage | None) -> tuple[KeyEntry, EntryChunks]:
         """Like `read`, for an entry whose message has been read. Also return the chunks that the entry refers to."""

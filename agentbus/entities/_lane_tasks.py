@@ -40,12 +40,13 @@ class LaneTasks:
         self._delays_s: dict[Lane, float] = {}  # Each becomes a timer when its lane's task ends.
         self._timers: dict[Lane, asyncio.TimerHandle] = {}
         self._suspended: set[Lane] = set()
+        self._lent: dict[str, Lane] = {}  # by key
         self._healed = WeakKeyDictionary[asyncio.Task[None], bool]()
         self._interrupted = WeakSet[asyncio.Task[None]]()  # the tasks that agentbus cancels, for any reason
 
     def is_busy(self, lane: Lane) -> bool:
         """Return whether a lane is working, is waiting for a retry, or is suspended."""
-        return lane in self.running or lane in self._timers or lane in self._suspended
+        return lane in self.running or lane in self._timers or lane in self._suspended or lane.key in self._lent
 
     def is_suspended(self, lane: Lane) -> bool:
         """Return whether `suspended` is ending a lane's work."""
@@ -64,6 +65,16 @@ class LaneTasks:
         if not worker.sampled:
             worker.start_sampling()
         task.add_done_callback(self._task_done, context=self._context)
+
+    def lend(self, lane: Lane) -> None:
+        """Let another task use a lane that has neither a task nor a timer, until it calls `take_back`."""
+        self._lent[lane.key] = lane
+
+    def take_back(self, key: str) -> None:
+        """Continue the lane of a key after `lend`."""
+        lane = self._lent.pop(key)
+        self._ended(lane)
+        self._ready(lane)
 
     def retry_after(self, lane: Lane, delay_s: float) -> None:
         """Delay a lane once its task has ended. A timer that started now could fire while the task still runs."""

@@ -32,6 +32,8 @@ MAX_RECEIPT_PAGES = 200
 """The pages that the receipts of one handler may fill, so that their writes fit into a batch."""
 NO_KEY = ""
 """Stands for the key of events without a usable key, so that exactly one copy makes them dead letters."""
+ONE_KEY = "state"
+"""The key of an agent that has only one."""
 TYPES_KEY = "types"
 RECENT_KEYS = 4096
 """A key is hashed when its message arrives, and again for the commit. This many results are cached."""
@@ -92,7 +94,7 @@ class KeyEntry:
     An entry is never changed. Each message reads `size` and `due_s` many times, so they are computed once.
 
     Attributes:
-        version: See `EntityEntry.version`. An empty state has none.
+        version: See `EntityEntry.version`. An empty state has none, unless it is an agent's snapshot.
         size: The bytes of the state and the reminders. It is 0 only for a key that does not exist.
     """
 
@@ -106,7 +108,7 @@ class KeyEntry:
         self.state = state
         self.reminders = reminders
         self.version = version
-        self.size = len(state) + (sum(each.size for each in reminders) if reminders else 0)
+        self.size = len(state) + (sum(each.size for each in reminders) if reminders else 0) or int(version > 0)
         self.due_s = reminders[0].due_s if reminders else inf
 
     def with_state(self, state: bytes, version: int) -> KeyEntry:
@@ -139,6 +141,15 @@ class EntryChunks(NamedTuple):
 
 
 NO_CHUNKS = EntryChunks()
+
+
+class Tick(NamedTuple):
+    """The current run of an `@every` method. `EntityTick` describes the fields."""
+
+    id: str
+    began_s: float
+    attempts: int = 0
+    running: bool = False
 
 
 class OutgoingEvent(NamedTuple):
@@ -175,6 +186,30 @@ class Receipt:
         self.size = len(self.digest) + len(self.content) + len(self.reply) + (18 if self.parts else 14)
 
 
+@dataclass(slots=True)
+class RequestIdentity:
+    """The digests and the kind of a request's id. `Receipt` describes `digest` and `content`.
+
+    Attributes:
+        scoped_id: The id itself. Unlike `digest`, it does not depend on the key or the kind of id.
+        cutoff_digest: Empty for a required id, whose replies and refusals are always stored.
+        sent_us: The time at which the request was sent, by the sender's clock.
+        is_first: See `Cause.is_first`.
+        may_poll: Whether a reply without an effect leaves the id free.
+    """
+
+    scoped_id: bytes
+    digest: bytes
+    content: bytes
+    call_digest: bytes
+    cutoff_digest: bytes
+    sent_us: int
+    required: bool
+    is_resend: bool
+    is_first: bool
+    may_poll: bool
+
+
 def inline_bytes(max_payload: int) -> int:
     """Return the largest state, outbox or reply that is stored without chunks. Reminders may have half of that size."""
     return min(MAX_INLINE_BYTES, max_payload // 2)
@@ -203,6 +238,11 @@ def partition_of(key: str) -> int:
 def bucket_name(entity: str) -> str:
     """Return the name of an entity's bucket, without the realm."""
     return ENTITY_PREFIX + entity
+
+
+def one_key_prefix(agent: str) -> str:
+    """Return what precedes the names of an agent with one key, which shares its bucket with other agents."""
+    return f"{agent}.state."
 
 
 def key_token(key: str) -> str:

@@ -7,7 +7,7 @@ from math import inf
 
 from ..messaging._durable._log_witness import LogWitness
 from ._handover import TRANSITIONS, PartitionState, Phase
-from ._model import Chunks, EntryChunks, OutgoingEvent
+from ._model import Chunks, EntryChunks, OutgoingEvent, Tick
 
 _TAKEN = Phase(PartitionState.ACTIVE, -inf)
 _SERVING = (PartitionState.ACTIVE, PartitionState.SURPLUS, PartitionState.REOPENED)
@@ -37,8 +37,8 @@ class PartitionHeader:
         position, time_s: The lanes have received all events up to this sequence number and this time.
         position_s, oldest: The storage time of the message at `position`, and the log's first message. See `_rewinds`.
         handled_s: The latest time of a committed handler. A new lane starts there, so idle keys need no stored time.
-        commit, outbox, outbox_chunks, loose, restores: See `EntityPartition`. The holder also has the events of
-            `outbox_chunks` in `outbox`, once it has read them.
+        commit, outbox, outbox_chunks, loose, restores, ticks: See `EntityPartition`. The holder also has the events
+            of `outbox_chunks` in `outbox`, once it has read them.
         outbox_sent: How many events of `outbox` are in the log.
         entry_chunks: The chunks of each large entry that this holder has loaded or committed.
         recovering: Whether the last holder has crashed recently. Keys are then listed in the record before their
@@ -64,6 +64,7 @@ class PartitionHeader:
     loose: dict[str, int] = field(default_factory=dict[str, int])
     entry_chunks: dict[str, EntryChunks] = field(default_factory=dict[str, EntryChunks])
     restores: tuple[float, ...] = ()
+    ticks: dict[str, Tick] = field(default_factory=dict[str, Tick])
     fence: CommitFence = field(default_factory=CommitFence)
     recovering: bool = False
     phase: Phase = _TAKEN
@@ -90,6 +91,10 @@ class PartitionHeader:
     def mark_dirty(self) -> None:
         """Have the next commit write the record."""
         self.dirty = True
+
+    def set_ticks(self, ticks: dict[str, Tick]) -> None:
+        """Replace the runs of all timers, before the commit that takes the partition."""
+        self.ticks = ticks
 
     def renew(self) -> None:
         """Have the record written, and end a recovery, because this holder has survived for a while."""

@@ -93,6 +93,11 @@ class ReceiptStore:
         if partition.held:
             self._books[partition].add(receipts)
 
+    def withdraw(self, partition: Partition, receipts: Sequence[Receipt]) -> None:
+        """Undo `add` for receipts that no outcome has."""
+        if partition.held and receipts:
+            self._books[partition].committed(receipts)
+
     def changes(self, outcomes: Iterable[Outcome]) -> list[Put]:
         """Return the writes for the outcomes of a commit."""
         # The index of a block is written when the block ends, so the open blocks must fit into the bucket's reserve.

@@ -5,8 +5,17 @@ from __future__ import annotations
 from ..messaging._durable._log_witness import LogWitness
 from ..messaging._durable._retry_policy import Attempts
 from ._attempts import AttemptHistory
-from ._codec import EntityOpenKey, EntityPartition, decode_chunks, decode_outbox, encode_chunks, encode_outbox
+from ._codec import (
+    EntityOpenKey,
+    EntityPartition,
+    EntityTick,
+    decode_chunks,
+    decode_outbox,
+    encode_chunks,
+    encode_outbox,
+)
 from ._machine import Partition
+from ._model import Tick
 from ._partition_header import CommitFence
 
 
@@ -35,6 +44,8 @@ def encode_record(partition: Partition, holder: EntityPartition) -> bytes:
             added.charged = attempts.charged
             added.first_attempt_s = attempts.first_s
             added.sent = lane.history.sent
+    for name, tick in partition.ticks.items():
+        wire.ticks[name].CopyFrom(EntityTick(**tick._asdict()))
     if partition.loose:
         wire.loose.update(partition.loose)
     if partition.outbox_chunks:
@@ -59,6 +70,7 @@ def decode_record(number: int, wire: EntityPartition, revision: int = 0, *, cras
         outbox_chunks=decode_chunks(wire.outbox_chunks),
         loose=dict(wire.loose),
         restores=tuple(wire.restores),
+        ticks={name: Tick(each.id, each.began_s, each.attempts, each.running) for name, each in wire.ticks.items()},
         fence=CommitFence(revision=revision),
         recovering=crashed,
     )

@@ -55,13 +55,15 @@ class ReleaseGate:
             if other is None and (overdue or self._view.is_current(self._now())):
                 return
             if other is not None and overdue:
-                cause = (
-                    f"it adds {', '.join(types.unrecorded_events)} and removes {', '.join(types.missing)}, so it "
-                    f"cannot take over from the copy on {other.node!r}, which skips the new events"
-                )
-                remedy = (
-                    "Stop all copies of the other release, start this release, and then run `agentbus entity rm-type` "
-                    "for each removed type."
-                )
-                types.refuse(Refusal(cause, remedy))
+                types.refuse(incompatible_copy(types, f"the copy on {other.node!r}"))
             await asyncio.sleep(POLL_S)
+
+
+def incompatible_copy(types: RecordedTypes, copy: str) -> Refusal:
+    """Return the refusal of a release that both adds and removes methods, while an older `copy` runs."""
+    return Refusal(
+        f"it adds {', '.join(types.unrecorded_events)} and removes {', '.join(types.missing)}, so it cannot take over "
+        f"from {copy}, which skips the new events",
+        "Stop all copies of the other release, start this release, and then run `agentbus entity rm-type` for each "
+        "removed type.",
+    )

@@ -61,8 +61,10 @@ class BucketRoom:
             growth = max(growth, size + stored_bytes(receipts))  # The old chunks stay until the commit.
         if events and (size := sum(each.size for each in events)) > inline:
             growth = max(0, growth) + size
-        if growth <= 0:
-            return True
+        return growth <= 0 or await self.take_bytes(growth, now_s, borrow=borrow)
+
+    async def take_bytes(self, growth: int, now_s: float, *, borrow: bool = False) -> bool:
+        """Like `take`, for a number of bytes."""
         self._is_filling.set()
         self.checking += 1
         try:

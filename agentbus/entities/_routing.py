@@ -154,7 +154,7 @@ class RequestRouter:
     def _serve(self, request: KeyedRequest, partition: Partition) -> None:
         if not request.bypasses_lane:
             self._intake.order(request, partition)
-        elif self._host.running:
+        elif self._host.running and not self._host.holds_back:
             self._reads.start(request, partition)
         else:
             self._waiting[request] = None

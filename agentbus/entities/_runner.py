@@ -2,75 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import replace
 from typing import Any, cast
 
-from .._support._subjects import expand_topic
-from ..agents._behavior_specs import OnSpec, RpcSpec
-from ..agents._middleware import Handler
 from ..errors import AgentStopped, DefinitionError, Unauthorized
 from ..messaging._encoding._inbound_message import Inbound
-from ..messaging._encoding._serialization import full_name
-from ..observability._counters import AgentStatistics
-from ..runtime._behaviors._behavior_worker import BehaviorWorker
-from ..runtime._behaviors._running_handlers import RunningHandler
-from ..runtime._lifecycle._agent_runner import AgentRunner
 from ..runtime._lifecycle._dispatcher import WorkKind
-from ..transports._interface import Subscription
-from ._codec import DeleteEntityKey, EntityWaits, SkipEntityWork
-from ._context import reminder_key
-from ._machine import Lane
-from ._reads import refusing_changes
+from ._codec import DeleteEntityKey, SkipEntityWork
+from ._keyed_runner import KeyedRunner
 from ._service import EntityService
-from ._workers import KeyedEventWorker, KeyedRequest, KeyedRequestWorker
-
-HUNG_KEYS = 3
-HUNG_S = 5.0
-"""If this many keys wait this long, and their behaviors no longer succeed, the instance is broken and not a key."""
+from ._workers import KeyedRequest
 
 
-class EntityRunner(AgentRunner):
+class EntityRunner(KeyedRunner[EntityService]):
     """Runs one copy of an `Entity`. The copy holds partitions only while it is running and not quarantined."""
 
-    _service: EntityService | None = None
-    _live_events: tuple[Subscription, ...] = ()
     _quarantined = False
     _has_run = False
-    _listening = False
     _unfit = False
     _work = WorkKind.ALL
-
-    @property
-    def service(self) -> EntityService:
-        """The service, which exists before the first message arrives."""
-        assert self._service is not None
-        return self._service
-
-    def _worker(self, spec: OnSpec | RpcSpec, handler: Handler) -> BehaviorWorker:
-        if spec.key is None:
-            return super()._worker(spec, handler)
-        if isinstance(spec, OnSpec):
-            return KeyedEventWorker(self, spec, handler)
-        if spec.read_only and spec.type is not SkipEntityWork:  # Middleware must not fail a skip that has happened.
-            handler = refusing_changes(handler)
-        return KeyedRequestWorker(self, spec, handler, self._route)
 
     def _route(self, request: KeyedRequest) -> None:
         self.service.router.accept(request)
 
     def forward_unknown(self, inbound: Inbound) -> bool:
         return self.service.router.forward_unknown(inbound)
-
-    def _key(self, spec: OnSpec | RpcSpec) -> str:
-        """Distinguish the decorators of one method that differ only in their keys."""
-        name_of = super()._key
-        index = (
-            [each for each in self.behaviors.on if name_of(each) == name_of(spec)].index(spec)
-            if isinstance(spec, OnSpec)
-            else 0
-        )
-        return f"{name_of(spec)}#{index + 1}" if index else name_of(spec)
 
     def _willing(self) -> bool:
         return self.state == ("running" if self._has_run else "starting") and not self._quarantined
@@ -97,35 +52,11 @@ class EntityRunner(AgentRunner):
             )
             raise Unauthorized(f"this node may not run the entity {self.name!r}: {error}. {remedy}.") from error
         self._still_starting()
-        self._node.routes.join(self._waits_subject, full_name(EntityWaits), self._service.cycles.receive)
-        self._listening = True
-        live = {spec.type for spec in self.behaviors.on if not spec.durable}
-        for spec in self.behaviors.on:
-            if spec.key not in (None, reminder_key) and spec.type not in live:
-                self._warn_of_live_events(spec)
+        self._listen()
         await super()._subscribe()
 
     async def node_started(self) -> None:
         await self.service.activate()
-
-    def _warn_of_live_events(self, spec: OnSpec) -> None:
-        """Log once if a publisher has forgotten ``durable=True``."""
-
-        def warn(*_: object) -> None:
-            for subscription in subscriptions:
-                subscription.unsubscribe()
-            self.log.warning("an entity ignores live events", type=kind, remedy="publish them with durable=True")
-
-        kind = full_name(spec.type)
-        topic = expand_topic(spec.topic, node=self.node, agent=self.name)
-        subscriptions = [
-            self.port.bus.transport.subscribe(each, warn) for each in self._node.subjects.events(kind, topic)
-        ]
-        self._live_events += tuple(subscriptions)
-
-    @property
-    def _waits_subject(self) -> str:
-        return self._node.subjects.event(full_name(EntityWaits))
 
     def _service_failed(self, error: BaseException) -> None:
         self._end_service()
@@ -154,44 +85,6 @@ class EntityRunner(AgentRunner):
         self._unfit = unfit
         await self.accept(self._work, quarantined=self._quarantined)
 
-    def needs_new_instance(self, runs: Sequence[RunningHandler]) -> bool:
-        long = (run for run in runs if run.kind == "durable" and run.own_s >= HUNG_S)
-        return sum(run.handled_before == run.source.counters.handled for run in long) >= HUNG_KEYS
-
-    def _lane_of(self, run: RunningHandler) -> Lane | None:
-        return self.service.scheduler.tasks.lane_of(run.task)
-
-    def is_blocked_by(self, run: RunningHandler) -> bool:
-        lane = self._lane_of(run)
-        worker = run.source
-        if lane is None or lane.entry is None or not isinstance(worker, BehaviorWorker):
-            return super().is_blocked_by(run)
-        due = sum(each.due_s <= self.port.bus.clock_us() / 1e6 for each in lane.entry.reminders)
-        waiting = len(lane.events) + due + len(lane.requests) + bool(lane.resume) - (run.kind == "durable")
-        return waiting > 0 or len(worker.tasks) > worker.spec.concurrency
-
-    async def was_cancelled(self, run: RunningHandler) -> bool:
-        if (lane := self._lane_of(run)) is None:
-            return await super().was_cancelled(run)
-        return lane.history.attempts is not None and lane.history.attempts.cancelled
-
-    async def prepare_cancel(self, run: RunningHandler, *, charged: bool) -> None:
-        if not isinstance(run.source, KeyedEventWorker):
-            self.service.scheduler.tasks.expect_cancellation([run.task])
-            await super().prepare_cancel(run, charged=charged)
-        else:
-            self.service.scheduler.tasks.expect_healing(run.task, charged=charged)
-
-    def restart(self, hung: Sequence[RunningHandler], must_wait: Callable[[], bool]) -> None:
-        if self._service is not None:
-            self._service.scheduler.tasks.expect_cancellation(run.task for run in hung)
-        super().restart(hung, must_wait)
-
-    def _interrupt(self) -> None:
-        if self._service is not None:
-            self._service.scheduler.tasks.expect_cancellation(self.tasks())
-        super()._interrupt()
-
     def begin_stop(self) -> None:
         super().begin_stop()
         if self._service is not None:
@@ -208,15 +101,3 @@ class EntityRunner(AgentRunner):
     def abort(self) -> None:
         super().abort()
         self._end_service()
-
-    def _end_service(self) -> None:
-        if self._service is not None:
-            self._service.abort()
-        for subscription in self._live_events:
-            subscription.unsubscribe()
-        if self._listening:
-            self._listening = False
-            self._node.routes.leave(self._waits_subject, self.service.cycles.receive)
-
-    def statistics(self) -> AgentStatistics:
-        return replace(super().statistics(), entity=self._service and self._service.statistics())

@@ -34,7 +34,7 @@ from ..transports._stream_specs import Append
 from ._clock import BrokerClock
 from ._entry_reader import EntryReader
 from ._log_poll import LogPoll
-from ._model import MAX_STATE_BYTES, TYPES_KEY, OutgoingEvent, bucket_name
+from ._model import MAX_STATE_BYTES, TYPES_KEY, OutgoingEvent, bucket_name, one_key_prefix
 
 T = TypeVar("T")
 READS_AT_ONCE = 64
@@ -53,19 +53,26 @@ class PartitionLost(Exception):
 class EntityStore:
     """The storage of one running copy.
 
+    Args:
+        shared_bucket: The bucket of an agent with one key. Any other entity has a bucket of its own.
+
     Attributes:
+        bucket_name: The name of the bucket, without the realm.
         errors: The last error of each activity that is failing.
         full_s: The loop time at which the bucket last refused a write because it was full.
         no_room_s: The loop time at which the result of a handler last found no room outside the reserve.
     """
 
-    def __init__(self, host: AgentView, streams: DurableStreams) -> None:
+    def __init__(self, host: AgentView, streams: DurableStreams, shared_bucket: str = "") -> None:
         self._host = host
         self._bus = host.port.bus
         self.streams = streams
         self.transport = self._bus.transport
-        name = f"{self._bus.subjects.realm}_{bucket_name(host.name)}"
-        self.bucket = BucketStream(self.transport, name, STORAGE_S, partial(secrets.token_hex, 8))
+        self._has_one_key = bool(shared_bucket)
+        self.bucket_name = shared_bucket or bucket_name(host.name)
+        name = f"{self._bus.subjects.realm}_{self.bucket_name}"
+        prefix = one_key_prefix(host.name) if shared_bucket else ""
+        self.bucket = BucketStream(self.transport, name, STORAGE_S, partial(secrets.token_hex, 8), prefix)
         self.entries = EntryReader(self.read, CACHED_CHUNK_BYTES)
         self._may_grow = False
         self._marker_stream = ""
@@ -79,7 +86,7 @@ class EntityStore:
         self._granted_bytes = 0  # the room of the outcomes that no commit has taken yet
         self._began_s: dict[object, float] = {}  # the start of each call in `timed`
 
-    async def open(self, max_bytes: int) -> None:
+    async def open(self, max_bytes: int, replicas: int) -> None:
         """Create the bucket, and prepare the log. Raises the errors of `Bucket.open`."""
         if not isinstance(self.transport, Inspecting):
             raise ConfigurationError(f"entities need `stream_state`, which {type(self.transport).__name__} lacks")
@@ -91,17 +98,21 @@ class EntityStore:
                 await self.transport.stream_state(self.bucket.name, timeout_s=STORAGE_S)
             except REFUSALS:
                 raise Unauthorized(f"its bucket does not exist{site and f' at {site!r}'}") from None
-        if self.streams.place is not None:
+        if self.streams.place is not None and not self._has_one_key:  # A lease decides where such an agent runs.
             await self._check_home(site)
-        name = bucket_name(self._host.name)
         realm = self._bus.subjects.realm
         await Bucket.open(
-            self.transport, name, realm=realm, max_bytes=max_bytes, replicas=self.streams.replicas, site=site
+            self.transport, self.bucket_name, realm=realm, max_bytes=max_bytes, replicas=replicas, site=site
         )
 
     async def _prepare_log(self) -> None:
-        self._marker_stream, prefix = await self.streams.ensure_markers()
-        self._marker_prefix = f"{prefix}.{bucket_name(self._host.name)}."
+        self._marker_stream, self._marker_prefix = await self.streams.ensure_markers()
+
+    def _marker_subject(self, partition: int) -> str:
+        """An identity for the agent name ``*`` may write the first form, and must not match the second form."""
+        if self._has_one_key:
+            return f"{self._marker_prefix}.{self._host.name}.checkpoint"
+        return f"{self._marker_prefix}.{bucket_name(self._host.name)}.{partition}"
 
     async def _check_home(self, site: str) -> None:
         """Record the home at the hub. Later starts find the bucket in use, and need no uplink."""
@@ -216,12 +227,12 @@ class EntityStore:
 
     def enlarge_command(self) -> str:
         """Return the command that enlarges the bucket."""
-        return self._bus.subjects.command(f"cluster --max-bytes {bucket_name(self._host.name)}=SIZE")
+        return self._bus.subjects.command(f"cluster --max-bytes {self.bucket_name}=SIZE")
 
     def full_error(self) -> StorageFull:
         """Return the error of a full bucket."""
         return StorageFull(
-            f"the bucket {bucket_name(self._host.name)!r} is full, so no state can grow, no receipt can be stored, and "
+            f"the bucket {self.bucket_name!r} is full, so no state can grow, no receipt can be stored, and "
             "the events that need room wait in the log. Delete keys, or enlarge the bucket with "
             f"`{self.enlarge_command()}`. A lower keep_receipts_s frees room once the existing receipts have expired."
         )
@@ -230,14 +241,14 @@ class EntityStore:
         """Return the last marker of each partition."""
         if self.streams.place is not None and self._marker_stream == self.streams.log:  # The server has become a hub.
             await self._prepare_log()
-        subjects = [f"{self._marker_prefix}{number}" for number in partitions]
+        subjects = [self._marker_subject(number) for number in partitions]
         return (await read_current(self.transport, self._marker_stream, subjects)).messages
 
     async def entities_in_log(self) -> list[str]:
         """Return the names of the entities that have markers."""
-        pattern = self._marker_prefix.rsplit(".", 2)[0] + ".*.*"
-        subjects = await self.transport.subjects(self._marker_stream, pattern)
-        return sorted({each.split(".")[-2].removeprefix(bucket_name("")) for each in subjects})
+        subjects = await self.transport.subjects(self._marker_stream, f"{self._marker_prefix}.*.*")
+        owners = (each.rsplit(".", 2)[1:] for each in subjects)
+        return sorted({name.removeprefix(bucket_name("")) for name, partition in owners if partition.isdecimal()})
 
     async def send(self, events: Sequence[OutgoingEvent], markers: Mapping[int, tuple[bytes, int]]) -> list[int]:
         """Store events and markers atomically, and return the sequence numbers of the markers.
@@ -251,7 +262,7 @@ class EntityStore:
             Append(subject=each.subject, body=body) for each, body in zip(events, bodies, strict=True)
         ]
         for number, (body, expected) in markers.items():
-            writes.append(Write(subject=f"{self._marker_prefix}{number}", body=body, expected=expected))
+            writes.append(Write(subject=self._marker_subject(number), body=body, expected=expected))
         stored = await self.transport.store_all(writes, message_id=self.bucket.new_id())
         return [each.sequence for each in stored[len(events) :]]
 

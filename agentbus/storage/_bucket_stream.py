@@ -31,6 +31,9 @@ class BlindPut(Put):
 class BucketStream:
     """The stream of one bucket. Implements `Backend`.
 
+    Args:
+        prefix: Precedes every key in the stream.
+
     Attributes:
         name: The name of the stream.
         reserve: The room that is kept for deletions and leases.
@@ -39,12 +42,14 @@ class BucketStream:
     remembers_ids_s = 100.0
     """The stream's duplicate window is 120 s. The rest is left for a message that is delayed on its way."""
 
-    def __init__(self, transport: Transport, bucket: str, timeout_s: float, new_id: Callable[[], str]) -> None:
+    def __init__(
+        self, transport: Transport, bucket: str, timeout_s: float, new_id: Callable[[], str], prefix: str = ""
+    ) -> None:
         self.name = f"KV_{bucket}"
         self.timeout_s = timeout_s
         self.reserve = BucketReserve(transport, self.name, self._last_entry, self._count_refusal)
         self._transport = transport
-        self._prefix = f"$KV.{bucket}."
+        self._prefix = f"$KV.{bucket}.{prefix}"
         self._new_id = new_id
         self._loop: asyncio.AbstractEventLoop | None = None  # looking it up costs a system call
 

@@ -44,7 +44,7 @@ def cutover_after(cutovers: Iterable[EntityCutover], sequence: int, time_s: floa
 
 def settled_position(partitions: Sequence[EntityPartition]) -> int:
     """Return the sequence number up to which all keys have finished their events."""
-    if len(partitions) < PARTITIONS:
+    if len(partitions) < PARTITIONS and not any(each.is_only for each in partitions):
         return 0
     waiting = (key.first - 1 for each in partitions for key in each.open if key.first)
     return min((*waiting, *(each.position for each in partitions)))

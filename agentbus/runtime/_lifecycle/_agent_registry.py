@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, TypeGuard, TypeVar, cast
 
 from ..._concurrency._tasks import OwnedTasks
 from ..._support._subjects import check_name, node_of
-from ...agents._agent import Agent, default_name_of, has_checkpoints, is_hosted, is_singleton, renew
+from ...agents._agent import Agent, default_name_of, is_hosted, is_singleton, renew
 from ...agents._instance_behaviors import definition_of
 from ...agents._supervision import Supervision
 from ...approvals import ApprovalDesk
@@ -32,7 +32,6 @@ from ._agent_statistics import StatisticsSources
 from ._draining import EVENTS_S, StopListeners, begin_stops, finish_handlers, report_unfinished, wait_for_successors
 from ._duplicate_agent_detection import left_behind
 from ._exclusive_runner import ExclusiveRunner
-from ._handover_runner import HandoverRunner
 from ._nested_calls import finish_with_nested_calls
 from ._singleton_runner import SingletonRunner
 from ._start_order import StartOrder
@@ -189,8 +188,7 @@ class AgentRegistry:
                 await outages.run(cell.node_started)
 
     def _new_runner(self, agent: Agent, name: str, supervision: Supervision | None) -> AgentRunner:
-        ordinary = HandoverRunner if has_checkpoints(agent) else AgentRunner
-        runner = agent.__agentbus_runner__ or (SingletonRunner if is_singleton(agent) else ordinary)
+        runner = agent.__agentbus_runner__ or (SingletonRunner if is_singleton(agent) else AgentRunner)
         self.cells[name] = runner(self._node, self._node.port.named(name), agent, supervision)
         return self.cells[name]
 

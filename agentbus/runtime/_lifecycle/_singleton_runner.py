@@ -1,12 +1,12 @@
 """The state machine of an agent with ``singleton = True``, which runs on only one node at a time.
 
 Every node that hosts the agent is a candidate for a lease, and is in the state "standby". The holder of the lease runs
-the agent for one *term*. A term ends when the lease is lost, another process has saved the agent's checkpoint, the
+the agent for one *term*. A term ends when the lease is lost, another process has taken over the agent's state, the
 agent is quarantined, the node's clock is wrong, or supervision restarts it. Each term has a new instance, and a new
 fencing token.
 
-A term ends in this order: the subscriptions end, the handlers are cancelled, `@on_stop` saves the last checkpoint, and
-the lease is released. The next holder therefore finds that checkpoint.
+A term ends in this order: the subscriptions end, the handlers are cancelled, `@on_stop` runs, and the lease is
+released. `entities._singletons._runner` adds the state of an agent that has one.
 """
 
 from __future__ import annotations
@@ -14,25 +14,24 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from math import inf
-from typing import Any, TypeVar
+
+from google.protobuf.message import Message
 
 from ... import _upward as upward
 from ..._support._failure_classification import classify
 from ...agents._agent import Agent, mark_hosted
 from ...agents._agent_and_node_views import NodeView
-from ...agents._behavior_specs import EverySpec
+from ...agents._behavior_specs import EverySpec, OnSpec, RpcSpec
 from ...agents._handler_context import Context
+from ...agents._middleware import Handler
 from ...agents._supervision import Supervision
 from ...errors import AgentStopped, ConfigurationError, error_text
-from ...messaging._encoding._serialization import HandoverStatus
 from ...messaging._ports._sending_port import Port
 from .._behaviors._background_tasks import PeriodicTask
 from .._behaviors._mistake_warnings import is_built_in
 from .._singletons._catch_up import CatchUp
 from ._dispatcher import WorkKind
 from ._exclusive_runner import ExclusiveRunner
-
-T = TypeVar("T")
 
 RETRY_S = 1.0
 """The shortest pause after a term that could not start, in seconds. A standby takes the lease during the pause."""
@@ -77,13 +76,13 @@ class SingletonRunner(ExclusiveRunner):
     def fencing_token(self) -> int | None:
         return self._token
 
-    def guarded(self, behavior: Callable[..., Awaitable[T]]) -> Callable[..., Awaitable[T]]:
+    def guarded(self, handler: Handler, spec: OnSpec | RpcSpec) -> Handler:
         lease = self._lease
 
-        async def while_held(*args: Any) -> T:
+        async def while_held(message: Message, ctx: Context) -> Message | None:
             if not lease.confirmed:
                 await lease.wait_until_confirmed()  # The end of the term cancels this wait.
-            return await behavior(*args)
+            return await handler(message, ctx)
 
         return while_held
 
@@ -106,8 +105,6 @@ class SingletonRunner(ExclusiveRunner):
                 "ctx.caught_up() cannot wait in a hook or in a durable @on method, because the durable events are "
                 "handled only after that method returns. Call it in a request handler."
             )
-        if self._hook_access is not None and self._hook_access.in_use and self.durable_workers:
-            self._save_early()  # No durable event is handled before that save.
         await self._catch_up.wait()
         while not self._lease.confirmed:
             await self._lease.wait_until_confirmed()
@@ -126,14 +123,13 @@ class SingletonRunner(ExclusiveRunner):
             free = await self._lease.open()
             self._still_starting()
             self._offer_to_stand_by(True)
-            if free:
+            may_hold = await self._check_release(has_lease=free)
+            self._still_starting()
+            if free and may_hold:
                 await self._start_term()
             else:
-                if self._handover is not None:
-                    await self._handover.release.check_beside_running_copy()
-                    self._still_starting()
                 self._become("standby")
-                self._transition(self._next_term(0.0), "stand by")
+                self._transition(self._next_term(0.0, may_hold=may_hold), "stand by")
         except BaseException:
             await self._start_failed()
             raise
@@ -144,38 +140,41 @@ class SingletonRunner(ExclusiveRunner):
         self._token = self._lease.token
         for worker in self.workers.values():
             worker.reset()
-        await self._replace_ordinary_copy()
+        await self._begin_term()
+        self._still_starting()
         await self._bring_up(rebuild=rebuild)
-        timers = [spec for spec in self.behaviors.every if not is_built_in(self, spec)]
-        self._schedule = upward.SingletonSchedule(Context(self), self._lease.bucket, timers)
-        await self._schedule.load()
         await self._lease.started()
         self._still_starting()
         await self._subscribe()
-        sources = dict.fromkeys(worker.source for worker in self.durable_workers if worker.source is not None)
-        self._catch_up = CatchUp(list(sources), self.port.bus, lambda: self.connections, self.log, self.task_failed)
-        if timers:
-            self._catch_up.use()
         self._failing_until_s = -inf
         self._run()
         self.log.info("this node runs the singleton", fencing_token=self._token)
         if self._lease.token != self._token or not self._lease.eligible:
             self._end_term("the lease ended while the agent was starting")
 
-    async def _replace_ordinary_copy(self) -> None:
-        """The previous release may run the agent without `singleton`, and so without the lease."""
-        if self._handover is None:
-            return
-        if not await self._handover.release.follows_singleton():
-            await self._handover.take_over(self._policy.start_s)
-        self._still_starting()
-        self._handover.listen()
+    async def _check_release(self, *, has_lease: bool) -> bool:
+        """Returns whether this release may run the agent now. Raises `ReleaseRefused` if it never may."""
+        return True
 
-    def _handover_status(self, take_over: bool) -> HandoverStatus.State:
-        # A holder never hands over, and an earlier holder is fenced without waiting for it.
-        if take_over and self.state != "stopping":
-            return HandoverStatus.STATE_UNSPECIFIED
-        return super()._handover_status(take_over)
+    async def _wait_for_release(self) -> None:
+        """Waits without the lease until `_check_release` may have changed its result."""
+
+    async def _begin_term(self) -> None:
+        """Called with the lease, before the start hooks."""
+
+    async def _subscribe(self) -> None:
+        await self._begin_work(super()._subscribe)
+
+    async def _begin_work(self, subscribe: Callable[[], Awaitable[None]]) -> None:
+        timers = [spec for spec in self.behaviors.every if not is_built_in(self, spec)]
+        self._schedule = upward.SingletonSchedule(Context(self), self._lease.bucket, timers)
+        await self._schedule.load()
+        self._still_starting()
+        await subscribe()
+        sources = dict.fromkeys(worker.source for worker in self.durable_workers if worker.source is not None)
+        self._catch_up = CatchUp(list(sources), self.port.bus, lambda: self.connections, self.log, self.task_failed)
+        if timers:
+            self._catch_up.use()
 
     def _ticker(
         self, spec: EverySpec, act: Callable[[Context], Awaitable[None]], elapsed_s: float = 0.0
@@ -190,13 +189,19 @@ class SingletonRunner(ExclusiveRunner):
 
         return super()._ticker(spec, record_and_act, schedule.elapsed_s(spec.name))
 
-    async def _next_term(self, delay_s: float) -> None:
+    async def _next_term(self, delay_s: float, *, may_hold: bool = True) -> None:
         """Stands by until this node holds the lease and the agent has started."""
         while True:
             await asyncio.sleep(delay_s)
             self.lost_task = False  # A standby needs no task of the previous term.
+            if not may_hold:
+                await self._lease.release()
+                await self._wait_for_release()
             await self._lease.acquire()
             try:
+                if not (may_hold := await self._check_release(has_lease=True)):
+                    delay_s = 0.0
+                    continue
                 await self._start_term()
                 return
             except _StartFailed as failed:
@@ -237,7 +242,7 @@ class SingletonRunner(ExclusiveRunner):
         super()._interrupt()
 
     def superseded(self) -> None:
-        self._end_term("another process has saved its checkpoint")
+        self._end_term("another process has taken over its state")
 
     async def accept(self, work: WorkKind, *, quarantined: bool) -> None:
         """Gives up the lease in quarantine. Otherwise all work is accepted, because no other copy runs."""
@@ -287,13 +292,16 @@ class SingletonRunner(ExclusiveRunner):
     async def _run_stop_hooks(self) -> None:
         self._end_catch_up()
         await super()._run_stop_hooks()
-        self._end_handover()
+        await self._end_work()
         self._token = None
         if self.state == "restarting":
             await self._lease.release()
         else:
             self._offer_to_stand_by(False)
             await self._lease.close()
+
+    async def _end_work(self) -> None:
+        """Called after the stop hooks, before the lease is released."""
 
     def _end_catch_up(self) -> None:
         if self._catch_up is not None:

@@ -388,6 +388,6 @@ def in_parts(method: Callable[[Any, Context], Any]) -> Handler:
             raise HandlerFailed(
                 "a middleware replaced the context. Pass on the context that it receives.", error_type="TypeError"
             )
-        return await ctx.speech.give(outcome)
+        return await ctx.speech.give(ctx.speech.host.replies(outcome))
 
     return handler

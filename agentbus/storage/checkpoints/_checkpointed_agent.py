@@ -1,42 +1,37 @@
-"""Restores an agent's state before its first message, and saves it periodically and when the agent stops.
-
-A state belongs to an agent name in a realm. An agent that starts under that name, on any node, continues from the
-newest checkpoint and at once saves it again, unconverted. If two agents with one name run, only the one that started
-last can save, or the first to save if the name had no checkpoint. The other agent stops working when its next save or
-`runtime._singletons._ownership_check` detects this. `runtime._singletons._unsaved_events` ties the agent's durable
-events to its saves.
-
-After three crashes in a row, a singleton records each delivery attempt, so that an event that crashes the process
-becomes a dead letter after five more crashes. If you set `max_deliver`, the event becomes a dead letter after that many
-crashes.
-"""
+"""The base class of agents that keep their state in their own attributes. `entities._singletons` runs them."""
 
 from __future__ import annotations
 
-import asyncio
 import inspect
-from functools import partial
-from typing import Any, ClassVar, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Any, ClassVar, Protocol, cast, runtime_checkable
 
 from google.protobuf.message import Message
 
+from ... import _upward as upward
 from ..._support._storage_defaults import REPLICAS, default
-from ...agents._agent import Agent, is_singleton
+from ...agents._agent import Agent
 from ...agents._decorators import every, on_start, on_stop
-from ...agents._handler_context import Context, bus_of, host_of
-from ...errors import AgentBusError, CheckpointInvalid, Conflict, NotConnected, StorageFailed
+from ...agents._handler_context import Context, host_of
+from ...errors import CheckpointInvalid, StorageFull
+from ...messaging._bus import Bus
+from ...messaging._sites._site_placement import site_of
 from ...runtime._lifecycle._lifecycle_hooks import last_save
-from ...runtime._singletons._ownership_check import OwnershipCheck
-from ...runtime._singletons._stream_position import Progress
-from ...runtime._singletons._unsaved_events import PositionedEvents, UnsavedEvents
-from .._declarations import discard_hint
-from ._agent_checkpoints import AgentCheckpoints
-from ._codec import ReleaseLineage
-from ._release import CheckpointRelease
-from ._unsaved_requests import UnsavedRequests
+from .._key_value_bucket import Bucket
 
 TICK_S = 1.0
 """Seconds between two checks whether a save is due."""
+
+
+class AttributeObserver(Protocol):
+    """Performs the accesses to the attributes of a running agent."""
+
+    def read(self, name: str) -> Any: ...
+
+    def write(self, name: str, value: object) -> None: ...
+
+
+OBSERVERS: dict[int, AttributeObserver] = {}
+"""The observer of each hosted agent, by the agent's `id`. A snapshot may contain all attributes of the agent itself."""
 
 
 @runtime_checkable
@@ -55,74 +50,67 @@ class Checkpointed(Protocol):
 class CheckpointedAgent(Agent):
     """An agent whose state survives restarts. Subclasses implement `snapshot` and `restore`.
 
-    See docs/guides/storage.md for the guarantees, and docs/guides/changing-checkpoints.md for new releases.
+    See docs/guides/singletons.md. One copy holds a lease and runs the agent, and the other copies stand by. Unless the
+    class is a `singleton`, each site has its own state and its own holder.
 
-    A starting copy lets the running copy with its name save and stop, and the earlier copy then stays idle. If the
-    earlier copy does not answer for 3 s, its next save gets `Conflict`, and it releases its unsaved events. Before each
-    handler or timer, an agent checks for a newer copy if it has reconnected or its last check is over 2 s old. A
-    connected agent continues if the bucket does not answer for 3 s.
+    Each handler, job and timer is a transaction, as in an `Entity`. Its changes to the state, its events and its
+    position in the log commit together, before its reply is sent. An exception or a cancellation rolls the state back.
+    Transactions run one at a time, in the order of the log, whatever their durable names are.
 
-    If neither copy has saved a checkpoint yet, the copy that saves first stays active. If the active copy stops, the
-    idle copy continues after about 12 s, unless the active copy has changed `checkpoint_version` or the durable
-    handlers. The idle copy is restarted, so its ``@on_stop`` has run, and its constructor runs again.
+    The state consists of the attributes that `snapshot` and `restore` use. A rollback calls `restore` after resetting
+    those attributes, and may call the constructor again to get their initial values. All other attributes keep their
+    values. Reach the state through ``self``, because a rollback replaces its objects.
 
-    A state with a newer `checkpoint_version` prevents the start, unless you implement `downgrade_checkpoint`. If the
-    bucket has no room to keep the other version's last checkpoint, the agent logs a warning and starts without keeping
-    it.
+    A ``read_only=True`` method, a streaming reply and a durable turn run beside the transactions, and see the committed
+    state. They fail with `ConfigurationError` if they change it. If the snapshot exceeds 4 KiB, a read-only method is
+    checked for changes within an object only in its first call after each commit.
 
-    A converted state is saved after all agents of the node have started, and the agent's messages wait until then. So
-    that the start cannot block, requests from start hooks are handled at once, and durable events are handled after 30
-    s. The state is saved early only if a start hook sends a durable request, a request that calls `ctx.caught_up()`, or
-    a request through a third agent. If the node then fails to start, restore the kept checkpoint. A release with the
-    same version and durable names handles messages at once, and keeps those changes even if its node fails to start.
+    A change by a hook or a background task is saved with the next transaction, or after `checkpoint_every_s`. If such
+    a task and a failing handler have changed the same attribute, or both have changed mutable objects, a rollback
+    cannot separate their changes. The agent then logs an error, and restarts from its last commit.
 
-    A new durable handler starts with the oldest stored event, unless it continues from another handler:
+    If the snapshot exceeds 4 KiB, consecutive durable events share one snapshot. When a handler fails, the events since
+    the last commit therefore run again, with the same idempotency keys. The snapshot may have up to 32 MiB.
 
-    * It continues from a handler that the same release removes, if that handler received some of the same events. If
-      there are several such handlers, the one with the same method name counts. Without that name, the release is
-      refused.
-    * It continues from a handler that an earlier release has removed, if the durable name or the method name is equal.
-    * Events that the old handler may have started keep their idempotency keys, and their messages keep their ids. This
-      holds for the last 32 replaced handlers, and also if you add or remove ``singleton = True``.
-    * If two new handlers with overlapping topics replace one handler, only one of them takes over the ids. agentbus
-      prefers the handler with the same method name.
-    * The ids are recorded with the release's first checkpoint. If the release takes over 30 s to start and then fails,
-      the events that it has handled are repeated with different idempotency keys.
-
-    These rules apply to a singleton (see docs/guides/singletons.md):
-
-    * It reads all events for its durable names, and does not share them with other agents.
-    * An event that crashes the process becomes a dead letter after at most eight crashes, or after `max_deliver`
-      crashes if you set that option. If the holder dies between writing a dead letter and its checkpoint, the event is
-      handled again.
-    * If a stop, a restart or a quarantine cancels a durable handler, the final save is skipped. The singleton logs an
-      error whose field ``lost_requests`` counts the requests that it has confirmed since the previous checkpoint,
-      including requests that changed nothing. If there were no such requests, it logs a warning.
+    A converted state is committed after all agents of the node have started, and the agent's messages wait until then.
+    The wait ends early if the node itself causes a request to the agent, or after 30 s.
 
     Attributes:
         checkpoint_bucket: The bucket, by default the shared `checkpoints`.
-        checkpoint_every_s: Seconds between saves, at least 1, and 5 by default. An unchanged state is saved only after
-            durable events. Many unsaved events cause an earlier save.
+        checkpoint_every_s: Seconds between two checks for changes that were made outside the handlers, at least 1, and
+            5 by default.
         checkpoint_version: The version of the state format.
         checkpoint_replicas: The bucket's replicas, by default up to three.
         checkpoint_bucket_bytes: The bucket's size, 256 MiB by default. It must hold two copies of each agent's largest
-            state, a third copy during a save, and the checkpoints kept from other versions.
+            state, the receipts, and the checkpoints kept from other versions. Unless you set a size, it grows.
+        keep_receipts_s: As for `Entity`.
     """
 
-    __agentbus_singleton__ = "each copy would overwrite the checkpoints of the others"
     __agentbus_checkpoints__ = True
     checkpoint_bucket: ClassVar[str] = "checkpoints"
     checkpoint_every_s: ClassVar[float] = 5.0
     checkpoint_version: ClassVar[int] = 1
     checkpoint_replicas: ClassVar[int] = REPLICAS
     checkpoint_bucket_bytes: ClassVar[int] = default(256 << 20)
+    keep_receipts_s: ClassVar[float] = 86400.0
 
-    __checkpoints: AgentCheckpoints | None = None
-    __unsaved: UnsavedEvents | None = None
-    __requests: UnsavedRequests
-    __saved: bytes | None = None
-    __saved_at: float = 0.0
-    __reconnects: int = 0
+    __checked_s = 0.0
+
+    def __init_subclass__(cls, **kwargs: Any) -> None:
+        super().__init_subclass__(**kwargs)
+        upward.give_one_key(cls)
+
+    if not TYPE_CHECKING:  # Type checkers would accept any attribute.
+
+        def __getattribute__(self, name):
+            observer = OBSERVERS.get(id(self))
+            return super().__getattribute__(name) if observer is None else observer.read(name)
+
+        def __setattr__(self, name, value):
+            if (observer := OBSERVERS.get(id(self))) is None:
+                super().__setattr__(name, value)
+            else:
+                observer.write(name, value)
 
     def snapshot(self) -> bytes | Message:
         """See `Checkpointed.snapshot`."""
@@ -159,152 +147,63 @@ class CheckpointedAgent(Agent):
 
     @on_start
     async def restore_checkpoint(self, ctx: Context) -> None:
-        """Restores the newest checkpoint, if there is one. Raises `CheckpointInvalid`, `StorageFailed`."""
-        release = CheckpointRelease(host_of(ctx))
-        bucket = await release.open_bucket()
-        await release.check_for_later_entity(bucket)
-        self.__checkpoints = AgentCheckpoints(
-            bucket,
-            ctx,
-            version=self.checkpoint_version,
-            upgrade=self.upgrade_checkpoint,
-            downgrade=self.downgrade_checkpoint,
-        )
-        self.__saved_at, self.__reconnects = ctx.now(), _reconnects(ctx)
-        try:
-            found = await self.__checkpoints.claim(ctx.me)
-        except CheckpointInvalid as error:
-            if hint := discard_hint(ctx.transport.url):
-                raise CheckpointInvalid(f"{error}.{hint}", reasons=error.reasons) from None
-            raise
-        loaded = self.__checkpoints.loaded
-        lineage, moved = await release.continue_from(loaded, has_state=found is not None)
-        if found is not None:
-            self.restore(found.state)
-            same_release = loaded is not None and loaded.lineage.history == lineage.history
-            self.__saved = found.state if same_release and not self.__checkpoints.other_versions else None
-            ctx.log.info("checkpoint restored", number=found.number, size=len(found.state))
-        elif self.__checkpoints.other_versions:
-            version = self.__checkpoints.other_versions[-1].head.version
-            method = "upgrade_checkpoint" if version < self.checkpoint_version else "downgrade_checkpoint"
-            bucket_option = "" if self.checkpoint_bucket == "checkpoints" else f" --bucket {self.checkpoint_bucket}"
-            command = bus_of(ctx).subjects.command(f"checkpoint restore {ctx.me} v{version}{bucket_option}")
-            ctx.log.warning(
-                f"{method} returned None for version {version}, so the agent starts without its state",
-                remedy=f"if this is a mistake, stop the agent, correct the method, and run `{command}`",
-            )
-        self.__track_events(ctx, self.__checkpoints, lineage, moved=moved)
-
-    def __track_events(
-        self, ctx: Context, checkpoints: AgentCheckpoints, lineage: ReleaseLineage, *, moved: bool
-    ) -> None:
-        host = host_of(ctx)
-        self.__requests = UnsavedRequests(host)
-        save = partial(self.save_checkpoint, ctx)
-        if is_singleton(self):
-            crashes = (checkpoints.progress_of(ctx.me) or Progress()).crashes
-            checkpoints.set_lineage(ctx.me, ReleaseLineage(lineage.history, seeds=lineage.seeds))
-            self.__unsaved = PositionedEvents(host, save, Progress(crashes, lineage.inherited))
-        else:
-            checkpoints.set_lineage(ctx.me, lineage)
-            self.__unsaved = UnsavedEvents(host, save)
-            self.__unsaved.inherited = lineage.inherited
-            self.__unsaved.declarations = lineage.history
-            self.__unsaved.ownership = OwnershipCheck(
-                ctx.transport, lambda: host.connections, partial(self.__check_ownership, ctx, checkpoints)
-            )
-        self.__unsaved.former_seeds = lineage.seeds
-        self.__unsaved.converted = moved or bool(checkpoints.other_versions)
-        self.__unsaved.next_save_s = bus_of(ctx).loop.time() + self.checkpoint_every_s
-        host.unsaved = self.__unsaved
-
-    async def __check_ownership(self, ctx: Context, checkpoints: AgentCheckpoints, confirmed: bool) -> None:
-        if await checkpoints.is_superseded(ctx.me, confirmed=confirmed):
-            self.__give_way(ctx)
-
-    def __give_way(self, ctx: Context) -> None:
-        if self.__unsaved is not None and not self.__unsaved.closed:
-            host_of(ctx).superseded()
-            self.__unsaved.close()
+        """Restores the stored state, if there is one. Raises `CheckpointInvalid`."""
+        _runner(ctx).restore_checkpoint()
+        self.__checked_s = ctx.now()
 
     @every(TICK_S)
     async def save_when_due(self, ctx: Context) -> None:
-        """Save if a save is due. If the store is unavailable, try again at the next tick."""
-        early = self.__unsaved is not None and self.__unsaved.due
-        if not early and ctx.now() - self.__saved_at < self.checkpoint_every_s:
-            return
-        try:
-            await self.save_checkpoint(ctx)
-        except Conflict:
-            raise
-        except AgentBusError as error:  # Supervision would treat this as a refusal, which is not logged as an error.
-            log = ctx.log.warning if isinstance(error, StorageFailed | NotConnected) else ctx.log.error
-            log("checkpoint not saved", error=str(error))
-            if self.__unsaved is not None:
-                self.__unsaved.save_error = str(error)
+        """Saves the changes that were made outside the handlers. A running handler saves them itself."""
+        if ctx.now() - self.__checked_s >= self.checkpoint_every_s and _runner(ctx).can_save:
+            self.__checked_s = ctx.now()
+            try:
+                await self.save_checkpoint(ctx)
+            except StorageFull as error:  # Supervision would treat this as a refusal, which is not logged as an error.
+                ctx.log.error("checkpoint not saved", error=str(error))
 
     @on_stop
     @last_save
     async def save_at_the_end(self, ctx: Context) -> None:
-        """Save one last time, within 15 s or the node's `drain_s`. Raises the errors of `save_checkpoint`."""
-        if self.__unsaved is not None and self.__unsaved.closed:
-            return
-        if isinstance(self.__unsaved, PositionedEvents) and self.__unsaved.torn:
-            # The state is opaque, so the cancelled handler's partial changes cannot be separated from other changes.
-            self.__requests.report_loss()
-            return
-        if self.__checkpoints and self.__unsaved and (handled := self.__unsaved.handled_around_gaps()):
-            self.__checkpoints.set_handled(ctx.me, handled)
-            self.__saved = None
-        try:
+        """Saves those changes one last time, within 15 s or the node's `drain_s`."""
+        if _runner(ctx).can_save:
             await self.save_checkpoint(ctx)
-        except (StorageFailed, NotConnected, asyncio.CancelledError):
-            ctx.log.error("the last checkpoint was not saved, so the changes since the previous one may be lost")
-            raise
 
     async def save_checkpoint(self, ctx: Context) -> None:
-        """Save now if the state has changed or the node has reconnected since the last save.
+        """Commit now. A handler needs this only if a later exception must not undo its changes so far.
 
-        A singleton first waits for its running durable handlers. If the caller is such a handler, the checkpoint counts
-        the handler's event as done, and the event is not retried even if the handler raises an exception afterwards.
-        Each save of a singleton can delay new durable handlers while it waits. A long handler postpones the checkpoint.
+        In a handler, the commit includes the events that the handler has published. Its message then counts as handled,
+        and is not retried even if the handler fails afterwards. If several methods handle one event, only the call in
+        the last method commits.
 
-        A converted state is saved only once the node has started. Until then, the call returns at once in `@on_start`
-        and in the requests that a start hook sends. After a failed start, this method does nothing.
+        In a hook or a background task, the call first waits for the running handler. It returns at once while a
+        converted state waits for the start of the node.
 
         Raises:
-            Conflict: A later copy has saved, so this agent stops working. The error is retryable for a caller.
-            StorageFailed: The write was not acknowledged in time, or a singleton has waited 30 s for its handlers.
+            Conflict: Another copy has taken over. The error is retryable for a caller.
+            StorageFull: The bucket has no room for the state.
+            ConfigurationError: The caller is a read-only method, a streaming reply or a durable turn.
         """
-        checkpoints, unsaved = self.__checkpoints, self.__unsaved
-        if checkpoints is None or unsaved is None:  # the agent has not started
-            return
-        if await unsaved.postpones_save():
-            return
-        try:
-            async with unsaved.commit() as must_write:
-                state, progress = _serialize(self.snapshot(), type(self)), unsaved.progress()
-                requests = self.__requests.in_snapshot()
-                reconnects = _reconnects(ctx)  # the broker may have been restored from a backup meanwhile
-                saved = self.__saved, checkpoints.progress_of(ctx.me), self.__reconnects
-                if must_write or (state, progress, reconnects) != saved:
-                    self.__saved = None  # a save that fails may still replace the saved state
-                    if reconnects != self.__reconnects:
-                        checkpoints.distrust_chunks(ctx.me)
-                    checkpoints.set_progress(ctx.me, progress)
-                    await bus_of(ctx).track_write(checkpoints.save(ctx.me, state))
-                    self.__saved, self.__reconnects = state, reconnects
-                self.__requests.saved = requests
-        except Conflict as conflict:
-            self.__give_way(ctx)
-            conflict.retryable = True  # The handler's change was not saved, and the later copy can repeat the call.
-            raise
-        self.__saved_at = ctx.now()
-        unsaved.next_save_s = bus_of(ctx).loop.time() + self.checkpoint_every_s
-        unsaved.save_error = ""
+        await _runner(ctx).save_checkpoint()
 
 
-def _serialize(snapshot: Any, agent: type) -> bytes:
+def _runner(ctx: Context) -> upward.CheckpointRunner:
+    return cast("upward.CheckpointRunner", host_of(ctx))
+
+
+async def open_checkpoint_bucket(agent: CheckpointedAgent, bus: Bus) -> Bucket:
+    """Open the bucket of an agent's state, at the site of its node."""
+    return await Bucket.open(
+        bus.transport,
+        agent.checkpoint_bucket,
+        realm=bus.subjects.realm,
+        replicas=agent.checkpoint_replicas,
+        max_bytes=agent.checkpoint_bucket_bytes,
+        site=site_of(bus.transport),
+    )
+
+
+def serialize_snapshot(snapshot: Any, agent: type) -> bytes:
+    """Return the result of `snapshot` as bytes. Raises `TypeError`."""
     if isinstance(snapshot, bytes):
         return snapshot
     if hasattr(snapshot, "SerializeToString"):
@@ -316,8 +215,3 @@ def _serialize(snapshot: Any, agent: type) -> bytes:
         snapshot.close()
         remedy = "Declare it with `def` instead of `async def`."
     raise TypeError(f"{agent.__name__}.snapshot returned {type(snapshot).__name__}, which cannot be saved. {remedy}")
-
-
-def _reconnects(ctx: Context) -> int:
-    statistics = getattr(ctx.transport, "statistics", None)
-    return getattr(statistics(), "reconnects", 0) if statistics else 0

@@ -1,5 +1,7 @@
 """The lease that decides which node runs a singleton. It is the key ``NAME.lease`` in the bucket ``checkpoints``.
 
+A checkpointed agent that is no singleton has a lease too. That lease is beside its state, so each site has its own.
+
 A standby takes the lease when it is released, when it is stale, or when the broker reports that the holder's node has
 no connection. Membership does not end the lease, because a holder that membership has lost may still be working.
 
@@ -29,7 +31,7 @@ from typing import Any
 
 from ..._concurrency._tasks import cancel, spawn
 from ..._support._storage_defaults import STORAGE_S
-from ...agents._agent import Agent
+from ...agents._agent import Agent, has_transactions, is_singleton
 from ...agents._handler_context import Context, bus_of, host_of
 from ...agents._instance_behaviors import definition_of
 from ...errors import Closed, ConfigurationError, Conflict
@@ -37,7 +39,7 @@ from ...messaging._sites._site_placement import site_of
 from .._key_value_bucket import Bucket
 from .._store_access import check_writable, get_confirmed
 from .._store_interface import Entry
-from ..checkpoints import CheckpointedAgent
+from ..checkpoints._checkpointed_agent import CheckpointedAgent, open_checkpoint_bucket
 from ._codec import decode
 from ._leader_election import CONFIG, POLL_S, LeaderElection, bucket_needed_by, open_election_bucket
 from ._model import Holder
@@ -68,7 +70,7 @@ class SingletonLease:
     ) -> None:
         self._ctx = ctx
         self._bus = bus_of(ctx)
-        self._has_checkpoints = isinstance(agent, CheckpointedAgent)
+        self._agent = agent
         self._connections = connections
         self._ended = ended
         self._connection = connections(), self._bus.loop.time()  # the current connection, and when it was noticed
@@ -91,12 +93,17 @@ class SingletonLease:
             ConfigurationError: the agent's checkpoints are at another site.
         """
         ctx, bus, key = self._ctx, self._bus, f"{self._ctx.me}.lease"
-        with bucket_needed_by(f"agent {ctx.me!r} is a singleton, which"):
-            bucket = await open_election_bucket(ctx)
-            self._bucket = bucket
+        agent, site = self._agent, site_of(bus.transport)
+        if isinstance(agent, CheckpointedAgent) and not is_singleton(agent):
+            bucket = await open_checkpoint_bucket(agent, bus)
             await check_writable(bucket, key)
-            if self._has_checkpoints and (site := site_of(bus.transport)):
-                await _check_site(bucket, ctx.me, site)
+        else:
+            with bucket_needed_by(f"agent {ctx.me!r} is a singleton, which"):
+                bucket = await open_election_bucket(ctx)
+                await check_writable(bucket, key)
+                if site and has_transactions(agent):
+                    await _check_site(bucket, ctx.me, site)
+        self._bucket = bucket
         if self._closed:  # Nobody would end the tasks that start below.
             raise Closed(f"agent {ctx.me!r} was stopped before it had started")
         # A holder supersedes an earlier holder of the same name, which must only be an earlier run of this node.
@@ -239,6 +246,6 @@ async def _check_site(bucket: Bucket, name: str, site: str) -> None:
     entry = await get_confirmed(bucket, key)
     if entry is not None and entry.value != site.encode():
         raise ConfigurationError(
-            f"the checkpoints of the singleton {name!r} are at the site {entry.value.decode(errors='replace')!r}, but "
+            f"the state of the singleton {name!r} is at the site {entry.value.decode(errors='replace')!r}, but "
             f"this node is at {site!r}. Run all copies at one site, or give this agent another name."
         )

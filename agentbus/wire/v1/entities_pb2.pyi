@@ -62,7 +62,7 @@ class EntitySeries(_message.Message):
     def __init__(self, start_s: _Optional[float] = ..., every_s: _Optional[float] = ..., cron: _Optional[str] = ..., timezone: _Optional[str] = ..., id: _Optional[bytes] = ..., next_s: _Optional[float] = ..., counted_s: _Optional[float] = ...) -> None: ...
 
 class EntityPartition(_message.Message):
-    __slots__ = ("holder", "position", "time_s", "open", "commit", "outbox", "types", "restores", "epoch", "position_s", "oldest", "oldest_s", "handled_s", "outbox_chunks", "loose")
+    __slots__ = ("holder", "position", "time_s", "open", "commit", "outbox", "types", "restores", "epoch", "position_s", "oldest", "oldest_s", "handled_s", "outbox_chunks", "loose", "is_only", "ticks")
     class LooseEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -70,6 +70,13 @@ class EntityPartition(_message.Message):
         key: str
         value: int
         def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    class TicksEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: EntityTick
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[EntityTick, _Mapping]] = ...) -> None: ...
     HOLDER_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
     TIME_S_FIELD_NUMBER: _ClassVar[int]
@@ -85,6 +92,8 @@ class EntityPartition(_message.Message):
     HANDLED_S_FIELD_NUMBER: _ClassVar[int]
     OUTBOX_CHUNKS_FIELD_NUMBER: _ClassVar[int]
     LOOSE_FIELD_NUMBER: _ClassVar[int]
+    IS_ONLY_FIELD_NUMBER: _ClassVar[int]
+    TICKS_FIELD_NUMBER: _ClassVar[int]
     holder: str
     position: int
     time_s: float
@@ -100,7 +109,25 @@ class EntityPartition(_message.Message):
     handled_s: float
     outbox_chunks: EntityChunks
     loose: _containers.ScalarMap[str, int]
-    def __init__(self, holder: _Optional[str] = ..., position: _Optional[int] = ..., time_s: _Optional[float] = ..., open: _Optional[_Iterable[_Union[EntityOpenKey, _Mapping]]] = ..., commit: _Optional[int] = ..., outbox: _Optional[_Iterable[_Union[EntityEvent, _Mapping]]] = ..., types: _Optional[_Iterable[str]] = ..., restores: _Optional[_Iterable[float]] = ..., epoch: _Optional[int] = ..., position_s: _Optional[float] = ..., oldest: _Optional[int] = ..., oldest_s: _Optional[float] = ..., handled_s: _Optional[float] = ..., outbox_chunks: _Optional[_Union[EntityChunks, _Mapping]] = ..., loose: _Optional[_Mapping[str, int]] = ...) -> None: ...
+    is_only: bool
+    ticks: _containers.MessageMap[str, EntityTick]
+    def __init__(self, holder: _Optional[str] = ..., position: _Optional[int] = ..., time_s: _Optional[float] = ..., open: _Optional[_Iterable[_Union[EntityOpenKey, _Mapping]]] = ..., commit: _Optional[int] = ..., outbox: _Optional[_Iterable[_Union[EntityEvent, _Mapping]]] = ..., types: _Optional[_Iterable[str]] = ..., restores: _Optional[_Iterable[float]] = ..., epoch: _Optional[int] = ..., position_s: _Optional[float] = ..., oldest: _Optional[int] = ..., oldest_s: _Optional[float] = ..., handled_s: _Optional[float] = ..., outbox_chunks: _Optional[_Union[EntityChunks, _Mapping]] = ..., loose: _Optional[_Mapping[str, int]] = ..., is_only: bool = ..., ticks: _Optional[_Mapping[str, EntityTick]] = ...) -> None: ...
+
+class EntityTick(_message.Message):
+    __slots__ = ("id", "began_s", "attempts", "running")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    BEGAN_S_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+    RUNNING_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    began_s: float
+    attempts: int
+    running: bool
+    def __init__(self, id: _Optional[str] = ..., began_s: _Optional[float] = ..., attempts: _Optional[int] = ..., running: bool = ...) -> None: ...
+
+class AgentSnapshot(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
 
 class EntityOpenKey(_message.Message):
     __slots__ = ("key", "first", "last", "unverified", "attempted", "attempts", "charged", "first_attempt_s", "crashes", "running", "cancelled", "time_s", "sent")

@@ -1,0 +1,218 @@
+"""Runs a `CheckpointedAgent`, whose object holds the state of its key.
+
+A release that has converted the state must not commit it before its whole node has started, because the previous
+release could not continue if a later agent failed. Until then, the agent holds back its messages and timers. It stops
+doing so if the start may be waiting for the agent.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import AsyncIterator
+from typing import TypeVar
+
+from google.protobuf.message import Message
+
+from ..._concurrency._tasks import cancel, spawn
+from ..._support._variable_block import VariableBlock
+from ...agents._behavior_specs import RpcSpec
+from ...agents._handler_context import Context
+from ...agents._middleware import Handler
+from ...errors import ConfigurationError
+from ...runtime._behaviors._start_gate import StartGate
+from ...storage.checkpoints._checkpointed_agent import CheckpointedAgent
+from .._engine import MakeTransactions
+from .._machine import Lane
+from .._model import ONE_KEY
+from .._release_gate import POLL_S, SLOW_START_S
+from .._releases._declaration import EntityRelease
+from .._store import EntityStore
+from .._workers import KeyedRequestWorker, event_workers
+from ._checkpoint_release import checkpoint_release, converted_state, trial_refusal, version_refusal
+from ._committed_state import CommittedState
+from ._live_state import LiveState
+from ._runner import SingletonEntityRunner
+from ._service import SingletonService
+from ._snapshot_transactions import SnapshotTransaction, SnapshotTransactions
+from ._state_attributes import ACCESSOR, Redirected
+
+T = TypeVar("T")
+
+
+class CheckpointRunner(SingletonEntityRunner):
+    """Runs a checkpointed agent, whether or not it is a singleton."""
+
+    agent: CheckpointedAgent
+    _live: LiveState | None = None
+    _committed: CommittedState
+    _lane: Lane
+    _is_restored = False
+    _is_converted = False  # whether the object has a converted state that may not be committed yet
+    _conversion_gate: StartGate | None = None
+    _gate_watch: asyncio.Task[None] | None = None
+
+    @property
+    def _transactions(self) -> SnapshotTransactions:
+        assert isinstance(self.service.transactions, SnapshotTransactions)
+        return self.service.transactions
+
+    def _release(self) -> EntityRelease:
+        return checkpoint_release(self.agent, event_workers(self))
+
+    def _make_transactions(self) -> MakeTransactions:
+        return SnapshotTransactions
+
+    async def _open_store(self) -> EntityStore:
+        store = EntityStore(self, self._node.streams, self.agent.checkpoint_bucket)
+        await store.open(self.agent.checkpoint_bucket_bytes, self.agent.checkpoint_replicas)
+        return store
+
+    async def _check_state(self, service: SingletonService, *, has_lease: bool) -> None:
+        await super()._check_state(service, has_lease=has_lease)
+        version = await service.store.entries.version_of(ONE_KEY)
+        service.types.refuse(version_refusal(self.agent, version))
+        if not has_lease and version not in (0, self.agent.checkpoint_version):
+            service.types.refuse(trial_refusal(self.agent, await service.store.entries.read(ONE_KEY)))
+
+    # -- the instance ----------------------------------------------------------------------------------------------
+
+    def _bind(self) -> None:
+        self._forget_instance()
+        self._live = LiveState(self.agent, self._damaged)
+        self._committed = CommittedState(self._live)
+        super()._bind()
+
+    def _forget_instance(self) -> None:
+        self._is_restored = False
+        if self._live is not None:
+            self._live.attributes.close()
+
+    async def _begin_term(self) -> None:
+        await super()._begin_term()
+        self._lane = await self.service.pinned_lane()
+
+    def restore_checkpoint(self) -> None:
+        """Give the agent its stored state, after its lifespans have started. Raises `CheckpointInvalid`."""
+        assert self._live is not None
+        assert self._lane.entry is not None
+        entry = self._lane.entry
+        state = converted_state(self.agent, self.name, entry)
+        self._live.attributes.restore_first(state)
+        self._transactions.attach(
+            self._lane, self.service.scheduler.step, self._committed, self._live, self.agent.checkpoint_version
+        )
+        self._is_converted = entry.version not in (0, self.agent.checkpoint_version) and not self._has_started
+        self._is_restored = True
+        if state is not None:
+            self.log.info("checkpoint restored", size=len(state))
+        elif entry.size:
+            bucket = self.agent.checkpoint_bucket
+            option = "" if bucket == "checkpoints" else f" --bucket {bucket}"
+            command = self._node.subjects.command(f"checkpoint restore {self.name} v{entry.version}{option}")
+            self.log.warning(
+                f"the conversion returned None for version {entry.version}, so the agent starts without its state",
+                remedy=f"if this is a mistake, stop the agent, correct the method, and run `{command}`",
+            )
+
+    async def _bring_up(self, *, rebuild: bool) -> None:
+        await super()._bring_up(rebuild=rebuild)
+        assert self._live is not None
+        if not self._is_restored:  # The class has replaced the hook.
+            self.restore_checkpoint()
+        self._live.attributes.hooks_ended()
+        self._live.accept(self._live.snapshot())
+        self._committed.start(self._live.saved)
+        if self._is_converted and self.gate is None:  # An agent with a gate of its own holds its work back already.
+            self._conversion_gate = self.close_gate("waits for the other agents of its node", exempt="")
+            self._gate_watch = spawn(self._open_gate_if_needed(), f"{self.name}: wait for the node")
+
+    def _damaged(self, cause: str, remedy: str) -> None:
+        self.log.error("the agent restarts from its last commit", cause=cause, remedy=remedy)
+        self.port.bus.loop.call_soon(self._restart_if_damaged)
+
+    def _restart_if_damaged(self) -> None:
+        if self._live is not None and self._live.is_damaged:
+            self.restart((), lambda: False)
+
+    async def _end_work(self) -> None:
+        self._release_conversion()
+        await super()._end_work()
+        self._forget_instance()
+
+    def abort(self) -> None:
+        super().abort()
+        cancel(self._gate_watch)
+        self._forget_instance()
+
+    # -- a converted state -----------------------------------------------------------------------------------------
+
+    async def _open_gate_if_needed(self) -> None:
+        until_s = self.port.bus.loop.time() + SLOW_START_S
+        while self.port.bus.loop.time() < until_s and not self._has_local_request():  # noqa: ASYNC110
+            await asyncio.sleep(POLL_S)
+        self._gate_watch = None
+        self._release_conversion()
+
+    def _has_local_request(self) -> bool:
+        """Return whether a request that this node has sent or caused is waiting. It may come from a start hook."""
+        workers = [each for each in self.workers.values() if isinstance(each.spec, RpcSpec)]
+        waiting = [inbound for each in workers for inbound, _ in each.mailbox]
+        waiting += [one.inbound for each in workers if isinstance(each, KeyedRequestWorker) for one in each.open]
+        return any(each.started_in(self.epoch) for each in waiting)
+
+    def _release_conversion(self) -> None:
+        cancel(self._gate_watch)
+        self._is_converted = False
+        gate, self._conversion_gate = self._conversion_gate, None
+        if gate is not None:
+            gate.open()
+
+    async def node_started(self) -> None:
+        await super().node_started()
+        if self._is_converted:
+            self._release_conversion()
+            await self.save_checkpoint()
+
+    # -- work ------------------------------------------------------------------------------------------------------
+
+    def _in_transaction(self, handler: Handler, *, reader: str = "") -> Handler:
+        if reader:
+            return self._committed.reading(reader, handler)
+
+        async def change(message: Message, ctx: Context) -> Message | None:
+            with VariableBlock(ACCESSOR, self._transactions.live.transaction):
+                return await handler(message, ctx)
+
+        return change
+
+    def replies(self, generator: AsyncIterator[T]) -> AsyncIterator[T]:
+        return self._committed.replies(generator) if inspect.isasyncgen(generator) else generator
+
+    @property
+    def can_save(self) -> bool:
+        """Whether the object has a valid state, and no handler is changing it."""
+        live = self._live
+        return (
+            self._is_restored
+            and live is not None
+            and live.transaction is None
+            and not live.is_damaged
+            and bool(self.service.held)
+        )
+
+    async def save_checkpoint(self) -> None:
+        """See `CheckpointedAgent.save_checkpoint`."""
+        if not self._is_restored or self._is_converted:
+            return
+        accessor = ACCESSOR.get()
+        if isinstance(accessor, Redirected) and accessor.target is not None:
+            raise ConfigurationError(
+                "a read-only request, a streaming reply or a durable turn cannot change the state, so it has nothing "
+                "to save. Remove save_checkpoint, and change the state in the handler of a request."
+            )
+        transactions = self._transactions
+        if isinstance(accessor, SnapshotTransaction) and accessor is transactions.live.transaction:
+            await transactions.save_transaction(accessor)
+        else:
+            await transactions.save_outside()

@@ -1,0 +1,224 @@
+"""Shows a checkpointed agent's committed state to the code that runs beside its transactions.
+
+A read-only request, a streaming reply and a durable turn use the same `self` as any handler. The attributes of the
+state, however, come from a copy that `restore` has built from the last commit. A change to that copy would be lost, so
+it fails the work.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from contextlib import aclosing
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, TypeVar
+
+from google.protobuf.message import Message
+
+from ..._support._variable_block import VariableBlock
+from ...agents._handler_context import Context
+from ...agents._middleware import Handler
+from ...errors import ConfigurationError
+from ._live_state import SMALL_BYTES, LiveState
+from ._state_attributes import ACCESSOR, IMMUTABLE, Redirected, StateCopy
+
+T = TypeVar("T")
+
+_REQUEST_REMEDY = "Remove the change, or remove read_only=True."
+_STREAM_REMEDY = (
+    "A streaming reply or a durable turn is no transaction. Let it send a request to its own agent with "
+    "`await ctx.request(..., to=ctx.me)`, and change the state in the handler of that request."
+)
+
+
+@dataclass(slots=True)
+class _View:
+    """The copy of one committed state.
+
+    Attributes:
+        reference: The copy's own snapshot, from before any reader has had one of its mutable objects.
+        checked: The read-only methods that have left a large copy unchanged.
+    """
+
+    state: bytes
+    copy: StateCopy
+    reference: bytes | None = None
+    checked: set[str] = field(default_factory=set[str])
+
+
+class CommittedState:
+    """The committed state of one instance.
+
+    Attributes:
+        state: The last committed snapshot, or the state after the start hooks.
+    """
+
+    def __init__(self, live: LiveState) -> None:
+        self._live = live
+        self.attributes = live.attributes
+        self.state = b""
+        self._first_state: bytes | None = None  # None once `restore` has been observed with another state
+        self._view: _View | None = None
+
+    def start(self, state: bytes) -> None:
+        """Set the state after the start hooks."""
+        self.state = state
+        self._first_state = state
+
+    def view(self) -> _View:
+        """Return the current copy. Raises `ConfigurationError`, and the errors of `restore`."""
+        if self._first_state is not None and (current := self._live.snapshot()) != self._first_state:
+            self._build(current)  # An attribute that `restore` derives may be unused in an empty state.
+            self._first_state = None
+        if self._view is None or self._view.state is not self.state:
+            self._view = _View(self.state, self._build(self.state))
+        return self._view
+
+    def discard(self, view: _View) -> None:
+        """Let later readers get a new copy."""
+        if self._view is view:
+            self._view = None
+
+    def _build(self, state: bytes) -> StateCopy:
+        before: list[bytes] = []
+        copy = self.attributes.build(state, lambda: before.append(self._live.snapshot()))
+        if before and before[0] != (after := self._live.snapshot()) and after == self._live.snapshot():
+            cause = "restore changes an object that the agent's constructor does not create"
+            remedy = "create the objects of the state in the constructor or in restore"
+            self._live.damage(cause, remedy)
+            raise ConfigurationError(f"the committed state cannot be read, because {cause}. Please {remedy}.")
+        return copy
+
+    def reading(self, name: str, handler: Handler) -> Handler:
+        """Wrap the handler of the read-only method `name`."""
+
+        async def read(message: Message, ctx: Context) -> Message | None:
+            reader = _Reader(self, _REQUEST_REMEDY, name)
+            try:
+                return await reader.run(partial(handler, message, ctx))
+            finally:
+                reader.close()
+
+        return read
+
+    async def replies(self, generator: AsyncGenerator[T]) -> AsyncIterator[T]:
+        """Wrap a generator. Exceptions that are thrown in reach it at its own `yield`."""
+        reader = _Reader(self, _STREAM_REMEDY)
+        step: Callable[[], Awaitable[T]] = generator.__anext__
+        try:
+            async with aclosing(generator):
+                while True:
+                    try:
+                        chunk = await reader.run(step)
+                    except StopAsyncIteration:
+                        reader.check()
+                        return
+                    try:
+                        yield chunk
+                        step = generator.__anext__
+                    except GeneratorExit:
+                        raise
+                    except BaseException as thrown:
+                        step = partial(generator.athrow, thrown)
+        finally:
+            reader.close()
+
+
+class _Reader:
+    """Redirects the accesses of one piece of work.
+
+    Args:
+        method: The name of a read-only method. For a large state, only its first call after a commit is checked.
+    """
+
+    def __init__(self, committed: CommittedState, remedy: str, method: str = "") -> None:
+        self._committed = committed
+        self._attributes = committed.attributes
+        self._remedy = remedy
+        self._method = method
+        self._accessor = Redirected(self._attributes, self)
+        self._lent: _View | None = None  # the view whose mutable objects the work has had
+
+    async def run(self, work: Callable[[], Awaitable[T]]) -> T:
+        """Run a part of the work, and check that it has not changed the state."""
+        try:
+            with VariableBlock(ACCESSOR, self._accessor):
+                result = await work()
+        except StopAsyncIteration:
+            raise
+        except BaseException:
+            if self._lent is not None:  # The work may have changed the copy before it failed.
+                self._committed.discard(self._lent)
+            raise
+        self.check()
+        return result
+
+    def close(self) -> None:
+        """End the redirection, also for the tasks that the work has left behind."""
+        self._accessor.target = None
+
+    def read(self, name: str) -> Any:
+        agent = self._attributes.agent
+        with VariableBlock(ACCESSOR, None):
+            view = self._committed.view()
+            if name == "__dict__":
+                return {**vars(agent), **{each: view.copy.read(each) for each in self._attributes.names}}
+            if name not in self._attributes.names:
+                return object.__getattribute__(agent, name)
+            value = view.copy.read(name)
+            if type(value) not in IMMUTABLE:
+                self._lend(view)
+            return value
+
+    def write(self, name: str, value: object) -> None:
+        with VariableBlock(ACCESSOR, None):
+            self._committed.view()  # This completes the names.
+        if name in self._attributes.names:
+            raise self._error(f"self.{name}")
+        object.__setattr__(self._attributes.agent, name, value)
+
+    def _lend(self, view: _View) -> None:
+        if self._lent is not view:
+            self.check()
+            self._lent = view
+        if view.reference is None:
+            view.reference = self._snapshot_of(view)
+
+    def _snapshot_of(self, view: _View) -> bytes:
+        return self._attributes.run(
+            _ViewOnly(self._attributes.agent, self._attributes.names, view.copy), self._attributes.serialize
+        )
+
+    def check(self) -> None:
+        """Raise `ConfigurationError` if the work has changed an object of the copy."""
+        view = self._lent
+        if view is None or self._method in view.checked:
+            return
+        state = self._snapshot_of(view)
+        if state != view.reference and state == self._snapshot_of(view):  # A snapshot may contain the current time.
+            self._committed.discard(view)
+            self._lent = None
+            raise self._error("the state")
+        if self._method and len(state) > SMALL_BYTES:
+            view.checked.add(self._method)
+
+    def _error(self, what: str) -> ConfigurationError:
+        name = type(self._attributes.agent).__name__
+        return ConfigurationError(f"{name} may only read its state here, but has changed {what}. {self._remedy}")
+
+
+@dataclass(frozen=True, slots=True)
+class _ViewOnly:
+    """Lets `snapshot` read a copy."""
+
+    agent: object
+    names: set[str]
+    copy: StateCopy
+
+    def read(self, name: str) -> Any:
+        if name == "__dict__":
+            return {**object.__getattribute__(self.agent, name), **{each: self.copy.read(each) for each in self.names}}
+        return self.copy.read(name) if name in self.names else object.__getattribute__(self.agent, name)
+
+    def write(self, name: str, value: object) -> None:
+        object.__setattr__(self.agent, name, value)
