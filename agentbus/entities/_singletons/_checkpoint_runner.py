@@ -43,7 +43,6 @@ T = TypeVar("T")
 class CheckpointRunner(SingletonEntityRunner):
     """Runs a checkpointed agent, whether or not it is a singleton."""
 
-    agent: CheckpointedAgent
     _live: LiveState | None = None
     _committed: CommittedState
     _lane: Lane
@@ -53,33 +52,38 @@ class CheckpointRunner(SingletonEntityRunner):
     _gate_watch: asyncio.Task[None] | None = None
 
     @property
+    def _agent(self) -> CheckpointedAgent:
+        assert isinstance(self.agent, CheckpointedAgent)
+        return self.agent
+
+    @property
     def _transactions(self) -> SnapshotTransactions:
         assert isinstance(self.service.transactions, SnapshotTransactions)
         return self.service.transactions
 
     def _release(self) -> EntityRelease:
-        return checkpoint_release(self.agent, event_workers(self))
+        return checkpoint_release(self._agent, event_workers(self))
 
     def _make_transactions(self) -> MakeTransactions:
         return SnapshotTransactions
 
     async def _open_store(self) -> EntityStore:
-        store = EntityStore(self, self._node.streams, self.agent.checkpoint_bucket)
-        await store.open(self.agent.checkpoint_bucket_bytes, self.agent.checkpoint_replicas)
+        store = EntityStore(self, self._node.streams, self._agent.checkpoint_bucket)
+        await store.open(self._agent.checkpoint_bucket_bytes, self._agent.checkpoint_replicas)
         return store
 
     async def _check_state(self, service: SingletonService, *, has_lease: bool) -> None:
         await super()._check_state(service, has_lease=has_lease)
         version = await service.store.entries.version_of(ONE_KEY)
-        service.types.refuse(version_refusal(self.agent, version))
-        if not has_lease and version not in (0, self.agent.checkpoint_version):
-            service.types.refuse(trial_refusal(self.agent, await service.store.entries.read(ONE_KEY)))
+        service.types.refuse(version_refusal(self._agent, version))
+        if not has_lease and version not in (0, self._agent.checkpoint_version):
+            service.types.refuse(trial_refusal(self._agent, await service.store.entries.read(ONE_KEY)))
 
     # -- the instance ----------------------------------------------------------------------------------------------
 
     def _bind(self) -> None:
         self._forget_instance()
-        self._live = LiveState(self.agent, self._damaged)
+        self._live = LiveState(self._agent, self._damaged)
         self._committed = CommittedState(self._live)
         super()._bind()
 
@@ -97,17 +101,17 @@ class CheckpointRunner(SingletonEntityRunner):
         assert self._live is not None
         assert self._lane.entry is not None
         entry = self._lane.entry
-        state = converted_state(self.agent, self.name, entry)
+        state = converted_state(self._agent, self.name, entry)
         self._live.attributes.restore_first(state)
         self._transactions.attach(
-            self._lane, self.service.scheduler.step, self._committed, self._live, self.agent.checkpoint_version
+            self._lane, self.service.scheduler.step, self._committed, self._live, self._agent.checkpoint_version
         )
-        self._is_converted = entry.version not in (0, self.agent.checkpoint_version) and not self._has_started
+        self._is_converted = entry.version not in (0, self._agent.checkpoint_version) and not self._has_started
         self._is_restored = True
         if state is not None:
             self.log.info("checkpoint restored", size=len(state))
         elif entry.size:
-            bucket = self.agent.checkpoint_bucket
+            bucket = self._agent.checkpoint_bucket
             option = "" if bucket == "checkpoints" else f" --bucket {bucket}"
             command = self._node.subjects.command(f"checkpoint restore {self.name} v{entry.version}{option}")
             self.log.warning(

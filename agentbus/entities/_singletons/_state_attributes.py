@@ -111,8 +111,8 @@ class StateAttributes:
             return False
         if name.startswith("__"):
             return name == "__dict__"
-        member = next((vars(base)[name] for base in type(self.agent).__mro__ if name in vars(base)), None)
-        return not hasattr(type(member), "__get__") or isinstance(member, MemberDescriptorType)
+        member: object = next((vars(base)[name] for base in type(self.agent).__mro__ if name in vars(base)), None)
+        return not hasattr(member, "__get__") or isinstance(member, MemberDescriptorType)
 
     def run(self, target: Redirection, function: Callable[[], Any]) -> Any:
         """Call a function whose accesses go to `target`."""
