@@ -12,7 +12,8 @@ from typing import TypeVar
 
 from .._concurrency._backoff import backoff_s
 from .._concurrency._retry import OutageLog, retry
-from .._support._storage_defaults import ENTITY_BYTES, STORAGE_S, is_default
+from .._support._storage_defaults import IMPOSSIBLE_SEQUENCE, ONE_KEY_MARKER, STORAGE_S, is_default
+from .._support._subjects import matches
 from ..agents._agent_and_node_views import AgentView
 from ..agents._handler_context import Context
 from ..errors import AgentBusError, ConfigurationError, Conflict, StorageFailed, StorageFull, Unauthorized
@@ -29,7 +30,16 @@ from ..storage._pending_write import REFUSALS, OutcomeUnknown, PendingWrite
 from ..storage._store_access import get_confirmed
 from ..storage.leases._leader_election import open_election_bucket
 from ..transports._current_reads import CurrentRead, read_current
-from ..transports._interface import Inspecting, SignatureSharing, StoredMessage, Write, makes_streams
+from ..transports._domains import DomainTransport
+from ..transports._interface import (
+    Inspecting,
+    SignatureSharing,
+    StoredMessage,
+    Write,
+    has_custom_permissions,
+    has_role,
+    makes_streams,
+)
 from ..transports._stream_specs import Append
 from ._clock import BrokerClock
 from ._entry_reader import EntryReader
@@ -74,7 +84,7 @@ class EntityStore:
         prefix = one_key_prefix(host.name) if shared_bucket else ""
         self.bucket = BucketStream(self.transport, name, STORAGE_S, partial(secrets.token_hex, 8), prefix)
         self.entries = EntryReader(self.read, CACHED_CHUNK_BYTES)
-        self._may_grow = False
+        self._initial_bytes = 0  # the default size of a bucket that this node may enlarge
         self._marker_stream = ""
         self._marker_prefix = ""
         self.clock = BrokerClock(self._bus.loop.time)
@@ -92,7 +102,7 @@ class EntityStore:
             raise ConfigurationError(f"entities need `stream_state`, which {type(self.transport).__name__} lacks")
         await self._prepare_log()
         site = site_of(self.transport)
-        self._may_grow = is_default(max_bytes) and makes_streams(self.transport)
+        self._initial_bytes = max_bytes if is_default(max_bytes) and makes_streams(self.transport) else 0
         if not makes_streams(self.transport):
             try:
                 await self.transport.stream_state(self.bucket.name, timeout_s=STORAGE_S)
@@ -109,10 +119,31 @@ class EntityStore:
         self._marker_stream, self._marker_prefix = await self.streams.ensure_markers()
 
     def _marker_subject(self, partition: int) -> str:
-        """An identity for the agent name ``*`` may write the first form, and must not match the second form."""
+        """No permission for one of the two forms matches the other form, whatever the agents' names are."""
         if self._has_one_key:
-            return f"{self._marker_prefix}.{self._host.name}.checkpoint"
+            return f"{self._marker_prefix}.{ONE_KEY_MARKER}.{self._host.name}"
         return f"{self._marker_prefix}.{bucket_name(self._host.name)}.{partition}"
+
+    async def check_marker(self) -> None:
+        """Raise `Unauthorized` if the broker would refuse the marker of an agent with one key. Nothing is written."""
+        transport = self.transport
+        subject = self._marker_subject(0)
+        if has_role(transport):
+            remedy = "Run `agentbus realm push DIR` with this version. A site receives the change over its uplink."
+        elif has_custom_permissions(transport):
+            remedy = f"Allow this NATS user to publish to {subject}."
+        else:
+            return
+        refusal = Unauthorized(f"the agent {self._host.name!r} cannot write its marker to the log. {remedy}")
+        if isinstance(transport, DomainTransport) and not makes_streams(transport):
+            layout = await transport.stream_layout(self._marker_stream, timeout_s=STORAGE_S)
+            if layout is not None and not any(matches(each, subject) for each in layout.subjects):
+                raise refusal
+        try:
+            with suppress(Conflict):
+                await transport.store(subject, b"", message_id=self.bucket.new_id(), expected=IMPOSSIBLE_SEQUENCE)
+        except Unauthorized as error:
+            raise refusal from error
 
     async def _check_home(self, site: str) -> None:
         """Record the home at the hub. Later starts find the bucket in use, and need no uplink."""
@@ -199,9 +230,9 @@ class EntityStore:
 
     async def grow(self) -> None:
         """Enlarge a bucket that is half full, unless a user has set its size. With identities, the enroller does it."""
-        if self._may_grow and await self.bucket.reserve.used_share(self.bucket.now()) >= 0.5:
+        if self._initial_bytes and await self.bucket.reserve.used_share(self.bucket.now()) >= 0.5:
             with suppress(AgentBusError):  # A bucket that cannot grow is reported when it is nearly full.
-                await grow_stream_if_half_full(self.transport, self.bucket.name, ENTITY_BYTES)
+                await grow_stream_if_half_full(self.transport, self.bucket.name, self._initial_bytes)
 
     def note_granted(self, size: int) -> None:
         """Record that an outcome has taken room in the bucket."""
@@ -248,7 +279,7 @@ class EntityStore:
         """Return the names of the entities that have markers."""
         subjects = await self.transport.subjects(self._marker_stream, f"{self._marker_prefix}.*.*")
         owners = (each.rsplit(".", 2)[1:] for each in subjects)
-        return sorted({name.removeprefix(bucket_name("")) for name, partition in owners if partition.isdecimal()})
+        return sorted({name.removeprefix(bucket_name("")) for name, _ in owners if name != ONE_KEY_MARKER})
 
     async def send(self, events: Sequence[OutgoingEvent], markers: Mapping[int, tuple[bytes, int]]) -> list[int]:
         """Store events and markers atomically, and return the sequence numbers of the markers.

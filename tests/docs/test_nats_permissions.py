@@ -7,6 +7,7 @@ import json
 import re
 import shutil
 from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import nats
@@ -33,6 +34,7 @@ from bench._harness.nats_server import NatsServer
 from bench._harness.waiting import until
 
 from ..cli.tabs import Tabs, balance, charge
+from ..security.realm.test_one_key_agents import Sale, Till, Total
 
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs" / "nats-permissions.md").read_text()
@@ -278,22 +280,37 @@ async def test_a_feature_needs_its_permissions_and_no_others(feature: str, serve
         assert [pattern for pattern in patterns if not any(matches(pattern, one) for one in subjects)] == []
 
 
-@pytest.mark.slow
-async def test_an_entity_works_with_its_permissions(tmp_path: Path) -> None:
+@contextmanager
+def server_for(folder: Path, caption: str, bucket: str, agent: str, *subscribed: str) -> Iterator[str]:
+    """Yields the URL of a user with the permissions of the list item `caption`, and checks that they were enough."""
     rows = [row for name, row in FEATURES.items() if name in ALWAYS or re.search("events|requests|bucket", name)]
     publish, subscribe = ([pattern for row in rows for pattern in row[half]] for half in (0, 1))
-    further = re.findall(r"`(\S+\.\S+)`", PAGE.partition("* The entity `tabs`")[2].partition("\n* ")[0])
-    permissions = {"publish": publish + further, "subscribe": [*subscribe, "city.entity.>"]}
+    further = re.findall(r"`(\S+\.\S+)`", PAGE.partition(f"* {caption} `{agent}`")[2].partition("\n* ")[0])
+    permissions = {"publish": publish + further, "subscribe": [*subscribe, *subscribed]}
     users = json.dumps({"users": [{"user": "bar", "password": "x", "permissions": permissions}]})
-    users = users.replace("things", "entity-tabs").replace("thermostat", "tabs")
-    server = NatsServer(tmp_path, extra=f"authorization: {users}").start()
+    users = users.replace("things", bucket).replace("thermostat", agent)
+    server = NatsServer(folder, extra=f"authorization: {users}").start()
     try:
-        async with Node(f"nats://bar:x@{server.where}", realm="city", name="worker", agents=[Tabs()]) as node:
-            await charge(node, "ann", 5, close_in_s=3600)
-            assert await balance(node, "ann") == 5
+        yield f"nats://bar:x@{server.where}"
     finally:
         server.stop()
-    assert "Violation" not in (tmp_path / "nats.log").read_text()
+    assert "Violation" not in (folder / "nats.log").read_text()
+
+
+@pytest.mark.slow
+async def test_an_entity_works_with_its_permissions(tmp_path: Path) -> None:
+    with server_for(tmp_path, "The entity", "entity-tabs", "tabs", "city.entity.>") as url:
+        async with Node(url, realm="city", name="worker", agents=[Tabs()]) as node:
+            await charge(node, "ann", 5, close_in_s=3600)
+            assert await balance(node, "ann") == 5
+
+
+@pytest.mark.slow
+async def test_a_checkpointed_agent_works_with_its_permissions(tmp_path: Path) -> None:
+    with server_for(tmp_path, "The checkpointed agent or singleton entity", "checkpoints", "till") as url:
+        for cents in (5, 10):
+            async with Node(url, realm="city", name="worker", agents=[Till()]) as node:
+                assert (await node.request(Sale(cents=5), Total, to="till")).cents == cents
 
 
 async def test_a_job_fails_with_the_remedy_if_its_buyer_may_not_send_awards(server: NatsServer) -> None:

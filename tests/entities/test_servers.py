@@ -6,7 +6,6 @@ import pytest
 
 from agentbus import Node
 from agentbus._support._storage_defaults import default
-from agentbus.entities import _store
 from agentbus.errors import Busy, Unauthorized
 from agentbus.messaging._durable._restore_marks import with_mark
 from agentbus.testing import Cluster
@@ -66,9 +65,8 @@ async def test_positions_follow_a_log_that_uses_its_numbers_again(restored):
 
 
 @pytest.mark.parametrize("is_chosen", [False, True])
-async def test_receipts_enlarge_a_bucket_unless_its_size_is_chosen(monkeypatch, is_chosen):
+async def test_receipts_enlarge_a_bucket_unless_its_size_is_chosen(is_chosen):
     size = 1 << 20
-    monkeypatch.setattr(_store, "ENTITY_BYTES", size)
 
     class Small(Counter):
         max_bytes = size if is_chosen else default(size)

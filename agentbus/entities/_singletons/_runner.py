@@ -73,6 +73,8 @@ class SingletonEntityRunner(KeyedRunner[SingletonService], SingletonRunner):
         keep_receipts_s = cast("Any", type(self.agent)).keep_receipts_s
         release = self._release()
         store = await self._open_store()
+        if not self._has_started:
+            await store.check_marker()
         service = SingletonService(self, store, release, keep_receipts_s, self._make_transactions(), self._step_down)
         await self._check_state(service, has_lease=has_lease)
         self._next_service = service

@@ -19,42 +19,50 @@ from ._stream_specs import BUCKET_BYTES, SMALL_ENTITY_BYTES, entity_specs
 GROWTH_CHECK_S = 5.0
 """Seconds between two checks. If a stream fills up sooner, its events wait in the log."""
 EARLY_SHARE = 1 / 4
-"""A small bucket of an entity grows at this share of its limit, because receipts alone never fill half of a bucket."""
+"""A small bucket grows at this share of its limit, because receipts alone never fill half of a bucket."""
 SPARE_BYTES = 1 << 30
 """Such early growth leaves at least this much storage unreserved for the other streams."""
 
 
 async def make_room_for_records(transport: Transport, state: RealmState, site: str = "") -> None:
-    """Enlarge the stream of seen events, ``checkpoints`` and the entities' buckets, at a site or at this place.
+    """Enlarge the stream of seen events and the buckets that hold receipts, at a site or at this place.
 
     Failures are left to the next call. A stream that cannot grow is reported as a problem when it is nearly full.
     """
+    realm = state.public.realm
     there = in_domain(transport, site) if site else transport
     with suppress(AgentBusError):
-        await grow_if_half_full(there, seen_spec(state.public.realm, REPLICAS))
-    if "checkpoints" in state.layout.buckets and "checkpoints" not in state.layout.rooms:
-        with suppress(AgentBusError):
-            await grow_stream_if_half_full(there, f"KV_{state.public.realm}_checkpoints", BUCKET_BYTES)
-    buckets = entity_specs(state.layout, StreamLimits(), Placement(site) if site else None)[1:]
+        await grow_if_half_full(there, seen_spec(realm, REPLICAS))
     growing = asyncio.Lock()  # The buckets are read in parallel, but each step must see the storage that is left.
 
-    async def check(stream: str) -> None:
+    async def check(stream: str, small_bytes: int) -> None:
         with suppress(AgentBusError):
-            await _grow_entity_bucket(there, state.public.realm, stream, growing)
+            await _grow_bucket(there, realm, stream, small_bytes, growing)
 
-    await asyncio.gather(*(check(bucket.name) for bucket in buckets if is_default(bucket.limits.max_bytes)))
+    async def check_shared(bucket: str) -> None:
+        """A bucket of the user's grows only if it is an agent's ``checkpoint_bucket``."""
+        name = f"{realm}_{bucket}"
+        with suppress(AgentBusError):
+            if bucket == "checkpoints" or await there.subjects(f"KV_{name}", f"$KV.{name}.*.state.types"):
+                await check(f"KV_{name}", BUCKET_BYTES)
+
+    entities = entity_specs(state.layout, StreamLimits(), Placement(site) if site else None)
+    await asyncio.gather(
+        *(check_shared(bucket) for bucket in state.layout.buckets if bucket not in state.layout.rooms),
+        *(check(bucket.name, SMALL_ENTITY_BYTES) for bucket in entities if is_default(bucket.limits.max_bytes)),
+    )
 
 
-async def _grow_entity_bucket(transport: Transport, realm: str, stream: str, growing: asyncio.Lock) -> None:
-    """The bucket may have started with either default size, because the number of entities can change."""
-    sizing = stream_sizing(transport, stream, SMALL_ENTITY_BYTES)
+async def _grow_bucket(transport: Transport, realm: str, stream: str, small_bytes: int, growing: asyncio.Lock) -> None:
+    """An entity's bucket may have started with either default size, because the number of entities can change."""
+    sizing = stream_sizing(transport, stream, small_bytes)
     if sizing is None or (size := await sizing.read()) is None or size.used < EARLY_SHARE * size.limit:
         return
     is_small = size.limit < ENTITY_BYTES
     doubled = min(2 * size.limit, int(ENTITY_BYTES))
     async with growing:
         if size.used >= size.limit // 2:
-            await grow_stream_if_half_full(transport, stream, SMALL_ENTITY_BYTES if is_small else ENTITY_BYTES)
+            await grow_stream_if_half_full(transport, stream, small_bytes if is_small else ENTITY_BYTES)
         elif is_small and size.is_default and await sizing.has_room_for(doubled + await _spare_bytes(transport, realm)):
             await sizing.raise_default(doubled)
 

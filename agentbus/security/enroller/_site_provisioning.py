@@ -25,7 +25,7 @@ from ...transports.nats._transport import NatsTransport
 from ..electorate._voter_set_follower import epochs_stream, epochs_subject
 from ..realm._state_file import RealmState
 from ._stream_rollups import forbid_rollups
-from ._stream_specs import BUCKET_BYTES, entity_specs, stream_specs
+from ._stream_specs import BUCKET_BYTES, entity_specs, marker_spec, stream_specs
 
 SITE_BUCKETS = ("checkpoints",)
 """The buckets that every site has."""
@@ -53,14 +53,15 @@ async def set_up_site(transport: Transport, state: RealmState, site: str) -> Non
 
 
 def _site_specs(state: RealmState, site: str) -> list[StreamSpec]:
-    """Describe a site's buckets, and last its mirror of the voter sets."""
+    """Describe the stream of a site's markers, its buckets, and last its mirror of the voter sets."""
     realm = state.public.realm
     at_hub = {spec.name: spec for spec in stream_specs(state, StreamLimits(), BUCKET_BYTES)}
     buckets = [f"KV_{realm}_{bucket}" for bucket in (*SITE_BUCKETS, *state.sites[site].buckets)]
     source = StreamSource(name=epochs_stream(realm), domain=HUB, deliver=f"$JS.COPY.{HUB}.{site}")
     mirror = replace(at_hub[source.name], subjects=(), mirror=source)
-    entities = entity_specs(state.layout, site_limits(state.public.sites[site]), Placement(site))
-    return [*(at_hub[name] for name in buckets if name in at_hub), *entities, mirror]
+    limits, place = site_limits(state.public.sites[site]), Placement(site)
+    shared = [at_hub[name] for name in buckets if name in at_hub]
+    return [marker_spec(realm, limits, place), *shared, *entity_specs(state.layout, limits, place), mirror]
 
 
 async def _overtake_mirror(transport: Transport, realm: str, mirror: StreamState) -> None:

@@ -17,7 +17,7 @@ from ...transports._interface import StreamLimits
 from ..realm._register_stream import register_spec
 from ..realm._state_file import RealmState
 from ._site_provisioning import set_up_hub
-from ._stream_specs import FEW_ENTITIES, entity_specs, gateway_spec, stream_specs
+from ._stream_specs import FEW_ENTITIES, entity_specs, gateway_spec, marker_spec, stream_specs
 
 
 class StreamProvisioner:
@@ -67,10 +67,12 @@ class StreamProvisioner:
             await set_up_hub(ctx.transport, state, limits)
         for spec in stream_specs(state, limits, self._bucket_bytes):
             await ctx.transport.ensure_stream(spec)
+        place = Placement(HUB) if is_hub(ctx, state) else None
+        await ctx.transport.ensure_stream(marker_spec(state.public.realm, limits, place))
         await self.ensure_optional(ctx, state)
         if len(state.layout.entities) > FEW_ENTITIES:
             ctx.log.info("preparing the entities' buckets, which a new realm needs before it admits nodes")
-        for spec in entity_specs(state.layout, limits, Placement(HUB) if is_hub(ctx, state) else None):
+        for spec in entity_specs(state.layout, limits, place):
             await ctx.transport.ensure_stream(spec)
         # The register comes last, so that no node is admitted before its streams exist.
         await ctx.transport.ensure_stream(register_spec(state.public.realm, limits.replicas))

@@ -68,19 +68,22 @@ def layout_specs(layout: Layout, limits: StreamLimits, bucket_bytes: int) -> lis
     return made + [_bucket_spec(realm, bucket, room, limits.replicas) for bucket, room in rooms.items()]
 
 
+def marker_spec(realm: str, limits: StreamLimits, place: Placement | None) -> StreamSpec:
+    """Return the stream that stores a place's markers. Any agent may need one, because it may have checkpoints."""
+    log = log_spec(realm, limits)
+    return with_markers(log if place is None else log_pair(realm, place, log)[0], realm, place)
+
+
 def entity_specs(layout: Layout, limits: StreamLimits, place: Placement | None) -> list[StreamSpec]:
-    """Return the stream that stores the markers of a place's entities, and then their buckets, if it has entities."""
+    """Return the buckets of a place's entities."""
     realm = layout.realm
     site = None if place is None or place.at_hub else place.domain
     initial = ENTITY_BYTES if len(layout.entities) <= FEW_ENTITIES else SMALL_ENTITY_BYTES
-    buckets = [
+    return [
         _bucket_spec(realm, ENTITY_PREFIX + entity, layout.rooms.get(entity, initial), limits.replicas)
         for entity in layout.entities
         if layout.entity_sites.get(entity) == site
     ]
-    log = log_spec(realm, limits)
-    markers = with_markers(log if place is None else log_pair(realm, place, log)[0], realm, place)
-    return [markers, *buckets] if buckets else []
 
 
 def gateway_spec(layout: Layout, limits: StreamLimits, bucket_bytes: int) -> StreamSpec:

@@ -29,6 +29,7 @@ Invariants:
   an escrow ledger's name may write that ledger's bucket.
 * Only nodes that are enrolled for an entity's name may use its bucket, markers and forwarded requests. These subjects
   have the token ``entity-NAME``, so that the agent name ``*`` matches none of them.
+* An agent with one key stores its state below its own name, and writes only the marker ``checkpoint.NAME``.
 
 Reference: NATS documentation, "Authorization" and "Scoped signing keys". docs/wire.md lists the subjects.
 """
@@ -38,7 +39,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from ..._support._storage_defaults import ENTITY_PREFIX, GATEWAY_BUCKET
+from ..._support._storage_defaults import ENTITY_PREFIX, GATEWAY_BUCKET, ONE_KEY_MARKER
 from ..._support._subjects import check_name
 from ...errors import ConfigurationError
 
@@ -63,7 +64,7 @@ _ADMINISTER = (
     "$JS.SNAPSHOT.ACK.>",
 )
 """The calls with which an operator inspects, enlarges and backs up all streams, including those of removed buckets."""
-_CHECKPOINT_KEYS = ("0", "0.*", "1", "1.*", "kept.>")
+_CHECKPOINT_KEYS = ("0", "0.*", "1", "1.*", "kept.>", "state.>")
 """The keys below an agent's name that ``agentbus checkpoint`` writes."""
 SERVICES = ("$JS.API.>", "$JS.ACK.>", "$JS.FC.>", "$JS.SNAPSHOT.>", "$KV.>")
 KINDS = ("log", "dead", "seen", "content", "epochs", "shard", "history", "register", "marker")
@@ -224,10 +225,11 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
     shards = [stream for job in layout.jobs for stream in _job_streams(realm, job)]
     entities = [entity_stream(realm, entity) for entity in layout.entities]
     used = [stream for stream in every if stream not in (dead, seen, content, history, *shards, *entities)]
-    markers = forwarded = ()
+    markers = [f"{realm}.marker.*.{ONE_KEY_MARKER}.{AGENT}"]
+    forwarded = ()
     if entities:
         used.append(entity_stream(realm, AGENT))
-        markers = (f"{realm}.marker.*.{ENTITY_PREFIX}{AGENT}.*",)
+        markers.append(f"{realm}.marker.*.{ENTITY_PREFIX}{AGENT}.*")
         forwarded = (f"{realm}.entity.{ENTITY_PREFIX}{AGENT}.*",)
     if layout.jobs:
         used += _job_streams(realm, JOB)

@@ -206,7 +206,7 @@ async def _check_folder(arguments: Namespace) -> AsyncIterator[Problem]:
         if not storage_works:
             return
         specs = [*stream_specs(realm.state, StreamLimits()), content_spec(name, StreamLimits())]
-        specs += entity_specs(realm.state.layout, StreamLimits(), None)[1:]  # The log is already in the list.
+        specs += entity_specs(realm.state.layout, StreamLimits(), None)
         streams = _check_streams(link, name, specs, "the enroller", timeout_s, required=True, push=push)
         # These checks need many round trips, so they run beside the checks of the nodes.
         storage = tasks.spawn(

@@ -17,17 +17,19 @@ from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 from agentbus.errors import ConfigurationError, NotConnected, StorageFailed, Unauthorized
 from agentbus.messaging._durable._durable_streams import log_spec
 from agentbus.messaging._durable._realm_event_history import history_spec
+from agentbus.messaging._sites._site_placement import locate
 from agentbus.security._credentials import read_secret
 from agentbus.security.electorate import Electorate, verified_epoch_set
 from agentbus.security.electorate._codec import issuer_of
 from agentbus.security.electorate._model import EpochSet, Member
 from agentbus.security.electorate._voter_set_follower import epochs_stream, epochs_subject
 from agentbus.security.enroller._stream_rollups import forbid_rollups
-from agentbus.security.enroller._stream_specs import BUCKET_BYTES, gateway_spec
+from agentbus.security.enroller._stream_specs import BUCKET_BYTES, gateway_spec, marker_spec
 from agentbus.security.realm._certificates import end_of
 from agentbus.security.realm._folder_format import read_format, write_format
 from agentbus.security.realm._identity_issuer import VALID_S
@@ -42,6 +44,7 @@ from agentbus.security.realm._server_push_and_drift import connect_as
 from agentbus.security.realm._state_file import RealmState, read_state
 from agentbus.transports._format_version import FORMAT_VERSION
 from agentbus.transports._stream_specs import StreamLimits
+from agentbus.transports.nats._domain_access import jetstream_of
 from agentbus.transports.nats._transport import NatsTransport
 
 from ..._operator_connection import realm_url
@@ -214,6 +217,7 @@ async def finish(realm: MigratingFolder, now_s: int) -> None:
         if await _exists(transport, log_spec(state.public.realm, StreamLimits()).name):
             await asyncio.gather(*(forbid_rollups(transport, state, site) for site in ("", *state.sites)))
             await _add_streams(transport, state)
+            await _add_markers(transport, state.public.realm)
     with realm.exclusive():
         for folder in (realm.folder, realm.enroller):
             (folder / MACHINES).unlink(missing_ok=True)
@@ -231,6 +235,20 @@ async def _add_streams(transport: NatsTransport, state: RealmState) -> None:
                 await transport.ensure_stream(spec, timeout_s=TIMEOUT_S)
         except StorageFailed as error:  # Agents work without these streams, and the enrollers try again.
             note(f"The stream {spec.name} was not added: {error}")
+
+
+async def _add_markers(transport: NatsTransport, realm: str) -> None:
+    """Let the log store markers, so that a node can start before an enroller. The log keeps its other settings."""
+    spec = marker_spec(realm, StreamLimits(), await locate(transport, realm))
+
+    def with_markers(config: dict[str, Any]) -> dict[str, Any]:
+        return {
+            **config,
+            "subjects": list(dict.fromkeys([*config["subjects"], spec.subjects[-1]])),
+            "allow_atomic": True,
+        }
+
+    await jetstream_of(transport).change(spec.name, with_markers, TIMEOUT_S)
 
 
 async def _exists(transport: NatsTransport, stream: str) -> bool:

@@ -69,7 +69,7 @@ def check_new_realm(layout: Layout, servers: int) -> None:
     planned = {spec.name: spec.limits for spec in _planned_streams(layout, servers)}
     needed = sum(limits.max_bytes * limits.replicas for limits in planned.values()) / servers
     if needed > NEW_REALM_DISK_BYTES:
-        entities = [planned[spec.name] for spec in entity_specs(layout, StreamLimits(), None)[1:]]
+        entities = [planned[spec.name] for spec in entity_specs(layout, StreamLimits(), None)]
         for_entities = sum(limits.max_bytes * limits.replicas for limits in entities) / servers
         left = NEW_REALM_DISK_BYTES - (needed - for_entities)
         hint = f"There is room for {int(len(layout.entities) * left / for_entities)} entities. " if left > 0 else ""
