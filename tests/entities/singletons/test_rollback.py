@@ -384,7 +384,7 @@ async def test_unsaved_events_survive_the_end_of_a_later_handler(sim, end):
     await book(web, *(expected := [f"e{number}" for number in range(60)]))
     sim.link(delay_s=(0.005, 0.005))
     await start(sim, "a", Ledger(hang, LARGE))
-    await sim.sleep(3)
+    await sim.sleep(15)  # The record is renewed meanwhile.
     await sim.stop("a") if end == "stop" else sim.crash("a")
     await start(sim, "b", Ledger())
     await sim.sleep(5)
@@ -401,10 +401,11 @@ async def test_event_after_which_the_snapshot_fails_becomes_a_dead_letter_alone(
     web = await sim.node("web")
     await book(web, *(expected := [f"e{number}" for number in range(60)]))
     sim.link(delay_s=(0.005, 0.005))
-    await start(sim, "a", Ledger(poison, padding))
+    await start(sim, "a", ledger := Ledger(poison, padding))
     await sim.sleep(300)
     assert await texts(web) == [each for each in expected if each != "e40"]
     assert ["not JSON serializable" in each.reason for each in await web.dead_letters.ls()] == [True]
+    assert ledger.calls.count("e0") <= 2
 
 
 # -- save_checkpoint -----------------------------------------------------------------------------------------------
