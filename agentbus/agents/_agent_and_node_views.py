@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from ..runtime._behaviors._shared_subscriptions import SharedSubscriptions
     from ..runtime._content_listener import LazyContentService
     from ..runtime._failure_reports import FailureReporter
-    from ..runtime._singletons._unsaved_events import UnsavedEvents
     from ._agent import Agent
     from ._behavior_specs import Behaviors, OnSpec, PolicySpec, RpcSpec
     from ._bidding_policies import PolicyState
@@ -46,14 +45,12 @@ class AgentView(Protocol):
         agent: its current instance.
         port: sends the agent's messages.
         workers: the worker of each behavior, by method name.
-        unsaved: the durable events that the current instance has not saved yet, if the agent has checkpoints.
     """
 
     name: str
     agent: Agent
     port: Port
     workers: dict[str, BehaviorWorker]
-    unsaved: UnsavedEvents | None
 
     @property
     def node(self) -> str:
@@ -153,10 +150,6 @@ class AgentView(Protocol):
 
     def forward_unknown(self, inbound: Inbound) -> bool:
         """Passes requests for which the agent has no method to a copy that has one, or returns False."""
-        ...
-
-    def superseded(self) -> None:
-        """Reports that another process has taken over the agent's checkpoints."""
         ...
 
     def replies(self, generator: AsyncIterator[T]) -> AsyncIterator[T]:

@@ -86,7 +86,7 @@ class Supervision:
     escalation does not interrupt an ``async with Node(...)`` block, but the block's calls to the node raise `Closed`.
     Restarting only a background task does not affect readiness.
 
-    If an internal task of an agent dies, such as the reader of a singleton's events, the agent is restarted, and the
+    If an internal task of an agent dies, such as the reader of an entity's events, the agent is restarted, and the
     node is not ready meanwhile. If an essential task of the node or of an entity dies, the node stops. If the task that
     writes the records of a ledger or an anchor dies, the node is not ready until you restart it.
 

@@ -7,7 +7,7 @@ from contextlib import suppress
 from itertools import islice
 
 from .._concurrency._tasks import cancel_and_wait
-from .._lowlevel import Withdrawal, is_singleton, node_local
+from .._lowlevel import Withdrawal, has_one_holder, node_local
 from .._lowlevel.workers import AgentRunner
 from .._support._subjects import node_of
 from ..agents._decorators import on, on_start, on_stop
@@ -25,9 +25,9 @@ MAX_COPIES = 16
 
 
 def _group_of(runner: AgentRunner) -> str:
-    """Copies have the same behaviors. The candidates for a singleton also have the same name."""
+    """Copies have the same behaviors. The candidates for one lease also have the same name."""
     behaviors = sorted(f"{name}:{worker.spec.type.DESCRIPTOR.full_name}" for name, worker in runner.workers.items())
-    return " ".join([runner.name if is_singleton(runner.agent) else "", *behaviors])
+    return " ".join([runner.name if has_one_holder(runner.agent) else "", *behaviors])
 
 
 class RemedyingHealer(Healer):

@@ -201,16 +201,13 @@ class Remedies:
         if not (stuck := await self._stuck_runs(runner)):
             return
         trouble = self._trouble(stuck[0])
-        if not restarts and not all(map(runner.can_cancel, stuck)):
-            await self._report_once(stuck[0], "a restart would cancel other work that must not be interrupted")
-            return
         if any(run.source in runner.durable_workers for run in stuck):
             await self._withdrawal.hand_over(runner, PATIENCE_S + HAND_OVER_S)
         for run in self._handlers.of(runner.name) if restarts else stuck:
             await runner.prepare_cancel(run, charged=run.stuck and run.declared)
         restarts = restarts and await self._wait_until_unprotected(runner)  # Other work may have started meanwhile.
         stuck = [run for run in self._handlers.of(runner.name) if run in stuck and not _is_protected(run)]
-        if not stuck or runner.state != "running" or not (restarts or all(map(runner.can_cancel, stuck))):
+        if not stuck or runner.state != "running":
             return
         if not restarts:
             await self._cancel(runner, stuck, trouble)
@@ -239,8 +236,6 @@ class Remedies:
         stuck = {run.source for run in runs if run.overdue}
 
         def is_bystander(run: RunningHandler) -> bool:
-            if run.kind == "timer" and run.waits_for_lock() and not all(map(runner.can_cancel, runs)):
-                return False  # Only a restart can make the stuck handler free the lock.
             hangs_too = run.source in stuck and run.handled_before == run.source.counters.handled
             return run in self._repeated or _is_protected(run) or (run.may_run_long and not hangs_too)
 

@@ -22,9 +22,7 @@ class Healing:
     A node heals its own stuck handlers, without a quorum and without the policy. It does not restart an agent for them
     while that would cancel a timer, a streaming reply, a job within its deadline, a handler that waits for another
     agent or an approval, or the repetition of a cancelled event. After 10 s, it cancels only the stuck handler instead.
-    A singleton with checkpoints cannot continue without a durable handler, so its restart waits for that work to end.
-    Only such a singleton and an entity keep the order of their events. That singleton continues from its last
-    checkpoint, and so loses the changes of requests since the handler began, unless they wait for `save_checkpoint`.
+    Only entities and checkpointed agents keep the order of their events. Their cancelled handlers are rolled back.
 
     A handler whose limit is above 30 s also prevents the restart, until it reaches that limit.
     Other handlers get 5 s to finish, and the restart

@@ -25,7 +25,6 @@ from ..errors import AgentBusError
 from ..messaging._encoding._serialization import EPOCH_CHANCE_BITS, full_name
 from ..messaging._pipeline._causality_log import CauseHistory
 from ..messaging._sites._site_placement import site_of
-from ..observability._counters import Outage
 from ..observability._process_usage import process_usage
 from ..peers import Peer, PeerId
 from ..transports._interface import Headers, Subscription, Transport
@@ -283,18 +282,11 @@ class DiscoveryService:
             return
         info = self.info(cell)
         if identity in ("", info.id):
-            if verb == "STATS" and (outages := self._outages(cell)):
-                more = {**more, "outages": outages}
+            # The history cannot report failing writes, because it is stored as well.
+            if verb == "STATS" and (outage := getattr(self._transport, "write_outage", None)) is not None:
+                more = {**more, "outages": {"storage": asdict(outage)}}
             with suppress(AgentBusError):  # the connection is lost, or the reply is too large
                 self._transport.send(reply, response(verb, info, cell.statistics(), count, more))
-
-    def _outages(self, cell: AgentRunner) -> dict[str, object]:
-        """Returns what the agent cannot store. The history cannot carry that, because it is stored as well."""
-        found: dict[str, Outage | None] = {
-            "storage": getattr(self._transport, "write_outage", None),
-            "checkpoint": cell.unsaved.outage() if cell.unsaved is not None and cell.running else None,
-        }
-        return {name: asdict(outage) for name, outage in found.items() if outage is not None}
 
     def _may_answer(self, reply: str) -> bool:
         return bool(reply) and (not self._inboxes_only or Subjects(self._realm).is_inbox(reply))

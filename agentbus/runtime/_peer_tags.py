@@ -11,7 +11,7 @@ def tags_of(agent: Agent, name: str) -> dict[str, str]:
     """Return the tags of an agent. Most agents have none."""
     if agent.__agentbus_service__:
         return {ROLE: "service"}
-    if is_singleton(agent):
+    if is_singleton(agent):  # Any other checkpointed agent may have no standby, so a healer must still rehost it.
         return {ROLE: "singleton"}
     groups = {spec.durable or spec.queue or "" for spec in definition_of(agent).behaviors.on} - {""}
     return {GROUPS: " ".join(sorted(group.replace("{agent}", name) for group in groups))} if groups else {}

@@ -45,8 +45,6 @@ def _idle_agents(runners: Iterable[AgentRunner]) -> str:
     agents = [each for each in runners if not each.agent.__agentbus_service__]
     if failing := [each.name for each in agents if isinstance(each, SingletonRunner) and each.cannot_take_over]:
         return f"the singleton {failing[0]!r} could not start on this node"
-    if (idle := [each.name for each in agents if each.state == "superseded"]) and all(each.ended for each in agents):
-        return f"the agent {idle[0]!r} was superseded by a newer copy"
     for each in agents:
         if each.waits_out_outage:
             return f"the agent {each.name!r} keeps restarting because of an outage"

@@ -26,7 +26,7 @@ LIVENESS_S = 60.0
 """The timers of agentbus up to this length serve heartbeats, leases and polls, so a jump must not affect them."""
 _WRAPPERS = ("asyncio.", "agentbus._concurrency.", "agentbus.testing._simulation")
 """These modules set timers for their callers."""
-_RETRY_MODULES = frozenset({"agentbus.entities._lane_tasks", "agentbus.runtime._singletons._stream_reader"})
+_RETRY_MODULES = frozenset({"agentbus.entities._lane_tasks"})
 """These modules delay the next attempt at stored work. The broker delays all other attempts."""
 _HANDLER_MODULES = frozenset(
     {

@@ -188,7 +188,7 @@ class StoredRecords:
         if not await self._inherited.has_any():
             return False
         await self._open_log()
-        return self._inherited.may_include(self._address, self._job.sequence if self._job else 0)
+        return self._inherited.may_include(self._address)
 
     async def _letter_versions(self, log: RecordLog) -> list[RecordVersion]:
         if not (value := returned_headers(self._job).get(CALLS_HEADER)):
@@ -226,10 +226,9 @@ class StoredRecords:
             return
         if self._read_former is not None:
             self.work.former_letter = await self._read_former()
-        if job is not None and self._scope.notices is not None:
-            since_s = self._created_s if self._inherited is None else self._inherited.since_s
-            if found := await self._scope.notices.find(job.sequence, self._address, since_s):
-                self._add_noticed(*found)
+        notices = self._scope.notices
+        if job is not None and notices and (found := await notices.find(job.sequence, self._address, self._created_s)):
+            self._add_noticed(*found)
 
     def _add_noticed(self, stream: str, event: StoredMessage) -> None:
         try:

@@ -9,8 +9,8 @@ names the sockets to the parent. If the options are combined, the child of the r
 * `_worker` hosts the agents of one worker.
 * `_reloader` restarts its child when a source file changes.
 
-**Agents that must exist once.** `CheckpointedAgent`, `Ledger`, `Witness`, `EscrowLedger`, `Clerk`, `TableOwner` and
-`ListOwner` have ``__agentbus_singleton__`` because they own stored state. `Enroller`, `GroupKeeper`, `GroupMember`,
+**Agents that must exist once.** `Ledger`, `Witness`, `EscrowLedger`, `Clerk`, `TableOwner` and `ListOwner`
+have ``__agentbus_singleton__`` because they own stored state. `Enroller`, `GroupKeeper`, `GroupMember`,
 `Provider`, `Learner`, `Gossip`, `ShardWorker`, `Blackboard`, `Aggregator`, `Detection` and `Healer` have it because
 their protocols expect one participant per node or name. The attribute has no effect on a single worker or across
 machines, and ``singleton = True`` takes precedence. `Ledger`, `EscrowLedger`, `Clerk`, `TableOwner`, `ListOwner` and

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 from agentbus._concurrency._socket_passing import PASSES_SOCKETS
 from agentbus._support._shared_listeners import SharedListeners
 from agentbus._support._subjects import worker_number
-from agentbus.agents._agent import Agent, is_singleton
+from agentbus.agents._agent import Agent, has_one_holder
 from agentbus.errors import AgentBusError, Closed, ConfigurationError
 from agentbus.runtime._behaviors._program_exit import FAILED_WORK
 from agentbus.runtime._lifecycle._lifecycle_hooks import RunningStarts
@@ -67,7 +67,7 @@ def _refuse_services(named: Mapping[str, type[Agent] | Agent]) -> None:
 def refuse_singletons(named: Mapping[str, type[Agent] | Agent]) -> None:
     """Raise `UsageError` for the first agent that must exist only once, and whose copies would not stand by."""
     for name, target in named.items():
-        if (reason := target.__agentbus_singleton__) and not is_singleton(target):
+        if (reason := target.__agentbus_singleton__) and not has_one_holder(target):
             remedy = "Run it in a process of its own, without --workers"
             if target.__agentbus_service__:
                 remedy += ", or replace the self-healing services with --heal"
@@ -174,7 +174,7 @@ def _warn_of_keys(node: Node) -> None:
     """Workers start at the same moment, so they can miss one another in the usual check of ``key_scope``."""
     for name, cell in node.cells.items():
         for spec in cell.behaviors.rpc:
-            if spec.key is not None and spec.key_scope is None and not is_singleton(cell.agent):
+            if spec.key is not None and spec.key_scope is None and not has_one_holder(cell.agent):
                 text = (
                     'key= holds only within each worker. Write key_scope="realm" to apply it across all workers, or '
                     'key_scope="node" to silence this warning'

@@ -124,7 +124,7 @@ async def _check_stopped(arguments: Namespace, site: str) -> None:
         for each in read_services(replies, ())
         if (each.realm, each.name) == (arguments.realm, arguments.agent)
         and each.site in ("", site)
-        and each.state not in ("failed", "stopped", "superseded")
+        and each.state not in ("failed", "stopped")
     }
     if nodes:
         raise Refused(

@@ -75,7 +75,9 @@ class SingletonEntityRunner(KeyedRunner[SingletonService], SingletonRunner):
         store = await self._open_store()
         if not self._has_started:
             await store.check_marker()
-        service = SingletonService(self, store, release, keep_receipts_s, self._make_transactions(), self._step_down)
+        service = SingletonService(
+            self, store, release, keep_receipts_s, self._make_transactions(), self._step_down, self._lose_state
+        )
         await self._check_state(service, has_lease=has_lease)
         self._next_service = service
         if not self._has_started:
@@ -100,6 +102,9 @@ class SingletonEntityRunner(KeyedRunner[SingletonService], SingletonRunner):
         """Leave the lease to a later release."""
         self.restart((), lambda: False)
 
+    def _lose_state(self) -> None:
+        self._end_term("another process has taken over its state")
+
     # -- a term ----------------------------------------------------------------------------------------------------
 
     async def _begin_term(self) -> None:
@@ -116,7 +121,7 @@ class SingletonEntityRunner(KeyedRunner[SingletonService], SingletonRunner):
         super()._run()
         self.service.resume()
         if not self.service.held:
-            self.superseded()
+            self._lose_state()
 
     def _gate_changed(self) -> None:
         super()._gate_changed()

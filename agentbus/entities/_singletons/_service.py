@@ -48,6 +48,7 @@ class SingletonService(PartitionEngine):
 
     Args:
         on_exclusion: Called while a later release has recorded a type that this copy lacks.
+        on_loss: Called when another process has taken over the partition.
     """
 
     def __init__(
@@ -58,10 +59,12 @@ class SingletonService(PartitionEngine):
         keep_receipts_s: float,
         make_transactions: MakeTransactions,
         on_exclusion: Callable[[], None],
+        on_loss: Callable[[], None],
     ) -> None:
         super().__init__(host, store, release, _OnlyCopy(host.node, host.epoch), keep_receipts_s, make_transactions)
         self.store = store
         self._on_exclusion = on_exclusion
+        self._on_loss = on_loss
         self._holder.is_only = True
         self._catching_up: asyncio.Task[None] | None = None
         self._caught_up_on = 0  # the node's connection at the start of that task
@@ -135,7 +138,7 @@ class SingletonService(PartitionEngine):
     def _drop(self, partition: Partition, error: Exception | None) -> None:
         was_serving = partition.active
         if was_serving:  # This cancels the borrowers, before the end of their commits wakes them.
-            self._host.superseded()
+            self._on_loss()
         super()._drop(partition, error)
 
     # -- running ---------------------------------------------------------------------------------------------------

@@ -32,7 +32,6 @@ from ...errors import (
     error_text,
     revive,
 )
-from ...wire.v1.declarations_pb2 import HandoverQuery, HandoverStatus
 from ...wire.v1.durable_pb2 import ReturnedEvent
 from ...wire.v1.failure_pb2 import AgentFailed, Failure
 from ...wire.v1.frame_pb2 import Credit, LastPart, Left, Pace, Signs, StandbyQuery
@@ -82,8 +81,6 @@ __all__ = [
     "SignedUserStatement",
     "Signs",
     "StandbyQuery",
-    "HandoverQuery",
-    "HandoverStatus",
     "UserStatement",
     "as_error",
     "cause_bytes",
@@ -138,7 +135,6 @@ def instead(given: object) -> str:
     return f"{declare}, or generate one from a .proto file (`agentbus proto FOLDER`)"
 
 
-HANDOVER_TYPE: str = HandoverQuery.DESCRIPTOR.full_name
 STANDBY_TYPE: str = StandbyQuery.DESCRIPTOR.full_name
 
 

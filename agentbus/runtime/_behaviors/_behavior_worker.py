@@ -349,9 +349,6 @@ class BehaviorWorker(ABC):
             if task is not but:
                 task.cancel()
 
-    def excuse_unsaved(self) -> None:  # noqa: B027 - only durable handlers have such events
-        """Takes back the attempts of handled events that cannot be saved any more. The handlers must have ended."""
-
     def after_handlers(self) -> Collection[asyncio.Task[None]]:
         """Returns the tasks that continue after the handlers. A stop waits for them, but a restart does not."""
         return ()

@@ -19,7 +19,6 @@ from ...messaging._durable._retry_policy import Attempts
 from ...transports._interface import Job, identity_of
 from .._behaviors._behavior_worker import BehaviorWorker
 from .._behaviors._task_errors import failure_of, is_cancelling
-from .._singletons._unsaved_events import PositionedEvents, UnsavedEvents
 from ._delivery_outcomes import (
     FIRST,
     Aborted,
@@ -30,7 +29,7 @@ from ._delivery_outcomes import (
 from ._handler_exit import HandlerExit
 from ._held_events import HeldEvents
 from ._parking import Parked
-from ._settlement import Settler, unsaved_events
+from ._settlement import Settler
 
 STOP_NOTICE_S = 0.1
 """The seconds to wait for a stop after an unexplained cancellation. When `asyncio.run` ends, it cancels the handlers
@@ -59,13 +58,7 @@ class AttemptEnder:
         self.stopping = False
         self.prepared: set[Hashable] = set()
 
-    @property
-    def is_torn(self) -> bool:
-        """See `PositionedEvents.torn`."""
-        unsaved = unsaved_events(self._host, self._spec)
-        return isinstance(unsaved, PositionedEvents) and unsaved.torn
-
-    async def raised(self, raised: BaseException, job: Job, attempts: Attempts, unsaved: UnsavedEvents | None) -> None:
+    async def raised(self, raised: BaseException, job: Job, attempts: Attempts) -> None:
         """Settles the event of a handler that has failed or exited. A cancellation is raised again."""
         if exited := self._exit.program.behind(raised):
             await self._exit.after(self._charge(job, attempts), self._worker, exited)
@@ -76,10 +69,7 @@ class AttemptEnder:
         if error is None or (was_cancelled and is_cancelling()):
             self._interrupted(job, attempts, raised)
             raise (raised if error is None else asyncio.CancelledError()) from None
-        if unsaved is not None and unsaved.closed:  # the handler could not save, which is not the event's fault
-            self._cut_off(job, attempts)
-        else:
-            await self._host.port.bus.track_write(self._failed(job, error, attempts))
+        await self._host.port.bus.track_write(self._failed(job, error, attempts))
 
     async def _failed(self, job: Job, error: Exception, attempts: Attempts) -> None:
         self._counters.count_error(error)
@@ -116,8 +106,6 @@ class AttemptEnder:
             error = HandlerFailed("the task of the handler was cancelled", error_type="Cancelled")
             self._counters.count_error(error)
             self._worker.failed(error)
-            if self.is_torn:  # Only a new instance can save again.
-                self._host.task_failed(error)
 
         if isinstance(raised, asyncio.CancelledError) and self._keeps_running and identity_of(job) not in self.prepared:
             self._settler.spawn_note(charge_unless_stopping(), "cancelled")
@@ -132,9 +120,8 @@ class AttemptEnder:
     async def _charge(self, job: Job, attempts: Attempts) -> None:
         """Charges an attempt that exited or was cancelled."""
         try:
-            # Later attempts are stored already. A singleton that could not save repeats its first delivery.
-            if attempts is FIRST:
-                attempts = (await self._settler.store.stored(job) or Attempts()).next(self._settler.now_s())
+            if attempts is FIRST:  # Later attempts are stored already.
+                attempts = Attempts().next(self._settler.now_s())
                 await self._settler.store.save(job, attempts)
         finally:
             self._settler.give_back(job, Aborted(attempts))

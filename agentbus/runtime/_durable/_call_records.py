@@ -8,7 +8,7 @@ from ...agents._repetition._stored_records import StoredRecords
 from ...messaging._durable._event_pages import PAGES, event_of
 from ...messaging._durable._records._codec import decode_former_page
 from ...messaging._durable._records._notices import PublishingNotices
-from ...messaging._durable._records._scope import InheritedRecords, RecordScope
+from ...messaging._durable._records._scope import RecordScope
 from ...messaging._durable._records._stream import RecordStream
 from ...messaging._durable._records._sweeper import RecordSweeper
 from ...messaging._encoding._inbound_message import Inbound
@@ -18,37 +18,23 @@ from ...transports._interface import Job, storage_time_s
 
 
 class EventRecords:
-    """The records of one worker, from the start of its consumer or of its singleton's term.
+    """The records of one worker. `consumer` is the name of its consumer on the broker."""
 
-    Args:
-        consumer: The name under which the attempts are stored.
-        is_positioned: Whether a checkpoint holds the position, instead of a consumer on the broker.
-
-    Attributes:
-        inherited: For such a singleton, the records of its earlier terms.
-    """
-
-    def __init__(self, port: Port, consumer: str, *, is_positioned: bool) -> None:
+    def __init__(self, port: Port, consumer: str) -> None:
         self._port = port
         self._bus = port.bus
         self._consumer = consumer
-        self._is_positioned = is_positioned
-        notices = PublishingNotices(self._bus, consumer, "" if is_positioned else consumer)
-        self.scope = RecordScope(consumer, notices=notices)
-        self.inherited = InheritedRecords(self._bus, self.scope) if is_positioned else None
+        self.scope = RecordScope(consumer, notices=PublishingNotices(self._bus, consumer))
 
     def earlier(self, inbound: Inbound, job: Job) -> StoredRecords | None:
         """Return the records of an event that may have been attempted before. `Inbound.subscriber` must be set."""
-        inherited = None
         if job.attempt == 1 and not getattr(job, "is_retried_letter", False):
-            inherited = self.inherited
-            if inherited is None or inherited.is_empty or storage_time_s(job) > inherited.until_s:
-                return None
+            return None
         attempt = inbound.attempt(self._bus.users.scope)
         assert attempt is not None
         is_former = 0 < storage_time_s(job) <= migration_time_s(self._bus.transport)
         read_former = partial(self._read_former, job) if is_former else None
-        return StoredRecords(self._port, self.scope, attempt.origin, job, inherited, read_former)
+        return StoredRecords(self._port, self.scope, attempt.origin, job, read_former=read_former)
 
     async def _read_former(self, job: Job) -> bytes | None:
         stream = self._bus.shared(RecordStream)
@@ -63,9 +49,7 @@ class EventRecords:
         """
         if (leftovers := records.leftovers) is None:
             return
-        sweeper = self._bus.shared(RecordSweeper)
-        if not self._is_positioned:
-            consumer = f"{self._consumer}--returned" if getattr(job, "is_retried_letter", False) else self._consumer
-            sweeper.remove_once_settled(leftovers, consumer, job.sequence, is_acknowledged=is_settled)
-        elif is_settled:
-            sweeper.remove(leftovers)
+        consumer = f"{self._consumer}--returned" if getattr(job, "is_retried_letter", False) else self._consumer
+        self._bus.shared(RecordSweeper).remove_once_settled(
+            leftovers, consumer, job.sequence, is_acknowledged=is_settled
+        )

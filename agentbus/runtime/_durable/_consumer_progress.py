@@ -1,27 +1,35 @@
-"""Lets a singleton without checkpoints catch up. Such an agent reads its events through a consumer of the broker."""
+"""Shows how far a singleton without stored state has caught up with its consumer on the broker."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable
+from functools import partial
 
-from ...transports._interface import ConsumerSpec, Inspecting, Transport
+from ...transports._interface import ConsumerSpec, Inspecting, Transport, last_confirmed
 from ...transports._stream_specs import DetailedPosition
-from .._singletons._catch_up import STALL_S, last_event
 from ._durable_worker import DurableWorker
+
+STALL_S = 0.5
+"""The event loop has stalled if a callback that is due twice in this time has not run."""
 
 
 class ConsumerProgress:
-    """Implements `EventSource` for a consumer that has one worker. The transport must be `Inspecting`."""
+    """Observes a consumer that has one worker, on an `Inspecting` transport. The methods can raise `AgentBusError`."""
 
     def __init__(self, transport: Transport, spec: ConsumerSpec, worker: DurableWorker) -> None:
         self._transport, self._spec, self._worker = transport, spec, worker
 
     async def mark_end(self, *, confirmed: bool) -> Callable[[], Awaitable[Hashable]]:
-        """See `EventSource`."""
+        """Find the last stored event, and return a function that describes the work that remains up to that event.
+
+        The function's result changes with each progress, and is false when no work remains.
+        """
         transport, spec, worker = self._transport, self._spec, self._worker
         assert isinstance(transport, Inspecting)
-        end = await last_event(transport, spec, confirmed)
+        read = partial(last_confirmed, transport) if confirmed else transport.last
+        newest = await asyncio.gather(*(read(spec.stream, pattern) for pattern in spec.filters))
+        end = max(filter(None, newest), key=lambda event: event.sequence, default=None)
 
         async def remaining() -> Hashable:
             if end is None:
@@ -43,7 +51,7 @@ class ConsumerProgress:
         return remaining
 
     async def is_receiving(self) -> bool:
-        """See `EventSource`."""
+        """Observe the consumer for `STALL_S`, and return whether stored events arrive."""
         assert isinstance(self._transport, Inspecting)
         await asyncio.sleep(STALL_S)
         position = await self._transport.consumer_position(self._spec.stream, self._spec.name)

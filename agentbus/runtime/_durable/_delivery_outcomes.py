@@ -29,7 +29,7 @@ class Obstacle(Enum):
     MAILBOX_FULL = auto()
     POSTPONED = auto()  # The event cannot be read, verified or recorded now.
     CONTENT_PENDING = auto()
-    BLOCKED = auto()  # Only a new instance of the agent, or an operator, can help.
+    BLOCKED = auto()  # Only an operator can help.
 
 
 @dataclass(frozen=True, slots=True)

@@ -100,10 +100,10 @@ class FetchControl:
         self.update()
 
     def update(self) -> None:
-        """Passes the limit to the transport. An event that waits for a checkpoint is unsettled, but needs no slot."""
+        """Passes the limit to the transport."""
         demand = self.demand
         before = demand.limit
-        demand.limit = min(self._most, self._prefetch.wanted() + len(self._held.unsaved))
+        demand.limit = min(self._most, self._prefetch.wanted())
         if demand.limit > before and demand.pull is not None:
             demand.pull()
 
@@ -188,7 +188,7 @@ class FetchControl:
         if position.settled_up_to >= self._last_returned:
             self._returned = 0
         elif self._returned:
-            here = sum(job.attempt == 1 for job in (*self._held.open.values(), *self._held.unsaved.values()))
+            here = sum(job.attempt == 1 for job in self._held.open.values())
             self._returned = min(self._returned, max(0, position.unsettled - position.redelivered - here))
         return self._returned
 

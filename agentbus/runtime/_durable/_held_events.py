@@ -7,7 +7,7 @@ delivery.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable
+from collections.abc import Hashable
 
 from ...messaging._bus import Bus
 from ...messaging._encoding._inbound_message import Inbound
@@ -25,25 +25,17 @@ use of a worker with little traffic grows for hours."""
 class HeldEvents:
     """The events of one worker, by `identity_of`.
 
-    Args:
-        is_shared: Returns whether other members can receive the events. A singleton gets no redeliveries.
-
     Attributes:
         open: The events that wait in the mailbox or are being handled. The code that ends a delivery removes the event.
-        unsaved: The handled events that no checkpoint contains yet. `Settler` changes it.
         reported_s: The loop time of the last report of progress.
     """
 
-    def __init__(
-        self, bus: Bus, mailbox: Mailbox, counters: Counters, ack_wait_s: float, is_shared: Callable[[], bool]
-    ) -> None:
+    def __init__(self, bus: Bus, mailbox: Mailbox, counters: Counters, ack_wait_s: float) -> None:
         self._bus = bus
         self._mailbox = mailbox
         self._counters = counters
         self._ack_wait_s = ack_wait_s
-        self._is_shared = is_shared
         self.open: dict[Hashable, Job] = {}
-        self.unsaved: dict[Hashable, Job] = {}
         self.reported_s = 0.0
         self._watching = False  # whether the next report is scheduled
         self._settled: set[Hashable] = set()
@@ -63,8 +55,6 @@ class HeldEvents:
             self.drop_lapsed(self._bus.loop.time())
             if known in self.open:
                 return False
-        if known in self.unsaved:
-            return False
         if known in self._settled or known in self._settled_before:
             job.ack()
             return False
@@ -77,9 +67,9 @@ class HeldEvents:
         """Reports progress for all held events. The node's deadline queue calls it."""
         self._watching = False
         self.drop_lapsed(self._bus.loop.time())
-        for job in (*self.open.values(), *self.unsaved.values()):
+        for job in self.open.values():
             job.progress()
-        if self.open or self.unsaved:
+        if self.open:
             self._watch()
 
     def _watch(self) -> None:
@@ -96,8 +86,6 @@ class HeldEvents:
         if self.reported_s >= lapsed_s:
             return
         self.reported_s = now
-        if not self._is_shared():
-            return
         waiting = [self._mailbox.take()[0] for _ in range(self._mailbox.size)]
         for inbound in waiting:
             if inbound.received_s >= lapsed_s:

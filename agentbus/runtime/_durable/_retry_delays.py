@@ -1,4 +1,4 @@
-"""Computes when a durable event is tried again, for ordinary agents, singletons and entities. Does no I/O.
+"""Computes when a durable event is tried again, for ordinary agents and entities. Does no I/O.
 
 An attempt that counts against the limit is followed by exactly the delay of the behavior's `Backoff`, so that its few
 attempts span a predictable time. All other delays have jitter, because events that fail together would otherwise

@@ -36,9 +36,9 @@ class UnconfirmedRecords:
     def resolve(self, job: Job, stored: Attempts) -> Attempts:
         """Returns the attempts before this delivery. The stored entry applies if another worker has had the event.
 
-        A later delivery number shows that. A singleton takes its delivery numbers from its checkpoint and can repeat
-        them, so the stored attempt number is checked too. If both checks miss an attempt of another holder, the event
-        gets one more attempt than its limit.
+        A later delivery number shows that. A consumer that was created again can repeat its delivery
+        numbers, so the stored attempt number is checked too. If both checks miss an attempt of another worker, the
+        event gets one more attempt than its limit.
         """
         record = self._records.pop(identity_of(job), None)
         if record is None or job.attempt > record.delivery + 1 or stored.begun > record.last_attempt:

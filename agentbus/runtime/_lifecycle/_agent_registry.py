@@ -31,7 +31,6 @@ from ._agent_runner import AgentRunner
 from ._agent_statistics import StatisticsSources
 from ._draining import EVENTS_S, StopListeners, begin_stops, finish_handlers, report_unfinished, wait_for_successors
 from ._duplicate_agent_detection import left_behind
-from ._exclusive_runner import ExclusiveRunner
 from ._nested_calls import finish_with_nested_calls
 from ._singleton_runner import SingletonRunner
 from ._start_order import StartOrder
@@ -156,7 +155,7 @@ class AgentRegistry:
         self._check_approvals(name, agent)
         cell = self._new_runner(agent, name, supervision)
         node.bus.shared(HistoryWriter).hosting(True)
-        if not isinstance(cell, ExclusiveRunner) and (other := left_behind(nodes, node, name, agent)):
+        if not isinstance(cell, SingletonRunner) and (other := left_behind(nodes, node, name, agent)):
             node.log.warning(
                 f"an earlier version of agent {name!r} is still running in this program, and answers, too",
                 on=other,
@@ -290,7 +289,7 @@ class AgentRegistry:
 
     async def _remove(self, cell: AgentRunner) -> None:
         deadline = self._node.bus.loop.time() + self.drain_s
-        if isinstance(cell, ExclusiveRunner):
+        if isinstance(cell, SingletonRunner):
             await finish_with_nested_calls(cell, self.drain_s)
             report_unfinished(cell)
         elif tasks := cell.tasks():

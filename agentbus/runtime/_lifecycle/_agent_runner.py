@@ -1,8 +1,8 @@
 """The state machine of one agent: start, supervision, restart and stop.
 
 The states are new -> starting -> running <-> restarting. Any state can lead to stopping -> stopped, or to failed if
-supervision gives up. An agent whose checkpoints a newer copy has taken over becomes superseded. A restart rebuilds the
-agent from its constructor arguments. The mailboxes and subscriptions are kept, so no message is missed.
+supervision gives up. A restart rebuilds the agent from its constructor arguments. The mailboxes and subscriptions are
+kept, so no message is missed.
 `_suspension` describes what happens to the agent's work if its restarts fail.
 
 The runner delegates hooks to `_lifecycle_hooks`, ticks and background tasks to `_background_tasks`, subscriptions to
@@ -46,7 +46,6 @@ from .._behaviors._mistake_warnings import is_built_in
 from .._behaviors._running_handlers import RunningHandler
 from .._behaviors._task_errors import failure_of, settle
 from .._durable._durable_worker import DurableWorker
-from .._singletons._unsaved_events import UnsavedEvents
 from .._work._work_executor import ExecutorRegistry
 from ._agent_statistics import snapshot
 from ._agent_view import AgentHost, State, source_of
@@ -131,7 +130,7 @@ class AgentRunner(AgentHost):
         ran = self.running
         self.state = state
         self.running = state == "running" or draining
-        self.ended = state in ("failed", "stopped", "superseded")
+        self.ended = state in ("failed", "stopped")
         if state not in ("restarting", "starting"):
             self.waits_out_outage = self.suspended = False
         if self.running != ran:
@@ -186,12 +185,6 @@ class AgentRunner(AgentHost):
         self.port.bus.shared(StartOrder).subscribed(self.name)
         await self._intake.begin()
         self._still_starting()
-        if self.unsaved is not None:
-            await self._begin_saving(self.unsaved)
-            self._still_starting()
-
-    async def _begin_saving(self, unsaved: UnsavedEvents) -> None:
-        await unsaved.begin()
 
     async def _start_failed(self) -> None:
         self._intake.end()
@@ -292,8 +285,6 @@ class AgentRunner(AgentHost):
             )
         for worker in self.workers.values():
             worker.resume()
-        if self.unsaved is not None and self.unsaved.closed:  # a start hook has ignored a `Conflict`
-            self.superseded()
 
     def _ticker(
         self, spec: EverySpec, act: Callable[[Context], Awaitable[None]], elapsed_s: float = 0.0
@@ -409,7 +400,7 @@ class AgentRunner(AgentHost):
 
     async def _restart(self, delay_s: float) -> None:
         await self._end_instance()
-        if self.ended:  # the last save has found a newer copy
+        if self.ended:
             return
         if self.waits_out_outage:
             await suspend(self, self._intake, over_limit=self._over_limit)
@@ -418,18 +409,11 @@ class AgentRunner(AgentHost):
         with suppress(AgentStopped):
             await self._bring_up(rebuild=True)
             await resubscribe(self, self._intake)
-            if self.unsaved is not None:
-                self._resume_saving(self.unsaved)
             self._run()
-
-    def _resume_saving(self, unsaved: UnsavedEvents) -> None:
-        unsaved.started = True
 
     async def _end_instance(self) -> None:
         # `@on_stop` is the last call on an instance, so its cancelled handlers must end first.
         await settle([*self.tasks(), *self._others()], HOOK_S)
-        for worker in self.workers.values():
-            worker.excuse_unsaved()
         await self._run_stop_hooks()
 
     def _others(self) -> list[asyncio.Task[None]]:
@@ -444,26 +428,6 @@ class AgentRunner(AgentHost):
             worker.reject_waiting("the agent was given up")
         if tell:
             self._node.agent_ended(self.name, error, escalate)
-
-    def _report_superseded(self) -> None:
-        self.log.error(
-            "a newer copy of this agent has taken over its checkpoints, so this copy stays idle",
-            remedy="stop this copy, or set `singleton = True` in its class to keep it as a standby",
-        )
-
-    def superseded(self) -> None:
-        """Makes the agent idle. A restart would take the checkpoints back, and the two copies would take turns."""
-        ran = self.state == "running"
-        if not ran and self.state != "restarting":
-            return
-        self._report_superseded()
-        self._become("superseded")
-        self._intake.end()
-        self._interrupt()
-        for worker in self.workers.values():
-            worker.reject_waiting("a newer copy of its agent has taken over")
-        if ran:
-            self._transition(self._end_instance(), "end")
 
     def _interrupt(self) -> None:
         """Cancels every behavior but the one that calls this."""
@@ -509,14 +473,8 @@ class AgentRunner(AgentHost):
 
     def is_blocked_by(self, run: RunningHandler) -> bool:
         """Whether other work waits for a handler."""
-        worker, job = run.source, run.inbound and run.inbound.job
-        if job is not None and not self.can_cancel(run):  # No later event can be saved.
-            return any(each.has_events_after(job) for each in self.durable_workers)
+        worker = run.source
         return bool(worker.holds_up_work or (isinstance(worker, DurableWorker) and worker.backlog.waiting))
-
-    def can_cancel(self, run: RunningHandler) -> bool:
-        """Whether the agent can continue without a handler. A singleton's checkpoint would contain half an event."""
-        return not isinstance(run.source, DurableWorker) or run.source.order is None
 
     async def was_cancelled(self, run: RunningHandler) -> bool:
         """Whether healing has cancelled a handler of the same event before. Raises `StorageFailed`, `NotConnected`."""
@@ -603,8 +561,6 @@ class AgentRunner(AgentHost):
             self._life.abort()
             self._life = None
         self.port.bus.shared(ExecutorRegistry).close(self.name)
-        if self.unsaved is not None:
-            self.unsaved.close(crash=True)
         cancel(self._lifecycle)
         self._intake.end()
         self._interrupt()
@@ -613,15 +569,11 @@ class AgentRunner(AgentHost):
         mark_hosted(self.agent, False)
 
     async def _run_stop_hooks(self) -> None:
-        if self.unsaved is not None and not self.unsaved.started:  # A failed start saves nothing.
-            self.unsaved.close()
         life = self._life
         if life is not None and life.begun:
             await life.end()
             if self._life is life:
                 self._life = None
-        if self.unsaved is not None:
-            self.unsaved.close()
         self.port.bus.shared(ExecutorRegistry).close(self.name)
 
     # -- statistics ------------------------------------------------------------------------------------------------

@@ -14,9 +14,9 @@ from ..._concurrency._tasks import cancel_and_wait, spawn
 from ...messaging._bus import Bus
 from ...messaging._requests._redelivery import STANDBY_S
 from ._agent_runner import AgentRunner
-from ._exclusive_runner import ExclusiveRunner
 from ._nested_calls import serving_nested_calls
 from ._request_redirector import open_ahead
+from ._singleton_runner import SingletonRunner
 
 EVENTS_S = 0.5
 """Seconds after the start of a stop during which waiting live events are still handled."""
@@ -41,7 +41,7 @@ async def finish_handlers(cells: Sequence[AgentRunner], deadline: float, end: Ca
     handovers = [
         spawn(_hand_over_when_idle(cell, end), f"{cell.name}: hand over")
         for cell in cells
-        if isinstance(cell, ExclusiveRunner) and not cell.agent.__agentbus_service__
+        if isinstance(cell, SingletonRunner) and not cell.agent.__agentbus_service__
     ]
     try:
         await _wait_for_handlers(cells, deadline)
@@ -53,7 +53,7 @@ async def finish_handlers(cells: Sequence[AgentRunner], deadline: float, end: Ca
 
 async def begin_stops(bus: Bus, cells: Sequence[AgentRunner]) -> None:
     """End the subscriptions of these agents at the same moment."""
-    leaving = [cell for cell in cells if isinstance(cell, ExclusiveRunner) and cell.redirects_when_stopped]
+    leaving = [cell for cell in cells if isinstance(cell, SingletonRunner) and cell.redirects_when_stopped]
     try:
         await open_ahead(bus, [cell.redirector for cell in leaving])
     finally:
@@ -63,7 +63,7 @@ async def begin_stops(bus: Bus, cells: Sequence[AgentRunner]) -> None:
 
 async def wait_for_successors(cells: Sequence[AgentRunner], deadline: float) -> None:
     """Hand back the requests of ended agents until their successors run, or until the loop time `deadline`."""
-    await asyncio.gather(*(cell.redirector.finish(deadline) for cell in cells if isinstance(cell, ExclusiveRunner)))
+    await asyncio.gather(*(cell.redirector.finish(deadline) for cell in cells if isinstance(cell, SingletonRunner)))
 
 
 def report_unfinished(cell: AgentRunner) -> None:
@@ -77,7 +77,7 @@ def report_unfinished(cell: AgentRunner) -> None:
         )
 
 
-async def _hand_over_when_idle(cell: ExclusiveRunner, end: Callable[[AgentRunner], object]) -> None:
+async def _hand_over_when_idle(cell: SingletonRunner, end: Callable[[AgentRunner], object]) -> None:
     async with serving_nested_calls(cell):
         await asyncio.sleep(EVENTS_S)
         while not cell.port.bus.closed:

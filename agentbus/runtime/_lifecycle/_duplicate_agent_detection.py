@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 from weakref import WeakValueDictionary
 
-from ...agents._agent import Agent, is_singleton
+from ...agents._agent import Agent, has_one_holder
 from ...errors import AgentBusError
 from ...transports._interface import Headers
 
@@ -60,7 +60,7 @@ async def warn_of_duplicates(node: Node) -> None:
 
     Nodes with signed frames skip the check, because the broker does not allow them to send discovery queries.
     """
-    names = [name for name, cell in node.cells.items() if not is_singleton(cell.agent)]
+    names = [name for name, cell in node.cells.items() if not has_one_holder(cell.agent)]
     if len(names) > MAX_NAMES or node.bus.guard is not None:
         return
     known: set[tuple[str, str]] = set()

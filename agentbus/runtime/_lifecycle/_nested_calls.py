@@ -22,13 +22,13 @@ from ...messaging._requests._ping import PingCall
 from ...messaging._requests._redelivery import STANDBY_S
 from .._behaviors._behavior_worker import BehaviorWorker
 from .._behaviors._running_handlers import RunningHandlers
-from ._exclusive_runner import ExclusiveRunner
+from ._singleton_runner import SingletonRunner
 
 POLL_S = 0.25
 
 
 @asynccontextmanager
-async def serving_nested_calls(runner: ExclusiveRunner) -> AsyncGenerator[None]:
+async def serving_nested_calls(runner: SingletonRunner) -> AsyncGenerator[None]:
     """Accept the nested requests of an agent during a block that waits for its handlers."""
     task = spawn(_NestedCalls(runner).serve(), f"{runner.name}: serve nested calls", expected=AgentBusError)
     try:
@@ -37,7 +37,7 @@ async def serving_nested_calls(runner: ExclusiveRunner) -> AsyncGenerator[None]:
         await cancel_and_wait(task)
 
 
-async def finish_with_nested_calls(runner: ExclusiveRunner, timeout_s: float) -> None:
+async def finish_with_nested_calls(runner: SingletonRunner, timeout_s: float) -> None:
     """Wait until one agent has no running handler, or until the timeout."""
     if not runner.tasks():
         return
@@ -49,7 +49,7 @@ async def finish_with_nested_calls(runner: ExclusiveRunner, timeout_s: float) ->
 
 
 class _NestedCalls:
-    def __init__(self, runner: ExclusiveRunner) -> None:
+    def __init__(self, runner: SingletonRunner) -> None:
         self._runner = runner
         self._bus = runner.port.bus
         self._pinged: set[str] = set()  # the senders whose pings are open

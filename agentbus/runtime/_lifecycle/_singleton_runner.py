@@ -1,4 +1,4 @@
-"""The state machine of an agent with ``singleton = True``, which runs on only one node at a time.
+"""The state machine of a singleton or a checkpointed agent, which runs on only one node at a time.
 
 Every node that hosts the agent is a candidate for a lease, and is in the state "standby". The holder of the lease runs
 the agent for one *term*. A term ends when the lease is lost, another process has taken over the agent's state, the
@@ -25,13 +25,18 @@ from ...agents._behavior_specs import EverySpec, OnSpec, RpcSpec
 from ...agents._handler_context import Context
 from ...agents._middleware import Handler
 from ...agents._supervision import Supervision
-from ...errors import AgentStopped, ConfigurationError, error_text
+from ...errors import AgentStopped, Busy, ConfigurationError, error_text
+from ...messaging._encoding._inbound_message import Inbound
+from ...messaging._encoding._serialization import STANDBY_TYPE, NotStarted, StandbyQuery, full_name
 from ...messaging._ports._sending_port import Port
+from ...transports._interface import Subscription, has_custom_permissions
 from .._behaviors._background_tasks import PeriodicTask
+from .._behaviors._behavior_worker import answer
 from .._behaviors._mistake_warnings import is_built_in
-from .._singletons._catch_up import CatchUp
+from ._agent_runner import AgentRunner
+from ._catch_up import CatchUp
 from ._dispatcher import WorkKind
-from ._exclusive_runner import ExclusiveRunner
+from ._request_redirector import RequestRedirector
 
 RETRY_S = 1.0
 """The shortest pause after a term that could not start, in seconds. A standby takes the lease during the pause."""
@@ -51,10 +56,20 @@ class _StartFailed(Exception):
         self.delay_s, self.error = delay_s, error
 
 
-class SingletonRunner(ExclusiveRunner):
+class SingletonRunner(AgentRunner):
     """Runs an agent while this node holds the agent's lease. The arguments are those of `AgentRunner`."""
 
-    __slots__ = ("_catch_up", "_failing_until_s", "_gave_way_s", "_has_run", "_lease", "_schedule", "_token")
+    __slots__ = (
+        "_catch_up",
+        "_failing_until_s",
+        "_gave_way_s",
+        "_has_run",
+        "_lease",
+        "_schedule",
+        "_standby",
+        "_token",
+        "redirector",
+    )
 
     def __init__(self, node: NodeView, port: Port, agent: Agent, supervision: Supervision | None = None) -> None:
         super().__init__(node, port, agent, supervision)
@@ -64,6 +79,8 @@ class SingletonRunner(ExclusiveRunner):
         self._schedule: upward.SingletonSchedule | None = None
         self._token: int | None = None
         self._catch_up: CatchUp | None = None
+        self._standby: list[Subscription] = []
+        self.redirector = RequestRedirector(self)
         self._has_run = False
         self._failing_until_s = self._gave_way_s = -inf
 
@@ -75,6 +92,14 @@ class SingletonRunner(ExclusiveRunner):
     @property
     def fencing_token(self) -> int | None:
         return self._token
+
+    def refusal(self, text: str) -> Busy:
+        return super().refusal(text) if self.state == "running" else NotStarted(text)
+
+    @property
+    def redirects_when_stopped(self) -> bool:
+        """Whether a stop that begins now opens the redirector."""
+        return self.state in ("starting", "running")
 
     def guarded(self, handler: Handler, spec: OnSpec | RpcSpec) -> Handler:
         lease = self._lease
@@ -241,9 +266,6 @@ class SingletonRunner(ExclusiveRunner):
         self._intake.end()  # A stopped reader does not count the event of a cancelled handler as a retry.
         super()._interrupt()
 
-    def superseded(self) -> None:
-        self._end_term("another process has taken over its state")
-
     async def accept(self, work: WorkKind, *, quarantined: bool) -> None:
         """Gives up the lease in quarantine. Otherwise all work is accepted, because no other copy runs."""
         if self._lease.eligible == quarantined and self.state not in ("stopping", "stopped", "failed"):
@@ -285,6 +307,9 @@ class SingletonRunner(ExclusiveRunner):
 
     def begin_stop(self) -> None:
         self._lease.eligible = False
+        self._offer_to_stand_by(False)
+        if self.redirects_when_stopped:
+            self.redirector.open()
         super().begin_stop()
         if self._catch_up is not None:
             self._catch_up.close()
@@ -310,5 +335,26 @@ class SingletonRunner(ExclusiveRunner):
 
     def abort(self) -> None:
         super().abort()
+        self.redirector.close()
+        self._offer_to_stand_by(False)
         self._end_catch_up()
         self._lease.abort()
+
+    # -- callers that wait for a holder ----------------------------------------------------------------------------
+
+    def _offer_to_stand_by(self, offer: bool) -> None:
+        """Starts or stops answering `StandbyQuery`, which tells a caller that its request is worth sending again."""
+        bus = self.port.bus
+        if offer and not self._standby:
+            subjects = [bus.subjects.agent(self.name, STANDBY_TYPE)]
+            if not has_custom_permissions(bus.transport):
+                subjects += [bus.subjects.standby(full_name(spec.type)) for spec in self.behaviors.rpc]
+            self._standby = [bus.listen(each, self._answer_query, STANDBY_TYPE, "standby") for each in subjects]
+        elif not offer:
+            for subscription in self._standby:
+                subscription.drain()  # A caller would take an unanswered query to mean that no standby exists.
+            self._standby = []
+
+    def _answer_query(self, inbound: Inbound) -> None:
+        for index in range(len(inbound.frame.payloads)):
+            answer(self, inbound, index, StandbyQuery())

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#agentbus/wire/v1/declarations.proto\x12\x10\x61gentbus.wire.v1\"\xa0\x02\n\x12\x44\x65\x63larationHistory\x12\x46\n\x0c\x64\x65\x63larations\x18\x01 \x03(\x0b\x32\x30.agentbus.wire.v1.DeclarationHistory.Declaration\x1az\n\x0b\x44\x65\x63laration\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0f\n\x07version\x18\x02 \x01(\r\x12<\n\x07readers\x18\x03 \x03(\x0b\x32+.agentbus.wire.v1.DeclarationHistory.Reader\x12\x0e\n\x06\x66ields\x18\x04 \x01(\x0c\x1a\x46\n\x06Reader\x12\x0c\n\x04type\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x0f\n\x07\x64urable\x18\x03 \x01(\t\x12\x0e\n\x06method\x18\x04 \x01(\t\"@\n\rHandoverQuery\x12\x0c\n\x04site\x18\x01 \x01(\t\x12\x0e\n\x06\x62ucket\x18\x02 \x01(\t\x12\x11\n\ttake_over\x18\x03 \x01(\x08\"\xa0\x01\n\x0eHandoverStatus\x12\x35\n\x05state\x18\x01 \x01(\x0e\x32&.agentbus.wire.v1.HandoverStatus.State\"W\n\x05State\x12\x15\n\x11STATE_UNSPECIFIED\x10\x00\x12\x12\n\x0eSTATE_STARTING\x10\x01\x12\x11\n\rSTATE_RUNNING\x10\x02\x12\x10\n\x0cSTATE_SAVING\x10\x03\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#agentbus/wire/v1/declarations.proto\x12\x10\x61gentbus.wire.v1\"\xa0\x02\n\x12\x44\x65\x63larationHistory\x12\x46\n\x0c\x64\x65\x63larations\x18\x01 \x03(\x0b\x32\x30.agentbus.wire.v1.DeclarationHistory.Declaration\x1az\n\x0b\x44\x65\x63laration\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\x0f\n\x07version\x18\x02 \x01(\r\x12<\n\x07readers\x18\x03 \x03(\x0b\x32+.agentbus.wire.v1.DeclarationHistory.Reader\x12\x0e\n\x06\x66ields\x18\x04 \x01(\x0c\x1a\x46\n\x06Reader\x12\x0c\n\x04type\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x0f\n\x07\x64urable\x18\x03 \x01(\t\x12\x0e\n\x06method\x18\x04 \x01(\tb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -37,10 +37,4 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_DECLARATIONHISTORY_DECLARATION']._serialized_end=274
   _globals['_DECLARATIONHISTORY_READER']._serialized_start=276
   _globals['_DECLARATIONHISTORY_READER']._serialized_end=346
-  _globals['_HANDOVERQUERY']._serialized_start=348
-  _globals['_HANDOVERQUERY']._serialized_end=412
-  _globals['_HANDOVERSTATUS']._serialized_start=415
-  _globals['_HANDOVERSTATUS']._serialized_end=575
-  _globals['_HANDOVERSTATUS_STATE']._serialized_start=488
-  _globals['_HANDOVERSTATUS_STATE']._serialized_end=575
 # @@protoc_insertion_point(module_scope)

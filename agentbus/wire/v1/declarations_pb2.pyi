@@ -1,5 +1,4 @@
 from google.protobuf.internal import containers as _containers
-from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
@@ -33,29 +32,3 @@ class DeclarationHistory(_message.Message):
     DECLARATIONS_FIELD_NUMBER: _ClassVar[int]
     declarations: _containers.RepeatedCompositeFieldContainer[DeclarationHistory.Declaration]
     def __init__(self, declarations: _Optional[_Iterable[_Union[DeclarationHistory.Declaration, _Mapping]]] = ...) -> None: ...
-
-class HandoverQuery(_message.Message):
-    __slots__ = ("site", "bucket", "take_over")
-    SITE_FIELD_NUMBER: _ClassVar[int]
-    BUCKET_FIELD_NUMBER: _ClassVar[int]
-    TAKE_OVER_FIELD_NUMBER: _ClassVar[int]
-    site: str
-    bucket: str
-    take_over: bool
-    def __init__(self, site: _Optional[str] = ..., bucket: _Optional[str] = ..., take_over: bool = ...) -> None: ...
-
-class HandoverStatus(_message.Message):
-    __slots__ = ("state",)
-    class State(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
-        __slots__ = ()
-        STATE_UNSPECIFIED: _ClassVar[HandoverStatus.State]
-        STATE_STARTING: _ClassVar[HandoverStatus.State]
-        STATE_RUNNING: _ClassVar[HandoverStatus.State]
-        STATE_SAVING: _ClassVar[HandoverStatus.State]
-    STATE_UNSPECIFIED: HandoverStatus.State
-    STATE_STARTING: HandoverStatus.State
-    STATE_RUNNING: HandoverStatus.State
-    STATE_SAVING: HandoverStatus.State
-    STATE_FIELD_NUMBER: _ClassVar[int]
-    state: HandoverStatus.State
-    def __init__(self, state: _Optional[_Union[HandoverStatus.State, str]] = ...) -> None: ...

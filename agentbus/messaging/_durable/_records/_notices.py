@@ -79,14 +79,12 @@ class PublishingNotices:
     """The notices of one worker. Its coroutines raise the errors of `RecordStream`.
 
     Args:
-        scope: The token of the worker's records.
-        consumer: The broker's consumer for these events, or an empty string for a singleton.
+        consumer: The broker's consumer for the worker's events, which is also the token of its records.
     """
 
-    def __init__(self, bus: Bus, scope: str, consumer: str) -> None:
+    def __init__(self, bus: Bus, consumer: str) -> None:
         self._bus = bus
         self._stream = bus.shared(RecordStream)
-        self._scope = scope
         self._consumer = consumer
         self._last: Stored | None = None  # the last event that a handler has published
         self._published_s = -inf
@@ -118,17 +116,16 @@ class PublishingNotices:
 
     def _store_notice(self, sequence: int, type_name: str, last: Stored, now: float) -> _Notice:
         subject = self._stream.subject(
-            self._bus.node, "calls", self._scope, block_token(sequence), secrets.token_hex(8)
+            self._bus.node, "calls", self._consumer, block_token(sequence), secrets.token_hex(8)
         )
         block = sequence // BLOCK
         notice = PublishingNotice(
             type=type_name, after=last.sequence, is_in_outbox=last.stream != self._stream.streams.log
         )
         stored = self._stream.write(subject, notice.SerializeToString())
-        if self._consumer:
-            leftovers = Leftovers(subject, pieces={subject})
-            sweeper = self._bus.shared(RecordSweeper)
-            sweeper.remove_once_settled(leftovers, self._consumer, (block + 1) * BLOCK, is_acknowledged=False)
+        leftovers = Leftovers(subject, pieces={subject})
+        sweeper = self._bus.shared(RecordSweeper)
+        sweeper.remove_once_settled(leftovers, self._consumer, (block + 1) * BLOCK, is_acknowledged=False)
         return _Notice(block, now + NOTICE_S, stored)
 
     # -- searching -----------------------------------------------------------------------------------------------------
@@ -156,7 +153,7 @@ class PublishingNotices:
         subjects = self._bus.subjects
         streams = self._stream.streams
         windows: list[tuple[int, _NoticeSource, float]] = []
-        pattern = self._stream.subject("*", "calls", self._scope, block_token(sequence), "*")
+        pattern = self._stream.subject("*", "calls", self._consumer, block_token(sequence), "*")
         for message in await self._stream.all_of(pattern):
             with suppress(DecodeError, UnicodeDecodeError, SubjectError):  # Any member can write a notice.
                 notice = PublishingNotice.FromString(message.body)

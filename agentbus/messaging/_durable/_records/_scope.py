@@ -1,8 +1,8 @@
 """Groups the records of one consumer or one entity, and finds out whether a predecessor has left any.
 
-A broker's consumer counts deliveries, so a worker knows which events may have a record. A singleton and an entity
-continue from a stored position instead, and would have to read a record for each event after a takeover. They list the
-records of their scope once, and that list is nearly always empty.
+A broker's consumer counts deliveries, so a worker knows which events may have a record. An entity continues from
+a stored position instead, and would have to read a record for each event after a takeover. It lists the records of its
+scope once, and that list is nearly always empty.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from ..._bus import Bus
 from ._codec import DEFAULT_RECEIPT_S
-from ._notices import PublishingNotices, block_token
+from ._notices import PublishingNotices
 from ._stream import RecordStream
 
 LIVE_TTL_S = DEFAULT_RECEIPT_S + 3600.0
@@ -48,7 +48,6 @@ class InheritedRecords:
     """The records that were in a scope when this process took its work over, which must be the time of this call.
 
     Attributes:
-        since_s: The loop time of the takeover.
         until_s: No predecessor has handled work that was stored, or became due, after this Unix time.
     """
 
@@ -57,7 +56,6 @@ class InheritedRecords:
         self._scope = scope
         self._tokens: frozenset[str] | None = None
         self._listing = asyncio.Lock()
-        self.since_s = bus.loop.time()
         self.until_s = bus.clock_us() / 1e6 + CLOCK_MARGIN_S
         self.is_empty = False
 
@@ -73,10 +71,10 @@ class InheritedRecords:
                 self.is_empty = not self._tokens
         return not self.is_empty
 
-    def may_include(self, address: str, sequence: int) -> bool:
-        """After `has_any`, return whether some work on the event `sequence` may have a record or a notice."""
+    def may_include(self, address: str) -> bool:
+        """After `has_any`, return whether the work with this address may have a record."""
         assert self._tokens is not None
-        return self._scope.is_live or address in self._tokens or block_token(sequence) in self._tokens
+        return self._scope.is_live or address in self._tokens
 
     async def _list(self) -> frozenset[str]:
         pattern = self._stream.subject("*", "calls", self._scope.token, ">")

@@ -1,4 +1,4 @@
-"""Holds back the timers of a singleton while its state is behind the stream because of an outage.
+"""Holds back the timers of a singleton without stored state while it is behind the stream because of an outage.
 
 A timer that cancels unpaid orders must not run while payments wait in a backlog. The state counts as stale at the start
 of a term, after a reconnection, after the event loop has stalled, and while events cannot be read or stored,
@@ -10,22 +10,20 @@ An ordinary backlog holds nothing back, because a durable handler may itself wai
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Hashable
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from contextvars import Context
 from math import inf
-from typing import Any, Protocol
+from typing import Any
 
 from ... import _upward as upward
 from ..._concurrency._tasks import cancel, spawn
 from ...errors import AgentBusError, Busy
 from ...messaging._bus import Bus
-from ...transports._interface import ConsumerSpec, StoredMessage, Transport, last_confirmed
+from .._durable._consumer_progress import STALL_S, ConsumerProgress
 
 NO_PROGRESS_S = 30.0
 """Seconds without progress after which the timers start anyway."""
-STALL_S = 0.5
-"""The event loop has stalled if a callback that is due twice in this time has not run."""
 SILENCE_S = 2.0
 """Seconds without evidence that stored events arrive, after which the state is stale."""
 POLL_S = 0.05
@@ -35,30 +33,6 @@ MAX_SETBACKS = 2
 """How many rounds may exceed that time, as in a burst of events. Each of them doubles the time for the next round."""
 MAX_INTERRUPTIONS = 4
 """How often a catch-up starts again. Without a limit, handlers that block the loop would stop the timers for ever."""
-
-
-class EventSource(Protocol):
-    """The durable events of one or more behaviors. Both methods can raise `AgentBusError`."""
-
-    async def mark_end(self, *, confirmed: bool) -> Callable[[], Awaitable[Hashable]]:
-        """Find the last stored event, and return a function that describes the work that remains up to that event.
-
-        The function's result changes with each progress, and is false when no work remains.
-        """
-        ...
-
-    async def is_receiving(self) -> bool:
-        """Observe the source for about half a second, and return whether stored events arrive."""
-        ...
-
-
-async def last_event(transport: Transport, spec: ConsumerSpec, confirmed: bool) -> StoredMessage | None:
-    """Return the newest event that matches a consumer's filters."""
-    reads = [
-        last_confirmed(transport, spec.stream, pattern) if confirmed else transport.last(spec.stream, pattern)
-        for pattern in spec.filters
-    ]
-    return max(filter(None, await asyncio.gather(*reads)), key=lambda event: event.sequence, default=None)
 
 
 class CatchUp:
@@ -72,7 +46,7 @@ class CatchUp:
 
     def __init__(
         self,
-        sources: list[EventSource],
+        sources: list[ConsumerProgress],
         bus: Bus,
         connections: Callable[[], int],
         log: upward.FilteringBoundLogger,
