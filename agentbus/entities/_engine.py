@@ -69,6 +69,8 @@ class PartitionEngine(ABC):
             partition, and only `_drop` and `abort` remove one.
     """
 
+    has_one_key = False
+
     def __init__(
         self,
         host: AgentView,
@@ -115,7 +117,9 @@ class PartitionEngine(ABC):
             self.types.record_uses,
         )
         self.scheduler = Scheduler(host, store, decoder, pages, held, self.transactions, requests, self._progressed)
-        self._intake = LogIntake(host, store, decoder, pages, self.scheduler, held, self._drop_all, self._confirm)
+        self._intake = LogIntake(
+            host, store, decoder, pages, self.scheduler, held, self._drop_all, self._confirm, self.has_one_key
+        )
         self._refiller = LaneRefiller(host, store, self._intake, self.scheduler, held)
         self._status = CopyStatus(host, store, self.types, view, held)
         self.router = RequestRouter(

@@ -30,6 +30,7 @@ from ...runtime._behaviors._mailbox import part
 from ...runtime._requests._deadline_pause import deadline_paused
 from .._changes import Transaction
 from .._intake import LogIntake
+from .._log_poll import POLL_S
 from .._machine import Lane, Partition
 from .._model import ONE_KEY, Tick
 from .._routing import RequestRouter
@@ -191,6 +192,11 @@ class LaneLender:
             assert isinstance(loan.result, Exception)
             raise loan.result
         return partition.lanes[ONE_KEY]
+
+    def is_behind_log(self, lane: Lane) -> bool:
+        """Return whether events wait behind the borrower, or may do so because the log has not been read lately."""
+        end = self._intake.end
+        return bool(lane.first) or lane.partition.position < end.newest or self._intake.time_s - end.time_s > 2 * POLL_S
 
     def release(self, loan: Loan) -> None:
         """Return the lane, or give up the place in it."""

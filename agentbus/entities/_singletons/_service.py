@@ -51,6 +51,8 @@ class SingletonService(PartitionEngine):
         on_loss: Called when another process has taken over the partition.
     """
 
+    has_one_key = True
+
     def __init__(
         self,
         host: AgentView,

@@ -3,12 +3,17 @@
 A tick keeps its id, and therefore its idempotency key, until it has committed. If it fails, the next tick is its retry,
 so a device that is offline blocks no other work. If a crash or a stop interrupts it, the next holder runs it at once.
 After `MAX_DELIVER` bugs or crashes, or if a retry makes other calls than the attempt before, the timer starts new work.
+
+A tick takes its place behind the events that are stored when it is due. If it has to wait long, as after an outage, the
+state is out of date by then, and the tick could cancel an order whose payment waits behind it. It therefore queues
+again for as long as the waits get shorter.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
+from math import inf
 
 from google.protobuf.empty_pb2 import Empty
 
@@ -28,6 +33,11 @@ from ._borrowing import LaneLender, Loan, run_handler
 
 SHORT_S = 1.0
 """A tick with at most this period is not recorded before it runs, because the next holder ticks soon in any case."""
+STALE_S = 0.5
+"""After a longer wait, a tick lets the events pass that have arrived in the meantime."""
+SHRINK = 0.95
+MAX_SETBACKS = 1
+"""How many waits may exceed `SHRINK` times the wait before, as in a burst. An overload must not stop the timers."""
 
 
 class Timers:
@@ -75,19 +85,35 @@ class Timers:
             return spec.period_s
         return 0.0 if spec.period_s <= SHORT_S or spec.immediately else max(0.0, self._now_s() - tick.began_s)
 
-    async def wait_for_turn(self, spec: EverySpec) -> Callable[[Handler, Context], Awaitable[None]]:
+    async def wait_for_turn(
+        self, spec: EverySpec, allowed: Callable[[], Awaitable[None]]
+    ) -> Callable[[Handler, Context], Awaitable[None]]:
         """Borrow the lane for a tick, and return the function that runs the tick. It must be awaited at once."""
-        loan = self._lender.loan_without_message(spec.name, self._ticks[spec.name].id.encode())
-        lane = await self._lender.acquire(loan)
-        try:
-            if spec.period_s > SHORT_S:
-                tick = self._ticks[spec.name]
-                started = Tick(tick.id, self._now_s(), tick.attempts + 1, running=True)
-                await self._lender.record_tick(lane, spec.name, started)
-        except BaseException:
+        now = self._host.port.bus.loop.time
+        limit_s = inf
+        setbacks = 0
+        while True:
+            queued_s = now()
+            loan = self._lender.loan_without_message(spec.name, self._ticks[spec.name].id.encode())
+            lane = await self._lender.acquire(loan)
+            try:
+                await self._record_start(spec, lane)
+                await allowed()  # The node may have lost its connection during the wait.
+            except BaseException:
+                self._lender.release(loan)
+                raise
+            waited_s = now() - queued_s
+            setbacks += waited_s >= limit_s
+            if waited_s < STALE_S or setbacks > MAX_SETBACKS or not self._lender.is_behind_log(lane):
+                return partial(self._run, spec, lane, loan)
+            limit_s = SHRINK * waited_s
             self._lender.release(loan)
-            raise
-        return partial(self._run, spec, lane, loan)
+
+    async def _record_start(self, spec: EverySpec, lane: Lane) -> None:
+        if spec.period_s > SHORT_S:
+            tick = self._ticks[spec.name]
+            started = Tick(tick.id, self._now_s(), tick.attempts + 1, running=True)
+            await self._lender.record_tick(lane, spec.name, started)
 
     async def _run(self, spec: EverySpec, lane: Lane, loan: Loan, handler: Handler, ctx: Context) -> None:
         tick = self._ticks[spec.name]._replace(began_s=self._now_s(), running=False)
@@ -156,7 +182,7 @@ class TimerTurns:
         """Wait until the next tick may start."""
         await self._allowed()
         try:
-            self._turn = await self._timers.wait_for_turn(self._spec)
+            self._turn = await self._timers.wait_for_turn(self._spec, self._allowed)
         except AgentBusError as error:  # The bucket is full, for example.
             self._turn = error
 

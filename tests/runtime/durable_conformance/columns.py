@@ -17,7 +17,7 @@ from enum import Enum
 from agentbus import Busy
 from agentbus.middleware import retry
 
-from .kinds import CALLS, DIRECT, EVENT, HANDLERS, JOBS, NESTED, RECEIVERS, ROWS, SENDERS, direct, nested
+from .kinds import CALLS, DIRECT, EVENT, HANDLERS, JOBS, NESTED, ONE_KEY_CALLS, RECEIVERS, ROWS, SENDERS, direct, nested
 
 try:
     import httpx2 as httpx
@@ -35,7 +35,7 @@ PROMISES = {
 LONG_DEADLINE_S = 600
 OUTAGE_S = 6
 """Twice as long as the five attempts that a bug gets."""
-DIRECT_AND_CALLS = DIRECT + nested(SENDERS, CALLS)
+DIRECT_AND_CALLS = DIRECT + nested(SENDERS, CALLS) + ONE_KEY_CALLS
 """The rows for a failing worker. A publisher never sees such a failure, so only `bug` also runs with each publisher."""
 
 
@@ -323,7 +323,7 @@ async def sender_takeover(fleet):
     return await keys_after_second_attempt(fleet, attempts)
 
 
-@column(6, Outcome.SAME_KEY, nested(HANDLERS, RECEIVERS))
+@column(6, Outcome.SAME_KEY, nested(HANDLERS, RECEIVERS) + ONE_KEY_CALLS)
 async def retry_middleware(fleet):
     """A sender fails after it has sent the work, and `retry()` repeats its handler."""
     attempts = []

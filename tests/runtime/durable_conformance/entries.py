@@ -13,6 +13,9 @@ from .kinds import (
     HANDLERS,
     IDEMPOTENT_TOOL,
     JOBS,
+    ONE_KEY_CALLS,
+    ONE_KEY_HANDLERS,
+    ONE_KEY_REQUESTS,
     REQUEST,
     REQUESTS,
     SINGLETON_EVENT,
@@ -34,7 +37,7 @@ class Entry:
     reason: str
 
 
-ONE_ACTIVE_COPY = "Only one copy of a singleton runs at a time."
+ONE_AT_A_TIME = "The work of one key runs one at a time, in an entity as in a singleton."
 ASSIGNED_WHEN_SENT = "The broker assigns a plain request to a worker when the request is sent."
 LOOKS_LIKE_AN_OUTAGE = "A request whose receiver dies looks like an outage to its caller."
 CLIENT_REPEATS = "If a client repeats a request without an id, agentbus cannot tell it from new work."
@@ -46,12 +49,17 @@ MODEL_CORRECTS_CALLS = "The model also gets a tool's bugs, because only the mode
 PLAIN_REQUESTS = (REQUEST, STREAM)
 
 ENTRIES = [
-    Entry(columns.added_worker, direct(SINGLETON_EVENT), Outcome.NOT_SHARED, ONE_ACTIVE_COPY),
+    Entry(
+        columns.added_worker,
+        direct(SINGLETON_EVENT, *ONE_KEY_HANDLERS, *ONE_KEY_REQUESTS),
+        Outcome.NOT_SHARED,
+        ONE_AT_A_TIME,
+    ),
     Entry(columns.added_worker, direct(*PLAIN_REQUESTS), Outcome.NOT_SHARED, ASSIGNED_WHEN_SENT),
     Entry(columns.http_503, direct(TOOL) + nested([TOOL], REQUESTS + JOBS), Outcome.LEFT_TO_MODEL, TOOL_MAY_BE_UNSAFE),
     Entry(
         columns.crash,
-        direct(*REQUESTS) + nested((*HANDLERS, STEP), REQUESTS),
+        direct(*REQUESTS, *ONE_KEY_REQUESTS) + nested((*HANDLERS, STEP), REQUESTS) + ONE_KEY_CALLS,
         Outcome.NOT_GIVEN_UP,
         LOOKS_LIKE_AN_OUTAGE,
     ),

@@ -33,9 +33,7 @@ class Ordinary(Agent):
         self.tally = Tally()
 
 
-class Singleton(CheckpointedAgent):
-    singleton = True
-
+class Checkpointed(CheckpointedAgent):
     def __init__(self):
         self.tally = Tally()
 
@@ -46,8 +44,25 @@ class Singleton(CheckpointedAgent):
         self.tally = Tally.FromString(state)
 
 
+class Singleton(Checkpointed):
+    singleton = True
+
+
 class Keyed(Entity):
     state = Tally
+
+
+class SingletonEntity(Entity):
+    singleton = True
+    state = Tally
+
+
+def tally_of(agent, ctx):
+    return ctx.state if isinstance(agent, Entity) else agent.tally
+
+
+def key_option(base):
+    return {"key": "key"} if base is Keyed else {}
 
 
 # Agents.
@@ -55,7 +70,7 @@ class Keyed(Entity):
 
 def responder(message_type, handle, base=Agent, **options):
     class Responder(base):
-        @rpc(message_type, Reply, **options)
+        @rpc(message_type, Reply, **key_option(base) | options)
         async def take(self, message, ctx):
             await handle(message, ctx)
             return Reply()
@@ -73,8 +88,8 @@ def streaming_responder(message_type, handle, **options):
     return Responder
 
 
-def bidder(message_type, handle, **options):
-    class Bidder(Agent):
+def bidder(message_type, handle, base=Agent, **options):
+    class Bidder(base):
         @cooperative(message_type, Reply, **options)
         async def take(self, message, ctx):
             await handle(message, ctx)
@@ -102,22 +117,22 @@ def streaming_bidder(message_type, handle, **options):
 
 
 def subscriber(message_type, handle, base, **options):
-    subscription = {"key": "key"} if base is Keyed else {"durable": message_type.__name__.lower()}
+    subscription = key_option(base) or {"durable": message_type.__name__.lower()}
 
     class Subscriber(base):
-        @on(message_type, **subscription, **options)
+        @on(message_type, **subscription | options)
         async def take(self, message, ctx):
-            (ctx.state if base is Keyed else self.tally).calls += 1
+            tally_of(self, ctx).calls += 1
             await handle(message, ctx)
 
     return Subscriber
 
 
-def reminded_entity(message_type, handle, **options):
-    class Reminded(Keyed):
-        @on(message_type, key="key")
+def reminded_entity(message_type, handle, base=Keyed, **options):
+    class Reminded(base):
+        @on(message_type, **key_option(base) or {"durable": "work"})
         async def schedule(self, message, ctx):
-            ctx.remind("work", message, after_s=0)
+            ctx.remind(f"work-{message.key}", message, after_s=0)
 
         @reminder(message_type, **options)
         async def take(self, message, ctx):
@@ -251,13 +266,12 @@ class Kind:
 
 
 request_kind = partial(Kind, stored=False, deduplicates=False, max_crashes=5)
+transaction_kind = partial(request_kind, send=request_with_id, deduplicates=True)
 job_kind = partial(Kind, stored=False, deduplicates=False, max_crashes=3, workers=4, named_by_node=True)
 
 REQUEST = request_kind("request", responder, request)
 STREAM = request_kind("stream", streaming_responder, stream)
-ENTITY_REQUEST = request_kind(
-    "entity_request", partial(responder, base=Keyed, key="key"), request_with_id, deduplicates=True
-)
+ENTITY_REQUEST = transaction_kind("entity_request", partial(responder, base=Keyed))
 JOB = job_kind("job", bidder, delegate)
 STREAMING_JOB = job_kind("streaming_job", streaming_bidder, stream_job)
 EVENT = Kind("event", partial(subscriber, base=Ordinary), publish, named_by_node=True)
@@ -271,11 +285,24 @@ IDEMPOTENT_TOOL = Kind(
 )
 MODEL_CALL = Kind("model_call", model_user, start_turn)
 
+ONE_KEY_EVENT = Kind("one_key_event", partial(subscriber, base=Keyed, key=lambda _: "only"), publish)
+SINGLETON_REQUEST = transaction_kind("singleton_request", partial(responder, base=Singleton))
+SINGLETON_JOB = job_kind("singleton_job", partial(bidder, base=Singleton), delegate)
+CHECKPOINTED_EVENT = Kind("checkpointed_event", partial(subscriber, base=Checkpointed), publish)
+CHECKPOINTED_REQUEST = transaction_kind("checkpointed_request", partial(responder, base=Checkpointed))
+SINGLETON_ENTITY_EVENT = Kind("singleton_entity_event", partial(subscriber, base=SingletonEntity), publish)
+SINGLETON_ENTITY_REQUEST = transaction_kind("singleton_entity_request", partial(responder, base=SingletonEntity))
+SINGLETON_REMINDER = Kind("singleton_reminder", partial(reminded_entity, base=SingletonEntity), publish)
+
 REQUESTS = (REQUEST, STREAM, ENTITY_REQUEST)
 JOBS = (JOB, STREAMING_JOB)
 EVENTS = (EVENT, SINGLETON_EVENT, ENTITY_EVENT)
 HANDLERS = (*EVENTS, REMINDER)
 TURNS = (STEP, TOOL, IDEMPOTENT_TOOL, MODEL_CALL)
+
+ONE_KEY_REQUESTS = (SINGLETON_REQUEST, CHECKPOINTED_REQUEST, SINGLETON_ENTITY_REQUEST)
+ONE_KEY_HANDLERS = (ONE_KEY_EVENT, CHECKPOINTED_EVENT, SINGLETON_ENTITY_EVENT, SINGLETON_REMINDER)
+"""These kinds run on the engine of entities, so they are nested only in a few rows."""
 
 SENDERS = (*HANDLERS, STEP, TOOL)
 """The stored kinds that can send work. A model call sends nothing."""
@@ -305,8 +332,12 @@ def nested(senders, kinds):
     return [Row(kind, sender) for sender in senders for kind in kinds]
 
 
-DIRECT = direct(*REQUESTS, *JOBS, *HANDLERS, *TURNS)
-NESTED = nested(SENDERS, RECEIVERS)
+DIRECT = direct(*REQUESTS, *ONE_KEY_REQUESTS, *JOBS, SINGLETON_JOB, *HANDLERS, *ONE_KEY_HANDLERS, *TURNS)
+ONE_KEY_CALLS = [
+    Row(SINGLETON_ENTITY_REQUEST, sender=CHECKPOINTED_EVENT),
+    Row(SINGLETON_REQUEST, sender=SINGLETON_ENTITY_EVENT),
+]
+NESTED = nested(SENDERS, RECEIVERS) + ONE_KEY_CALLS
 ROWS = DIRECT + NESTED
 
 

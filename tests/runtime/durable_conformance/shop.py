@@ -5,9 +5,17 @@ from dataclasses import dataclass
 
 from agentbus import Agent, Message, on, on_stop, rpc
 
-from .kinds import ENTITY_EVENT, EVENT, SINGLETON_EVENT, Tally
+from .kinds import CHECKPOINTED_EVENT, ENTITY_EVENT, EVENT, SINGLETON_ENTITY_EVENT, SINGLETON_EVENT, Tally, tally_of
 
-KINDS = {"ordinary": EVENT, "singleton": SINGLETON_EVENT, "entity": ENTITY_EVENT}
+KINDS = {
+    "ordinary": EVENT,
+    "singleton": SINGLETON_EVENT,
+    "entity": ENTITY_EVENT,
+    "checkpointed": CHECKPOINTED_EVENT,
+    "singleton_entity": SINGLETON_ENTITY_EVENT,
+}
+
+ONE_KEY_KINDS = ("singleton", "checkpointed", "singleton_entity")
 
 
 class Order(Message, package="conformance"):
@@ -36,6 +44,8 @@ class Shop:
         self.done = []
         self.stops = 0
         shop = self
+        if kind in ONE_KEY_KINDS:
+            options.pop("concurrency", None)  # Their handlers run one at a time.
         keyed = {"key": "key"} if kind == "entity" else {}
 
         async def record(order, ctx):
@@ -47,7 +57,7 @@ class Shop:
         class Hosted(KINDS[kind].define(Order, record, **options)):
             @rpc(Order, Tally, **keyed)
             async def read(self, order, ctx):
-                return ctx.state if keyed else self.tally
+                return tally_of(self, ctx)
 
             @on_stop
             async def stopped(self, ctx):

@@ -7,7 +7,7 @@ import pytest
 from agentbus import Backoff
 from tests.entities.journal import simulated
 
-from .shop import KINDS, Invoice, Order, Shop, calls_in_state, invoice_ids, raising, sleeping
+from .shop import ONE_KEY_KINDS, Invoice, Order, Shop, calls_in_state, invoice_ids, raising, sleeping
 
 MANUAL = Path(__file__).parents[3] / "docs" / "guides" / "events.md"
 
@@ -53,7 +53,7 @@ async def crash_after_handler(sim, kind):
     sim.crash("shop")
     await sim.restart("shop")
     await sim.sleep(40)
-    outcomes = {(1, 0): "lost", (2, 1): "rebuilt by handling the event again", (1, 1): "kept"}
+    outcomes = {(1, 0): "lost", (1, 1): "kept"}
     return outcomes[len(shop.calls), await calls_in_state(client)]
 
 
@@ -113,7 +113,7 @@ ROWS = {
     "After a stop has interrupted the first attempt, `ctx.delivery.attempt` is": attempt_after_stop,
     "When the node restarts, the remaining delay before a retry": delay_after_stop,
     "The number of crashes after which an event becomes a dead letter is": crashes_until_dead_letter,
-    "Two handlers that publish with the same `id=` store": chosen_id,
+    "The handlers of two keys that publish with the same `id=` store": chosen_id,
     "Without the `dedupe` middleware, an event whose id is repeated after the broker's duplicate window is": (
         late_duplicate
     ),
@@ -123,7 +123,7 @@ ROWS = {
 def documented():
     section = MANUAL.read_text(encoding="utf-8").partition("### Differences between kinds of agent")[2].split("\n#")[0]
     rows = [line.strip("| ").split(" | ") for line in section.splitlines() if line.startswith("| ")]
-    return {title: dict(zip(KINDS, cells, strict=True)) for title, *cells in rows[1:]}
+    return {title: dict(zip(("ordinary", "entity"), cells, strict=True)) for title, *cells in rows[1:]}
 
 
 def test_manual_lists_exactly_these_differences():
@@ -134,4 +134,6 @@ def test_manual_lists_exactly_these_differences():
 @pytest.mark.parametrize("title", ROWS, ids=lambda title: ROWS[title].__name__)
 @simulated
 async def test_difference_is_as_documented(sim, kind, title):
-    assert await ROWS[title](sim, kind) == documented()[title][kind]
+    is_about_two_keys = ROWS[title] in (concurrent_keys, chosen_id)
+    column = "ordinary" if kind == "ordinary" or (kind in ONE_KEY_KINDS and is_about_two_keys) else "entity"
+    assert await ROWS[title](sim, kind) == documented()[title][column]

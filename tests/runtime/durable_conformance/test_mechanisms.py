@@ -7,7 +7,7 @@ import pytest
 
 from agentbus import StreamLimits
 from agentbus._support._http_errors import HttpFailure
-from agentbus.entities import _entity
+from agentbus.entities._changes import Transaction
 from agentbus.entities._model import PARTITIONS
 from agentbus.entities._placement import CopyView
 from agentbus.messaging._durable import _delivery_attempt_store, _retry_policy
@@ -34,7 +34,7 @@ NO_STORED_ATTEMPTS = (_delivery_attempt_store, "decode_page", lambda stored: {})
 NO_BACKLOG_IN_THE_LOG = node_options(durable=StreamLimits(max_messages=2))
 NO_STABLE_KEYS = (Attempt, "key", lambda self, *labels: randbytes(16).hex())
 NO_STABLE_IDS = (Attempt, "_take", lambda self, *message: randbytes(16))
-NO_ROLLBACK = (_entity, "rolling_back", lambda handler: handler)
+NO_ROLLBACK = (Transaction, "roll_back", lambda self, *savepoint: None)
 
 PROOFS = {
     columns.added_worker: (Row(ENTITY_EVENT), NO_REBALANCING, Outcome.NOT_SHARED),

@@ -94,10 +94,10 @@ async def test_dedupe_drops_a_known_id_beyond_the_window_but_lets_a_failure_be_r
 
 
 @simulated
-async def test_repetition_beyond_the_window_is_skipped_only_by_an_entity(sim, kind):
+async def test_repetition_beyond_the_window_is_handled_only_by_an_ordinary_agent(sim, kind):
     client = await Shop(kind, sleeping(0)).start(sim, 0)
     for _ in range(2):
         await client.publish(Order(key="0"), durable=True, id="a")
         await sim.sleep(2)
         sim.forget_message_ids()
-    assert await calls_in_state(client) == (1 if kind == "entity" else 2)
+    assert await calls_in_state(client) == (2 if kind == "ordinary" else 1)

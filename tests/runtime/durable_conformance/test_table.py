@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from .columns import COLUMNS, PROMISES, crash, large_batch
+from . import kinds
+from .columns import COLUMNS, PROMISES, added_worker, crash, large_batch
 from .entries import ENTRIES
 from .kinds import ENTITY_EVENT, ENTITY_REQUEST, EVENT, JOB, REQUEST, STEP, Row, direct
 from .table import CELLS, Cell
@@ -32,6 +33,23 @@ def test_cell(cell, signed):
 
 def test_columns_cover_every_promise():
     assert {column.promise for column in COLUMNS} == set(PROMISES)
+
+
+@pytest.mark.parametrize(
+    ("entity", "others"),
+    [
+        (ENTITY_EVENT, (kinds.SINGLETON_EVENT, kinds.CHECKPOINTED_EVENT, kinds.SINGLETON_ENTITY_EVENT)),
+        (ENTITY_REQUEST, kinds.ONE_KEY_REQUESTS),
+        (kinds.REMINDER, (kinds.SINGLETON_REMINDER,)),
+    ],
+    ids=["events", "requests", "reminders"],
+)
+def test_singletons_have_the_rows_of_an_entity_with_one_key(entity, others):
+    def outcomes(kind):
+        return {cell.column: cell.recorded_outcome for cell in CELLS if cell.row == Row(kind)}
+
+    expected = outcomes(entity) | {added_worker: outcomes(kinds.ONE_KEY_EVENT)[added_worker]}
+    assert [outcomes(kind) for kind in others] == [expected] * len(others)
 
 
 def test_entries_name_existing_cells_once():

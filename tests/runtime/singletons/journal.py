@@ -18,7 +18,7 @@ class Journal(Till):
     async def tip(self, tip: Tip, ctx: Context) -> None:
         self.numbers.append(tip.number)
 
-    @rpc(Ask, Booked)
+    @rpc(Ask, Booked, read_only=True)
     async def total(self, ask: Ask, ctx: Context) -> Booked:
         await ctx.caught_up()
         return Booked(numbers=self.numbers)

@@ -6,8 +6,7 @@ from contextlib import suppress
 import pytest
 
 from agentbus import AgentBusError, Context, StreamLimits, Supervision, on, on_start, rpc
-from agentbus.errors import ConfigurationError
-from agentbus.runtime._singletons import _stream_reader
+from agentbus.entities import _machine
 from agentbus.storage import Bucket, Checkpoints
 from agentbus.testing import Simulation
 
@@ -20,7 +19,7 @@ class SlowToStart(Till):
         await asyncio.sleep(11)
 
 
-def test_event_that_waits_for_a_retry_survives_a_crash_and_later_events_are_not_repeated():
+def test_event_that_waits_for_a_retry_survives_a_crash_and_is_not_overtaken():
     async def refuse_on_a(till, fare, ctx):
         if fare.number == 1 and ctx.node == "a":
             raise OSError("the bank is down")
@@ -31,7 +30,7 @@ def test_event_that_waits_for_a_retry_survives_a_crash_and_later_events_are_not_
         await sim.sleep(7)
         sim.crash("a")
         await sim.sleep(4)
-        assert list((await booked(standby)).numbers) == [0, 2, 3, 1]
+        assert list((await booked(standby)).numbers) == [0, 1, 2, 3]
 
     Simulation().run(scenario)
 
@@ -52,59 +51,26 @@ def test_handler_that_a_stop_cancels_leaves_no_half_event_in_the_checkpoint():
 
 
 class TillWithRequests(Till):
-    saves_before_reply = False
-
     @rpc(Fare, Fare)
     async def book_now(self, fare: Fare, ctx: Context) -> Fare:
         self.numbers.append(fare.number)
-        if self.saves_before_reply:
-            await self.save_checkpoint(ctx)
         return fare
 
 
-@pytest.mark.parametrize("remedy", [None, "drain", "save"])
-def test_stop_that_cancels_a_handler_reports_the_loss_of_requests_and_its_remedies(remedy):
-    async def slow_on_a(till, fare, ctx):
-        await asyncio.sleep(12 if ctx.node == "a" else 0)
-
+@pytest.mark.parametrize("drain_s", [5, 15])
+def test_stop_during_a_handler_loses_neither_confirmed_nor_waiting_requests(drain_s):
     async def scenario(sim):
-        till = TillWithRequests(before=slow_on_a)
-        till.saves_before_reply = remedy == "save"
-        await sim.node("a", agents={"till": till}, drain_s=15 if remedy == "drain" else 5)
+        slow = TillWithRequests(after=lambda *_: asyncio.sleep(12))
+        await sim.node("a", agents={"till": slow}, drain_s=drain_s)
         standby = await sim.node("b", agents={"till": TillWithRequests()})
-        await pay(standby, [0])
-        await sim.sleep(0.2)
-        request = asyncio.create_task(standby.request(Fare(number=1), Fare, to="till"))
+        await standby.request(Fare(number=0), Fare, to="till")
+        await pay(standby, [1], 0.2)
+        request = asyncio.create_task(standby.request(Fare(number=2), Fare, to="till", timeout_s=30))
         await sim.sleep(0.2)
         await sim.stop("a")
-        await sim.sleep(1)
-        (reply,) = await asyncio.gather(request, return_exceptions=True)
-        confirmed = isinstance(reply, Fare)
-        kept = 1 in (await booked(standby)).numbers
-        assert (confirmed, kept) == {None: (True, False), "drain": (True, True), "save": (False, False)}[remedy]
-        warnings = [each for each in sim.logs if "a durable handler was cancelled" in each["event"]]
-        assert [each["level"] for each in warnings] == {None: ["error"], "drain": [], "save": ["warning"]}[remedy]
-        assert all("--drain" in each["remedy"] and "save_checkpoint" in each["remedy"] for each in warnings)
-
-    Simulation().run(scenario)
-
-
-@pytest.mark.parametrize("saved_by", ["timer", "request"])
-def test_stop_that_cancels_a_handler_counts_only_the_unsaved_requests(saved_by):
-    async def scenario(sim):
-        till = TillWithRequests(before=lambda *_: asyncio.sleep(60))
-        node = await sim.node("a", agents={"till": till})
-        till.saves_before_reply = saved_by == "request"
-        for number in range(3):
-            await node.request(Fare(number=number), Fare, to="till")
-        await sim.sleep(7 if saved_by == "timer" else 0)
-        till.saves_before_reply = False
-        await pay(node, [3])
-        await sim.sleep(0.2)
-        for number in range(4, 24):
-            await node.request(Fare(number=number), Fare, to="till")
-        await sim.stop("a")
-        assert [each["lost_requests"] for each in sim.logs if each["level"] == "error"] == [20]
+        await request
+        assert list((await booked(standby)).numbers) == [0, 1, 2]
+        assert not logged(sim, "error")
 
     Simulation().run(scenario)
 
@@ -127,29 +93,6 @@ def test_save_in_a_durable_handler_commits_its_event(then):
         await pay(standby, range(3))
         await sim.sleep(10)
         assert list((await booked(standby)).numbers) == handled == [0, 1, 2]
-
-    Simulation().run(scenario)
-
-
-@pytest.mark.slow
-def test_concurrent_handlers_can_all_save():
-    class Parallel(Till):
-        @on(Fare, durable="till", concurrency=8)
-        async def book(self, fare: Fare, ctx: Context) -> None:
-            await asyncio.sleep(ctx.rng.random())
-            self.numbers.append(fare.number)
-            if fare.number % 2:
-                await self.save_checkpoint(ctx)
-            else:
-                await asyncio.sleep(ctx.rng.random())
-
-    async def scenario(sim):
-        _, standby = [await sim.node(name, agents={"till": Parallel()}) for name in "ab"]
-        await pay(standby, range(60))
-        await sim.sleep(4)
-        sim.crash("a")
-        await sim.sleep(30)
-        assert sorted((await booked(standby)).numbers) == list(range(60))
 
     Simulation().run(scenario)
 
@@ -251,7 +194,7 @@ def test_dead_letter_that_is_sent_back_counts_once():
 
 @pytest.mark.slow
 def test_backlog_beyond_the_read_ahead_is_reported_and_handled_in_order(monkeypatch):
-    monkeypatch.setattr(_stream_reader, "MAX_EVENTS", 300)
+    monkeypatch.setattr(_machine, "READ_AHEAD_BYTES", 100_000)
 
     async def slowly(till, fare, ctx):
         await asyncio.sleep(0.01)
@@ -261,12 +204,10 @@ def test_backlog_beyond_the_read_ahead_is_reported_and_handled_in_order(monkeypa
         await pay(node, range(1500))
         await node.add(Till(slowly))
         await sim.sleep(2.5)
-        statistics = node.agent_statistics("till")
-        known = statistics.durables["till"].waiting + statistics.queued + statistics.behaviors["book"].handled
-        assert 1400 <= known <= 1700
+        assert node.agent_statistics("till").entity.backlog in range(1200, 1400)
         await sim.sleep(20)
         assert list((await booked(node)).numbers) == list(range(1500))
-        assert node.agent_statistics("till").durables["till"].waiting == 0
+        assert node.agent_statistics("till").entity.backlog == 0
 
     Simulation().run(scenario)
 
@@ -289,7 +230,7 @@ def test_new_singleton_continues_where_the_plain_agent_stopped():
     Simulation().run(scenario)
 
 
-def test_new_singleton_is_refused_while_its_old_consumer_has_a_gap():
+def test_new_singleton_continues_the_retries_of_a_crashed_plain_agent():
     async def refuse(till, fare, ctx):
         if fare.number == 1:
             raise OSError("the bank is down")
@@ -298,8 +239,9 @@ def test_new_singleton_is_refused_while_its_old_consumer_has_a_gap():
         await pay(await sim.node("old", agents={"till": PlainTill(refuse)}), range(3))
         await sim.sleep(6)
         sim.crash("old")
-        with pytest.raises(ConfigurationError, match="1 of its events are still running or waiting for a retry"):
-            await sim.node("new", agents=[Till()])
+        node = await sim.node("new", agents=[Till()])
+        await sim.sleep(5)
+        assert list((await booked(node)).numbers) == [0, 1, 2]
 
     Simulation().run(scenario)
 
@@ -330,10 +272,10 @@ def test_events_that_the_stream_dropped_before_they_were_read_are_reported():
         await sim.stop("a")
         await pay(rider, range(2, 10))
         node = await sim.restart("a")
-        await sim.sleep(1)
+        await sim.sleep(2)
         assert state_of(node) == "running"
-        assert list((await booked(rider)).numbers) == [0, 1, 5, 6, 7, 8, 9]
-        assert [entry["at_most"] for entry in sim.logs if "before this singleton read them" in entry["event"]] == [3]
+        assert list((await booked(rider)).numbers) == [0, 1, 7, 8, 9]  # The start has stored two markers.
+        assert [entry["at_most"] for entry in sim.logs if "the log dropped events" in entry["event"]] == [5]
         assert len(logged(sim, "error")) == 1
 
     Simulation().run(scenario)

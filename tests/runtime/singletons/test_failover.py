@@ -92,15 +92,16 @@ def test_standby_that_cannot_read_the_checkpoint_logs_an_error():
 
 
 @pytest.mark.slow
-def test_state_that_is_too_large_to_save_is_logged_as_an_error():
+def test_event_that_makes_the_state_too_large_is_rolled_back_and_becomes_a_dead_letter():
     class Growing(Till):
         def snapshot(self):
             return bytes(len(self.numbers) * (33 << 20))
 
     async def scenario(sim):
-        await pay(await sim.node("a", agents={"till": Growing()}), [1], 7.0)
-        assert set(logged(sim, "error")) == {"checkpoint not saved"}
-        sim.crash("a")
+        await pay(node := await sim.node("a", agents={"till": Growing()}), [1], 7.0)
+        (letter,) = await node.dead_letters.ls()
+        assert letter.reason.startswith("PayloadTooLarge: the snapshot of 'till'")
+        assert not (await booked(node)).numbers
 
     Simulation().run(scenario)
 

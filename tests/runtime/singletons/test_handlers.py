@@ -1,17 +1,11 @@
-"""The durable handlers of a singleton are independent of one another, and cannot block its saves for ever."""
+"""The durable handlers of a singleton commit each event once, whatever else they wait for."""
 
 import asyncio
 
-import pytest
-
-from agentbus import Backoff, Context, Message, every, on
+from agentbus import Backoff, Context, every, on
 from agentbus.testing import Simulation
 
-from .till import Fare, Till, booked, pay
-
-
-class Tip(Message, package="test.singletons"):
-    pass
+from .till import Fare, Till, booked, logged, pay
 
 
 async def booked_after_a_crash(sim, standby):
@@ -80,44 +74,7 @@ def test_waiting_events_survive_a_pause_that_is_longer_than_ack_wait_s():
     Simulation().run(scenario)
 
 
-def test_handler_can_wait_for_a_later_event_while_a_save_is_due():
-    class Joining(Till):
-        def __init__(self):
-            super().__init__(lambda *_: self.tipped.wait())
-            self.tipped = asyncio.Event()
-
-        @on(Tip, durable="tips")
-        async def tip(self, tip: Tip, ctx: Context) -> None:
-            self.tipped.set()
-
-    async def scenario(sim):
-        node = await sim.node("a", agents={"till": Joining()})
-        await pay(node, [1])
-        await sim.sleep(9)
-        await node.publish(Tip(), durable=True)
-        await sim.sleep(0.1)
-        assert list((await booked(node)).numbers) == [1]
-
-    Simulation().run(scenario)
-
-
-@pytest.mark.slow
-def test_long_handlers_that_always_overlap_are_saved():
-    class Overlapping(Till):
-        @on(Fare, durable="till", concurrency=8)
-        async def book(self, fare: Fare, ctx: Context) -> None:
-            await asyncio.sleep(50)
-            self.numbers.append(fare.number)
-
-    async def scenario(sim):
-        _, standby = [await sim.node(name, agents={"till": Overlapping()}) for name in "ab"]
-        await pay(standby, range(20), 10)
-        assert (await booked_after_a_crash(sim, standby))[:3] == [0, 1, 2]
-
-    Simulation().run(scenario)
-
-
-def test_save_under_a_lock_that_a_handler_needs_fails_with_the_cause():
+def test_timer_can_save_under_a_lock_that_a_handler_needs():
     class Locking(Till):
         def __init__(self):
             super().__init__(lambda *_: self.lock.acquire())
@@ -135,6 +92,6 @@ def test_save_under_a_lock_that_a_handler_needs_fails_with_the_cause():
         await pay(node, [1])
         await sim.sleep(35)
         assert list((await booked(node)).numbers) == [1]
-        assert any("a lock that a durable handler needs" in str(entry) for entry in sim.logs)
+        assert not logged(sim, "error")
 
     Simulation().run(scenario)

@@ -1,4 +1,4 @@
-"""Behaviors of a singleton that share a durable name handle their events in the order of the log."""
+"""The behaviors of a singleton handle their events in the order of the log."""
 
 import asyncio
 from random import Random
@@ -6,9 +6,10 @@ from random import Random
 import pytest
 
 from agentbus import Context, Node, on
+from agentbus.entities import _machine
+from agentbus.entities._events import EVENT_BYTES
 from agentbus.messaging._pipeline._large_message_receiver import LargeMessageReceiver
 from agentbus.messaging._sites._site_streams import ContentPending
-from agentbus.runtime._singletons import _stream_reader
 from agentbus.testing import Simulation
 
 from .journal import Journal, Tip, alternate, slowly, start
@@ -17,7 +18,7 @@ from .till import Fare, Till, booked, logged, pay
 
 @pytest.fixture
 def little_room(monkeypatch):
-    monkeypatch.setattr(_stream_reader, "MAX_EVENTS", 16)
+    monkeypatch.setattr(_machine, "READ_AHEAD_BYTES", 16 * EVENT_BYTES)
 
 
 async def test_backlog_keeps_its_order_beyond_the_read_ahead_and_around_a_large_event(url, little_room):
@@ -154,63 +155,50 @@ def test_topics_of_one_type_keep_the_order_and_their_own_positions_and_letters()
     Simulation().run(scenario)
 
 
-def test_added_type_starts_at_the_oldest_event_and_the_other_type_repeats_nothing(little_room):
+def test_added_type_starts_at_the_position_and_the_other_type_repeats_nothing(little_room):
     async def scenario(sim):
         web = await start(sim, "web")
         await start(sim, "a", Till())
-        await alternate(web, range(80))
+        await alternate(web, range(79))
         await sim.sleep(1)
         await sim.stop("a")
         await alternate(web, range(80, 120))
         await start(sim, "b", Journal(slowly))
-        assert (await booked(web)).numbers == [*range(0, 80, 2), *range(1, 80, 2), *range(80, 120)]
+        assert (await booked(web)).numbers == [*range(0, 80, 2), *range(80, 120)]
 
     Simulation().run(scenario)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("fares", [1, 100])
-def test_handler_that_waits_for_a_later_event_is_bypassed_after_30_s(fares, little_room):
-    async def wait_for_the_tip(till, *_):
-        while -1 not in till.numbers:  # noqa: ASYNC110
-            await asyncio.sleep(0.5)
-
+def test_handler_that_waits_for_a_later_event_is_reported_and_not_bypassed():
     async def scenario(sim):
-        web = await start(sim, "web", journal := Journal(wait_for_the_tip))
-        await pay(web, range(fares))
-        await web.publish(Tip(number=-1), durable=True)
-        await sim.sleep(29)
+        web = await start(sim, "web", journal := Journal(lambda *_: asyncio.Event().wait()))
+        await alternate(web, range(2))
+        await sim.sleep(40)
         assert journal.numbers == []
-        await sim.sleep(4)
-        await alternate(web, range(fares, fares + 50))
-        await sim.sleep(1)
-        assert journal.numbers == list(range(-1, fares + 50))
-        for text in ("has run for 30 s", "a checkpoint has waited for a second"):
-            assert [entry["behavior"] for entry in sim.logs if text in entry["event"]] == ["book"]
+        assert logged(sim, "warning") == ["a handler has blocked its key for 30 s"]
 
     Simulation().run(scenario)
 
 
 @pytest.mark.parametrize("fares", [1, 40])
-def test_events_that_wait_for_a_retry_hold_back_no_other_type(fares, little_room):
-    async def need_the_tip(till, *_):
-        if -1 not in till.numbers:
-            raise OSError("not yet")
-
+def test_event_that_waits_for_a_retry_holds_back_the_other_types(fares, little_room):
     async def scenario(sim):
-        web = await start(sim, "web", journal := Journal(need_the_tip))
+        async def fail_at_first(*_):
+            if sim.now() < 5:
+                raise OSError("not yet")
+
+        web = await start(sim, "web", journal := Journal(fail_at_first))
         await pay(web, range(fares))
-        await web.publish(Tip(number=-1), durable=True)
-        await sim.sleep(5)
-        assert sorted(journal.numbers) == list(range(-1, fares))
+        await web.publish(Tip(number=fares), durable=True)
+        await sim.sleep(10)
+        assert journal.numbers == list(range(fares + 1))
 
     Simulation().run(scenario)
 
 
-@pytest.mark.parametrize("options", [{"durable": "other"}, {"durable": "till", "concurrency": 4}])
-def test_another_name_and_concurrency_relax_the_order(options):
-    class Relaxed(Journal):
-        @on(Fare, **options)
+def test_another_durable_name_keeps_the_order():
+    class Renamed(Journal):
+        @on(Fare, durable="other")
         async def book(self, fare: Fare, ctx: Context) -> None:
             await slowly()
             self.numbers.append(fare.number)
@@ -218,8 +206,8 @@ def test_another_name_and_concurrency_relax_the_order(options):
     async def scenario(sim):
         web = await start(sim, "web")
         await alternate(web, range(4))
-        await start(sim, "a", Relaxed())
-        assert (await booked(web)).numbers[:2] == [1, 3]
+        await start(sim, "a", Renamed())
+        assert (await booked(web)).numbers == [0, 1, 2, 3]
         assert not logged(sim, "warning")
 
     Simulation().run(scenario)

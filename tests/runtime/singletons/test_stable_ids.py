@@ -106,13 +106,14 @@ async def test_retry_stores_each_event_once_and_equal_events_of_one_run_stay_sep
             assert {sent.id for sent in node.bus.causes.about(each) if sent} == {each}
 
 
-@pytest.mark.parametrize(("outage_s", "copies"), [(1, 1), (200, 2)])
-def test_successor_publishes_with_the_same_id_and_sees_the_same_time(outage_s, copies):
+@pytest.mark.parametrize("outage_s", [1, 200])
+def test_successor_publishes_once_and_sees_the_same_time(outage_s):
     times = []
 
     async def note(ctx):
         times.append(ctx.delivery.stored_s)
         await one_receipt(ctx)
+        await asyncio.sleep(2)
 
     async def scenario(sim):
         web = await sim.node("web", agents=[books := Books()])
@@ -124,7 +125,7 @@ def test_successor_publishes_with_the_same_id_and_sees_the_same_time(outage_s, c
         await sim.sleep(outage_s)
         await sim.node("b", agents=[OneShop(note)])
         await sim.sleep(20)
-        assert (len(books.ids), len(set(books.ids)), times) == (copies, 1, [published_s] * 2)
+        assert (len(books.ids), times) == (1, [published_s] * 2)
 
     Simulation().run(scenario)
 
@@ -137,9 +138,10 @@ async def test_two_durable_names_two_singletons_and_two_inputs_publish_their_own
 
     agents = {"east": OneShop(), "west": OneShop(), "twice": Twice()}
     async with Node(url, agents=agents) as node:
+        await node.add(books := Books())
         for _ in range(2):
             await node.publish(Order(), durable=True)
-        await until(lambda: sum(len(agent.times) for agent in agents.values()) == 8)
+        await until(lambda: sum(len(agent.times) for agent in agents.values()) == 8 and len(books.ids) >= 8)
         assert await receipts(node) == 8
 
 
@@ -151,6 +153,7 @@ async def test_retried_dead_letters_keep_their_times_and_their_own_ids(url, kind
             await one_receipt(ctx)
 
     async with Node(url, agents={"shop": (shop := kind(second_receipt_when_fixed, failures=4))}) as node:
+        await node.add(books := Books())
         before_s = time.time()
         for name in "ab":
             subject = node.subjects.durable("test.ids.Order")
@@ -161,10 +164,10 @@ async def test_retried_dead_letters_keep_their_times_and_their_own_ids(url, kind
         await until(lambda: node.agent_statistics("shop").behaviors["sell"].dead_lettered == 2)
         for letter in await node.dead_letters.ls():
             await node.dead_letters.retry(letter.number)
-        await until(lambda: len(shop.times) == 6)
+        await until(lambda: len(shop.times) == 6 and len(books.ids) >= 4)
         assert (await receipts(node), len(set(shop.times))) == (4, 2)
         assert before_s <= min(shop.times) < max(shop.times) <= after_s
-        assert (await node.transport.after(node.streams.log, ">", 0)).time_s == shop.times[0]
+        assert (await node.transport.after(node.streams.log, subject, 0)).time_s == shop.times[0]
 
 
 async def test_plain_event_at_the_same_place_of_a_recreated_stream_causes_a_new_id(tmp_path):

@@ -138,48 +138,31 @@ def test_busy_singleton_catches_up_completely_after_a_long_outage():
     Simulation().run(scenario)
 
 
-def test_retries_of_the_previous_holder_do_not_hold_back_the_timers():
-    async def time_out(*_):
-        await asyncio.sleep(2)
-        raise TimeoutError
-
-    async def scenario(sim):
-        seen, web = [], await start(sim, "web")
-        await start(sim, "a", Watching([], time_out))
-        await pay(web, range(3))
-        await sim.sleep(20)
-        await sim.stop("a")
-        await start(sim, "b", Watching(seen, time_out))
-        await sim.sleep(0.5)
-        assert seen
-
-    Simulation().run(scenario)
-
-
 @pytest.mark.slow
-def test_slow_retries_in_front_of_the_backlog_count_as_progress():
-    async def time_out(_till, fare, _ctx):
-        if fare.number < 10:
-            await asyncio.sleep(4)
-            raise TimeoutError
-
+def test_timers_wait_for_the_retries_of_the_previous_holder():
     async def scenario(sim):
+        async def time_out(*_):
+            if sim.now() < 60:
+                await asyncio.sleep(4)
+                raise TimeoutError
+
         seen, web = [], await start(sim, "web")
         await start(sim, "a", Watching([], time_out))
         await pay(web, range(10))
-        await sim.sleep(50)
+        await sim.sleep(20)
         await sim.stop("a")
         await pay(web, range(10, 15))
         await start(sim, "b", Watching(seen, time_out))
-        await sim.sleep(50)
-        assert set(seen) == {5}
+        await sim.sleep(60)
+        assert set(seen) == {15}
 
     Simulation().run(scenario)
 
 
-def test_first_call_of_caught_up_does_not_wait_for_an_ordinary_backlog():
+def test_caught_up_does_not_wait_again_for_an_ordinary_backlog():
     async def scenario(sim):
         web = await start(sim, "a", Journal(slowly))
+        await booked(web)
         await sim.sleep(10)
         await pay(web, range(20))
         assert (await booked(web)).numbers == []
@@ -230,20 +213,20 @@ def test_events_that_are_stored_during_a_long_catch_up_are_included(kind):
 
 
 @pytest.mark.slow
-@both_kinds
-def test_permanent_overload_does_not_stop_the_timers(kind):
+@pytest.mark.parametrize(("kind", "ticks"), [(Watching, 1), (Stateless, 15)])
+def test_permanent_overload_does_not_stop_the_timers(kind, ticks):
     async def scenario(sim):
         seen, web = [], await start(sim, "web")
         await pay(web, range(20))
         await start(sim, "a", kind(seen))
         await pay(web, range(20, 420), 0.025)
-        assert len(seen) >= 15
+        assert len(seen) >= ticks  # A transaction never overtakes the backlog.
 
     Simulation().run(scenario)
 
 
-@both_kinds
-def test_event_that_waits_for_a_retry_does_not_hold_back_the_timers(kind):
+@pytest.mark.parametrize(("kind", "sizes"), [(Watching, set()), (Stateless, {4})])
+def test_event_that_waits_for_a_retry_holds_back_only_the_timers_of_an_agent_with_state(kind, sizes):
     async def fail_once(_, fare, ctx):
         if fare.number == 0:
             raise OSError("the bank is down")
@@ -253,17 +236,16 @@ def test_event_that_waits_for_a_retry_does_not_hold_back_the_timers(kind):
         await pay(web, range(5))
         await start(sim, "a", kind(seen, fail_once))
         await sim.sleep(0.5)
-        assert set(seen) == {4}
+        assert set(seen) == sizes
 
     Simulation().run(scenario)
 
 
-@both_kinds
-def test_timers_start_with_one_warning_after_30_s_without_progress(kind):
+def test_timers_without_state_start_with_one_warning_after_30_s_without_progress():
     async def scenario(sim):
         seen, web = [], await start(sim, "web")
         await pay(web, [0])
-        await start(sim, "a", kind(seen, lambda *_: asyncio.Event().wait()))
+        await start(sim, "a", Stateless(seen, lambda *_: asyncio.Event().wait()))
         await sim.sleep(29)
         assert not seen
         await sim.sleep(41)
@@ -281,7 +263,7 @@ def test_request_that_waits_for_the_backlog_does_not_delay_a_stop():
         asking = asyncio.create_task(booked(web))
         await sim.sleep(1)
         await sim.stop("a")
-        with pytest.raises(Busy, match="before it has handled its backlog"):
+        with pytest.raises(Busy, match="again"):
             await asking
         assert sim.now() < 2
 
@@ -289,12 +271,12 @@ def test_request_that_waits_for_the_backlog_does_not_delay_a_stop():
 
 
 @pytest.mark.slow
-def test_periodic_save_does_not_wait_for_the_backlog():
+def test_commits_do_not_wait_for_the_end_of_the_backlog():
     async def scenario(sim):
         web = await start(sim, "web")
         await pay(web, range(200))
         await start(sim, "a", Watching([]))
-        await start(sim, "b", successor := Till(lambda *_: asyncio.Event().wait()))
+        await start(sim, "b", successor := Journal(lambda *_: asyncio.Event().wait()))
         await sim.sleep(7)
         sim.crash("a")
         await sim.sleep(4)
@@ -303,23 +285,42 @@ def test_periodic_save_does_not_wait_for_the_backlog():
     Simulation().run(scenario)
 
 
-@pytest.mark.parametrize(("base", "text"), [(Till, "Call it in a request handler"), (PlainTill, "only in a singleton")])
-def test_caught_up_refuses_callers_that_it_cannot_serve(base, text):
+@pytest.mark.parametrize("base", [Till, PlainTill])
+def test_caught_up_refuses_a_hook_and_returns_at_once_in_a_durable_handler(base):
     refusals = []
-
-    async def wait(_till, _fare, ctx):
-        with pytest.raises(ConfigurationError, match=text) as refusal:
-            await ctx.caught_up()
-        refusals.append(refusal)
 
     class Impatient(base):
         @on_start
         async def begin(self, ctx: Context) -> None:
-            await wait(self, None, ctx)
+            with pytest.raises(ConfigurationError, match="Call it in a request handler") as refusal:
+                await ctx.caught_up()
+            refusals.append(refusal)
 
     async def scenario(sim):
-        await pay(await start(sim, "a", Impatient(wait)), [0])
-        await sim.sleep(1)
+        await pay(node := await start(sim, "a", Impatient(lambda _till, _fare, ctx: ctx.caught_up())), [0], 1)
+        assert (await booked(node)).numbers == [0]
 
     Simulation().run(scenario)
-    assert len(refusals) == 2
+    assert len(refusals) == 1
+
+
+@pytest.mark.parametrize("period_s", [0.1, 2.0])
+def test_tick_that_has_waited_for_a_handler_does_not_start_while_the_node_is_disconnected(period_s):
+    ticks = []
+
+    class Ticking(Till):
+        @every(period_s)
+        async def tick(self, ctx: Context) -> None:
+            ticks.append(ctx.now())
+
+    async def scenario(sim):
+        node = await start(sim, "a", Ticking(lambda *_: asyncio.sleep(0.3)))
+        await sim.sleep(1.85)
+        await pay(node, [0], 0.2)
+        sim.crash("broker")
+        ticks.clear()
+        await sim.sleep(5)
+        assert not ticks
+        sim.crash("a")
+
+    Simulation().run(scenario)

@@ -39,7 +39,7 @@ class PlainTill(CheckpointedAgent):
         if self.after:
             await self.after(self, fare, ctx)
 
-    @rpc(Ask, Booked)
+    @rpc(Ask, Booked, read_only=True)
     async def total(self, ask: Ask, ctx: Context) -> Booked:
         return Booked(numbers=self.numbers, node=ctx.node, token=ctx.fencing_token or 0)
 

@@ -1,1 +1,0 @@
-"""The conditions that protect the data of singletons in rare situations."""
