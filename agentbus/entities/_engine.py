@@ -89,6 +89,7 @@ class PartitionEngine(ABC):
         self.held: Mapping[int, Partition] = MappingProxyType(self._held)
         self._empty = asyncio.Event()  # The last partition has gone.
         self._closed = False
+        self._committing: asyncio.Task[None] | None = None
         self._read_s = -inf  # See `OUT_OF_TOUCH_S`.
         self._renewed_s = -inf  # See `RENEW_S`.
         self._paused_until_s = -inf  # See `REFUSED_PAUSE_S`.
@@ -154,7 +155,15 @@ class PartitionEngine(ABC):
             self.transactions.bucket_room.apply_waiting,
             self.transactions.bucket_room.keep_growing,
         ):
-            self._tasks.spawn(work(), f"{self._host.name}: {work.__name__}", context=Context(), on_failure=on_failure)
+            name = f"{self._host.name}: {work.__name__}"
+            task = self._tasks.spawn(work(), name, context=Context(), on_failure=on_failure)
+            if work == self._committer.run:
+                self._committing = task
+
+    @property
+    def can_commit(self) -> bool:
+        """False without a partition, and after the end of the program has cancelled all tasks."""
+        return bool(self.held) and self._committing is not None and not self._committing.done()
 
     def resume(self) -> None:
         """Continue all lanes, because handlers may run again."""

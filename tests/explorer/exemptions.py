@@ -27,7 +27,6 @@ REDELIVERY = Exemption(
     "events.md",
 )
 DEAD_LETTER = Exemption("After its last attempt, an event moves to the dead letter queue", "events.md")
-RETRY_IS_OVERTAKEN = Exemption("Later events overtake an event that is waiting for a retry.", "singletons.md")
 PAUSED_LOCK_HOLDER = Exemption("unless its event loop is blocked or its process is paused", "requests.md")
 THREE_DEATHS = Exemption("Three workers have died while running the job", "jobs.md")
 UNKNOWN_OUTCOME = Exemption("fails with an unknown outcome, and is not sent again", "entities.md")

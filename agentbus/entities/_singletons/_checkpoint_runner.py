@@ -202,7 +202,7 @@ class CheckpointRunner(SingletonEntityRunner):
             and live is not None
             and live.transaction is None
             and not live.is_damaged
-            and bool(self.service.held)
+            and self.service.can_commit
         )
 
     async def save_checkpoint(self) -> None:

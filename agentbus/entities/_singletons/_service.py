@@ -13,6 +13,7 @@ from contextlib import closing, suppress
 from google.protobuf.message import DecodeError
 
 from ..._concurrency._retry import retry
+from ..._concurrency._tasks import cancel
 from ..._support._storage_defaults import STORAGE_S
 from ...agents._agent_and_node_views import AgentView
 from ...agents._behavior_specs import EverySpec
@@ -113,7 +114,8 @@ class SingletonService(PartitionEngine):
         return lane
 
     def refuse_waiting(self, why: str) -> None:
-        """Hand back the requests that have not started. Running handlers continue."""
+        """Hand back the requests that have not started. Running handlers continue, but do not wait for the backlog."""
+        cancel(self._catching_up)
         for request in [each for worker in self.router.workers.values() for each in worker.open]:
             if request.handling is None:
                 self._refuse(request, why)
@@ -125,7 +127,7 @@ class SingletonService(PartitionEngine):
 
     async def stop(self) -> None:
         """Commit the finished handlers, and release the partition. No handler may be running."""
-        if (partition := self.held.get(NUMBER)) is not None and partition.active and self._store.transport.connected:
+        if self.can_commit and (partition := self.held[NUMBER]).active and self._store.transport.connected:
             self.transactions.prepare_commit()
             for state in PartitionState.SURPLUS, PartitionState.DRAINING, PartitionState.RELEASING:
                 partition.enter(state, self._now())

@@ -263,7 +263,7 @@ def test_request_that_waits_for_the_backlog_does_not_delay_a_stop():
         asking = asyncio.create_task(booked(web))
         await sim.sleep(1)
         await sim.stop("a")
-        with pytest.raises(Busy, match="again"):
+        with pytest.raises(Busy, match="before it has handled its backlog"):
             await asking
         assert sim.now() < 2
 
