@@ -12,12 +12,11 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from .._harness.processes import Child, child
-from ..failover.figure import Figure
+from ..failover.figure import Figure, alternating, compared
 from ..failover.fleet import Setup, fleet, source_of
 from . import sender
 from .contender import LIFETIME_S, for_each
 from .counter import NAME, EntityClient, Publisher, copy, status
-from .rates import alternating, compared
 
 BATCHED_EVENTS = "batched events"
 """Events in atomic batches. A single server flushes each ordinary publish, which would hide an entity's speed."""

@@ -8,29 +8,17 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping
 from pathlib import Path
 from statistics import median
 
-from ..failover.figure import Figure
+from ..failover.figure import Figure, alternating, compared
 from .baseline import baseline
 from .contender import Contender
 from .counter import entities
 from .restate_server import restate
 
 _REQUESTS = 100
-
-
-def alternating(names: Sequence[str], rounds: int) -> Iterator[tuple[int, str]]:
-    """Yield each round with each name, in an order that reverses after each round."""
-    return ((number, name) for number in range(rounds) for name in (names[::-1] if number % 2 else names))
-
-
-def compared(title: str, unit: str, values: Mapping[str, Sequence[float]], **limit: float | None) -> Iterator[Figure]:
-    """Yield the medians of two series, and the ratio of the first series to the second."""
-    ratios = [ours / theirs for ours, theirs in zip(*values.values(), strict=True)]
-    yield from (Figure(f"{title}, {name}", median(series), unit) for name, series in values.items())
-    yield Figure(f"{title}, ratio (rounds: {min(ratios):.2f} to {max(ratios):.2f})", median(ratios), "", **limit)
 
 
 async def _race(sides: Mapping[str, Contender], keys: int, rounds: int, at_least: float | None) -> list[Figure]:

@@ -18,11 +18,10 @@ from nats.aio.msg import Msg
 from agentbus.entities._model import partition_of
 
 from .._harness.processes import Child
-from ..failover.figure import Figure
+from ..failover.figure import Figure, alternating, compared
 from ..failover.fleet import PATIENCE_S, RunFailed, Setup, fleet, source_of
 from .counter import NAME, PARTITIONS, Add, EntityClient, Publisher, copy, entities, status
 from .customers import insist
-from .rates import alternating, compared
 
 _STEP = 10_000
 _DUE_S = 2.0

@@ -12,11 +12,10 @@ from agentbus.entities._model import bucket_name, entry_key
 
 from .._harness.processes import child
 from ..child import Channel
-from ..failover.figure import Figure
+from ..failover.figure import Figure, alternating, compared
 from ..failover.fleet import Fleet, fleet
 from .contender import LIFETIME_S
 from .counter import NAME, Count, Counters, copy
-from .rates import alternating, compared
 
 
 async def _fill(place: Fleet, keys: int) -> None:

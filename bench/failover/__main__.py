@@ -11,8 +11,9 @@ and restarts of the broker.
 outages last longer than the 12 s in which an order must be paid. Payments that a broker outage may have delayed are
 counted separately.
 
-``rates`` times a backlog of events, and its target is 0.9x the median rate of an earlier version. Two alternating event
-types cost a singleton a task switch for each event, and can miss that target.
+``rates`` and ``handover`` run one singleton in this checkout and in an earlier version, each on three servers that sync
+every write. With ``--identities``, that is the recommended cluster. ``rates`` measures events and requests, and
+``handover`` measures takeovers, including one with a state of 30 MiB.
 
 The other parts run four nodes with ``healing=True``. A quarantined cheat may win no job, although its bid is the
 lowest. A cheat that lies again after each restart still wins a few. A copy that fails every request is put on probation
@@ -31,11 +32,11 @@ from agentbus.observability._log_setup import configure as configure_logs
 from .exact import exact
 from .healing import healing, relapse
 from .parts import run_parts
-from .rates import REFERENCE, rates
 from .shop import shop
 from .takeover import takeover
+from .versions import REFERENCE, handover, rates
 
-PARTS = ("exact", "shop", "rates", "takeover", "healing", "relapse")
+PARTS = ("exact", "shop", "rates", "handover", "takeover", "healing", "relapse")
 
 
 def arguments(argv: Sequence[str] | None) -> argparse.Namespace:
@@ -49,9 +50,9 @@ def arguments(argv: Sequence[str] | None) -> argparse.Namespace:
     add("--json", action="store_true", help="print JSON, in which null means that something never happened")
     add("--events", type=int, default=20_000, help="number of events in the part 'exact' (default: %(default)s)")
     add("--orders", type=int, default=5_000, help="number of orders in the part 'shop' (default: %(default)s)")
-    add("--commit", help=f"compare 'rates' with this version instead of {REFERENCE}")
+    add("--commit", help=f"version for 'rates' and 'handover' (default: {REFERENCE})")
     add("--faults", type=int, default=20, help="number of faults in 'exact' and 'shop' (default: %(default)s)")
-    add("--rounds", type=int, default=5, help="repetitions in 'takeover' and 'rates' (default: %(default)s)")
+    add("--rounds", type=int, default=5, help="repetitions of each timing (default: %(default)s)")
     add("--duration", type=float, default=600, metavar="SECONDS", help="duration of 'relapse' (default: %(default)s)")
     asked = parser.parse_args(argv)
     if unknown := set(asked.parts) - set(PARTS):
@@ -67,6 +68,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         "exact": partial(exact, events=asked.events, faults=asked.faults),
         "shop": partial(shop, orders=asked.orders, faults=asked.faults),
         "rates": partial(rates, rounds=asked.rounds, commit=asked.commit or REFERENCE),
+        "handover": partial(handover, rounds=asked.rounds, commit=asked.commit or REFERENCE),
         "takeover": partial(takeover, rounds=asked.rounds),
         "healing": healing,
         "relapse": partial(relapse, duration_s=asked.duration),

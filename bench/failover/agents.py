@@ -9,7 +9,8 @@ from agentbus.detection import Finding
 from agentbus.faults import LYING
 from agentbus.storage import CheckpointedAgent
 
-NODES = ("a", "b", "c", "d")
+from .fleet import NODES
+
 COMPLETE, ACCUSING = "the fleet is complete", "accusing"
 """The log events that the benchmark waits for."""
 
@@ -50,7 +51,7 @@ class Till(CheckpointedAgent):
         self._counts.extend(bytes(max(0, fare.number + 1 - len(self._counts))))
         self._counts[fare.number] += 1
 
-    @rpc(Ask, Books)
+    @rpc(Ask, Books, read_only=True)
     async def books(self, ask: Ask, ctx: Context) -> Books:
         return Books(counts=self.snapshot(), node=ctx.node, pid=os.getpid(), token=ctx.fencing_token or 0)
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from .agents import Books
 from .figure import Figure
 from .fleet import Fleet, RunFailed, fleet
-from .tills import Publisher, books_when, start_tills
+from .tills import Publisher, books_when, start_tills, stored_fares
 
 
 async def _kill(tills: Fleet, holder: Books) -> None:
@@ -48,7 +48,7 @@ FAULTS = ((_kill, 6.0), (_restart_broker, 7.0), (_upgrade, 7.0), (_freeze, 19.0)
 
 
 def audit(counts: bytes, acknowledged: Set[int], unknown: Set[int], stored: int) -> list[Figure]:
-    """Compare a till's counts with the attributes of its `Publisher`.
+    """Compare a till's counts with the attributes of its `Publisher`, and with the number of stored fares.
 
     An attempt with an unknown outcome may or may not be counted, but the total must match the stream.
     """
@@ -64,7 +64,7 @@ def audit(counts: bytes, acknowledged: Set[int], unknown: Set[int], stored: int)
 
 
 async def exact(folder: Path, *, identities: bool, events: int, faults: int) -> list[Figure]:
-    """Cause the faults in turn. A new process reports the final counts, so they come from a checkpoint."""
+    """Cause the faults in turn. A new process reports the final counts, so they come from the stored state."""
     async with fleet(folder, identities=identities) as tills:
         await start_tills(tills)
         publisher = Publisher(tills.caller)
@@ -74,9 +74,10 @@ async def exact(folder: Path, *, identities: bool, events: int, faults: int) -> 
                 tasks.create_task(publisher.publish(share, span_s))
                 await asyncio.sleep(random.uniform(0.5, 2.0))
                 await fault(tills, await books_when(tills.caller))
-        await publisher.publish(1)  # Its sequence number covers all earlier attempts.
+        await publisher.publish(1)  # No earlier attempt can be stored after this fare.
+        stored = await stored_fares(tills.caller)
         with suppress(RunFailed):  # The audit reports the missing events.
-            await books_when(tills.caller, lambda books: sum(books.counts) >= publisher.stored)
+            await books_when(tills.caller, lambda books: sum(books.counts) >= stored)
         await _upgrade(tills, await books_when(tills.caller))
         counts = (await books_when(tills.caller)).counts
-    return [Figure("faults", faults), *audit(counts, publisher.acknowledged, publisher.unknown, publisher.stored)]
+    return [Figure("faults", faults), *audit(counts, publisher.acknowledged, publisher.unknown, stored)]

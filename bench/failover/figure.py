@@ -1,9 +1,11 @@
-"""A measurement and its limits."""
+"""A measurement and its limits, and the comparison of two sides that take turns."""
 
 from __future__ import annotations
 
 import math
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from statistics import median
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,3 +31,15 @@ class Figure:
 
     def _format(self, value: float) -> str:
         return "never" if math.isinf(value) else f"{round(value, 2):,.12g} {self.unit}".strip()
+
+
+def alternating(names: Sequence[str], rounds: int) -> Iterator[tuple[int, str]]:
+    """Yield each round with each name, in an order that reverses after each round."""
+    return ((number, name) for number in range(rounds) for name in (names[::-1] if number % 2 else names))
+
+
+def compared(title: str, unit: str, values: Mapping[str, Sequence[float]], **limit: float | None) -> Iterator[Figure]:
+    """Yield the medians of two series, and the ratio of the first series to the second."""
+    ratios = [ours / theirs for ours, theirs in zip(*values.values(), strict=True)]
+    yield from (Figure(f"{title}, {name}", median(series), unit) for name, series in values.items())
+    yield Figure(f"{title}, ratio (rounds: {min(ratios):.2f} to {max(ratios):.2f})", median(ratios), "", **limit)

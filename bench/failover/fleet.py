@@ -31,8 +31,8 @@ from agentbus.transports.embedded._server_guardian import die_with_parent
 
 from .._harness.checkout import extract
 from .._harness.processes import ROOT
-from .agents import NODES
 
+NODES = ("a", "b", "c", "d")
 PATIENCE_S = 60.0
 """The longest wait for anything that should happen."""
 STARTED = "node started"

@@ -155,5 +155,5 @@ async def shop(folder: Path, *, identities: bool, orders: int, faults: int) -> l
         await _start_missing(shops)
         purchases = await _trade(shops, orders, faults)
         await _settle(shops, purchases)
-        await _upgrade(shops)  # New processes report the results, so the results come from checkpoints.
+        await _upgrade(shops)  # New processes report the results, so the results come from the stored states.
         return [Figure("faults", faults), *audit(purchases, await _results(shops))]

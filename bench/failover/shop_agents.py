@@ -42,7 +42,7 @@ class Department(CheckpointedAgent):
     def snapshot(self) -> bytes:
         raise NotImplementedError
 
-    @rpc(Inspect, Holder)
+    @rpc(Inspect, Holder, read_only=True)
     async def inspect(self, asked: Inspect, ctx: Context) -> Holder:
         return Holder(node=ctx.node, token=ctx.fencing_token or 0, state=self.snapshot() if asked.with_state else b"")
 

@@ -1,7 +1,7 @@
 """Measures the time from a signal to the holder of a singleton until a successor answers with the complete state.
 
 The caller sends requests at a steady rate with the default timeout, and does not wait for earlier replies. Fares are
-published just before each signal, so a successor needs both the checkpoint and the events after it.
+published just before each signal, so a successor needs the stored state, and may need the last events too.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ async def _round(tills: Fleet, publisher: Publisher, fault: Fault) -> tuple[floa
     """Cause one fault, and return the seconds until the recovery, with the outcomes of the requests."""
     await start_tills(tills, program=fault.program)
     holder = await books_when(tills.caller)
-    process, calls = tills.members[holder.node], Calls(holder.token, b"\1" * (publisher.stored + FARES))
+    process, calls = tills.members[holder.node], Calls(holder.token, b"\1" * (len(publisher.acknowledged) + FARES))
     async with asyncio.TaskGroup() as tasks:
         sending = tasks.create_task(calls.send(tills.caller, tasks))
         await publisher.publish(FARES, random.uniform(1.0, 2.0))  # The signal must not be in step with the renewals.

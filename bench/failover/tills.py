@@ -10,8 +10,8 @@ from contextlib import suppress
 
 from agentbus import AgentBusError, Node
 
-from .agents import NODES, Ask, Books, Fare
-from .fleet import MEMBER, PATIENCE_S, Fleet, RunFailed
+from .agents import Ask, Books, Fare
+from .fleet import MEMBER, NODES, PATIENCE_S, Fleet, RunFailed
 
 PLAIN = (MEMBER, "till")
 SUPERVISED = ("agentbus", "run", "--heal", "bench.failover.agents:Till")
@@ -36,14 +36,18 @@ async def books_when(caller: Node, condition: Callable[[Books], bool] = lambda _
     raise RunFailed(f"waited {PATIENCE_S:g} s for a holder of the till")
 
 
+async def stored_fares(caller: Node) -> int:
+    """Return the number of fares in the log."""
+    subject = caller.subjects.durable(Fare.DESCRIPTOR.full_name)
+    return sum((await caller.transport.subjects(caller.streams.log, subject)).values())
+
+
 class Publisher:
     """Publishes numbered fares. A failed attempt may have been stored, so its number is never used again.
 
     Attributes:
         acknowledged: The numbers of the fares that the broker has acknowledged.
         unknown: The numbers of the failed attempts.
-        stored: The highest sequence number that the broker has reported. The stream contains only fares, so this is the
-            number of stored fares if the last attempt was acknowledged.
     """
 
     def __init__(self, node: Node) -> None:
@@ -52,7 +56,6 @@ class Publisher:
         self._slots = asyncio.Semaphore(_AT_ONCE)
         self.acknowledged: set[int] = set()
         self.unknown: set[int] = set()
-        self.stored = 0
 
     async def publish(self, count: int, span_s: float = 0.0) -> None:
         """Publish evenly during `span_s` seconds, until `count` more fares are acknowledged. Raises `RunFailed`."""
@@ -69,12 +72,10 @@ class Publisher:
         async with self._slots:
             for number in self._numbers:
                 try:
-                    stored = await self._node.publish(Fare(number=number), durable=True)
+                    await self._node.publish(Fare(number=number), durable=True)
                 except AgentBusError:
                     self.unknown.add(number)
                     await asyncio.sleep(0.5)
                 else:
-                    assert stored is not None
                     self.acknowledged.add(number)
-                    self.stored = max(self.stored, stored.sequence)
                     return

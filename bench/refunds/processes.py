@@ -11,9 +11,8 @@ from signal import SIGCONT, SIGKILL, SIGSTOP, SIGTERM
 from agentbus._concurrency._tasks import background
 from agentbus.conversations import ScriptedServer
 
-from ..failover.agents import NODES
 from ..failover.figure import Figure
-from ..failover.fleet import Fleet, Setup, fleet, until
+from ..failover.fleet import NODES, Fleet, Setup, fleet, until
 from .member import BACK_OFFICE
 from .people import Customers, figures
 from .shop import scripted

@@ -20,7 +20,7 @@ from bench.failover.figure import Figure
 from bench.failover.fleet import RunFailed
 from bench.failover.healing import proven_lie
 from bench.failover.takeover import FAULTS, Calls, measure
-from bench.failover.tills import Publisher, books_when
+from bench.failover.tills import Publisher, books_when, stored_fares
 
 TOTAL, LOST = "events that the till counted", "acknowledged events that were lost"
 TWICE, INVENTED = "events that were counted more than once", "counted events that were never published"
@@ -63,7 +63,7 @@ def test_publisher_accounts_for_an_attempt_with_an_unknown_outcome(is_stored: bo
         await sim.sleep(1)
         counts = (await books_when(node)).counts
         assert (list(counts), publisher.unknown) == ([1, is_stored, 1, 1], {1})
-        assert not missed(audit(counts, publisher.acknowledged, publisher.unknown, publisher.stored))
+        assert not missed(audit(counts, publisher.acknowledged, publisher.unknown, await stored_fares(node)))
 
     Simulation().run(scenario)
 

@@ -23,7 +23,7 @@ ROOT = Path(__file__).parents[2]
         ("bench.chat_trees", "abe12dce"),
         ("bench.endurance.month.customers", "e9b7e353"),
         ("bench.endurance.month.statement", "e9b7e353"),
-        ("bench.failover.rates", "abe12dce"),
+        ("bench.failover.workloads", "e9b7e353"),
         ("bench.gateways", "abe12dce"),
         ("bench.growth.idle_entities", "9c994d1a"),
         ("bench.growth.jobs", "9c994d1a"),
