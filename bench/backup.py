@@ -69,10 +69,9 @@ class Packer(Agent):
 
 
 class Till(CheckpointedAgent):
-    """A singleton that lists the events, and saves often, so that its checkpoint changes during the backup."""
+    """A singleton that lists the events, so that its state changes during the backup."""
 
     singleton = True
-    checkpoint_every_s = 0.1
 
     def __init__(self) -> None:
         self.orders: list[str] = []

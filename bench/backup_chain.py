@@ -118,7 +118,7 @@ class Till(CheckpointedAgent):
         await ctx.publish(Booked(number=order.number), durable=True)
         self.booked.numbers.append(order.number)
 
-    @rpc(Query, Orders)
+    @rpc(Query, Orders, read_only=True)
     async def orders(self, query: Query, ctx: Context) -> Orders:
         return self.booked
 

@@ -92,7 +92,7 @@ class Books(CheckpointedAgent):
     async def count_closed(self, closed: Closed, ctx: Context) -> None:
         self._totals.closed += 1
 
-    @rpc(Totals, Totals)
+    @rpc(Totals, Totals, read_only=True)
     async def totals(self, request: Totals, ctx: Context) -> Totals:
         return self._totals
 

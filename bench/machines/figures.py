@@ -48,10 +48,7 @@ def read_samples(text: str, source: str) -> list[Sample]:
 
 
 def longest_pause_s(samples: Iterable[Sample], start_s: float, end_s: float) -> float:
-    """Return the longest time in a period in which the count of rides reached no new maximum.
-
-    A till that goes back to a checkpoint makes no progress until it has passed its earlier count.
-    """
+    """Return the longest time in a period in which the count of rides reached no new maximum."""
     progress, highest = [start_s], 0
     for sample in samples:
         if sample.rides > highest and start_s < sample.at_s < end_s:

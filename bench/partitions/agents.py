@@ -106,59 +106,57 @@ class Tally(ShardWorker):
 
 
 class Counter(CheckpointedAgent):
-    """Counts its attempts to save, so that every checkpoint differs from the one before.
+    """Counts once a second. Like `Till`, it commits within its timer, so that it can record the outcome.
 
     Attributes:
-        counted: The number of increments in this process. Unlike `count`, a restore does not change it.
-        restored: The count in the checkpoint with which the agent started.
+        restored: The count with which the agent started.
     """
-
-    checkpoint_every_s = 1.0
 
     def __init__(self, recorder: Recorder) -> None:
         self._recorder = recorder
-        self.count = self.counted = self.restored = 0
+        self._count = self.restored = 0
 
     def snapshot(self) -> bytes:
-        return b"%d" % self.count
+        return b"%d" % self._count
 
     def restore(self, state: bytes) -> None:
-        self.count = self.restored = int(state)
+        self._count = int(state)
 
-    async def save_checkpoint(self, ctx: Context) -> None:
+    @on_start
+    async def begin(self, ctx: Context) -> None:
+        self.restored = self._count
+
+    @every(1.0)
+    async def count(self, ctx: Context) -> None:
         began_s = time.monotonic()
-        self.count += 1
-        self.counted += 1
+        self._count += 1
         try:
-            await super().save_checkpoint(ctx)
+            await self.save_checkpoint(ctx)
         except AgentBusError as error:
             self._recorder.note("save", began_s=began_s, error=type(error).__name__, text=str(error))
             raise
-        self._recorder.note("save", began_s=began_s)
+        self._recorder.note("save", began_s=began_s, count=self._count)
 
 
 class Till(CheckpointedAgent):
-    """A singleton that lists the durable events. It numbers its attempts to save, so that every save is a write."""
+    """A singleton that lists the durable events, and commits a new number once a second."""
 
     singleton = True
-    checkpoint_every_s = 1.0
 
     def __init__(self, recorder: Recorder) -> None:
         self._recorder = recorder
         self._events: list[str] = []
         self._number = self._restored = 0
-        self._started = False
 
     def snapshot(self) -> bytes:
         return json.dumps([self._number, self._events]).encode()
 
     def restore(self, state: bytes) -> None:
         self._number, self._events = json.loads(state)
-        self._restored = self._number
 
     @on_start
     async def begin(self, ctx: Context) -> None:
-        self._started = True
+        self._restored = self._number
 
     @on(Text, durable="till")
     async def book(self, event: Text, ctx: Context) -> None:
@@ -169,16 +167,13 @@ class Till(CheckpointedAgent):
     async def tick(self, ctx: Context) -> None:
         self._recorder.note("tick", token=ctx.fencing_token)
 
-    @rpc(Empty, Text)
-    async def saved_events(self, _: Empty, ctx: Context) -> Text:
-        events = " ".join(self._events)
-        await self.save_checkpoint(ctx)
-        return Text(value=events)
-
-    async def save_checkpoint(self, ctx: Context) -> None:
-        """Record each save that succeeds. After a failed start, a save returns without a write."""
+    @every(1.0)
+    async def save(self, ctx: Context) -> None:
         self._number += 1
-        began_s, token, number, restored = time.monotonic(), ctx.fencing_token, self._number, self._restored
-        await super().save_checkpoint(ctx)
-        if self._started:
-            self._recorder.note("till saved", began_s=began_s, token=token, number=number, restored=restored)
+        began_s, token = time.monotonic(), ctx.fencing_token
+        await self.save_checkpoint(ctx)
+        self._recorder.note("till saved", began_s=began_s, token=token, number=self._number, restored=self._restored)
+
+    @rpc(Empty, Text)
+    async def events(self, _: Empty, ctx: Context) -> Text:
+        return Text(value=" ".join(self._events))

@@ -52,7 +52,7 @@ class Host:
         self._folder, self._name, self._tasks = folder, name, tasks
         self._fake_confirmed_reads = fake_confirmed_reads
         self._running: dict[str, asyncio.Task[None]] = {}
-        self._counter, self._desk = Counter(self.recorder), Desk(self.recorder)
+        self._desk = Desk(self.recorder)
         self._signer = Ed25519(f"example.org/{name}")
         self._log = Ledger(self._log_store(), self._signer, witnesses={}, hear=False)
         self._node = self._new_node(self._agents())
@@ -125,7 +125,7 @@ class Host:
         await self.stack.aclose()
         successor = Counter(self.recorder)
         async with self._new_node({f"counter-{self._name}": successor}):
-            self.recorder.note("successor", counted=self._counter.counted, restored=successor.restored)
+            self.recorder.note("successor", restored=successor.restored)
 
     def cancel(self, *names: str) -> None:
         """Cancel the named background tasks, or all of them."""
@@ -162,7 +162,7 @@ class Host:
             f"courier-{self._name}": Courier(self.recorder),
             f"tally-{self._name}": Tally(SHARDED_JOB),
             f"ledger-{self._name}": EscrowLedger(issuer=VICTIM),
-            f"counter-{self._name}": self._counter,
+            f"counter-{self._name}": Counter(self.recorder),
             f"audit-{self._name}": self._log,
         }
 

@@ -275,9 +275,11 @@ def _sharded_results(history: History) -> Findings:
 
 
 def _checkpoints(history: History) -> Findings:
+    """The stop may have interrupted one more count after its commit."""
     for successor in history.all("successor"):
-        if successor["restored"] != successor["counted"]:
-            yield _found(Promise.CHECKPOINT_RESTORED, successor, f"{successor['restored']} of {successor['counted']}")
+        saved = max((save["count"] for save in history.ok("save", successor.host)), default=0)
+        if successor["restored"] not in (saved, saved + 1):
+            yield _found(Promise.CHECKPOINT_RESTORED, successor, f"{successor['restored']} of {saved}")
 
 
 def _audit_logs(history: History) -> Findings:

@@ -1,6 +1,5 @@
-"""Upgrade, roll back and upgrade again under load, for each row of "Changing an agent that has state" and for changes
-that the page does not list. With graceful stops, nothing may be lost or applied twice. With crashes, the guarantee of
-each kind of agent must hold.
+"""Upgrade, roll back and upgrade again under load, for each row of "Changing an entity or a checkpointed agent" and
+for changes that the page does not list. Nothing may be lost or applied twice, with graceful stops or with crashes.
 """
 
 from __future__ import annotations

@@ -12,13 +12,12 @@ from agentbus import Agent, Context, on, rpc
 from agentbus.entities import Entity, EntityContext
 from agentbus.storage import CheckpointedAgent
 
+from . import method_changes
 from .table import (
     KEYS,
-    TOPIC,
     Add,
     Entry,
     Extra,
-    Extras,
     FailsToStart,
     Kind,
     Numbers,
@@ -49,11 +48,9 @@ class Book(CheckpointedAgent):
     async def add(self, add: Add, ctx: Context) -> Numbers:
         await asyncio.sleep(HANDLER_S)
         self.lists[add.key].append(add.number)
-        if add.save:
-            await self.save_checkpoint(ctx)
         return Numbers(numbers=[])
 
-    @rpc(Read, Numbers)
+    @rpc(Read, Numbers, read_only=True)
     async def read(self, read: Read, ctx: Context) -> Numbers:
         return Numbers(numbers=self.lists[read.key])
 
@@ -79,7 +76,7 @@ def convert(self: Book, state: bytes, version: int) -> bytes:
     return json.dumps({f"v{self.checkpoint_version}": json.loads(state)[f"v{version}"]}).encode()
 
 
-def handler(durable: str = "book", event: type[Entry | Extra] = Entry, **options: Any) -> partial[object]:
+def handler(event: type[Entry | Extra] = Entry, durable: str = "book", **options: Any) -> partial[object]:
     """Return a durable `@on` method for `release_of`, which gives the method its name."""
     return partial(_method, on(event, durable=durable, **options))
 
@@ -104,8 +101,8 @@ def _listed(kind: Kind) -> Iterator[Row]:
     release = partial(release_of, kind)
     first = release()
     second = release(checkpoint_version=2, upgrade_checkpoint=convert)
-    extended = release(extra=handler("extra", Extra))
-    yield Row("Change only the code", kind, first, there_and_back(first, release()))
+    for change, start, steps in method_changes.listed(release, handler):
+        yield Row(change, kind, start, steps)
     yield Row(
         "Change the format of the snapshot",
         kind,
@@ -119,22 +116,7 @@ def _listed(kind: Kind) -> Iterator[Row]:
             Roll(second),
         ),
     )
-    yield Row("Add a durable handler", kind, first, (Extras(), *there_and_back(first, extended)))
-    yield Row(
-        "Remove a durable handler",
-        kind,
-        extended,
-        (Extras(), Roll(first), Roll(extended), Extras(on=False), Roll(first), Roll(extended)),
-    )
-    yield Row("Rename a durable name", kind, first, there_and_back(first, release(enter=handler("ledger"))))
-    narrow = release(enter=handler(topic=TOPIC))
-    steps = there_and_back(first, narrow)
-    if kind == "checkpointed":
-        steps = (
-            Refused(narrow, 'durable="book-2"'),
-            *there_and_back(first, release(enter=handler("book-2", topic=TOPIC))),
-        )
-    yield Row("Change a topic", kind, first, steps)
+    yield Row("Rename a durable name", kind, first, there_and_back(first, release(enter=handler(durable="ledger"))))
     yield Row(
         "Set `checkpoint_bucket`",
         kind,
@@ -149,46 +131,26 @@ def _listed(kind: Kind) -> Iterator[Row]:
     )
 
 
-def _between_kinds() -> Iterator[Row]:
+def _between_kinds() -> Row:
     plain = release_of("checkpointed")
     single = release_of("singleton")
-    yield Row(
-        "Add `singleton = True`",
-        "checkpointed",
-        plain,
-        (FailsToStart(single), Roll(single), Replace(plain), Roll(single)),
-    )
-    yield Row("Remove `singleton = True`", "checkpointed", single, (Replace(plain), Roll(single), Replace(plain)))
+    steps = Replace(single), Replace(plain), Replace(single)
+    return Row("Add or remove `singleton = True`", "checkpointed", plain, steps)
 
 
 def _unlisted(kind: Kind) -> Iterator[Row]:
     release = partial(release_of, kind)
+    for change, start, steps in method_changes.unlisted(release, handler):
+        yield Row(change, kind, start, steps, listed=False)
     first = release(downgrade_checkpoint=convert)
-    apart = release(extra=handler("extra", Extra))
-    by_topic = release(enter=handler(topic=TOPIC), abroad=handler("abroad", topic="us"))
-    changes = {
-        "Rename a method": (first, release(enter=None, record=handler())),
-        "Change concurrency": (first, release(enter=handler(concurrency=8))),
-        "Skip a version and rename": (
-            first,
-            release(checkpoint_version=3, upgrade_checkpoint=convert, enter=handler("ledger")),
-        ),
-        "Split a handler by topic": (
-            first,
-            release(enter=handler("home", topic=TOPIC), abroad=handler("abroad", topic="us")),
-        ),
-        "Give two types one durable name": (apart, release(extra=handler("book", Extra))),
-        "Swap two durable names": (apart, release(enter=handler("extra"), extra=handler("book", Extra))),
-        "Merge the handlers of two topics": (by_topic, release(enter=handler("all"))),
-    }
-    for change, (old, new) in changes.items():
-        yield Row(change, kind, old, (Extras(on=old is apart), *there_and_back(old, new)), listed=False)
+    third = release(checkpoint_version=3, upgrade_checkpoint=convert, enter=None, record=handler())
+    yield Row("Skip a version and rename a method", kind, first, there_and_back(first, third), listed=False)
 
 
 ROWS = (
     *_listed("checkpointed"),
     *_listed("singleton"),
-    *_between_kinds(),
+    _between_kinds(),
     *_unlisted("checkpointed"),
     *_unlisted("singleton"),
 )

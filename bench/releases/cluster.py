@@ -50,7 +50,7 @@ async def run_on_cluster(row: Row) -> str:
         deployment = Deployment(row, RealMachines(world, stack), operator, load)
         await deployment.begin()
         await deployment.run()
-        await load.check(row.kind, crashes=False)
+        await load.check()
     return (
         f"{len(load.events)} events, {len(load.requests)} requests, {load.failed_requests} failed requests, "
         f"{len(deployment.repeated)} repeated steps"

@@ -9,13 +9,13 @@ from itertools import count
 from typing import Protocol
 
 from agentbus import Agent, AgentBusError, Context, Node, on_start
-from agentbus.entities import Entity
 
 from .load import Load
 from .table import AGENT, Extras, FailsToStart, Operate, Refused, Replace, Roll, Row, Step
 
 STEP_S = 1.5
 """Seconds of load after each step."""
+COPIES = 2
 RETRY_S = 3.0
 ATTEMPTS = 40
 
@@ -59,7 +59,7 @@ class Deployment:
         """Take all steps under load."""
         senders = asyncio.gather(self._load.publish(), self._load.call())
         try:
-            await asyncio.sleep(4 * STEP_S)  # until the first periodic checkpoint
+            await asyncio.sleep(STEP_S)
             for step in self._row.steps:
                 await self.recover()
                 await self._take(step)
@@ -93,7 +93,7 @@ class Deployment:
     async def _roll(self, release: type[Agent]) -> None:
         old = self._copies
         self._copies = []
-        for _ in range(2 if getattr(release, "singleton", False) or issubclass(release, Entity) else 1):
+        for _ in range(COPIES):
             await self._repeat(lambda: self._start({AGENT: release()}))
             await asyncio.sleep(STEP_S / 3)
             if old:

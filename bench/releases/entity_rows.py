@@ -7,22 +7,19 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
 
-from agentbus import Agent, Context, Message, Node, field, on, on_start, rpc
+from agentbus import Agent, Context, Message, field, on, on_start, rpc
 from agentbus.entities import Entity, EntityContext
 from agentbus.storage import Bucket, Checkpoints
-from agentbus.wire.v1.entities_pb2 import EntityTypes, RemoveEntityType
 
+from . import method_changes
 from .checkpoint_rows import release_of
 from .table import (
     AGENT,
-    TOPIC,
     Add,
     Entry,
     Extra,
-    Extras,
     FailsToStart,
     Numbers,
-    Operate,
     Read,
     Refused,
     Replace,
@@ -31,9 +28,6 @@ from .table import (
     Step,
     there_and_back,
 )
-
-ENTRY = "bench.releases.Entry"
-EXTRA = "bench.releases.Extra"
 
 
 class Noted(Message, package="bench.releases"):
@@ -120,17 +114,8 @@ def versioned(version: int, **members: Any) -> type[Agent]:
     return release(state=kinds[version % 2], state_version=version, upgrade_state=upgrade_state, **members)
 
 
-def keep(entry: str) -> Step:
-    """Return the step ``agentbus entity rm-type book ENTRY --keep``."""
-    return Operate(lambda node: node.request(RemoveEntityType(type=entry, keep=True), EntityTypes, to=AGENT))
-
-
-async def _retry_letters(node: Node) -> None:
-    for letter in await node.dead_letters.ls():
-        await node.dead_letters.retry(letter.number)
-
-
-def _listed() -> Iterator[tuple[str, type[Agent], tuple[Step, ...]]]:
+def _listed() -> Iterator[method_changes.Change]:
+    yield from method_changes.listed(release, handler)
     first = release()
     noted = release(state=Noted)
     yield "Add a field", first, there_and_back(first, noted)
@@ -141,16 +126,6 @@ def _listed() -> Iterator[tuple[str, type[Agent], tuple[Step, ...]]]:
     steps = Refused(release(state=Floats), "state_version = 2"), FailsToStart(versioned(2)), Roll(versioned(2))
     steps += Refused(first, "state_version = 3"), Roll(versioned(3)), Roll(versioned(4))
     yield "Change a field's type or meaning", first, steps
-
-    extended = release(extra=handler(Extra))
-    without_and_with = Extras(), Roll(first), keep(EXTRA), Roll(extended), Operate(_retry_letters)
-    yield "Add a method or a reminder", first, (FailsToStart(extended), Roll(extended), *without_and_with)
-    yield "Remove a method", extended, without_and_with * 2
-    one = release(enter=handler(topic=TOPIC))
-    every = release(enter=handler(topic="*"))
-    widen = Replace(every), keep(f"{ENTRY}:{TOPIC}")
-    steps = *widen, Replace(one), keep(f"{ENTRY}:*"), *widen
-    yield "Replace a topic or event type", one, steps
 
     other = handler(key="other_key")
     steps = there_and_back(release(former_keys={Entry: "other_key"}), release(enter=other, former_keys={Entry: "key"}))
@@ -166,11 +141,8 @@ def _unlisted() -> Iterator[tuple[str, tuple[Step, ...]]]:
         return f"{entry.key}"
 
     first = release()
-    yield "Rename a method", there_and_back(first, release(enter=None, record=handler()))
     yield "Move the state to another package", there_and_back(first, release(state=Moved))
     yield "Find the same key with a function", there_and_back(first, release(enter=handler(key=refactored)))
-    split = release(enter=handler(topic=TOPIC), abroad=handler(topic="us"))
-    yield "Split a method by topic", (Roll(split), keep(ENTRY), Roll(first))
     both = versioned(4, enter=handler(key=computed), former_keys={Entry: "key"})
     steps = Roll(both), Refused(versioned(5), "former_keys"), Roll(versioned(5, former_keys={Entry: computed}))
     yield "Skip versions and compute another key", steps
@@ -185,4 +157,8 @@ ROWS = (
         (Refused(release(Successor), "start_from"), Replace(release(Successor, start_from=AGENT))),
     ),
     *(Row(change, "entity", release(), steps, listed=False) for change, steps in _unlisted()),
+    *(
+        Row(change, "entity", first, steps, listed=False)
+        for change, first, steps in method_changes.unlisted(release, handler)
+    ),
 )

@@ -9,7 +9,7 @@ from itertools import count
 
 from agentbus import AgentBusError, Node
 
-from .table import AGENT, KEYS, TOPIC, Add, Entry, Extra, Kind, Numbers, Read
+from .table import AGENT, KEYS, TOPIC, Add, Entry, Extra, Numbers, Read
 
 CHECK_S = 3.0
 CHECKS = 20
@@ -27,7 +27,6 @@ class Load:
         self._client = client
         self._pause_s = pause_s
         self._numbers = count(1)
-        self._saved_requests: set[int] = set()
         self.events: set[int] = set()
         self.requests: set[int] = set()
         self.failed_requests = 0
@@ -48,40 +47,35 @@ class Load:
     async def call(self) -> None:
         while self.running:
             number = next(self._numbers)
-            request = Add(key=_key(number), number=number, save=len(self.requests) % 25 == 24)
+            request = Add(key=_key(number), number=number)
             try:
                 await self._client.request(request, Numbers, to=AGENT, timeout_s=5.0)
             except AgentBusError:
                 self.failed_requests += 1
             else:
                 self.requests.add(number)
-                if request.save:
-                    self._saved_requests.add(number)
             await asyncio.sleep(self._pause_s)
 
-    async def check(self, kind: Kind, *, crashes: bool) -> None:
+    async def check(self) -> None:
         """Raise `AssertionError` unless the agent catches up, and its state then keeps the guarantee."""
         violations = ""
         for _ in range(CHECKS):
             await asyncio.sleep(CHECK_S)
             try:
-                violations = await self._violations(kind, crashes=crashes)
+                violations = await self._violations()
             except AgentBusError as error:
                 violations = str(error)
             if not violations:
                 return
         raise AssertionError(violations)
 
-    async def _violations(self, kind: Kind, *, crashes: bool) -> str:
+    async def _violations(self) -> str:
         """Describe how the state breaks the documented guarantee, or return an empty string."""
         applied = Counter[int]()
         for key in KEYS:
             applied.update((await self._client.request(Read(key=key), Numbers, to=AGENT)).numbers)
-        requests = self._saved_requests if crashes and kind != "entity" else self.requests
-        lost = (self.events | requests) - applied.keys()
+        lost = (self.events | self.requests) - applied.keys()
         twice = {number for number, times in applied.items() if times > 1}
-        if crashes and kind == "checkpointed":
-            twice -= self.events
         return f"lost: {sorted(lost)}; applied twice: {sorted(twice)}" if lost or twice else ""
 
 

@@ -49,6 +49,6 @@ async def simulate(row: Row, faults: tuple[str, ...], sim: Simulation) -> None:
     await deployment.recover()
     if faults:
         await sim.sleep(REDELIVERY_S)
-    await load.check(row.kind, crashes="crash" in faults)
+    await load.check()
     assert load.events, "no event was confirmed"
     assert faults or load.requests, "no request was confirmed"

@@ -34,11 +34,10 @@ class Extra(Message, package="bench.releases"):
 
 
 class Add(Message, package="bench.releases"):
-    """A request. If `save` is set, an agent with checkpoints saves before it replies with an empty `Numbers`."""
+    """A request, whose reply is an empty `Numbers`."""
 
     key: str
     number: int
-    save: bool
 
 
 class Read(Message, package="bench.releases"):
@@ -101,7 +100,6 @@ class Row:
 
     Attributes:
         change: The first cell of the page's row, unless the change is not `listed` there.
-        kind: Selects the guarantee. If the kind changes, this is the weaker one.
         first: The release that runs when the load begins.
     """
 

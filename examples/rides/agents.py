@@ -7,8 +7,8 @@ import math
 
 from agentbus import Agent, Context, Message, PeerId, competitive, cooperative, hybrid, on, on_start, rpc
 from agentbus.detection import Finding
+from agentbus.entities import Entity, EntityContext
 from agentbus.faults import LYING
-from agentbus.storage import CheckpointedAgent
 
 
 class Ride(Message, package="examples.rides"):
@@ -135,25 +135,17 @@ class Inspector(Agent):
         return Finding.DENIED if reading.km == distance.km else Finding.CONFIRMED
 
 
-class Till(CheckpointedAgent):
+class Till(Entity):
     """Counts each fare exactly once. One node runs the till, and the other nodes stand by."""
 
     singleton = True
-    rides = 0
-    cents = 0
-
-    def snapshot(self) -> Total:
-        return Total(rides=self.rides, cents=self.cents)
-
-    def restore(self, state: bytes) -> None:
-        saved = Total.FromString(state)
-        self.rides, self.cents = saved.rides, saved.cents
+    state = Total
 
     @on(Fare, durable="till")
-    async def book(self, fare: Fare, ctx: Context) -> None:
-        self.rides += 1
-        self.cents += fare.cents
+    async def book(self, fare: Fare, ctx: EntityContext[Total]) -> None:
+        ctx.state.rides += 1
+        ctx.state.cents += fare.cents
 
-    @rpc(TotalRequest, Total)
-    async def total(self, request: TotalRequest, ctx: Context) -> Total:
-        return Total(rides=self.rides, cents=self.cents, node=ctx.node)
+    @rpc(TotalRequest, Total, read_only=True)
+    async def total(self, request: TotalRequest, ctx: EntityContext[Total]) -> Total:
+        return Total(rides=ctx.state.rides, cents=ctx.state.cents, node=ctx.node)

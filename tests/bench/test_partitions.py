@@ -43,7 +43,8 @@ def correct() -> Records:
         register = {"revision": number, "value": name}
         records += [
             *(call(kind, host, at_s, id=name) for kind in ("publish", "handled", "write", "input", "lock", "pay")),
-            *(call(kind, host, at_s, id=name) for kind in ("hold", "finished", "save")),
+            *(call(kind, host, at_s, id=name) for kind in ("hold", "finished")),
+            call("save", host, at_s, id=name, count=7),
             call("swap", host, at_s, id=name, expected=number - 1, revision=number),
             call("read", host, at_s + 1, **register),
             call("confirmed read", host, at_s + 1, **register),
@@ -61,7 +62,7 @@ def correct() -> Records:
             call("note", host, at_s + 1, id=name, events=1),
             call("diary", host, 60, events=[name], relayed=[name], notes=[name]),
             call("log", host, 60, problems=[], subjects=["", name]),
-            call("successor", host, 61, counted=7, restored=7),
+            call("successor", host, 61, restored=7),
         ]
     return records
 
@@ -137,6 +138,7 @@ BROKEN: list[tuple[Promise, Change]] = [
     (Promise.SHARDED_RESULTS, alter("results", "n1", results=["0 1 n1-0", "1 1 n2-0", "0 3 n3-0"])),
     (Promise.SHARDED_RESULTS, alter("results", "n1", results=["0 1 n1-0", "1 1 n2-0", "0 2 n3-0", "0 3 n3-0"])),
     (Promise.CHECKPOINT_RESTORED, alter("successor", "n1", restored=6)),
+    (Promise.CHECKPOINT_RESTORED, alter("successor", "n1", restored=9)),
     (Promise.COUNTED_ONCE, alter("till", "n1", events=EVENTS[1:])),
     (Promise.COUNTED_ONCE, alter("till", "n1", events=[*EVENTS, "n2-0"])),
     (Promise.COUNTED_ONCE, alter("till", "n1", events=[*EVENTS, "never published"])),

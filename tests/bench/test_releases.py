@@ -22,7 +22,7 @@ def test_change_loses_and_repeats_nothing(row):
 
 @pytest.mark.parametrize(
     ("mistake", "finding"),
-    [({"restore": lambda *_: None}, r"lost: \[\d"), ({"again": handler("again")}, r"twice: \[\d")],
+    [({"restore": lambda *_: None}, r"lost: \[\d"), ({"again": handler(durable="again")}, r"twice: \[\d")],
 )
 def test_benchmark_detects_a_faulty_release(mistake, finding):
     row = Row("mistake", "singleton", release_of("singleton"), (Roll(release_of("singleton", **mistake)),))
@@ -31,6 +31,5 @@ def test_benchmark_detects_a_faulty_release(mistake, finding):
 
 
 def test_benchmark_has_the_rows_of_the_page():
-    guides = Path(__file__).parents[2] / "docs/guides"
-    page = "".join((guides / name).read_text("utf-8") for name in ("changing-entities.md", "changing-checkpoints.md"))
+    page = (Path(__file__).parents[2] / "docs/guides/changing-entities.md").read_text("utf-8")
     assert set(re.findall(r"^\| ([A-Z].*?) \|", page, re.MULTILINE)) == {row.change for row in ROWS if row.listed}
