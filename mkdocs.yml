@@ -75,7 +75,6 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
           - guides/singletons.md
           - guides/state-upgrades.md
           - guides/changing-entities.md
-          - guides/changing-checkpoints.md
           - guides/changing-turns.md
       - Testing:
           - guides/testing.md

@@ -171,7 +171,7 @@ class RpcSpec(Spec):
         durable: whether it starts durable turns, whose readers may pause for any time.
         meter: charges for the requests, if the behavior has a price.
         honors_ids: whether a request with an id takes effect only once. Otherwise, required ids are refused.
-        read_only: whether an entity answers from the key's committed state, without waiting for the key.
+        read_only: whether the method answers from the committed state, without waiting for other handlers.
         single_reply: whether a durable method returns its reply. The turn stores that reply as its only chunk.
     """
 

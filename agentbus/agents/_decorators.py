@@ -102,8 +102,8 @@ def on(
       ``sys.exit``. If the last attempt exits, the next process stores the dead letter. In an entity, ``sys.exit`` in a
       task that the handler has started counts as a crash.
     * A worker holds `concurrency` events, and prefetches about a quarter of a second of work, or more on a connection
-      with high latency. A singleton and a node with a custom `Transport` always fill their `mailbox`. With such a
-      transport, set `mailbox` to the `concurrency` of a slow handler.
+      with high latency. A singleton without state and a node with a custom `Transport` always fill their `mailbox`.
+      With such a transport, set `mailbox` to the `concurrency` of a slow handler.
     * If the handler slows down, its prefetched events go to the other workers without using up an attempt. This takes
       about a second if the broker has no other events left, and otherwise ten seconds. It takes longer on a connection
       with high latency.
@@ -125,7 +125,7 @@ def on(
             default matches every event.
         queue: the name of a queue group, whose members divide the events.
         durable: the name of a consumer. The behavior then receives only durable events, each at least once.
-        concurrency: how many events are handled at once.
+        concurrency: how many events are handled at once. A `CheckpointedAgent` or a singleton `Entity` allows only 1.
         mailbox: how many events may wait. A durable behavior holds at most 256, including those that it is handling.
             Within this limit, the behavior fetches only the events that it can start soon.
         mailbox_bytes: the total size of the waiting events. An empty mailbox also accepts a larger event.
@@ -266,7 +266,8 @@ def rpc(
     Args:
         reply: the protobuf type of the reply, or of its chunks.
         concurrency: how many requests are handled at once. None means 64 if the method is a generator, is durable or
-            has a `key`, and 1 otherwise.
+            has a `key` or `read_only`, and 1 otherwise. A `CheckpointedAgent` or a singleton `Entity` runs one
+            transaction at a time.
         mailbox: how many requests may wait.
         mailbox_bytes: the total size of the waiting requests.
         overflow: as for `on`. The dropped request fails with `Busy`.
@@ -289,10 +290,10 @@ def rpc(
             applies to durable turns.
         stuck_after_s: as for `on`. By default, a handler is not stuck before the deadline of its request, and a
             streaming reply is never stuck.
-        read_only: in an entity, answer from the key's last committed state, even while the key is blocked. The request
-            does not wait for earlier events, and `ctx.time_s` is the current time. The request fails if the handler
-            changes the state or a reminder, or publishes an event. A request with an explicit `id` waits for its key,
-            and a repetition gets the stored reply.
+        read_only: in an entity or a `CheckpointedAgent`, answer from the last committed state, even while another
+            handler runs or the key is blocked. The request does not wait for earlier events, and `ctx.time_s` is the
+            current time. The request fails if the handler changes the state or a reminder, or publishes an event. A
+            request with an explicit `id` waits for its key, and a repetition gets the stored reply.
     """
     # A node renews its lease every second, and another node can take a lease that has not been renewed for 12 s.
     # Locking a free key takes three JetStream operations: one read and one write before the handler runs, and one write
@@ -367,6 +368,10 @@ def every(
     delays the next one, and missed runs are not made up.
 
     In a singleton, the method waits for the backlog of durable events after an outage. See `Context.caught_up`.
+
+    In a `CheckpointedAgent` or a singleton `Entity`, each run is a transaction, which waits for all stored events and
+    delays the agent's other work. The next holder repeats an interrupted run, and the next run retries a failed run,
+    with the same `ctx.idempotency_key`. After five bugs or crashes, the next run gets a new key.
 
     Args:
         period_s: the seconds between two runs of the method.

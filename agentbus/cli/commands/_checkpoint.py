@@ -4,7 +4,7 @@
 
 Before 'restore', stop all copies of the agent, including standbys. The replaced checkpoint is kept. A singleton then
 replays the durable events since the restored checkpoint, but other changes are lost.
-See docs/guides/changing-checkpoints.md.
+See docs/guides/changing-entities.md.
 
 With identities, use an operator's identity. With sites, connect to the agent's site.
 """
