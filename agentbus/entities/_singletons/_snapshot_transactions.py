@@ -191,7 +191,7 @@ class SnapshotTransactions(Transactions):
         return transaction
 
     def was_attempted(self, sequence: int) -> bool:
-        return 0 < sequence <= self._failed_at
+        return sequence == self._failed_at  # The unsaved events before it have made no calls.
 
     def may_share_snapshot(self, transaction: SnapshotTransaction) -> bool:
         """An event that has made calls, or has been attempted before, must not run again for another event's sake."""
