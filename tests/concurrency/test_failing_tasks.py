@@ -10,7 +10,6 @@ from agentbus import Agent, Node, rpc
 from agentbus.errors import Busy, Closed, DeadlineExceeded, RequestFailed, StorageFailed
 from agentbus.messaging._pipeline._large_message_receiver import LargeMessageReceiver
 from agentbus.runtime._lifecycle._singleton_runner import SingletonRunner
-from agentbus.runtime._singletons._ownership_check import OwnershipCheck
 from agentbus.security._replay_claim_store import ClaimStore
 from agentbus.storage.leases import Holder, Leases
 from agentbus.storage.leases._leader_election import LeaderElection, open_election_bucket
@@ -149,18 +148,6 @@ def test_deliveries_receive_an_error_when_their_claim_fails(monkeypatch):
 
     monkeypatch.setattr(ClaimStore, "_attempt", defect)
     run_with_defect(scenario)
-
-
-def test_handlers_start_although_the_check_for_a_newer_copy_keeps_failing():
-    async def scenario(sim):
-        check = OwnershipCheck((await sim.node("a")).transport, lambda: 1, defect)
-        await sim.sleep(60)
-        await check.confirm()
-        await sim.sleep(5)
-        check.close()
-        assert [line["error"] for line in sim.logs if line["level"] == "error"] == ["a defect"]
-
-    Simulation(seed=1).run(scenario)
 
 
 async def test_request_fails_with_the_task_that_fetches_its_reply(monkeypatch, tmp_path, caplog, url):

@@ -185,9 +185,8 @@ async def test_deployment_after_a_quiet_month_reports_no_loss(sim):
 
 
 @simulated
-async def test_singleton_passes_the_end_of_a_burst_before_it_expires(sim, monkeypatch):
+async def test_singleton_passes_the_end_of_a_burst_before_it_expires(sim):
     # A pause would end the singleton's term, which also moves its position. The times are shortened instead.
-    monkeypatch.setattr("agentbus.runtime._singletons._idle_advance.QUIET_S", 10.0)
     node = await sim.node("a", agents=[Till()], durable=StreamLimits(max_age_s=30.0, duplicate_window_s=1.0))
     await pay(node, range(20))
     await node.publish(Parcel(), durable=True)

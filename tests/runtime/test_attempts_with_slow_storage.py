@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from agentbus import Agent, Backoff, Message, Supervision, on
-from agentbus.messaging._durable._delivery_attempt_store import AttemptStore
+from agentbus.entities._retries import AttemptRunner
 from agentbus.messaging._durable._retry_policy import Attempts
 from agentbus.runtime._durable._unconfirmed_records import UnconfirmedRecords
 from agentbus.storage.checkpoints import CheckpointedAgent
@@ -91,7 +91,7 @@ def test_stalls_that_outlast_the_correction_do_not_use_up_the_attempts(is_single
 def test_singleton_with_checkpoints_loses_no_attempt_with_its_lease(monkeypatch, options, stalls, error):
     """Each stall begins with the write of the second attempt, and outlasts the lease."""
     attempts, stalled = [], []
-    save = AttemptStore.save
+    save = AttemptRunner._record
 
     async def scenario(sim):
         def work(order, attempt):
@@ -99,14 +99,14 @@ def test_singleton_with_checkpoints_loses_no_attempt_with_its_lease(monkeypatch,
             if len(attempts) == 1:
                 raise error("the first attempt fails")
 
-        async def stall_and_save(store, job, record):
-            if record.begun > 1 and len(stalled) < stalls and sim.now() > max(stalled, default=-20) + 14:
+        async def stall_and_save(runner, attempt):
+            if attempt.attempts.begun > 1 and len(stalled) < stalls and sim.now() > max(stalled, default=-20) + 14:
                 stalled.append(sim.now())
                 sim.storage_faults(late_write=1, delay_s=(14, 14))
                 asyncio.get_running_loop().call_later(13, sim.storage_faults)
-            await save(store, job, record)
+            await save(runner, attempt)
 
-        monkeypatch.setattr(AttemptStore, "save", stall_and_save)
+        monkeypatch.setattr(AttemptRunner, "_record", stall_and_save)
         node = await start(sim, "a", work, is_singleton=True, base=CheckpointedAgent, **options)
         await node.publish(Order(), durable=True)
         await sim.sleep(600)

@@ -6,20 +6,22 @@ import pytest
 from google.protobuf.wrappers_pb2 import Int64Value
 
 from agentbus import Agent, Supervision, every, on
+from agentbus.entities._commits import Committer
+from agentbus.entities._intake import LogIntake
 from agentbus.errors import AgentStopped, Closed
 from agentbus.messaging._durable._durable_stream_monitor import StreamMonitor
 from agentbus.runtime._behaviors._background_tasks import PeriodicTask
 from agentbus.runtime._durable._backlog_poller import BacklogPoller
+from agentbus.runtime._lifecycle._catch_up import CatchUp
 from agentbus.runtime._lifecycle._withdrawal import Withdrawal
-from agentbus.runtime._singletons._catch_up import CatchUp
-from agentbus.runtime._singletons._reader_group import ReaderGroup
 from agentbus.storage import CheckpointedAgent
 from agentbus.storage.leases._leader_election import LeaderElection
 from agentbus.storage.leases._singleton_lease import SingletonLease
 from tests.concurrency.test_failing_tasks import run_with_defect
 
 TASKS_OF_A_SINGLETON = [
-    (ReaderGroup, "_run"),
+    (LogIntake, "read_log"),
+    (Committer, "run"),
     (CatchUp, "_watch_loop"),
     (CatchUp, "_watch_sources"),
     (PeriodicTask, "_run"),
@@ -50,6 +52,14 @@ class Till(Counter, CheckpointedAgent):
         self.total = Int64Value.FromString(state).value
 
 
+class StatelessTill(Counter):
+    singleton = True
+
+
+def singleton_with(task):
+    return StatelessTill if task[0] is CatchUp else Till
+
+
 def fail_once(monkeypatch, owner, method, after_s=1):
     """Make the first call of a method fail, and return the list of all calls."""
     original, calls = getattr(owner, method), []
@@ -69,7 +79,8 @@ def fail_once(monkeypatch, owner, method, after_s=1):
 @pytest.mark.parametrize("task", TASKS_OF_A_SINGLETON)
 def test_agent_restarts_when_its_task_dies(monkeypatch, task, after_s):
     async def scenario(sim):
-        node = await sim.node("a", agents=[till := Till()])
+        node = await sim.node("a", agents={"till": (till := singleton_with(task)())})
+        await sim.sleep(5 if isinstance(till, StatelessTill) else 0)  # Its restart forgets the total.
         await node.publish(Int64Value(value=7), durable=True)
         await sim.sleep(10)
         assert (till.total, node.cells["till"].restart_count, node.not_ready) == (7, 1, "")
@@ -82,13 +93,14 @@ def test_agent_restarts_when_its_task_dies(monkeypatch, task, after_s):
 @pytest.mark.parametrize("task", TASKS_OF_A_SINGLETON)
 def test_node_is_not_ready_and_a_standby_takes_over_if_the_agent_may_not_restart(monkeypatch, task):
     async def scenario(sim):
-        holder = await sim.node("a", agents=[Till(), Counter()])
-        standby = await sim.node("b", agents=[Till()])
+        holder = await sim.node("a", agents={"till": kind(), "counter": Counter()})
+        standby = await sim.node("b", agents={"till": kind()})
         await sim.sleep(5)
         assert holder.not_ready == "an internal task of the agent 'till' has failed"
         assert standby.agent_statistics("till").state == "running"
 
-    monkeypatch.setattr(Till, "supervision", Supervision(max_restarts=0))
+    kind = singleton_with(task)
+    monkeypatch.setattr(kind, "supervision", Supervision(max_restarts=0))
     fail_once(monkeypatch, *task)
     run_with_defect(scenario)
 

@@ -9,7 +9,6 @@ from typing import NamedTuple
 import pytest
 
 from agentbus import Agent, Message, Node, StreamLimits, on
-from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Cluster, Simulation
 from agentbus.transport import ConsumerSpec, StreamSpec
 from agentbus.transports._demand import Demand, with_demand
@@ -36,20 +35,12 @@ class Run(NamedTuple):
     attempt: int
 
 
-class Saving(CheckpointedAgent):
-    def snapshot(self):
-        return b""
-
-    def restore(self, state):
-        pass
-
-
 class Only(Agent):
     singleton = True
 
 
-def encoder(done, base=Agent, **options):
-    class Encoder(base):
+def encoder(done, **options):
+    class Encoder(Agent):
         @on(Clip, durable="encode", **options)
         async def encode(self, clip, ctx):
             await asyncio.sleep(clip.work_s)
@@ -72,11 +63,10 @@ def received(node):
 
 
 @pytest.mark.parametrize(("work_s", "concurrency", "waiting"), [(2.0, 1, 0), (2.0, 4, 0), (0.1, 1, 2), (0.06, 2, 8)])
-@pytest.mark.parametrize("base", [Agent, Saving])
-def test_worker_holds_a_quarter_second_of_work(base, work_s, concurrency, waiting):
+def test_worker_holds_a_quarter_second_of_work(work_s, concurrency, waiting):
     async def scenario(sim):
         done = []
-        node = await sim.node("a", agents=[encoder(done, base, concurrency=concurrency)])
+        node = await sim.node("a", agents=[encoder(done, concurrency=concurrency)])
         await publish(node, [work_s] * 50)
         await sim.sleep(8.5 * work_s)
         assert (len(done), queued(node)) == (8 * concurrency, waiting)

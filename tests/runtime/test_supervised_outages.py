@@ -95,7 +95,7 @@ def test_restarts_slow_down_until_the_outage_ends(kind, connects_lazily):
         assert 8 <= database.starts <= 18
         if not connects_lazily:
             assert all("'writer'" in reason for reason in reasons)
-        elif kind != "singleton":  # A singleton that can start spends its pauses as a standby.
+        elif kind in ("ordinary", "entity"):  # An agent with a lease that can start spends its pauses as a standby.
             assert "the agent 'writer' keeps restarting because of an outage" in reasons
         database.error = None
         await sim.sleep(70.0)

@@ -48,9 +48,9 @@ def test_successor_with_another_name_repeats_the_first_timestamp(kind, signed):
     assert Simulation(seed=1).run(scenario) == ["debit", "done"]
 
 
-@pytest.mark.parametrize(("kind", "signed"), [("handler", False), ("handler", True), ("singleton", False)])
+@pytest.mark.parametrize("signed", [False, True])
 @pytest.mark.parametrize("differs", [False, True])
-def test_event_of_a_busy_handler_is_its_own_record(kind, signed, differs):
+def test_event_of_a_busy_handler_is_its_own_record(signed, differs):
     async def scenario(sim):
         async def work(ctx, run):
             text = "changed" if differs and run > 3 and shop.order_id == "c" else shop.order_id
@@ -58,7 +58,7 @@ def test_event_of_a_busy_handler_is_its_own_record(kind, signed, differs):
             if run == 3:
                 await hang()
 
-        shop = Shop(sim, kind, work)
+        shop = Shop(sim, "handler", work)
         await shop.start("a", "b", "c")
         await sim.until(lambda: shop.runs == 3)
         await sim.sleep(0.1)

@@ -1,4 +1,4 @@
-"""Singletons and held acknowledgements on a real nats-server."""
+"""Checkpointed agents on a real nats-server."""
 
 import asyncio
 import shutil
@@ -48,7 +48,7 @@ async def test_discovery_shows_the_holder_and_the_standby(server):
 
 
 @pytest.mark.slow
-async def test_new_singleton_continues_from_the_consumer_of_the_plain_agent(server):
+async def test_new_singleton_continues_from_the_position_of_the_plain_agent(server):
     async def hang_at_five(till, fare, ctx):
         if fare.number == 5:
             await asyncio.Event().wait()
@@ -67,11 +67,11 @@ async def test_new_singleton_continues_from_the_consumer_of_the_plain_agent(serv
 @pytest.mark.parametrize("kind", [PlainTill, Till])
 @pytest.mark.slow
 @pytest.mark.sampled(1)
-async def test_large_events_do_not_wait_for_the_periodic_save(server, kind, size):
-    till = type("Rare", (kind,), {"checkpoint_every_s": 3600.0})()
+async def test_large_events_are_handled_in_order(server, kind, size):
+    till = kind()
     async with Node(server.url, agents={"till": till}) as node:
         await pay(node, range(90), size=size)
-        await until(lambda: len(till.numbers) == 90, within_s=25)  # less than `ack_wait_s`
+        await until(lambda: len(till.numbers) == 90, within_s=25)
         assert till.numbers == list(range(90))
 
 
