@@ -153,7 +153,7 @@ class SnapshotTransactions(Transactions):
 
     def checked_snapshot(self) -> bytes:
         """Return the current state. Raises `PayloadTooLarge`, and the errors of the agent's `snapshot`."""
-        state = self.live.snapshot()
+        state = self.live.attributes.quick_snapshot()
         if len(state) > MAX_STATE_BYTES:
             raise PayloadTooLarge(
                 f"the snapshot of {self._host.name!r} has {len(state):,} bytes, but the limit is {MAX_STATE_BYTES:,}. "

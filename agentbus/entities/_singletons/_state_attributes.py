@@ -29,6 +29,7 @@ ACCESSOR: ContextVar[object] = ContextVar("accessor", default=None)
 IMMUTABLE = frozenset({type(None), bool, int, float, complex, str, bytes, Decimal})
 _SYNCHRONIZING = ("asyncio", "threading", "queue", "_asyncio", "_thread", "_queue")
 """An object from one of these modules is never replaced, because a task may be waiting for it."""
+UNOBSERVED_SNAPSHOTS = 63
 _get = object.__getattribute__
 
 
@@ -72,6 +73,8 @@ class StateAttributes:
         self._set_by_lifespans: set[str] = set()  # those that were set before the first `restore`
         self._set_by_start: set[str] = set()  # those that were set after it
         self._prepared: dict[str, object] = {}  # copies of the former, as `restore` expects them
+        self._is_data: dict[str, bool] = {}
+        self._unobserved = 0  # how many more snapshots may skip the observation
         OBSERVERS[id(agent)] = self
 
     def close(self) -> None:
@@ -109,6 +112,11 @@ class StateAttributes:
         """Methods and properties run as usual. Only the data that they use is redirected."""
         if accessor.attributes is not self or accessor.target is None:
             return False
+        if (is_data := self._is_data.get(name)) is None:
+            is_data = self._is_data[name] = self._holds_data(name)
+        return is_data
+
+    def _holds_data(self, name: str) -> bool:
         if name.startswith("__"):
             return name == "__dict__"
         member: object = next((vars(base)[name] for base in type(self.agent).__mro__ if name in vars(base)), None)
@@ -125,8 +133,21 @@ class StateAttributes:
 
     # -- the agent's own state -------------------------------------------------------------------------------------
 
+    def quick_snapshot(self) -> bytes:
+        """Like `snapshot`, but observe only some of the calls, because an observation costs more than a small state."""
+        if not self._unobserved or self._set_by_hooks is not None:
+            return self.snapshot()
+        self._unobserved -= 1
+        observer = OBSERVERS.pop(id(self.agent), None)
+        try:
+            return self.serialize()
+        finally:
+            if observer is not None:
+                OBSERVERS[id(self.agent)] = observer
+
     def snapshot(self) -> bytes:
         """Return the current state."""
+        self._unobserved = UNOBSERVED_SNAPSHOTS
         known = len(self._in_snapshot)
         state = self.run(_Recording(self, self._in_snapshot, set()), self.serialize)
         if len(self._in_snapshot) > known:
