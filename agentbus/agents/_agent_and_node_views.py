@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from .. import _upward as upward
 from ..messaging._encoding._inbound_message import Inbound
 
 if TYPE_CHECKING:
     import random
-    from collections.abc import Callable
+    from collections.abc import AsyncIterator, Callable
 
     from structlog.typing import FilteringBoundLogger
 
@@ -25,12 +25,12 @@ if TYPE_CHECKING:
     from ..runtime._behaviors._shared_subscriptions import SharedSubscriptions
     from ..runtime._content_listener import LazyContentService
     from ..runtime._failure_reports import FailureReporter
-    from ..runtime._singletons._unsaved_events import UnsavedEvents
     from ._agent import Agent
     from ._behavior_specs import Behaviors, OnSpec, PolicySpec, RpcSpec
     from ._bidding_policies import PolicyState
     from ._middleware import Middleware
 
+T = TypeVar("T")
 Handled = tuple[Inbound, int]
 """A message that is being handled: its frame, and its index in the frame."""
 
@@ -45,14 +45,12 @@ class AgentView(Protocol):
         agent: its current instance.
         port: sends the agent's messages.
         workers: the worker of each behavior, by method name.
-        unsaved: the durable events that the current instance has not saved yet, if the agent has checkpoints.
     """
 
     name: str
     agent: Agent
     port: Port
     workers: dict[str, BehaviorWorker]
-    unsaved: UnsavedEvents | None
 
     @property
     def node(self) -> str:
@@ -154,8 +152,8 @@ class AgentView(Protocol):
         """Passes requests for which the agent has no method to a copy that has one, or returns False."""
         ...
 
-    def superseded(self) -> None:
-        """Reports that another process has taken over the agent's checkpoints."""
+    def replies(self, generator: AsyncIterator[T]) -> AsyncIterator[T]:
+        """Wraps the generator of a streaming reply or a durable turn, which is no transaction."""
         ...
 
     async def caught_up(self) -> None:

@@ -10,26 +10,30 @@ from hashlib import blake2b
 from math import inf
 from typing import NamedTuple
 
+from .._support._message_limits import MAX_MESSAGE_BYTES
 from .._support._storage_defaults import ENTITY_PREFIX
 from ..errors import SchemaMismatch
 
 PARTITIONS = 16
 MAX_KEY_BYTES = 256
-MAX_STATE_BYTES = 512 << 10
-MAX_EVENTS = 256
-MAX_EVENT_BYTES = 512 << 10
-"""The limits of the durable events of one handler."""
+MAX_STATE_BYTES = 32 << 20
+MAX_EVENT_BYTES = MAX_MESSAGE_BYTES
+"""The limit of the durable events of one handler."""
 MAX_REMINDERS = 256
-MAX_REMINDER_BYTES = 256 << 10
+MAX_REMINDER_BYTES = MAX_MESSAGE_BYTES
 """The limits of the reminders of one key."""
+MAX_INLINE_BYTES = 512 << 10
+"""See `inline_bytes`."""
 SERIES_BYTES = 96
 """The size of a stored `Series` without its cron expression."""
-MAX_REPLY_BYTES = 512 << 10
-"""The limit of a reply in a page of receipts. See `_large_replies`."""
 RECEIPT_WRITES = 3
-"""The most writes that the receipts of one partition add to a commit."""
+"""The most writes that one page of receipts adds to a commit."""
+MAX_RECEIPT_PAGES = 200
+"""The pages that the receipts of one handler may fill, so that their writes fit into a batch."""
 NO_KEY = ""
 """Stands for the key of events without a usable key, so that exactly one copy makes them dead letters."""
+ONE_KEY = "state"
+"""The key of an agent that has only one."""
 TYPES_KEY = "types"
 RECENT_KEYS = 4096
 """A key is hashed when its message arrives, and again for the commit. This many results are cached."""
@@ -90,7 +94,7 @@ class KeyEntry:
     An entry is never changed. Each message reads `size` and `due_s` many times, so they are computed once.
 
     Attributes:
-        version: See `EntityEntry.version`. An empty state has none.
+        version: See `EntityEntry.version`. An empty state has none, unless it is an agent's snapshot.
         size: The bytes of the state and the reminders. It is 0 only for a key that does not exist.
     """
 
@@ -104,7 +108,7 @@ class KeyEntry:
         self.state = state
         self.reminders = reminders
         self.version = version
-        self.size = len(state) + (sum(each.size for each in reminders) if reminders else 0)
+        self.size = len(state) + (sum(each.size for each in reminders) if reminders else 0) or int(version > 0)
         self.due_s = reminders[0].due_s if reminders else inf
 
     def with_state(self, state: bytes, version: int) -> KeyEntry:
@@ -117,6 +121,35 @@ class KeyEntry:
 
 
 ABSENT = KeyEntry()
+DAMAGED = KeyEntry(b"damaged", version=-1)
+"""Stands for an entry that cannot be read. No release has its version, so no handler starts from it."""
+
+
+class Chunks(NamedTuple):
+    """Refers to a value that is stored in chunks. `length` is their number. See `EntityChunks`."""
+
+    name: str
+    length: int
+    digest: bytes
+
+
+class EntryChunks(NamedTuple):
+    """The parts of a stored entry that are in chunks."""
+
+    state: Chunks | None = None
+    reminders: Chunks | None = None
+
+
+NO_CHUNKS = EntryChunks()
+
+
+class Tick(NamedTuple):
+    """The current run of an `@every` method. `EntityTick` describes the fields."""
+
+    id: str
+    began_s: float
+    attempts: int = 0
+    running: bool = False
 
 
 class OutgoingEvent(NamedTuple):
@@ -153,6 +186,35 @@ class Receipt:
         self.size = len(self.digest) + len(self.content) + len(self.reply) + (18 if self.parts else 14)
 
 
+@dataclass(slots=True)
+class RequestIdentity:
+    """The digests and the kind of a request's id. `Receipt` describes `digest` and `content`.
+
+    Attributes:
+        scoped_id: The id itself. Unlike `digest`, it does not depend on the key or the kind of id.
+        cutoff_digest: Empty for a required id, whose replies and refusals are always stored.
+        sent_us: The time at which the request was sent, by the sender's clock.
+        is_first: See `Cause.is_first`.
+        may_poll: Whether a reply without an effect leaves the id free.
+    """
+
+    scoped_id: bytes
+    digest: bytes
+    content: bytes
+    call_digest: bytes
+    cutoff_digest: bytes
+    sent_us: int
+    required: bool
+    is_resend: bool
+    is_first: bool
+    may_poll: bool
+
+
+def inline_bytes(max_payload: int) -> int:
+    """Return the largest state, outbox or reply that is stored without chunks. Reminders may have half of that size."""
+    return min(MAX_INLINE_BYTES, max_payload // 2)
+
+
 def receipt_digest(key: str, label: str, content: bytes = b"") -> bytes:
     """Return the name of a receipt. It is part of the stored format."""
     head = f"{len(key)}:{key}{len(label)}:{label}".encode("utf-8", "surrogatepass")
@@ -178,6 +240,11 @@ def bucket_name(entity: str) -> str:
     return ENTITY_PREFIX + entity
 
 
+def one_key_prefix(agent: str) -> str:
+    """Return what precedes the names of an agent with one key, which shares its bucket with other agents."""
+    return f"{agent}.state."
+
+
 def key_token(key: str) -> str:
     """Encode a key as one token of a subject."""
     return urlsafe_b64encode(key.encode()).rstrip(b"=").decode()
@@ -197,6 +264,21 @@ def entry_key(key: str) -> str:
 def due_key(key: str) -> str:
     """Return the name of a key's entry in the index of reminders."""
     return f"due.{partition_of(key)}.{key_token(key)}"
+
+
+def chunks_name(key: str, part: str) -> str:
+    """Return the start of the names of the chunks of a key's state or reminders. It is short, for the record's sake."""
+    return f"{blake2b(key.encode(), digest_size=16).hexdigest()}-{part}"
+
+
+def outbox_name(partition: int) -> str:
+    """Return the name of the chunks of a partition's outgoing events."""
+    return f"outbox-{partition}"
+
+
+def chunk_keys(name: str, length: int) -> list[str]:
+    """Return the names of a value's chunks in the bucket."""
+    return [f"chunk.{name}.{number}" for number in range(length)]
 
 
 def record_key(partition: int) -> str:

@@ -12,7 +12,8 @@ from typing import TypeVar
 
 from .._concurrency._backoff import backoff_s
 from .._concurrency._retry import OutageLog, retry
-from .._support._storage_defaults import ENTITY_BYTES, STORAGE_S, is_default
+from .._support._storage_defaults import IMPOSSIBLE_SEQUENCE, ONE_KEY_MARKER, STORAGE_S, is_default
+from .._support._subjects import matches
 from ..agents._agent_and_node_views import AgentView
 from ..agents._handler_context import Context
 from ..errors import AgentBusError, ConfigurationError, Conflict, StorageFailed, StorageFull, Unauthorized
@@ -29,15 +30,27 @@ from ..storage._pending_write import REFUSALS, OutcomeUnknown, PendingWrite
 from ..storage._store_access import get_confirmed
 from ..storage.leases._leader_election import open_election_bucket
 from ..transports._current_reads import CurrentRead, read_current
-from ..transports._interface import Inspecting, SignatureSharing, Stored, StoredMessage, Write, makes_streams
+from ..transports._domains import DomainTransport
+from ..transports._interface import (
+    Inspecting,
+    SignatureSharing,
+    Stored,
+    StoredMessage,
+    Write,
+    has_custom_permissions,
+    has_role,
+    makes_streams,
+)
 from ..transports._stream_specs import Append
 from ._clock import BrokerClock
+from ._entry_reader import EntryReader
 from ._log_poll import LogPoll
-from ._model import TYPES_KEY, OutgoingEvent, bucket_name
+from ._model import MAX_STATE_BYTES, TYPES_KEY, OutgoingEvent, bucket_name, one_key_prefix
 
 T = TypeVar("T")
 READS_AT_ONCE = 64
-"""The replies to this many reads of the largest state fit into the broker's buffer for one connection."""
+"""The replies to this many reads of the largest entry fit into the broker's buffer for one connection."""
+CACHED_CHUNK_BYTES = 2 * MAX_STATE_BYTES
 WARN_EVERY_S = 600.0
 SLOW_S = 1.0
 """A copy whose call to the storage takes longer must prove with stored heartbeats that it still works."""
@@ -53,20 +66,28 @@ class PartitionLost(Exception):
 class EntityStore:
     """The storage of one running copy.
 
+    Args:
+        shared_bucket: The bucket of an agent with one key. Any other entity has a bucket of its own.
+
     Attributes:
+        bucket_name: The name of the bucket, without the realm.
         errors: The last error of each activity that is failing.
         full_s: The loop time at which the bucket last refused a write because it was full.
         no_room_s: The loop time at which the result of a handler last found no room outside the reserve.
     """
 
-    def __init__(self, host: AgentView, streams: DurableStreams) -> None:
+    def __init__(self, host: AgentView, streams: DurableStreams, shared_bucket: str = "") -> None:
         self._host = host
         self._bus = host.port.bus
         self.streams = streams
         self.transport = self._bus.transport
-        name = f"{self._bus.subjects.realm}_{bucket_name(host.name)}"
-        self.bucket = BucketStream(self.transport, name, STORAGE_S, partial(secrets.token_hex, 8))
-        self._may_grow = False
+        self._has_one_key = bool(shared_bucket)
+        self.bucket_name = shared_bucket or bucket_name(host.name)
+        name = f"{self._bus.subjects.realm}_{self.bucket_name}"
+        prefix = one_key_prefix(host.name) if shared_bucket else ""
+        self.bucket = BucketStream(self.transport, name, STORAGE_S, partial(secrets.token_hex, 8), prefix)
+        self.entries = EntryReader(self.read, CACHED_CHUNK_BYTES)
+        self._initial_bytes = 0  # the default size of a bucket that this node may enlarge
         self._marker_stream = ""
         self._marker_prefix = ""
         self.clock = BrokerClock(self._bus.loop.time)
@@ -78,29 +99,54 @@ class EntityStore:
         self._granted_bytes = 0  # the room of the outcomes that no commit has taken yet
         self._began_s: dict[object, float] = {}  # the start of each call in `timed`
 
-    async def open(self, max_bytes: int) -> None:
+    async def open(self, max_bytes: int, replicas: int) -> None:
         """Create the bucket, and prepare the log. Raises the errors of `Bucket.open`."""
         if not isinstance(self.transport, Inspecting):
             raise ConfigurationError(f"entities need `stream_state`, which {type(self.transport).__name__} lacks")
         await self._prepare_log()
         site = site_of(self.transport)
-        self._may_grow = is_default(max_bytes) and makes_streams(self.transport)
+        self._initial_bytes = max_bytes if is_default(max_bytes) and makes_streams(self.transport) else 0
         if not makes_streams(self.transport):
             try:
                 await self.transport.stream_state(self.bucket.name, timeout_s=STORAGE_S)
             except REFUSALS:
                 raise Unauthorized(f"its bucket does not exist{site and f' at {site!r}'}") from None
-        if self.streams.place is not None:
+        if self.streams.place is not None and not self._has_one_key:  # A lease decides where such an agent runs.
             await self._check_home(site)
-        name = bucket_name(self._host.name)
         realm = self._bus.subjects.realm
         await Bucket.open(
-            self.transport, name, realm=realm, max_bytes=max_bytes, replicas=self.streams.replicas, site=site
+            self.transport, self.bucket_name, realm=realm, max_bytes=max_bytes, replicas=replicas, site=site
         )
 
     async def _prepare_log(self) -> None:
-        self._marker_stream, prefix = await self.streams.ensure_markers()
-        self._marker_prefix = f"{prefix}.{bucket_name(self._host.name)}."
+        self._marker_stream, self._marker_prefix = await self.streams.ensure_markers()
+
+    def _marker_subject(self, partition: int) -> str:
+        """No permission for one of the two forms matches the other form, whatever the agents' names are."""
+        if self._has_one_key:
+            return f"{self._marker_prefix}.{ONE_KEY_MARKER}.{self._host.name}"
+        return f"{self._marker_prefix}.{bucket_name(self._host.name)}.{partition}"
+
+    async def check_marker(self) -> None:
+        """Raise `Unauthorized` if the broker would refuse the marker of an agent with one key. Nothing is written."""
+        transport = self.transport
+        subject = self._marker_subject(0)
+        if has_role(transport):
+            remedy = "Run `agentbus realm push DIR` with this version. A site receives the change over its uplink."
+        elif has_custom_permissions(transport):
+            remedy = f"Allow this NATS user to publish to {subject}."
+        else:
+            return
+        refusal = Unauthorized(f"the agent {self._host.name!r} cannot write its marker to the log. {remedy}")
+        if isinstance(transport, DomainTransport) and not makes_streams(transport):
+            layout = await transport.stream_layout(self._marker_stream, timeout_s=STORAGE_S)
+            if layout is not None and not any(matches(each, subject) for each in layout.subjects):
+                raise refusal
+        try:
+            with suppress(Conflict):
+                await transport.store(subject, b"", message_id=self.bucket.new_id(), expected=IMPOSSIBLE_SEQUENCE)
+        except Unauthorized as error:
+            raise refusal from error
 
     async def _check_home(self, site: str) -> None:
         """Record the home at the hub. Later starts find the bucket in use, and need no uplink."""
@@ -187,9 +233,9 @@ class EntityStore:
 
     async def grow(self) -> None:
         """Enlarge a bucket that is half full, unless a user has set its size. With identities, the enroller does it."""
-        if self._may_grow and await self.bucket.reserve.used_share(self.bucket.now()) >= 0.5:
+        if self._initial_bytes and await self.bucket.reserve.used_share(self.bucket.now()) >= 0.5:
             with suppress(AgentBusError):  # A bucket that cannot grow is reported when it is nearly full.
-                await grow_stream_if_half_full(self.transport, self.bucket.name, ENTITY_BYTES)
+                await grow_stream_if_half_full(self.transport, self.bucket.name, self._initial_bytes)
 
     def note_granted(self, size: int) -> None:
         """Record that an outcome has taken room in the bucket."""
@@ -215,12 +261,12 @@ class EntityStore:
 
     def enlarge_command(self) -> str:
         """Return the command that enlarges the bucket."""
-        return self._bus.subjects.command(f"cluster --max-bytes {bucket_name(self._host.name)}=SIZE")
+        return self._bus.subjects.command(f"cluster --max-bytes {self.bucket_name}=SIZE")
 
     def full_error(self) -> StorageFull:
         """Return the error of a full bucket."""
         return StorageFull(
-            f"the bucket {bucket_name(self._host.name)!r} is full, so no state can grow, no receipt can be stored, and "
+            f"the bucket {self.bucket_name!r} is full, so no state can grow, no receipt can be stored, and "
             "the events that need room wait in the log. Delete keys, or enlarge the bucket with "
             f"`{self.enlarge_command()}`. A lower keep_receipts_s frees room once the existing receipts have expired."
         )
@@ -229,14 +275,14 @@ class EntityStore:
         """Return the last marker of each partition."""
         if self.streams.place is not None and self._marker_stream == self.streams.log:  # The server has become a hub.
             await self._prepare_log()
-        subjects = [f"{self._marker_prefix}{number}" for number in partitions]
+        subjects = [self._marker_subject(number) for number in partitions]
         return (await read_current(self.transport, self._marker_stream, subjects)).messages
 
     async def entities_in_log(self) -> list[str]:
         """Return the names of the entities that have markers."""
-        pattern = self._marker_prefix.rsplit(".", 2)[0] + ".*.*"
-        subjects = await self.transport.subjects(self._marker_stream, pattern)
-        return sorted({each.split(".")[-2].removeprefix(bucket_name("")) for each in subjects})
+        subjects = await self.transport.subjects(self._marker_stream, f"{self._marker_prefix}.*.*")
+        owners = (each.rsplit(".", 2)[1:] for each in subjects)
+        return sorted({name.removeprefix(bucket_name("")) for name, _ in owners if name != ONE_KEY_MARKER})
 
     async def send(self, events: Sequence[OutgoingEvent], markers: Mapping[int, tuple[bytes, int]]) -> list[int]:
         """Store events and markers atomically, and return the sequence numbers of the markers.
@@ -253,7 +299,7 @@ class EntityStore:
             Append(subject=each.subject, body=body) for each, body in zip(events, bodies, strict=True)
         ]
         for number, (body, expected) in markers.items():
-            writes.append(Write(subject=f"{self._marker_prefix}{number}", body=body, expected=expected))
+            writes.append(Write(subject=self._marker_subject(number), body=body, expected=expected))
 
         def write(timeout_s: float) -> Awaitable[tuple[Stored, ...]]:
             return self.transport.store_all(writes, message_id=self.bucket.new_id(), timeout_s=timeout_s)

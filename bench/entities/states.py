@@ -8,15 +8,14 @@ from pathlib import Path
 from agentbus import Node
 from agentbus.entities import read_states
 from agentbus.entities._codec import encode_entry
-from agentbus.entities._model import KeyEntry, bucket_name, entry_key
+from agentbus.entities._model import bucket_name, entry_key
 
 from .._harness.processes import child
 from ..child import Channel
-from ..failover.figure import Figure
+from ..failover.figure import Figure, alternating, compared
 from ..failover.fleet import Fleet, fleet
 from .contender import LIFETIME_S
 from .counter import NAME, Count, Counters, copy
-from .rates import alternating, compared
 
 
 async def _fill(place: Fleet, keys: int) -> None:
@@ -26,7 +25,7 @@ async def _fill(place: Fleet, keys: int) -> None:
     transport = place.caller.transport
     for key in range(1, keys + 1):
         subject = f"$KV.{place.realm}_{bucket_name(NAME)}.{entry_key(str(key))}"
-        body = encode_entry(KeyEntry(Count(value=key).SerializeToString()))
+        body = encode_entry(Count(value=key).SerializeToString())
         if key % 1000 and key < keys:
             transport.send(subject, body)
         else:

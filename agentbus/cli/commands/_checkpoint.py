@@ -4,7 +4,7 @@
 
 Before 'restore', stop all copies of the agent, including standbys. The replaced checkpoint is kept. A singleton then
 replays the durable events since the restored checkpoint, but other changes are lost.
-See docs/guides/changing-checkpoints.md.
+See docs/guides/changing-entities.md.
 
 With identities, use an operator's identity. With sites, connect to the agent's site.
 """
@@ -124,7 +124,7 @@ async def _check_stopped(arguments: Namespace, site: str) -> None:
         for each in read_services(replies, ())
         if (each.realm, each.name) == (arguments.realm, arguments.agent)
         and each.site in ("", site)
-        and each.state not in ("failed", "stopped", "superseded")
+        and each.state not in ("failed", "stopped")
     }
     if nodes:
         raise Refused(
