@@ -111,11 +111,11 @@ class StreamMonitor:
         looked_s = -inf
         while True:
             self._wake.clear()
+            if self._trusted and makes_streams(self._transport):
+                await self._attempt(self._make_room)
             if self._bus.loop.time() - looked_s >= LOOK_S:
                 looked_s = self._bus.loop.time()
                 await self._look()
-            if self._trusted and makes_streams(self._transport):
-                await self._attempt(self._make_room)
             pause_s = CROWDED_S if self._crowded_s > looked_s - LOOK_S else looked_s + LOOK_S - self._bus.loop.time()
             await wait_for_event(self._wake, max(pause_s, CROWDED_S))
 

@@ -168,7 +168,7 @@ async def test_a_singleton_has_the_backlog_of_its_checkpoint_and_not_of_its_old_
 
 @pytest.mark.slow
 async def test_a_stopped_subscriber_is_posted_and_exported_and_so_is_its_end(server, tmp_path):
-    limits, books = StreamLimits(max_messages=10, drop_unfinished=True), Books()
+    limits, books = StreamLimits(max_messages=20, drop_unfinished=True), Books()
     async with (
         webhook() as (url, posts),
         Node(server.url, realm="shop", durable=limits) as till,
@@ -178,19 +178,19 @@ async def test_a_stopped_subscriber_is_posted_and_exported_and_so_is_its_end(ser
             pass
         await sell(till, 3)
         await until(lambda: posts)
-        await sell(till, 3)
+        await sell(till, 9)
         await until(lambda: len(posts) == 2)
         assert posts[1]["title"] in (await agentbus("doctor", "--url", server.url, "--realm", "shop")).out
-        await sell(till, 2)
+        await sell(till, 3)
         await view(page, "problems", lambda v: cards(v) == {"no_subscriber/books": ["lost/books"], "at_risk/books": []})
         await until(lambda: len(posts) == 3)
         assert posts[2]["cause"] == posts[0]["title"] == "No agent subscribes to books"
 
         reader = {"Authorization": f"Bearer {page.dashboard.metrics_token_file.read_text().strip()}"}
         metrics = (await page.get("/metrics", headers=reader)).raise_for_status().text.splitlines()
-        assert 'agentbus_realm_durable_waiting_events{durable="books",realm="shop"} 6.0' in metrics
+        assert 'agentbus_realm_durable_waiting_events{durable="books",realm="shop"} 12.0' in metrics
         assert (
-            'agentbus_realm_problem{kind="no_subscriber",realm="shop",title="No agent subscribes to books"} 6.0'
+            'agentbus_realm_problem{kind="no_subscriber",realm="shop",title="No agent subscribes to books"} 12.0'
             in metrics
         )
         assert [line for line in metrics if "at_risk" in line]
