@@ -21,6 +21,7 @@ from ...errors import NotConnected, StorageFailed, Unauthorized
 from ...transports.nats._replica_comparison import UNDECLARED_REMEDY, compare_replicas
 from ...transports.nats._replica_probes import ReplicaProbes, delivery_position, server_of
 from ...transports.nats._snapshots import READY_S, Json, call
+from ...transports.nats._stream_configuration import is_trimmed
 from ...transports.nats._transport import NatsTransport
 
 CHECK_S = 30.0
@@ -92,7 +93,10 @@ class DamageCheck:
         return leader, findings + await self._suspicions(stream, is_confirmed=len(comparison.complete) > 1)
 
     async def _suspicions(self, stream: str, *, is_confirmed: bool) -> list[Finding]:
-        deleted = (await self._info(stream))["state"].get("num_deleted", 0)
+        info = await self._info(stream)
+        deleted = info["state"].get("num_deleted", 0)
+        if deleted and stream == f"agentbus_{self._realm}_log" and not is_trimmed(info["config"]):
+            return [Finding(f"{stream} lacks {deleted:,} events. Unless you deleted them, its store is damaged.")]
         if not is_confirmed and deleted <= MAX_DELETED:
             details = await call(self._transport, f"STREAM.INFO.{stream}", {"deleted_details": True})
             lost: Json = details["state"].get("lost") or {}
