@@ -5,9 +5,10 @@ from __future__ import annotations
 from functools import partial
 
 from ..agents._agent_and_node_views import AgentView
-from ..errors import NotYetTrusted, SchemaMismatch
+from ..errors import NotYetTrusted, SchemaMismatch, StorageFailed
 from ..messaging._encoding._inbound_message import Inbound
 from ..messaging._encoding._serialization import decode_frame
+from ..runtime._durable._user_renewal import needs_renewal, renew_user
 from ..transports._interface import Repeated
 from ._dead_letters import KeyDeadLetters, reminder_job
 from ._dead_reminders import KEPT_HEADER, find_dead_reminder
@@ -36,6 +37,7 @@ class EventScreening:
         attempts: AttemptRunner,
         letters: KeyDeadLetters,
     ) -> None:
+        self._host = host
         self._bus = host.port.bus
         self._log = host.log
         self._store = store
@@ -75,7 +77,18 @@ class EventScreening:
             await self._retry_reminder(lane, event, workers[0])
         else:
             assert event.inbound is not None
-            await self._attempts.run(lane, event, workers, event.inbound)
+            if not needs_renewal(self._host, event.inbound) or await self._renew_user(lane, event.inbound, workers[0]):
+                await self._attempts.run(lane, event, workers, event.inbound)
+
+    async def _renew_user(self, lane: Lane, inbound: Inbound, worker: KeyedEventWorker) -> bool:
+        try:
+            await renew_user(self._host, inbound)
+        except StorageFailed as error:
+            self._host.failed(worker.spec.name, error)
+            if lane.partition.active:
+                self._tasks.retry_after(lane, RECHECK_S)
+            return False
+        return lane.partition.active
 
     async def _handle_removed(self, lane: Lane, event: LogEvent, worker: RemovedMethod) -> None:
         # A returning release can continue only an event that waits under its own key.

@@ -87,8 +87,6 @@ async def test_key_continues_after_its_failing_event_has_expired(sim, host):
 @simulated
 async def test_approval_waits_as_long_as_its_desk_allows(sim, host, days, refunds):
     shop = await Shop(sim, *ASSISTANT, wait_s=20 * DAY_S).start()
-    await note(await shop.node("operator", {}, durable=StreamLimits(max_age_s=60 * DAY_S)), "k", "x")
-    await sim.stop("operator")
     turn = await leave_waiting(shop.web)
     await shop.pass_days(days, host)
     assert await decide_all(shop.web) == refunds
@@ -118,8 +116,6 @@ async def test_copy_of_a_signed_event_is_refused_however_long_it_waits(sim, befo
     assert len(events) == 2
 
     async def replay():
-        await note(await shop.node("operator", {}, durable=StreamLimits(max_age_s=60 * DAY_S)), "k", "x")
-        await sim.stop("operator")
         for event in events:
             await transport.store(event.subject, event.body, message_id=event.subject)
         await sim.skip(waiting_days * DAY_S)  # The client keeps removing old records.
@@ -134,8 +130,6 @@ async def test_copy_of_a_signed_event_is_refused_however_long_it_waits(sim, befo
 @simulated
 async def test_signed_event_waits_for_more_than_a_month(sim):
     shop = await Shop(sim, *READERS, signed=True).start()
-    await note(await shop.node("operator", {}, durable=StreamLimits(max_age_s=60 * DAY_S)), "k", "x")
-    await sim.stop("operator")
     await shop.pass_days(45, "stopped", shop.order(0))
     await shop.check_orders([0])
     assert not await shop.web.dead_letters.ls()

@@ -195,6 +195,41 @@ async def a_secure_site_works_before_its_first_uplink_and_after_a_lost_disk(tmp_
             await poll_until(lambda: len(hub) == 5)
 
 
+async def a_site_that_starts_from_a_snapshot_loses_no_new_event(tmp_path, *, secure):
+    async def restart_site(prepare):
+        network.kill("north")
+        prepare()
+        await network.start("north")
+
+    async def sell_and_wait(word, count, *large):
+        async with network.node("north", f"till-{word}") as till:
+            for sale in large:
+                await till.publish(sale, durable=True, timeout_s=60)
+            await sell(till, word, count)
+        expected.update([*(sale.key for sale in large), *(f"{word}{number}" for number in range(count))])
+        await poll_until(lambda: hub.keys() >= expected.keys(), timeout_s=180)
+
+    hub, expected = Counter(), Counter()
+    async with (
+        SiteNetwork(tmp_path / "realm", secure=secure) as network,
+        network.node("hub", "office", agents=[Books(hub)]),
+    ):
+        store, snapshot = network.home("north") / "jetstream", tmp_path / "snapshot"
+        await sell_and_wait("before", 5)
+        await restart_site(lambda: shutil.copytree(store, snapshot))
+        await sell_and_wait("lost", 20, Sale(key="x" * 2_000_000))
+        await restart_site(lambda: (shutil.rmtree(store), shutil.copytree(snapshot, store)))
+        await sell_and_wait("below", 5, Sale(key="y" * 2_000_000))
+        await sell_and_wait("across", 30)
+        assert hub == expected
+        async with network.connection("hub") as transport:
+
+            async def has_no_cutoff():
+                return "cutoff" not in str((await transport.stream_layout("agentbus_default_log")).metadata)
+
+            await poll_until(has_no_cutoff)
+
+
 async def identities_at_a_site(tmp_path):
     options = ("--bucket", "seats=>", "--bucket", "till=>")
     async with SiteNetwork(tmp_path, sites=(), secure=True, realm_options=options) as network:
@@ -293,6 +328,8 @@ SCENARIOS = {
     "ls and rm with identities": partial(ls_counts_waiting_events_and_rm_refuses_to_abandon_them, secure=True),
     "hub down": add_while_the_hub_is_down_is_completed_by_running_it_again,
     "empty disk": a_secure_site_works_before_its_first_uplink_and_after_a_lost_disk,
+    "snapshot": partial(a_site_that_starts_from_a_snapshot_loses_no_new_event, secure=False),
+    "snapshot with identities": partial(a_site_that_starts_from_a_snapshot_loses_no_new_event, secure=True),
     "identities": identities_at_a_site,
     "permissions": the_uplink_limits_even_an_operator_at_a_site,
     "entities": an_entity_has_one_home_among_the_sites,

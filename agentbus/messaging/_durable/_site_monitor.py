@@ -22,9 +22,12 @@ from structlog.typing import FilteringBoundLogger
 from ..._concurrency._tasks import cancel, restarting, spawn, wait_for_event
 from ...errors import AgentBusError
 from ...transports._domains import DomainTransport
+from ...transports._interface import has_role
 from .._bus import Bus
-from .._sites._site_placement import in_domain
+from .._sites._site_placement import Placement, in_domain
 from ._durable_streams import DurableStreams
+from ._skipped_copies import CHECK_S as SKIPPED_S
+from ._skipped_copies import SkippedCopies
 from ._trimming._copies import layout_of
 
 PROBE_S = 60.0
@@ -56,6 +59,13 @@ class SiteMonitor:
         if not self._tasks and isinstance(transport, DomainTransport) and not transport.url.startswith("embedded:"):
             for name, work in (("sites: probe", self._probe_forever), ("sites: check", self._check_forever)):
                 self._tasks.append(spawn(restarting(partial(work, transport)), name, context=contextvars.Context()))
+            if transport.domain and not has_role(self._bus.transport):  # With identities, the enroller does this.
+                skipped = SkippedCopies(
+                    self._bus.transport, self._realm, partial(in_domain, self._bus.transport), self._log
+                )
+                for step in (skipped.note_silences, skipped.forward):
+                    repeating = restarting(partial(self._repeat, step))
+                    self._tasks.append(spawn(repeating, "sites: skipped events", context=contextvars.Context()))
 
     def end(self) -> None:
         """Stop all work."""
@@ -85,6 +95,12 @@ class SiteMonitor:
         while True:
             await self._attempt(lambda: self._check(transport))
             await asyncio.sleep(CHECK_S)
+
+    async def _repeat(self, step: Callable[[Placement], Awaitable[None]]) -> None:
+        while True:
+            if (place := self._streams.place) is not None:
+                await self._attempt(partial(step, place))
+            await asyncio.sleep(SKIPPED_S)
 
     async def _attempt(self, work: Callable[[], Awaitable[None]]) -> None:
         try:

@@ -37,7 +37,7 @@ from ...wire.v1.durable_pb2 import ReturnedEvent
 from ...wire.v1.failure_pb2 import AgentFailed, Failure
 from ...wire.v1.frame_pb2 import Credit, LastPart, Left, Pace, Signs, StandbyQuery
 from ...wire.v1.large_pb2 import LargeMessage
-from ...wire.v1.users_pb2 import SignedUserStatement, UserStatement
+from ...wire.v1.users_pb2 import RenewUser, SignedUserStatement, UserStatement
 from ._causes._model import CAUSE_BYTES, NO_CAUSE, Cause, cause_bytes, sender_of, traceparent
 from ._frames import (
     EPOCH_CHANCE_BITS,
@@ -79,6 +79,7 @@ __all__ = [
     "Pace",
     "RequestOptions",
     "ReturnedEvent",
+    "RenewUser",
     "SignedUserStatement",
     "Signs",
     "StandbyQuery",

@@ -5,13 +5,15 @@ for the first message of a chain. Other nodes copy the statement unchanged into 
 verify it only when the user is read. A message without a user needs no work.
 
 The expiry is compared with the time at which a frame was signed, and not with the time at which it is handled. A stored
-event or a call that waits for approval thus keeps its user.
+event or a call that waits for approval thus keeps its user. The messages of its handler need a valid statement too, so
+an enroller renews the statement of an event that has waited. The renewal lasts as long as the statement had left when
+the event was signed.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from math import inf
+from math import ceil, inf
 from typing import Protocol
 
 from google.protobuf.message import DecodeError
@@ -26,8 +28,9 @@ from ._inbound_message import Inbound
 from ._serialization import Cause, Frame, SignedUserStatement, UserStatement, sender_of
 
 LIFETIME_S = 8 * 86_400
-"""By default, an event is stored for seven days and an approval for one. Their handlers must still be able to send
-messages for the user, and no member can be trusted to extend a statement."""
+"""How long a chain can send messages for its user, apart from the time for which its events wait in the log."""
+WAITED_S = 3600.0
+"""The statement of a younger event is never renewed."""
 WARN_EVERY_S = 60.0
 NOT_SIGNED_IN = b"\x0a\x00"
 """The empty statement, which marks a client's chain without a verified user. It grants nothing, and is not signed."""
@@ -126,6 +129,24 @@ class UserStatements:
                 get_logger("agentbus").warning("the user of a message is ignored", chain=chain[:300], reason=str(error))
             return NO_USER
 
+    def is_running_out(self, inbound: Inbound, now_s: float) -> bool:
+        """Return whether a signed event has waited for so long that its statement should be renewed."""
+        if inbound.opened is None or now_s - inbound.opened.issued_us / 1e6 < WAITED_S or not self.received(inbound, 0):
+            return False
+        return expiry_s(inbound.caused(0).user) - now_s < LIFETIME_S / 2
+
+    def renewal(self, signed: bytes, now_s: float, lasts_s: float) -> bytes:
+        """Sign a renewal of a statement. Receivers accept it only from an enroller or an operator."""
+        signatures = self._signatures
+        assert signatures is not None
+        statement = _statement_in(signed)
+        statement.renews = statement.renews or signed
+        statement.issued_s = int(now_s)
+        statement.expires_s = ceil(now_s + lasts_s)
+        statement.enrolment = signatures.enrolment
+        body = statement.SerializeToString()
+        return SignedUserStatement(statement=body, signature=signatures.sign(body)).SerializeToString()
+
     def _verified(self, signed: SignedUserStatement, chain: str, sent_s: float) -> User:
         statement = UserStatement.FromString(signed.statement)
         if self._guard is not None:
@@ -133,7 +154,20 @@ class UserStatements:
                 raise Unauthorized("this node's guard cannot verify users. Use agentbus.security.Guard")
             if (statement.chain, statement.client) != (chain, sender_of(chain)):
                 raise Unauthorized("the gateway's statement is for another chain of messages")
-            if sent_s >= min(statement.expires_s, statement.issued_s + LIFETIME_S):
+            if sent_s >= _expiry_s(statement):
                 raise Unauthorized("the gateway's statement had expired when the message was sent")
             signatures.verify(signed.statement, signed.signature)
         return User(statement.issuer, statement.subject)
+
+
+def expiry_s(signed: bytes) -> float:
+    """Return the Unix time at which a valid statement expires."""
+    return _expiry_s(_statement_in(signed))
+
+
+def _expiry_s(statement: UserStatement) -> float:
+    return min(statement.expires_s, statement.issued_s + LIFETIME_S)
+
+
+def _statement_in(signed: bytes) -> UserStatement:
+    return UserStatement.FromString(SignedUserStatement.FromString(signed).statement)

@@ -35,6 +35,15 @@ OFFLINE_S = 5.0
 _ROUTED = ("STREAM.NAMES", "CONSUMER.LIST", "STREAM.MSG", "STREAM.PURGE")
 
 
+def reach_site(transport: Transport, site: str) -> Transport:
+    """Return a transport with which the hub's enroller reads and trims the streams of a site."""
+    there = in_domain(transport, site)
+    assert isinstance(there, DomainTransport)
+    for call in _ROUTED:
+        there.reroute(f"$JS.API.{call}", f"{trimming_route(site)}.{call}")
+    return there
+
+
 class RealmTrimming:
     """Trims the streams of all places for one enroller.
 
@@ -72,10 +81,7 @@ class RealmTrimming:
             self._reports.failed(error)
 
     async def _check_site(self, site: str) -> None:
-        there = in_domain(self._bus.transport, site)
-        assert isinstance(there, DomainTransport)
-        for call in _ROUTED:
-            there.reroute(f"$JS.API.{call}", f"{trimming_route(site)}.{call}")
+        there = reach_site(self._bus.transport, site)
         try:
             await self._check(site, there, Placement(site), partial(asyncio.sleep, 0))
         except AgentBusError as error:

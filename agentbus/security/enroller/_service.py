@@ -14,13 +14,14 @@ import hmac
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 from hashlib import sha256
 from itertools import zip_longest
 from pathlib import Path
 from typing import Any, ClassVar
 
 from ..._concurrency._retry import OutageLog
+from ..._support._storage_defaults import HUB
 from ..._support._subjects import Subjects
 from ...agents._agent import Agent
 from ...agents._decorators import every, on_start, on_stop, rpc
@@ -30,6 +31,10 @@ from ...errors import AgentBusError, Busy, Refused
 from ...messaging._durable._durable_stream_monitor import LOOK_S
 from ...messaging._durable._durable_streams import DurableStreams
 from ...messaging._durable._room_reports import DeadLetterWatch
+from ...messaging._durable._skipped_copies import CHECK_S as SKIPPED_S
+from ...messaging._durable._skipped_copies import SkippedCopies
+from ...messaging._encoding._serialization import RenewUser, SignedUserStatement
+from ...messaging._sites._site_placement import Placement
 from ...observability._grace_period import GRACE_S, GracePeriod
 from ...transports._interface import StreamLimits
 from .._nkeys import KeyPair
@@ -47,13 +52,14 @@ from ._codec import EnrolmentGrant, EnrolmentRequest, decode_request, encode_gra
 from ._enrolment_decisions import RESERVED, EnrolmentDecider, EnrolmentTerms, RenewalPolicy, machine_node, policy_of
 from ._key_source import KeySource
 from ._key_updates import KeyRelay
-from ._log_trimming import TRIM_S, RealmTrimming
+from ._log_trimming import TRIM_S, RealmTrimming, reach_site
 from ._model import PROBE, RESERVATION, ROLE, Request
 from ._replay_record_room import GROWTH_CHECK_S, make_room_for_records
 from ._shared_register import SharedRegister, unrevoked
 from ._site_provisioning import SiteProvisioner
 from ._stream_provisioning import StreamProvisioner, is_hub
 from ._stream_specs import BUCKET_BYTES
+from ._user_renewal import renewal_for
 
 TICK_S = 0.25
 """Seconds between two checks for changed files and ended enrolments."""
@@ -166,6 +172,7 @@ class Enroller(Agent):
         self._outages: dict[str, OutageLog] = {}
         self._dead_letters: DeadLetterWatch | None = None
         self._trimming: RealmTrimming | None = None
+        self._skipped: SkippedCopies | None = None
 
     @on_start
     async def _start_relay(self, ctx: Context) -> None:
@@ -194,6 +201,7 @@ class Enroller(Agent):
         self._dead_letters = DeadLetterWatch(ctx.transport, streams, ctx.log)
         bus = host_of(ctx).port.bus
         self._trimming = RealmTrimming(bus, ctx.log, lambda: self._storage.state, drops=limits.drop_unfinished)
+        self._skipped = SkippedCopies(ctx.transport, ctx.realm, partial(reach_site, ctx.transport), ctx.log)
 
     @on_stop
     async def _stop_trimming(self, ctx: Context) -> None:
@@ -275,6 +283,12 @@ class Enroller(Agent):
             for site, error in (await self._sites.check(ctx.transport, self._storage.state, ctx.node)).items():
                 ctx.log.warning("the streams of a site could not be created or migrated", site=site, error=str(error))
 
+    @rpc(RenewUser, SignedUserStatement, concurrency=64)
+    async def _renew_user(self, request: RenewUser, ctx: Context) -> SignedUserStatement:
+        is_at_site = request.site in self._storage.state.sites
+        place = reach_site(ctx.transport, request.site) if is_at_site else ctx.transport
+        return await renewal_for(host_of(ctx).port.bus, place, request.sequence)
+
     @every(GROWTH_CHECK_S)
     async def grow_replay_records(self, ctx: Context) -> None:
         """Enlarge the streams that hold the replay protection records."""
@@ -289,6 +303,20 @@ class Enroller(Agent):
             state = self._storage.state
             self._trimming.check_sites(state.sites if is_hub(ctx, state) else ())
             await self._trimming.check_own(lambda: self._streams.grow(ctx, state))
+
+    @every(SKIPPED_S)
+    async def _note_silent_sites(self, ctx: Context) -> None:
+        await self._for_all_sites(ctx, SkippedCopies.note_silences)
+
+    @every(SKIPPED_S)
+    async def _forward_skipped_events(self, ctx: Context) -> None:
+        await self._for_all_sites(ctx, SkippedCopies.forward)
+
+    async def _for_all_sites(self, ctx: Context, step: Callable[[SkippedCopies, Placement], Awaitable[None]]) -> None:
+        state = self._storage.state
+        if self._skipped is not None and state.sites and is_hub(ctx, state):
+            with suppress(AgentBusError):  # The next call continues.
+                await step(self._skipped, Placement(HUB, sites=tuple(state.sites)))
 
     @every(LOOK_S, immediately=True)
     async def _watch_dead_letters(self, ctx: Context) -> None:

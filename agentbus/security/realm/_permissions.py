@@ -47,6 +47,7 @@ AGENT = "{{tag(agent)}}"
 JOB = "{{tag(job)}}"
 ENROL_TYPE = "agentbus-wire-v1-EnrolmentRequest"
 """The type of an enrolment request, as a token of a subject."""
+RENEW_USER_TYPE = "agentbus-wire-v1-RenewUser"
 APPROVING = ("agentbus-wire-v1-WaitingRequest", "agentbus-wire-v1-AnswerRequest")
 """The types of an approver's requests."""
 ROLES = ("agent", "approver", "enroller", "joiner", "observer", "operator")
@@ -213,6 +214,7 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
     realm = layout.realm
     inbox = f"{realm}.in.{NODE}.>"
     enrol = f"{realm}.any.{ENROL_TYPE}"
+    for_enrollers = [f"{realm}.{scope}.{kind}" for scope in ("any", "all") for kind in (ENROL_TYPE, RENEW_USER_TYPE)]
     present = ("$SRV.>", f"{realm}.why")
     event_subjects = (f"{realm}.ev.>",)
     request_subjects = (f"{realm}.to.*.*", f"{realm}.any.*", f"{realm}.all.*", f"{realm}.call.*", f"{realm}.closed.*")
@@ -260,7 +262,7 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
                 *forwarded,
             ),
             mute=_withdrawn(layout),
-            deaf=(enrol, f"{realm}.all.{ENROL_TYPE}"),
+            deaf=tuple(for_enrollers),
         ),
         "approver": Permissions(
             publish=(enrol, own_history, f"{realm}.in.*.keys", *(f"{realm}.all.{kind}" for kind in APPROVING)),
@@ -286,7 +288,7 @@ def permissions(layout: Layout) -> dict[str, Permissions]:
                 f"{realm}.register.>",
                 *_streams([register], _READ, _MAKE),
             ),
-            subscribe=(inbox, *present, f"{realm}.to.{AGENT}.*", enrol, f"{realm}.all.{ENROL_TYPE}"),
+            subscribe=(inbox, *present, f"{realm}.to.{AGENT}.*", *for_enrollers),
         ),
         "operator": Permissions(
             publish=(

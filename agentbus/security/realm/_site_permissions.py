@@ -56,9 +56,15 @@ def with_sites(layout: Layout) -> dict[str, Permissions]:
     probes = ("CREATE", "INFO", "MSG.NEXT", "DELETE")  # for the search for damaged replicas
     probing = [f"$JS.API.CONSUMER.{verb}.{stream}.*" for stream in outboxes for verb in probes]
     trims = trimming(layout, outboxes)
+    skipped = [f"{realm}.local.>", f"{realm}.content.>"]  # for the events that the hub has failed to copy from a site
     added = {
         "agent": reading,
-        "enroller": [*making, *trims, *(each.replace("$JS.API.", f"{trimming_route('*')}.") for each in trims)],
+        "enroller": [
+            *making,
+            *skipped,
+            *trims,
+            *(each.replace("$JS.API.", f"{trimming_route('*')}.") for each in trims),
+        ],
         "operator": [
             *reading,
             *making,

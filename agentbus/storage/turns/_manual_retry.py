@@ -18,9 +18,11 @@ from ...agents._repetition._decisions import Decision
 from ...agents._repetition._model import Resolution
 from ...agents._request_and_gather import Speaker
 from ...errors import Refused, SchemaMismatch, Unauthorized
+from ...messaging._bus import Bus
 from ...messaging._encoding._caller_scope import CallerScope
 from ...messaging._encoding._causes._codec import read_causes
 from ...messaging._encoding._serialization import Cause
+from ...messaging._encoding._user_statements import LIFETIME_S, expiry_s
 from .._key_value_bucket import Bucket
 from .._store_access import read_confirmed
 from ._codec import RETRY_FORMAT, FailedTurn, FailedTurnData, RetryStarted, RetryTurn, TurnAsked, TurnReceipt
@@ -39,6 +41,7 @@ async def request_retry(
 ) -> str:
     """Ask the agent of a failed turn to retry it, and return the id of the new turn. Raises `Refused`."""
     request = RetryTurn(id=failed.id, force=force, resolution=encode_resolution(resolution))
+    request.user = await _renewed_user(speaker._port().bus, failed)  # pyright: ignore[reportPrivateUsage]
     try:
         return (await speaker.request(request, RetryStarted, to=failed.agent, timeout_s=RETRY_S)).id
     except SchemaMismatch:
@@ -46,6 +49,16 @@ async def request_retry(
             f"a copy of agent {failed.agent!r} has no durable method, so it cannot retry turns. Run all copies with "
             f"the method {failed.behavior!r}, and try again."
         ) from None
+
+
+async def _renewed_user(bus: Bus, failed: FailedTurn) -> bytes:
+    """Return the operator's renewal of the statement about a turn's user, if that statement is running out."""
+    data = None if bus.guard is None else await read_data(await bus.shared(JournalStore).bucket(), failed)
+    if data is None or not (cause := _cause_of(data)).user or not bus.users.user(cause.user, cause.first, 0):
+        return b""
+    now_s = bus.clock_us() / 1e6
+    is_running_out = expiry_s(cause.user) - now_s < LIFETIME_S / 2
+    return bus.users.renewal(cause.user, now_s, LIFETIME_S / 2) if is_running_out else b""
 
 
 @rpc(RetryTurn, RetryStarted, concurrency=STREAMING_CONCURRENCY)
@@ -61,7 +74,7 @@ async def _retry_turn(_: object, request: RetryTurn, ctx: Context) -> RetryStart
     if not request.force:
         _check_safe(failed, ctx.clock() - data.asked.first_stored_s, from_turn=data.asked.from_turn)
 
-    cause = _verified_cause(ctx, data)
+    cause = _verified_cause(ctx, data, request.user)
     asked = _new_turn(ctx, data, request)
     revision = await _receipt_revision(bucket, asked.receipt) if asked.receipt.place else None
     await (await journals.journal(ctx.me, asked.id)).begin(data.owner, receipt_key=asked.receipt.place)
@@ -112,14 +125,20 @@ def _check_safe(failed: FailedTurn, age_s: float, *, from_turn: bool) -> None:
         )
 
 
-def _verified_cause(ctx: Context, data: FailedTurnData) -> Cause:
-    """Return the cause of the retry. Without its user, a turn would have other ids, and its requests would repeat."""
+def _cause_of(data: FailedTurnData) -> Cause:
     [(cause, _)] = read_causes([data.cause], 1, requests=False, id_required=False)
+    return cause
+
+
+def _verified_cause(ctx: Context, data: FailedTurnData, renewal: bytes) -> Cause:
+    """Return the cause of the retry. Without its user, a turn would have other ids, and its requests would repeat."""
+    cause = _cause_of(data)
+    cause = cause._replace(user=renewal or cause.user)
     bus = bus_of(ctx)
     if CallerScope.of(cause, bus.users.user(cause.user, cause.first, bus.clock_us())).owner != data.owner:
         raise Refused(
-            f"the user of turn {data.asked.id!r} cannot be verified, because the gateway's statement has expired or "
-            "was revoked. Finish its work by hand, and dismiss it."
+            f"the user of turn {data.asked.id!r} cannot be verified, because the gateway's statement was revoked. "
+            "Finish its work by hand, and dismiss it."
         )
     return cause
 

@@ -149,6 +149,10 @@ class DomainAccess:
             view._consumers = len(self._views) << 40  # the numbers of consumers are part of their inbox subjects
         return self._views[domain]
 
+    async def _change_stream(self, stream: str, changed: Callable[[dict[str, Any]], dict[str, Any]]) -> None:
+        """See `JetStream.change`."""
+        await self._stream.change(stream, changed, STORAGE_S)
+
     def reroute(self, prefix: str, replacement: str) -> None:
         """Replace this prefix of the subjects of writes and JetStream calls, in preference to earlier replacements."""
         self._stream.routes = {prefix: replacement} | self._stream.routes | {prefix: replacement}

@@ -11,7 +11,6 @@ import asyncio
 from base64 import b64decode
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import replace
 from datetime import datetime
 from functools import partial
 from typing import Any
@@ -81,7 +80,7 @@ class StreamMessageApi:
             leased, leadership = holds_lease(before), Leadership.of(before, 0.0)
             if leased and subjects and leadership.replicated:
                 leased = Leadership.of(await info(), 0.0).term == leadership.term
-            return CurrentRead(replace(state_of(before), time_s=_seconds(before["ts"])), messages), leased
+            return CurrentRead(state_of(before), messages), leased
 
         result, leased = await read()
         return result if leased else (await confirmed(self._stream, stream, read, deadline))[0]

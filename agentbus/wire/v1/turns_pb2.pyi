@@ -423,14 +423,16 @@ class FailedTurnData(_message.Message):
     def __init__(self, asked: _Optional[_Union[TurnAsked, _Mapping]] = ..., event: _Optional[str] = ..., cause: _Optional[_Union[_frame_pb2.Cause, _Mapping]] = ..., hops: _Optional[int] = ..., owner: _Optional[str] = ..., errors: _Optional[bytes] = ...) -> None: ...
 
 class RetryTurn(_message.Message):
-    __slots__ = ("id", "force", "resolution")
+    __slots__ = ("id", "force", "resolution", "user")
     ID_FIELD_NUMBER: _ClassVar[int]
     FORCE_FIELD_NUMBER: _ClassVar[int]
     RESOLUTION_FIELD_NUMBER: _ClassVar[int]
+    USER_FIELD_NUMBER: _ClassVar[int]
     id: str
     force: bool
     resolution: _calls_pb2.CallResolution
-    def __init__(self, id: _Optional[str] = ..., force: bool = ..., resolution: _Optional[_Union[_calls_pb2.CallResolution, str]] = ...) -> None: ...
+    user: bytes
+    def __init__(self, id: _Optional[str] = ..., force: bool = ..., resolution: _Optional[_Union[_calls_pb2.CallResolution, str]] = ..., user: _Optional[bytes] = ...) -> None: ...
 
 class RetryStarted(_message.Message):
     __slots__ = ("id",)

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1c\x61gentbus/wire/v1/users.proto\x12\x10\x61gentbus.wire.v1\"\x87\x01\n\rUserStatement\x12\x0e\n\x06issuer\x18\x01 \x01(\t\x12\x0f\n\x07subject\x18\x02 \x01(\t\x12\x0e\n\x06\x63lient\x18\x03 \x01(\t\x12\r\n\x05\x63hain\x18\x04 \x01(\t\x12\x10\n\x08issued_s\x18\x05 \x01(\x04\x12\x11\n\texpires_s\x18\x06 \x01(\x04\x12\x11\n\tenrolment\x18\x07 \x01(\x0c\";\n\x13SignedUserStatement\x12\x11\n\tstatement\x18\x01 \x01(\x0c\x12\x11\n\tsignature\x18\x02 \x01(\x0c\">\n\tUserClaim\x12\x0e\n\x06issuer\x18\x01 \x01(\t\x12\x0f\n\x07subject\x18\x02 \x01(\t\x12\x10\n\x08verified\x18\x03 \x01(\x08\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1c\x61gentbus/wire/v1/users.proto\x12\x10\x61gentbus.wire.v1\"\x97\x01\n\rUserStatement\x12\x0e\n\x06issuer\x18\x01 \x01(\t\x12\x0f\n\x07subject\x18\x02 \x01(\t\x12\x0e\n\x06\x63lient\x18\x03 \x01(\t\x12\r\n\x05\x63hain\x18\x04 \x01(\t\x12\x10\n\x08issued_s\x18\x05 \x01(\x04\x12\x11\n\texpires_s\x18\x06 \x01(\x04\x12\x11\n\tenrolment\x18\x07 \x01(\x0c\x12\x0e\n\x06renews\x18\x08 \x01(\x0c\"+\n\tRenewUser\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\x0c\n\x04site\x18\x02 \x01(\t\";\n\x13SignedUserStatement\x12\x11\n\tstatement\x18\x01 \x01(\x0c\x12\x11\n\tsignature\x18\x02 \x01(\x0c\">\n\tUserClaim\x12\x0e\n\x06issuer\x18\x01 \x01(\t\x12\x0f\n\x07subject\x18\x02 \x01(\t\x12\x10\n\x08verified\x18\x03 \x01(\x08\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,9 +32,11 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'agentbus.wire.v1.users_pb2'
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_USERSTATEMENT']._serialized_start=51
-  _globals['_USERSTATEMENT']._serialized_end=186
-  _globals['_SIGNEDUSERSTATEMENT']._serialized_start=188
-  _globals['_SIGNEDUSERSTATEMENT']._serialized_end=247
-  _globals['_USERCLAIM']._serialized_start=249
-  _globals['_USERCLAIM']._serialized_end=311
+  _globals['_USERSTATEMENT']._serialized_end=202
+  _globals['_RENEWUSER']._serialized_start=204
+  _globals['_RENEWUSER']._serialized_end=247
+  _globals['_SIGNEDUSERSTATEMENT']._serialized_start=249
+  _globals['_SIGNEDUSERSTATEMENT']._serialized_end=308
+  _globals['_USERCLAIM']._serialized_start=310
+  _globals['_USERCLAIM']._serialized_end=372
 # @@protoc_insertion_point(module_scope)

@@ -1,6 +1,7 @@
 """Failed turns are listed until they are retried or dismissed."""
 
 import asyncio
+from contextlib import nullcontext
 
 import pytest
 
@@ -384,14 +385,17 @@ def test_turn_that_fails_in_a_full_bucket_is_listed_when_there_is_room(monkeypat
     Simulation(seed=1).run(main)
 
 
-def test_turn_is_not_retried_without_its_user(monkeypatch):
+@pytest.mark.parametrize("renewers", [("operator",), ()])
+def test_old_turn_is_retried_only_with_its_user(monkeypatch, renewers):
     async def scenario(office):
-        [failed] = await office.fail(caller=UserSpeaker(office.web, User("issuer", "ann")))
-        await office.sim.sleep(10)
-        with pytest.raises(Refused, match="cannot be verified"):
+        ann = User("issuer", "ann")
+        [failed] = await office.fail(caller=UserSpeaker(office.web, ann))
+        await office.sim.skip(31 * 86400)
+        with nullcontext() if renewers else pytest.raises(Refused, match="cannot be verified"):
             await office.fix_and_retry(failed, force=True)
+        assert [user for _, _, user, _ in office.teller.deposits] == [ann] * (1 + len(renewers))
 
-    monkeypatch.setattr("agentbus.messaging._encoding._user_statements.LIFETIME_S", 10)
+    monkeypatch.setattr("agentbus.security._user_signatures.RENEWERS", renewers)
     run(scenario, signed=True)
 
 

@@ -99,6 +99,7 @@ async def test_dead_letter_of_a_turn_runs_after_its_journal_was_removed(sim, mon
             await asyncio.wait_for(web.request(Ask(), Part, to="press", timeout_s=5), 10)
         await sim.sleep(60)
     await sim.skip(9 * DAY_S)
+    await sim.sleep(30)  # The log removes the finished event.
     assert not await keys_after_sweep(web, bucket)
     [letter] = await web.dead_letters.ls()
     await web.dead_letters.retry(letter.number)

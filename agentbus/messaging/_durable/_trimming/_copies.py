@@ -20,6 +20,11 @@ UNSAVED_S = 300.0
 """nats-server saves its positions in the sources of a stream at least every 150 s."""
 
 
+def cutoff_prefix(domain: str) -> str:
+    """Return the start of the metadata keys that show that a stream may have skipped events of a place's outbox."""
+    return f"agentbus-cutoff.{domain}."
+
+
 async def copy_holds(transport: Transport, place: Placement, copy: str, shared: str, outbox: StreamState) -> list[Hold]:
     """Return the holds on an outbox. A place that does not answer holds all messages.
 
@@ -33,6 +38,8 @@ async def copy_holds(transport: Transport, place: Placement, copy: str, shared: 
         source = None if layout is None else layout.sources.get("" if domain == place.domain else place.domain)
         # A position beyond the end belongs to an outbox that has been replaced by an earlier copy.
         settled = source.copied if source is not None and source.copied <= outbox.last else 0
+        if layout is not None and any(key.startswith(cutoff_prefix(place.domain)) for key in layout.metadata):
+            settled = 0  # See `_skipped_copies`.
         return Hold(
             reader=Reader("log" if domain == place.domain else "uplink", domain),
             filters=(ALL if domain == place.domain else shared,),
