@@ -1,15 +1,13 @@
 """Moves the payload of an event above the broker's limit into the content stream, as `Port.store_large` does.
 
-This happens just before the event is sent. The stream drops payloads by their age, so a payload that was stored before
+This happens just before the event is sent. A payload without an event is removed in time, so one that was stored before
 the commit could be gone when the next holder sends its event.
 """
 
 from __future__ import annotations
 
 from .._support._storage_defaults import STORAGE_S
-from ..errors import StorageFull
 from ..messaging._encoding._serialization import LARGE_TYPE, LargeMessage, decode_frame, encode_frame, serialize
-from ..messaging._ports._growth_gate import GrowthGate
 from ..messaging._ports._sending_port import Port
 from ._model import OutgoingEvent
 
@@ -31,11 +29,7 @@ async def store_payload(port: Port, event: OutgoingEvent) -> tuple[OutgoingEvent
     departures = port.bus.departures
     assert departures is not None
     frame = decode_frame(event.frame)
-    try:
-        reference = await departures.keep(frame.type, frame.payloads[0], STORAGE_S)
-    except StorageFull:
-        await port.bus.shared(GrowthGate).grow()  # Every caller tries again.
-        raise
+    reference = await departures.keep(frame.type, frame.payloads[0], STORAGE_S, hops=frame.hops)
     frame.type = LARGE_TYPE
     frame.payloads = [serialize(reference)]
     return OutgoingEvent(event.subject, encode_frame(frame)), reference
