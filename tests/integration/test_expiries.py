@@ -118,7 +118,8 @@ async def test_copy_of_a_signed_event_is_refused_however_long_it_waits(sim, befo
     async def replay():
         for event in events:
             await transport.store(event.subject, event.body, message_id=event.subject)
-        await sim.skip(waiting_days * DAY_S)  # The client keeps removing old records.
+        await sim.skip(waiting_days * DAY_S)
+        await sim.sleep(30)  # The client removes the old records.
 
     await shop.pass_days(before_days, "stopped")
     await sim.skip(700)
