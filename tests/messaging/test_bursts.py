@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from agentbus import Message, rpc
+from agentbus import Agent, Message, on, rpc
 from agentbus.entities import Entity, EntityContext
 from agentbus.errors import StorageFailed
 from agentbus.messaging._ports import _publish_queue
@@ -109,9 +109,9 @@ def small_queue(monkeypatch):
     monkeypatch.setattr(_publish_queue, "MIN_BYTES", 50_000)
 
 
-async def slow_publisher(sim):
+async def slow_publisher(sim, *agents):
     """Return a node whose line stores about five events of 20 kB each second."""
-    office = await sim.node("office")
+    office = await sim.node("office", agents=agents)
     await office.publish(Scan(folder="first"), durable=True)
     sim.uplink("office", bytes_per_s=100_000)
     return office
@@ -133,6 +133,30 @@ def test_publishes_outwait_their_default_timeout_in_order(monkeypatch, count, si
         assert [getattr(each, "sequence", each) for each in stored] == list(range(2, count + 2))
 
     Simulation(seed=1).run(scenario)
+
+
+@pytest.mark.parametrize("signed", [False, True])
+def test_blocked_event_loop_fails_no_publish_of_a_burst(signed):
+    stored = []
+
+    class Scanner(Agent):
+        @on(Folder)
+        async def scan(self, folder, ctx):
+            stored.extend(await publish(ctx, folder.pages))
+
+    async def scenario(sim):
+        office = await slow_publisher(sim, Scanner())
+        await office.publish(Folder(pages=20))
+        await asyncio.sleep(0.1)
+        sim.disconnect("office")  # The acknowledgements are late too.
+        sim.pause("office")
+        await asyncio.sleep(40)
+        sim.resume("office")
+        sim.reconnect("office")
+        await sim.until(lambda: stored)
+        assert {getattr(each, "sequence", each) for each in stored} == set(range(2, 22))
+
+    Simulation(seed=1, signed=signed).run(scenario)
 
 
 def test_explicit_timeout_of_a_publish_includes_the_queue():

@@ -230,8 +230,15 @@ async def _store(
     transport, signed = bus.transport, bus.guard is not None
     # Headers force a separate acknowledgement. Only that shows whether the stream already has the id.
     headers: Headers | None = (own_headers or {}) if signed or stable else None
-    write = transport.store(subject, body, message_id=message_id, headers=headers, timeout_s=timeout_s)
-    stored = await bus.track_write(write)
+    while True:
+        started_s = bus.loop.time()
+        write = transport.store(subject, body, message_id=message_id, headers=headers, timeout_s=timeout_s)
+        try:
+            stored = await bus.track_write(write)
+            break
+        except StorageFailed:  # The attempt had no chance if a burst has blocked the event loop meanwhile.
+            if own_headers is not None or bus.shared(PublishQueue).unblocked_s <= started_s:
+                raise
     if not stored.duplicate:
         return stored
     if signed:
@@ -276,7 +283,8 @@ async def _store_again(
     any_sender: bool = False,
 ) -> Stored:
     """Store an event of a batch on its own. `timeout_s` counts from the first attempt."""
-    left_s = max(0.0, event.sent_s + timeout_s - sender.loop.time())
+    started_s = event.sent_s if headers is not None else max(event.sent_s, sender.shared(PublishQueue).unblocked_s)
+    left_s = max(0.0, started_s + timeout_s - sender.loop.time())
     message_id = stable_id or event.message_id
     return await _store(
         sender, event.subject, event.body, message_id, left_s, headers, stable=bool(stable_id), any_sender=any_sender

@@ -4,7 +4,8 @@ If a node sent a whole burst at once, most events would wait behind the others u
 would add to the load. The excess therefore waits here, in order, before it is numbered and signed.
 
 Waiting behind events that are being stored is no failure. A default timeout therefore counts only from the moment at
-which the node has last stored an event. An explicit timeout counts from the call, as for a request.
+which the node has last stored an event. It also restarts after the event loop was blocked, because merely starting the
+tasks of a burst can take that long on a slow machine. An explicit timeout includes the whole wait in this queue.
 """
 
 from __future__ import annotations
@@ -22,6 +23,8 @@ MAX_EVENTS = 1024
 MIN_BYTES = 1 << 20
 UPLOAD_WINDOWS = 4
 """The limit in bytes is this multiple of the connection's upload window, which grows with the speed of the line."""
+TICK_S = 1.0
+"""Seconds between two checks of the event loop while events wait. A check that is this late means a blocked loop."""
 
 
 class PublishQueue:
@@ -34,7 +37,14 @@ class PublishQueue:
         self._bytes = 0
         self._waiting: deque[_Waiter] = deque()
         self._blocked = 0  # the calls of `wait` that have not returned, which a new event must not overtake
+        self._tick_s = inf  # when the next check is due
         self.stored_s = -inf  # when an event was last stored while others were waiting
+        self._unblocked_s = -inf
+
+    @property
+    def unblocked_s(self) -> float:
+        """When the event loop last continued after it had been blocked while events were waiting."""
+        return self._now() if self._now() - self._tick_s >= TICK_S else self._unblocked_s
 
     def admits(self) -> bool:
         """Return whether a new event may `enter` now. Otherwise, it must `wait`."""
@@ -59,6 +69,8 @@ class PublishQueue:
         waiter = _Waiter(self, self._bus, size, timeout_s, is_default=is_default)
         self._waiting.append(waiter)
         self._blocked += 1
+        if self._tick_s == inf:
+            self._tick_later()
         is_late = True
         try:
             self._admit_waiting()
@@ -77,6 +89,17 @@ class PublishQueue:
                 "node's earlier events. Check the broker and the connection, or raise timeout_s."
             )
         return left_s
+
+    def _tick_later(self) -> None:
+        self._tick_s = self._now() + TICK_S
+        self._bus.deadlines.add(self, self._tick_s)
+
+    def expire(self) -> None:
+        """Check whether the event loop was blocked."""
+        self._unblocked_s = self.unblocked_s
+        self._tick_s = inf
+        if self._blocked:
+            self._tick_later()
 
     def _has_room(self) -> bool:
         return self._events < MAX_EVENTS and (
@@ -111,7 +134,8 @@ class _Waiter:
 
     @property
     def deadline_s(self) -> float:
-        return (max(self._since_s, self._queue.stored_s) if self._is_default else self._since_s) + self._timeout_s
+        restarts = (self._queue.stored_s, self._queue.unblocked_s) if self._is_default else ()
+        return max((self._since_s, *restarts)) + self._timeout_s
 
     def expire(self) -> None:
         if self.woken.done():

@@ -221,7 +221,7 @@ async def test_follower_catches_up_with_a_long_journal_and_ends_with_its_node(si
         waiting = asyncio.ensure_future(anext(parts))
         await sim.sleep(1000)
         await sim.stop("viewer")
-        with pytest.raises(Closed):
+        with pytest.raises(Closed, match="Follow the turn"):
             await asyncio.wait_for(waiting, 0.1)
 
 
