@@ -23,6 +23,7 @@ from agentbus._inspection._turns import TurnFinder
 from agentbus.entities import Entity, EntityContext, read_states
 from agentbus.storage.turns._manual_retry import request_retry
 from agentbus.testing import Simulation
+from agentbus.transports._interface import Inspecting
 
 DAY_S = 86400
 DOWN_S = 31 * DAY_S
@@ -116,6 +117,8 @@ class ScaledTotals(Totals):
 async def receipts(sim: Simulation, rate: int = RATE) -> tuple[int, list[int]]:
     """Return the largest backlog at the end of a half day, and the bucket's size at each of these times."""
     node = await sim.node("host", agents={"totals": ScaledTotals()})
+    broker = node.transport
+    assert isinstance(broker, Inspecting)
     most_waiting = 0
     sizes: list[int] = []
     for second in range(1, 2 * DAY_S // SCALE + 1):
@@ -125,7 +128,7 @@ async def receipts(sim: Simulation, rate: int = RATE) -> tuple[int, list[int]]:
         if second % (DAY_S // SCALE // 2) == 0:
             states = [each async for _, each in read_states(node, Totals(), name="totals")]
             most_waiting = max(most_waiting, second * rate - sum(state.count for state in states))
-            sizes.append((await node.transport.stream_state("KV_default_entity-totals")).size)
+            sizes.append((await broker.stream_state("KV_default_entity-totals")).size)
     return most_waiting, sizes
 
 

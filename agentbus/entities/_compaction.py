@@ -57,7 +57,7 @@ class Compactor:
         """Run a pass whenever it is due, until cancelled."""
         while True:
             await asyncio.sleep(CHECK_S)
-            if 0 in self._held:
+            if 0 in self._held and not self._store.has_one_key:  # The front of a shared bucket belongs to others.
                 with suppress(AgentBusError):  # The next check continues at the front.
                     state, _ = await read_current(self._store.transport, self._bucket.name)
                     if await self._is_due(state):

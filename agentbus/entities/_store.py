@@ -81,7 +81,7 @@ class EntityStore:
         self._bus = host.port.bus
         self.streams = streams
         self.transport = self._bus.transport
-        self._has_one_key = bool(shared_bucket)
+        self.has_one_key = bool(shared_bucket)
         self.bucket_name = shared_bucket or bucket_name(host.name)
         name = f"{self._bus.subjects.realm}_{self.bucket_name}"
         prefix = one_key_prefix(host.name) if shared_bucket else ""
@@ -111,7 +111,7 @@ class EntityStore:
                 await self.transport.stream_state(self.bucket.name, timeout_s=STORAGE_S)
             except REFUSALS:
                 raise Unauthorized(f"its bucket does not exist{site and f' at {site!r}'}") from None
-        if self.streams.place is not None and not self._has_one_key:  # A lease decides where such an agent runs.
+        if self.streams.place is not None and not self.has_one_key:  # A lease decides where such an agent runs.
             await self._check_home(site)
         realm = self._bus.subjects.realm
         await Bucket.open(
@@ -123,7 +123,7 @@ class EntityStore:
 
     def _marker_subject(self, partition: int) -> str:
         """No permission for one of the two forms matches the other form, whatever the agents' names are."""
-        if self._has_one_key:
+        if self.has_one_key:
             return f"{self._marker_prefix}.{ONE_KEY_MARKER}.{self._host.name}"
         return f"{self._marker_prefix}.{bucket_name(self._host.name)}.{partition}"
 

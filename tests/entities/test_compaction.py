@@ -95,16 +95,17 @@ def test_change_during_a_pass_is_not_overwritten(monkeypatch):
 @pytest.mark.extended
 async def test_no_deleted_state_returns_when_the_server_is_killed(tmp_path, monkeypatch):
     """The deleted states share a file with a live state, and their markers are in a later file."""
+    monkeypatch.setattr(_compaction, "MIN_MESSAGES", 1000)
     monkeypatch.setattr(_compaction, "CHECK_S", 0.5)
     monkeypatch.setattr(_compaction, "FORGOTTEN_S", 1.0)
-    monkeypatch.setattr("agentbus.entities._service.RENEW_S", 0.2)
+    monkeypatch.setattr("agentbus.entities._engine.RENEW_S", 0.2)
     monkeypatch.setattr("agentbus.entities._renewals.IDLE_RENEW_S", 0.0)
     server = NatsServer(tmp_path).start()
     try:
         async with Node(server.url, agents=[Carts()]) as node:
 
             async def start_new_files():
-                for _ in range(40):
+                for _ in range(100):
                     await swap(node, ["filler"], bytes(250_000))
 
             await swap(node, names("deleted", 60), b"old")
@@ -112,6 +113,7 @@ async def test_no_deleted_state_returns_when_the_server_is_killed(tmp_path, monk
             await start_new_files()
             await swap(node, names("deleted", 60))
             await start_new_files()
+            monkeypatch.setattr(_compaction, "MIN_MESSAGES", 50)
 
             async def is_clean():
                 return await stored_keys(node) == 31

@@ -66,9 +66,17 @@ class Totals(Entity):
         await ctx.request(Order(kind="entity"), Order, to="witness")
 
 
+class Till(Agent):
+    singleton = True
+
+    @on(Order, durable="till")
+    async def ring(self, order, ctx):
+        await ctx.request(Order(kind="singleton"), Order, to="witness")
+
+
 def host(network, name):
-    identity = network.identity(name, names=("books", "totals"))
-    return PatientNode(network.url("hub"), identity=identity, agents=[Books(), Totals()])
+    identity = network.identity(name, names=("books", "totals", "till"))
+    return PatientNode(network.url("hub"), identity=identity, agents=[Books(), Totals(), Till()])
 
 
 def gateway(network):
@@ -90,6 +98,7 @@ async def test_messages_of_work_that_has_waited_have_its_user(tmp_path, monkeypa
         web.bus.users.gateways["web"] = True
         async with host(network, "old") as old:
             await old.remove("totals")
+            await old.remove("till")
             with pytest.raises(DeadlineExceeded):
                 await UserSpeaker(web, ANN).request(Order(), Order, to="books", timeout_s=2)
         await UserSpeaker(web, ANN).request(Start(), Start, to="witness")
@@ -102,8 +111,8 @@ async def test_messages_of_work_that_has_waited_have_its_user(tmp_path, monkeypa
         await poll_until(lambda: "an enroller renews" in str(logs) or witness.users)
         assert not witness.users
         await stack.enter_async_context(network.new_enroller())
-        await poll_until(lambda: len(witness.users) == 3, timeout_s=60)
-        assert witness.users == dict.fromkeys(("handler", "turn", "entity"), ANN)
+        await poll_until(lambda: len(witness.users) == 4, timeout_s=60)
+        assert witness.users == dict.fromkeys(("handler", "turn", "entity", "singleton"), ANN)
 
         stored = await new.publish(Order(), topic="none", durable=True)
         for sequence in (0, stored.sequence, 1 << 40):
