@@ -16,7 +16,7 @@ from time import monotonic
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from .._readers._singletons import Singletons, SingletonStatus
+from .._readers._homes import HomeSearch, StoredAgents
 from ..errors import AgentBusError, StorageFailed, Unauthorized
 from ..messaging._durable._retention import EndangeredReader, Reader
 from ..messaging._sites._site_placement import locate, site_of
@@ -27,6 +27,7 @@ from ._entities import Entities, EntityStatus
 from ._failed_turns import FailedTurns
 from ._queries import CommandConnection
 from ._replica_damage import ReplicaDamage
+from ._singletons import SingletonStatus, read_singletons
 from ._uplinks import UplinkStatus, uplink_status
 
 if TYPE_CHECKING:
@@ -58,8 +59,10 @@ class BrokerObserver:
         self, link: CommandConnection, realm: str, realm_file: RealmFile | None, timeout_s: float = TIMEOUT_S
     ) -> None:
         self._link, self._realm, self._realm_file, self._timeout_s = link, realm, realm_file, timeout_s
-        self._durables, self._singletons = DurableNames(link, realm, timeout_s), Singletons(link, realm, timeout_s)
-        self._entities = Entities(link, realm, timeout_s)
+        self._durables = DurableNames(link, realm, timeout_s)
+        self._search = HomeSearch(link.transport, realm)
+        self._agents = StoredAgents()
+        self._entities = Entities(link, timeout_s)
         self._endangered = EndangeredReaders(link, realm, timeout_s)
         self._people: tuple[float, list[Expiry]] = -inf, []
         self.cluster = ClusterState((), ())
@@ -99,7 +102,7 @@ class BrokerObserver:
         for group in (wanted[:1], wanted[1:]):
             await asyncio.gather(*(self._attempt(part, read) for part, read in group))
         if "Durable names" in parts and "Durable names" not in self.unreadable:
-            await self._attempt("Durable names", self._read_endangered)  # This needs the singletons and the uplinks.
+            await self._attempt("Durable names", self._read_endangered)  # This needs the agents and the uplinks.
 
     def blind_spots(self) -> dict[str, str]:
         """Return the names of the unreadable parts as one phrase, for each error."""
@@ -137,18 +140,21 @@ class BrokerObserver:
         self.cluster = cluster
 
     async def _read_durables(self) -> None:
-        singletons = await self._singletons.read(self._stream_names())
-        self.durables, self.singletons = await self._durables.read(singletons), singletons
-        self.entities = await self._entities.read(self._stream_names())
-        await self.failed_turns.read(self._stream_names())
+        streams = self._stream_names()
+        self.singletons = await read_singletons(self._link.transport, self._realm, streams, self._timeout_s)
+        self._agents = await self._search.read(streams)
+        self.entities = await self._entities.read(self._agents.homes)
+        replaced = {name for each in self.entities for name in each.replaced_consumers}
+        replaced.update(each.consumer for each in self._agents.former_positions())
+        self.durables = await self._durables.read(replaced)
+        await self.failed_turns.read(streams)
 
     async def _read_endangered(self) -> None:
-        self.endangered = await self._endangered.read(self._stream_names(), self.singletons, self.uplinks)
+        self.endangered = await self._endangered.read(self._stream_names(), self._agents, self.uplinks)
         self.overtaken = self._endangered.overtaken
         limits = {(each.kind, each.name): each.limit for each in self.endangered}
         for each in self.durables:
-            reader = ("singleton", each.singleton) if each.singleton else ("durable name", each.name)
-            each.at_risk = limits.get(reader, "") if each.waiting else ""
+            each.at_risk = limits.get(("durable name", each.name), "") if each.waiting else ""
 
     async def _read_uplinks(self) -> None:
         transport, realm = self._link.transport, self._realm

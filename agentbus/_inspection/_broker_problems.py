@@ -62,8 +62,9 @@ def broker_problems(broker: BrokerObserver, services: Collection[Service], now_s
     yield from _overtaken(broker, subscribed, {each.name for each in services})
     yield from _singletons(broker, services, now_s)
     outages = (MAJORITY, "unavailable/")
-    yield from copy_problems(services, outages, broker.realm)
-    for entity in broker.entities:
+    yield from copy_problems(services, outages, broker.realm, {each.name: each.home.bucket for each in broker.entities})
+    leases = {each.name for each in broker.singletons}
+    for entity in (each for each in broker.entities if not (each.home.has_one_key and each.name in leases)):
         if entity.unheld and (entity.copies(services) or entity.waiting or now_s - entity.unheld_s < RETIRED_S):
             yield unheld_problem(entity, services, outages)
     for uplink in broker.uplinks:
@@ -124,8 +125,7 @@ def _backlog(durable: DurableStatus, subscribed: bool, now_s: float, realm: str)
             title=f"No agent subscribes to {name}",
             since_s=max(durable.oldest_s or 0.0, durable.active_s),
             count=durable.waiting,
-            own_remedy="Start the singleton." if durable.singleton else _subscriber_remedy(name, realm, remove),
-            causes=(f"singleton/{durable.singleton}",),
+            own_remedy=_subscriber_remedy(name, realm, remove),
         )
     elif abandoned := durable.abandoned_types(now_s):
         yield Problem(
@@ -195,7 +195,6 @@ def _stalled(durable: DurableStatus, agents: list[Service], now_s: float) -> Ite
                 "unavailable/",
                 f"restart/{agent}/",
                 f"retried/{name}",
-                f"checkpoint/{agent}",
                 f"backlog/durable/{name}",
                 f"backlog/mailbox/{agent}",
             ),
@@ -203,7 +202,7 @@ def _stalled(durable: DurableStatus, agents: list[Service], now_s: float) -> Ite
 
 
 def _singletons(broker: BrokerObserver, services: Collection[Service], now_s: float) -> Iterator[Problem]:
-    waiting = {durable.singleton for durable in broker.durables if durable.waiting}
+    waiting = {each.name: each.waiting for each in broker.entities if each.home.has_one_key and each.waiting}
     states: dict[str, set[str]] = {singleton.name: set() for singleton in broker.singletons}
     for service in services:
         states.get(service.name, set()).add(service.state)
@@ -215,12 +214,13 @@ def _singletons(broker: BrokerObserver, services: Collection[Service], now_s: fl
         if found or name in waiting or now_s - singleton.renewed_s < RETIRED_S:
             # A singleton at a site stops renewing its lease when the uplink breaks.
             cut_off = (each for each in broker.uplinks if abs(now_s - each.silent_s - singleton.renewed_s) < CUT_OFF_S)
+            error = f"Its nodes report the state {' or '.join(sorted(found))}." if found else "No node hosts it."
             yield Problem(
                 key=f"singleton/{name}",
                 title=f"The singleton {name} runs nowhere",
                 since_s=singleton.renewed_s,
                 causes=(MAJORITY, "unavailable/", *(f"uplink/{each.site}" for each in cut_off)),
-                error=f"Its nodes report the state {' or '.join(sorted(found))}." if found else "No node hosts it.",
+                error=f"{error} Waiting events: up to {waiting[name]:,}." if name in waiting else error,
                 agent=name,
             )
 

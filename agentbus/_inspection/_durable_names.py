@@ -1,8 +1,6 @@
 """Read the backlog of each durable name from the broker, whether or not a subscriber runs.
 
 A durable name has two consumers of the log for each of its types: one for new events, and one for retried dead letters.
-A singleton with checkpoints has no consumers. Its checkpoint holds its positions, and any consumer of the same name is
-left over from the time before the agent became a singleton.
 
 The broker does not report the age of a consumer's oldest event, so that event is fetched. The result is reused until
 the consumer moves, and each read fetches a limited number of events, starting with the consumers that lag most.
@@ -11,15 +9,14 @@ the consumer moves, and each read fetches a limited number of events, starting w
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from time import time
 from typing import Any, NamedTuple
 
-from .._readers._positions import split_consumer
-from .._readers._singletons import SingletonStatus
+from .._readers._positions import consumers_in_use, split_consumer
 from ..errors import StorageFailed
 from ..transports.nats._api_calls import call_jetstream, list_all
 from ..transports.nats._jetstream import STREAM_MISSING, ApiError
@@ -47,7 +44,6 @@ class DurableStatus:
         active_s: When a subscriber last received or acknowledged an event, or 0 if that is unknown.
         settled_s: When a subscriber last finished an event, or 0 if that is unknown.
         pulling: Whether a subscriber is asking for events. A busy subscriber does not ask.
-        singleton: The agent whose checkpoint holds the position, or an empty string.
         at_risk: The limit of the log that will soon drop waiting events, or an empty string. The observer sets it.
         lost: The events that are known to have been dropped unhandled since the previous read.
     """
@@ -61,7 +57,6 @@ class DurableStatus:
     active_s: float = 0.0
     settled_s: float = 0.0
     pulling: bool = False
-    singleton: str = ""
     at_risk: str = ""
     lost: int = 0
 
@@ -75,18 +70,18 @@ class DurableStatus:
             kind: each
             for kind, each in self.parts.items()
             if each.waiting
-            and not (each.unsettled or each.pulling or each.singleton)
+            and not (each.unsettled or each.pulling)
             and now_s - max(each.oldest_s or now_s, each.active_s) >= ABANDONED_S
         }
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Position:
-    """How far one consumer or singleton has read.
+    """How far one consumer has read.
 
     Attributes:
         settled, delivered: All its events up to these sequence numbers are settled, or were delivered.
-        progress: A value that changes with every delivery, or None if deliveries cannot be seen.
+        progress: A value that changes with every delivery.
     """
 
     name: str
@@ -99,7 +94,6 @@ class _Position:
     active_s: float
     settled_s: float
     pulling: bool
-    singleton: str = ""
 
 
 class _Undelivered(NamedTuple):
@@ -122,8 +116,12 @@ class DurableNames:
         self._used: set[tuple[tuple[str, ...], int]] = set()
         self._next: dict[str, _Undelivered] = {}
 
-    async def read(self, singletons: Sequence[SingletonStatus]) -> list[DurableStatus]:
-        """Return all durable names in alphabetical order. Raises `StorageFailed`, `Unauthorized` or `NotConnected`."""
+    async def read(self, replaced: Collection[str]) -> list[DurableStatus]:
+        """Return all durable names in alphabetical order. For `replaced`, see `consumers_in_use`.
+
+        Raises:
+            StorageFailed, Unauthorized, NotConnected.
+        """
         try:  # The log is read before its consumers, or an event that was delivered in between would look dropped.
             log = await call_jetstream(self._link, f"STREAM.INFO.{self._log}", {}, self._timeout_s)
         except ApiError as error:
@@ -137,19 +135,14 @@ class DurableNames:
         if missing := [name for name in missing if "--" in name]:
             raise StorageFailed(f"The servers that hold the consumer {missing[0]} do not answer.")
         self._fetches, self._used = 0, set()
-        positions = {each["name"]: _consumer_position(each) for each in consumers if each["config"].get("durable_name")}
-        stored = set(positions)
-        for singleton in singletons:
-            for name in singleton.positions:
-                positions.pop(name, None)
-            positions |= {each.name: each for each in await self._singleton_positions(singleton, log)}
+        positions = map(_consumer_position, consumers_in_use(consumers, replaced))
         found: dict[str, DurableStatus] = {}
         previous, self._next = self._next, {}
-        for position in sorted(positions.values(), key=lambda each: each.settled):
+        for position in sorted(positions, key=lambda each: each.settled):
             name, kind = split_consumer(position.name)
             status = found.setdefault(name, DurableStatus(name=name))
             for each in (status, status.parts.setdefault(kind, DurableStatus(name=name))):
-                each.consumers += [position.name] if position.name in stored else []
+                each.consumers.append(position.name)
                 await self._add(each, position, log, clock_offset_s)
             status.lost += await self._count_lost(position, previous.get(position.name), log)
         self._events = {key: self._events[key] for key in self._used if key in self._events}
@@ -159,7 +152,6 @@ class DurableNames:
         status.waiting += position.unsettled + position.undelivered
         status.unsettled += position.unsettled
         status.pulling |= position.pulling
-        status.singleton = status.singleton or position.singleton
         if position.active_s:
             status.active_s = max(status.active_s, position.active_s + clock_offset_s)
         if position.settled_s:
@@ -174,8 +166,6 @@ class DurableNames:
     async def _count_lost(self, position: _Position, previous: _Undelivered | None, log: Json) -> int:
         """A loss is certain if an event that waited at the previous read is gone, and nothing was delivered since."""
         first, last = log["state"]["first_seq"], log["state"]["last_seq"]
-        if position.progress is None:
-            return 0
         if position.undelivered and (event := await self._first_after(position.filters, position.delivered, log)):
             self._next[position.name] = _Undelivered(position.progress, event[0], last, position.undelivered)
         if previous is None or previous.progress != position.progress or previous.first >= first:
@@ -198,36 +188,13 @@ class DurableNames:
         found = [await after(self._log, pattern, sequence, timeout_s=self._timeout_s) for pattern in filters]
         return min(((event.sequence, event.time_s) for event in found if event is not None), default=None)
 
-    async def _singleton_positions(self, singleton: SingletonStatus, log: Json) -> list[_Position]:
-        return [
-            _Position(
-                name=name,
-                filters=each.filters,
-                settled=min(each.open, default=each.after + 1) - 1,
-                delivered=each.after,
-                unsettled=sum(sequence >= log["state"]["first_seq"] for sequence in each.open),
-                undelivered=await self._count_after(each.filters, each.after, log),
-                progress=None if singleton.node else singleton.revision,  # A holder reads ahead of its checkpoint.
-                active_s=0.0,
-                settled_s=_seconds(log["ts"]) - (time() - (singleton.saved_s or time())),
-                pulling=bool(singleton.node),
-                singleton=singleton.name,
-            )
-            for name, each in singleton.positions.items()
-            if each.filters
-        ]
-
     async def count_after(self, filters: tuple[str, ...], sequence: int) -> int:
-        """Count the events after the position of a reader without a consumer. Raises as `read` does."""
-        log = await call_jetstream(self._link, f"STREAM.INFO.{self._log}", {}, self._timeout_s)
-        return await self._count_after(filters, sequence, log)
+        """Count the events after the position of a reader without a consumer. Raises as `read` does.
 
-    async def _count_after(self, filters: tuple[str, ...], sequence: int, log: Json) -> int:
-        """Count the events after a position. Only a consumer can do that, so a temporary consumer is created.
-
-        If the broker refuses that consumer, or places it on a server that has just died, the result is the lower
-        bound 1.
+        Only a consumer can count events, so a temporary consumer is created. If the broker refuses that consumer, or
+        places it on a server that has just died, the result is the lower bound 1.
         """
+        log = await call_jetstream(self._link, f"STREAM.INFO.{self._log}", {}, self._timeout_s)
         if sequence >= log["state"]["last_seq"] or await self._fetch(filters, sequence) is None:
             return 0
         consumer = f"{self._log}.{secrets.token_hex(8)}"

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from typing import Any, cast
 
-from .._readers._positions import LogReaders, ReaderPosition, consumer_and_singleton_positions, split_consumer
-from .._readers._singletons import SingletonStatus
+from .._readers._homes import StoredAgents
+from .._readers._positions import LogReaders, ReaderPosition, consumer_positions, consumers_in_use, split_consumer
 from .._support._storage_defaults import HUB
 from ..messaging._durable._cleared_positions import cleared_position
 from ..messaging._durable._retention import EndangeredReader, Reader, RetentionEstimator
@@ -35,16 +35,17 @@ class EndangeredReaders:
         self.overtaken: set[Reader] = set()  # those whose positions were before the oldest event at the last `read`
 
     async def read(
-        self, streams: Sequence[str], singletons: Sequence[SingletonStatus], uplinks: Sequence[UplinkStatus] = ()
+        self, streams: Sequence[str], agents: StoredAgents, uplinks: Sequence[UplinkStatus] = ()
     ) -> list[EndangeredReader]:
         """Return the endangered readers. `streams` are the names of the realm's streams."""
         found: list[EndangeredReader | None] = []
         log = await self._state(self._log) if self._log in streams else None
         if log is not None and (await self._in_log.retention.may_endanger(log) or log.first > 1):
-            consumers, _ = await list_all(self._link, f"CONSUMER.LIST.{self._log}", "consumers", self._timeout_s)
-            entities = [each async for each in self._in_log.of_entities(streams)]
-            found += await self._in_log.judge([*consumer_and_singleton_positions(consumers, singletons), *entities])
-            self.overtaken = {each async for each in self._overtaken(log.first, consumers, singletons, entities)}
+            listed, _ = await list_all(self._link, f"CONSUMER.LIST.{self._log}", "consumers", self._timeout_s)
+            stored = await self._in_log.in_buckets(agents)
+            consumers = consumers_in_use(listed, stored.replaced)
+            found += await self._in_log.judge([*consumer_positions(consumers), *stored.positions])
+            self.overtaken = {each async for each in self._overtaken(log.first, consumers, stored.positions)}
         else:
             self.overtaken = set()
         if uplinks and outbox_name(self._realm) in streams:
@@ -54,24 +55,15 @@ class EndangeredReaders:
         return [each for each in found if each is not None]
 
     async def _overtaken(
-        self,
-        first: int,
-        consumers: Iterable[Mapping[str, Any]],
-        singletons: Sequence[SingletonStatus],
-        entities: Iterable[ReaderPosition],
+        self, first: int, consumers: Iterable[Mapping[str, Any]], stored: Iterable[ReaderPosition]
     ) -> AsyncIterator[Reader]:
         """Yield the readers that have not read up to `first`. Readers of returned letters do not follow the log."""
-        for entity in entities:
-            if entity.filters and entity.settled < first - 1:
-                yield entity.reader
-        for singleton in singletons:
-            for name, each in singleton.positions.items():
-                if not name.endswith(_RETURNED) and min(each.open, default=each.after + 1) < first:
-                    yield Reader("singleton", singleton.name)
-        replaced = {name for singleton in singletons for name in singleton.positions}
+        for each in stored:
+            if each.filters and each.settled < first - 1:
+                yield each.reader
         for info in consumers:
-            name = info["config"].get("durable_name", "")
-            if "--" not in name or name in replaced or name.endswith(_RETURNED) or info["num_waiting"]:
+            name = info["name"]
+            if "--" not in name or name.endswith(_RETURNED) or info["num_waiting"]:
                 continue
             is_behind = info["delivered"]["stream_seq"] < first - 1
             if is_behind and await cleared_position(self._link.transport, self._realm, name) < first - 1:

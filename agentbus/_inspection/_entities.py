@@ -1,4 +1,4 @@
-"""Read the holders and the recorded types of a realm's entities from their buckets, which needs no running copy."""
+"""Read the holders and the recorded types of entities and checkpointed agents, which needs no running copy."""
 
 from __future__ import annotations
 
@@ -7,20 +7,22 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime
+from functools import partial
 from time import monotonic, time
 
 from google.protobuf.message import DecodeError
 
 from .._readers._entities import event_filters, settled_in
+from .._readers._homes import Home
 from ..entities._codec import EntityCopy, EntityPartition, EntityTypes
-from ..entities._model import PARTITIONS, TYPES_KEY, bucket_name, record_key
+from ..entities._model import TYPES_KEY, record_key
 from ..errors import Unauthorized
 from ..observability._counters import EntityStatistics
 from ..transports._interface import StoredMessage
 from ..transports.nats._api_calls import call_jetstream
 from ._discovery import Service
 from ._durable_names import DurableNames
-from ._entity_liveness import CopyLiveness
+from ._entity_liveness import STALE_S, CopyLiveness
 from ._queries import CommandConnection
 
 SKIP_S = 300.0
@@ -29,21 +31,28 @@ SKIP_S = 300.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EntityStatus:
-    """An entity class that has run at some time.
+    """An entity class or a checkpointed agent that has run at some time.
 
     Attributes:
         holders: The number of partitions that each node holds.
         unheld: The number of partitions without a holder.
         unheld_s: When the first of those partitions was last written, by the local clock.
+        committed_s: For an agent with one key, when it last committed, by the local clock.
         waiting: If no partition is held, an upper bound on the unhandled events. Otherwise the copies report them.
     """
 
-    name: str
+    home: Home
     types: tuple[str, ...]
+    replaced_consumers: tuple[str, ...]
     holders: Mapping[str, int]
     unheld: int
     unheld_s: float
+    committed_s: float | None
     waiting: int
+
+    @property
+    def name(self) -> str:
+        return self.home.name
 
     def copies(self, services: Iterable[Service]) -> list[EntityStatistics]:
         """Return the statistics of the entity's running copies."""
@@ -57,62 +66,81 @@ class EntityStatus:
 class Entities:
     """Reads the entities of one realm repeatedly."""
 
-    def __init__(self, link: CommandConnection, realm: str, timeout_s: float) -> None:
+    def __init__(self, link: CommandConnection, timeout_s: float) -> None:
         self._link = link
-        self._realm = realm
         self._timeout_s = timeout_s
-        self._skipped_until_s: dict[str, float] = {}
+        self._skipped_until_s: dict[Home, float] = {}
 
-    async def read(self, streams: Iterable[str]) -> list[EntityStatus]:
-        """`streams` are the names of the realm's streams. Raises `StorageFailed` or `NotConnected`."""
-        prefix, found = f"KV_{self._realm}_{bucket_name('')}", list[EntityStatus]()
+    async def read(self, homes: Iterable[Home]) -> list[EntityStatus]:
+        """Return the agents that have records in their homes, by name. Raises `StorageFailed` or `NotConnected`."""
+        found: list[EntityStatus] = []
         skipped = self._skipped_until_s = {
-            name: at_s for name, at_s in self._skipped_until_s.items() if at_s > monotonic()
+            home: at_s for home, at_s in self._skipped_until_s.items() if at_s > monotonic()
         }
         liveness = CopyLiveness(self._link)
-        for name in (stream.removeprefix(prefix) for stream in streams if stream.startswith(prefix)):
+        for home in homes:
             try:
-                if name not in skipped and (
-                    status := await _read(self._link, liveness, self._realm, name, self._timeout_s)
-                ):
+                if home not in skipped and (status := await _read(self._link, liveness, home, self._timeout_s)):
                     found.append(status)
-            except (DecodeError, Unauthorized):  # an application's own bucket, or an entity that the realm has removed
-                skipped[name] = monotonic() + SKIP_S
-        return found
+            except (DecodeError, Unauthorized):  # an application's own data, or an entity that the realm has removed
+                skipped[home] = monotonic() + SKIP_S
+        # A release that changes an agent's kind or bucket leaves the former records behind.
+        found.sort(key=lambda each: (each.name, bool(each.holders), each.unheld_s))
+        return list({each.name: each for each in found}.values())
 
 
-async def _read(
-    link: CommandConnection, liveness: CopyLiveness, realm: str, name: str, timeout_s: float
-) -> EntityStatus | None:
-    bucket = f"{realm}_{bucket_name(name)}"
-    stream, prefix = f"KV_{bucket}", f"$KV.{bucket}."
-
+async def _read(link: CommandConnection, liveness: CopyLiveness, home: Home, timeout_s: float) -> EntityStatus | None:
     async def stored(subjects: Iterable[str]) -> list[StoredMessage]:
-        found = await asyncio.gather(*(link.transport.last(stream, each, timeout_s=timeout_s) for each in subjects))
-        return [each for each in found if each is not None]
+        reads = (link.transport.last(home.stream, each, timeout_s=timeout_s) for each in subjects)
+        return [each for each in await asyncio.gather(*reads) if each is not None]
 
-    recorded = await link.transport.last(stream, prefix + TYPES_KEY, timeout_s=timeout_s)
-    if recorded is None:
+    async def records_of(partitions: Iterable[int]) -> list[StoredMessage]:
+        return await stored(home.subject(record_key(each)) for each in partitions)
+
+    recorded = await link.transport.last(home.stream, home.subject(TYPES_KEY), timeout_s=timeout_s)
+    if recorded is None or not recorded.body:
         return None
-    types = tuple(EntityTypes.FromString(recorded.body).types)
-    info = await call_jetstream(link, f"STREAM.INFO.{stream}", {"subjects_filter": f"{prefix}copy.*"}, timeout_s)
+    types = EntityTypes.FromString(recorded.body)
+    request = {"subjects_filter": home.subject("copy.*")}
+    info = await call_jetstream(link, f"STREAM.INFO.{home.stream}", request, timeout_s)
     broker_s, local_s = datetime.fromisoformat(info["ts"]).timestamp(), time()
-    heartbeats = sorted(await stored(info["state"].get("subjects") or ()), key=lambda each: each.sequence)
-    aged = [(EntityCopy.FromString(each.body), broker_s - each.time_s) for each in heartbeats]
-    latest = {partition: copy.epoch for copy, _ in aged for partition in copy.partitions}
-    copies = await liveness.running(name, [(copy, age_s) for copy, age_s in aged if copy.epoch in latest.values()])
+    committed_s = None
+    if home.has_one_key:
+        commits = await records_of(home.partitions)
+        committed_s = max((each.time_s + local_s - broker_s for each in commits), default=None)
+        heartbeats = _holder_as_heartbeat(home, commits)
+    else:
+        heartbeats = _current_heartbeats(await stored(info["state"].get("subjects") or ()), broker_s)
+    copies = await liveness.running(home.name, heartbeats)
     holders = {partition: copy.node for copy in copies for partition in copy.partitions}
-    unheld = [partition for partition in range(PARTITIONS) if partition not in holders]
-    records = await stored(prefix + record_key(partition) for partition in unheld)
+    unheld = [partition for partition in home.partitions if partition not in holders]
+    records = await records_of(unheld)
     waiting = 0
-    if not holders and (filters := event_filters(realm, types)):
+    if not holders and (filters := event_filters(home.realm, types.types)):
         position = min((settled_in(EntityPartition.FromString(each.body)) for each in records), default=0)
-        waiting = await DurableNames(link, realm, timeout_s).count_after(filters, position)
+        waiting = await DurableNames(link, home.realm, timeout_s).count_after(filters, position)
     return EntityStatus(
-        name=name,
-        types=types,
+        home=home,
+        types=tuple(types.types),
+        replaced_consumers=tuple(types.replaced_consumers),
         holders=dict(sorted(Counter(holders.values()).items())),
         unheld=len(unheld),
         unheld_s=min((each.time_s for each in records), default=recorded.time_s) + local_s - broker_s,
+        committed_s=committed_s,
         waiting=waiting,
     )
+
+
+def _current_heartbeats(stored: Iterable[StoredMessage], broker_s: float) -> list[tuple[EntityCopy, float]]:
+    """Return each heartbeat that is the latest claim to a partition, with its age in seconds."""
+    ordered = sorted(stored, key=lambda each: each.sequence)
+    aged = [(EntityCopy.FromString(each.body), broker_s - each.time_s) for each in ordered]
+    latest = {partition: copy.epoch for copy, _ in aged for partition in copy.partitions}
+    return [(copy, age_s) for copy, age_s in aged if copy.epoch in latest.values()]
+
+
+def _holder_as_heartbeat(home: Home, commits: Iterable[StoredMessage]) -> list[tuple[EntityCopy, float]]:
+    """An agent with one key stores no heartbeats. Its last commit names the holder, which must answer a ping."""
+    records = (EntityPartition.FromString(each.body) for each in commits)
+    holder = partial(EntityCopy, partitions=home.partitions, accepts_node_heartbeats=True)
+    return [(holder(node=each.holder, epoch=each.epoch), STALE_S) for each in records if each.holder]

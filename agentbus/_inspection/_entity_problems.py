@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from functools import partial
 
 from .._support._subjects import Subjects
@@ -32,24 +32,29 @@ def unheld_problem(entity: EntityStatus, services: Collection[Service], outages:
     )
 
 
-def copy_problems(services: Collection[Service], outages: tuple[str, ...], realm: str) -> Iterator[Problem]:
-    """Yield the problems that the running copies report. For `outages`, see `unheld_problem`."""
+def copy_problems(
+    services: Collection[Service], outages: tuple[str, ...], realm: str, buckets: Mapping[str, str]
+) -> Iterator[Problem]:
+    """Yield the problems that the running copies report. For `outages`, see `unheld_problem`.
+
+    `buckets` has the bucket of each agent, as far as it is known.
+    """
     copies: dict[str, dict[str, EntityStatistics]] = {}
     for service in services:
         if service.entity is not None:
             copies.setdefault(service.name, {})[service.node] = service.entity
     for name, by_node in copies.items():
-        yield from _of_entity(name, by_node, outages, realm)
+        yield from _of_entity(name, by_node, outages, realm, buckets.get(name, bucket_name(name)))
 
 
 def _of_entity(
-    name: str, by_node: dict[str, EntityStatistics], outages: tuple[str, ...], realm: str
+    name: str, by_node: dict[str, EntityStatistics], outages: tuple[str, ...], realm: str, bucket: str
 ) -> Iterator[Problem]:
     command = Subjects(realm).command
     problem, copies = partial(Problem, agent=name, view=("agent", {"name": name})), by_node.values()
     storage, error = f"entity_storage/{name}", max(each.error for each in copies)[:1000]
     if any(each.bucket_full for each in copies):
-        remedy = f"Enlarge it with {command(f'cluster --max-bytes {bucket_name(name)}=SIZE')}."
+        remedy = f"Enlarge it with {command(f'cluster --max-bytes {bucket}=SIZE')}."
         yield problem(key=storage, title=f"The bucket of the entity {name} is full", error=error, own_remedy=remedy)
     elif error:
         yield problem(key=storage, title=f"The entity {name} cannot commit", error=error, causes=outages, own_for_s=15)

@@ -23,7 +23,7 @@ _REMEDIES = {
 }
 _LIBRARY = re.compile(r"[/\\](agentbus|(site|dist)-packages|lib(64)?[/\\]python[\d.]+t?|Lib)[/\\]|^<frozen ")
 _AGENTBUS = re.compile(r"[/\\]agentbus[/\\]")
-_DELAYS = ("stalled", "backlog", "checkpoint", "entity_overdue", "dropped")
+_DELAYS = ("stalled", "backlog", "entity_overdue", "dropped")
 """The kinds of problems that a stuck or blocking handler causes in its own agent."""
 _ABSENCES = ("given_up", "singleton", "entity_unheld", "entity_storage", "restart")
 _EXPLANATIONS = {

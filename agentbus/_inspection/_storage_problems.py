@@ -68,7 +68,7 @@ def full_streams(streams: Iterable[StreamStatus], others: Collection[Problem], r
 
 
 def failing_writes(services: Collection[Service], outages: tuple[str, ...], asked_s: float) -> Iterator[Problem]:
-    """Yield the failing writes and the old checkpoints that nodes have reported at `asked_s`.
+    """Yield the failing writes that nodes have reported at `asked_s`.
 
     `outages` are the keys of the broker's problems that can prevent a node from storing data.
     """
@@ -84,14 +84,3 @@ def failing_writes(services: Collection[Service], outages: tuple[str, ...], aske
             error=outage.error[:1000],
             causes=(*outages, *entities, *[f"cannot_store/{longest}"] * (outage.error == failing[longest].error)),
         )
-    for service in services:
-        if outage := service.outages.get("checkpoint"):
-            yield Problem(
-                key=f"checkpoint/{service.name}",
-                title=f"The checkpoint of {service.name} is old",
-                since_s=asked_s - outage.for_s,
-                error=outage.error[:1000],
-                agent=service.name,
-                view=("agent", {"name": service.name}),
-                causes=(f"cannot_store/{service.node}", f"failure/{service.name}/save_when_due"),
-            )

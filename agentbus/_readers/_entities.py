@@ -1,4 +1,4 @@
-"""Read the position of an entity from its bucket."""
+"""Read the position of an entity, or of an agent with one key, from its bucket."""
 
 from __future__ import annotations
 
@@ -7,22 +7,22 @@ from collections.abc import Iterable
 
 from .._support._subjects import Subjects
 from ..entities._codec import EntityPartition, EntityTypes
-from ..entities._model import PARTITIONS, TYPES_KEY, bucket_name, record_key
+from ..entities._model import TYPES_KEY, record_key
 from ..entities._type_entries import KEPT, is_event, type_of
 from ..transports._interface import Transport
+from ._homes import Home
 
 
-async def stored_position(transport: Transport, realm: str, name: str, timeout_s: float) -> tuple[tuple[str, ...], int]:
-    """Return the subjects of an entity's events, and the sequence number up to which it has finished all of them."""
-    bucket = f"{realm}_{bucket_name(name)}"
+async def stored_position(transport: Transport, home: Home, timeout_s: float) -> tuple[EntityTypes, int]:
+    """Return an agent's recorded types, and the sequence number up to which it has finished all of their events."""
 
-    async def body(key: str) -> bytes:
-        stored = await transport.last(f"KV_{bucket}", f"$KV.{bucket}.{key}", timeout_s=timeout_s)
+    async def body(record: str) -> bytes:
+        stored = await transport.last(home.stream, home.subject(record), timeout_s=timeout_s)
         return stored.body if stored else b""
 
-    filters = event_filters(realm, EntityTypes.FromString(await body(TYPES_KEY)).types)
-    records = await asyncio.gather(*(body(record_key(partition)) for partition in range(PARTITIONS)))
-    return filters, min(settled_in(EntityPartition.FromString(each)) for each in records)
+    types = EntityTypes.FromString(await body(TYPES_KEY))
+    records = await asyncio.gather(*(body(record_key(partition)) for partition in home.partitions))
+    return types, min(settled_in(EntityPartition.FromString(each)) for each in records)
 
 
 def settled_in(record: EntityPartition) -> int:

@@ -1,22 +1,21 @@
 """Collect the positions of the log's readers, and find those whose waiting events the log will drop.
 
-A durable name has its position in a consumer, a singleton in its checkpoint, and an entity in its bucket.
+A durable name has its position in a consumer, and an agent with transactions in its bucket.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple, cast
 
 from google.protobuf.message import DecodeError
 
 from .._support._subjects import type_name
-from ..entities._model import bucket_name
 from ..errors import Unauthorized
 from ..messaging._durable._retention import EndangeredReader, Reader, RetentionEstimator
 from ..transports._interface import Inspecting, Transport
-from ._entities import stored_position
-from ._singletons import SingletonStatus
+from ._entities import event_filters, stored_position
+from ._homes import Home, StoredAgents
 
 
 class ReaderPosition(NamedTuple):
@@ -25,6 +24,13 @@ class ReaderPosition(NamedTuple):
     reader: Reader
     filters: Sequence[str]
     settled: int
+
+
+class StoredPositions(NamedTuple):
+    """The positions in the buckets, and the consumers that they have replaced, which agents may not delete."""
+
+    positions: list[ReaderPosition]
+    replaced: set[str]
 
 
 class LogReaders:
@@ -36,7 +42,7 @@ class LogReaders:
         self._timeout_s = timeout_s
         self._log = f"agentbus_{realm}_log"
         self.retention = RetentionEstimator(transport, realm, self._log)
-        self._forbidden: set[str] = set()  # the buckets that this connection may not read
+        self._forbidden: set[Home] = set()  # the records that this connection may not read
 
     async def judge(self, positions: Iterable[ReaderPosition]) -> list[EndangeredReader]:
         """Return the readers whose positions in the log are endangered."""
@@ -51,30 +57,36 @@ class LogReaders:
         found = [await self.retention.judge(state, reader, sequence) for reader, sequence in oldest.items()]
         return [each for each in found if each is not None]
 
-    async def of_entities(self, streams: Sequence[str]) -> AsyncIterator[ReaderPosition]:
-        """Yield the position of each entity whose bucket is among `streams`."""
-        prefix = f"KV_{self._realm}_{bucket_name('')}"
-        for name in (each.removeprefix(prefix) for each in streams if each.startswith(prefix)):
+    async def in_buckets(self, agents: StoredAgents) -> StoredPositions:
+        """Return the positions of the agents that a search has found."""
+        found = StoredPositions([], set())
+        for home in (each for each in agents.homes if each not in self._forbidden):
             try:
-                if name not in self._forbidden:
-                    filters, settled = await stored_position(self._transport, self._realm, name, self._timeout_s)
-                    yield ReaderPosition(Reader("entity", name), filters, settled)
-            except (DecodeError, Unauthorized):  # an application's own bucket, or an entity that the realm has removed
-                self._forbidden.add(name)
+                types, settled = await stored_position(self._transport, home, self._timeout_s)
+            except (DecodeError, Unauthorized):  # an application's own data, or an entity that the realm has removed
+                self._forbidden.add(home)
+                continue
+            reader = Reader("singleton" if home.has_one_key else "entity", home.name)
+            found.positions.append(ReaderPosition(reader, event_filters(self._realm, types.types), settled))
+            found.replaced.update(types.replaced_consumers)
+        for agent, consumer, filters, settled in agents.former_positions():
+            found.replaced.add(consumer)
+            if not consumer.endswith("--returned"):
+                found.positions.append(ReaderPosition(Reader("singleton", agent), filters, settled))
+        return found
 
 
-def consumer_and_singleton_positions(
-    consumers: Iterable[Mapping[str, Any]], singletons: Sequence[SingletonStatus]
-) -> Iterator[ReaderPosition]:
-    """Yield the positions that may have waiting events. `consumers` are JetStream's descriptions."""
-    for singleton in singletons:
-        for each in singleton.positions.values():
-            settled = min(each.open, default=each.after + 1) - 1
-            yield ReaderPosition(Reader("singleton", singleton.name), each.filters, settled)
-    replaced = {name for singleton in singletons for name in singleton.positions}
+def consumers_in_use(consumers: Iterable[Mapping[str, Any]], replaced: Collection[str]) -> list[Mapping[str, Any]]:
+    """Select the durable consumers from JetStream's descriptions. A replaced one counts only while it has a reader."""
+    durable = (each for each in consumers if each["config"].get("durable_name"))
+    return [each for each in durable if each["name"] not in replaced or each["num_waiting"]]
+
+
+def consumer_positions(consumers: Iterable[Mapping[str, Any]]) -> Iterator[ReaderPosition]:
+    """Yield the positions of the consumers with waiting events."""
     for info in consumers:
         config, unsettled = info["config"], info["num_ack_pending"]
-        if config.get("durable_name") and info["name"] not in replaced and unsettled + info["num_pending"]:
+        if unsettled + info["num_pending"]:
             yield ReaderPosition(
                 Reader("durable name", split_consumer(info["name"])[0]),
                 config.get("filter_subjects") or [config.get("filter_subject") or ">"],

@@ -16,8 +16,8 @@ from ..storage.leases._leader_election import BUCKET
 from ..transports._interface import Headers, StreamState, Transport, makes_streams
 from ..transports.nats._api_calls import call_jetstream, list_all
 from ..transports.nats._jetstream import STREAM_MISSING, ApiError
-from ._positions import LogReaders, ReaderPosition, consumer_and_singleton_positions
-from ._singletons import Singletons
+from ._homes import HomeSearch
+from ._positions import LogReaders, ReaderPosition, consumer_positions, consumers_in_use
 
 TIMEOUT_S = 10.0
 
@@ -44,7 +44,7 @@ class ReaderSurvey:
         self._realm = realm
         self._log = f"agentbus_{realm}_log"
         self._records = records
-        self._singletons = Singletons(self._link, realm, TIMEOUT_S)
+        self._search = HomeSearch(transport, realm)
         self._readers = LogReaders(transport, realm, TIMEOUT_S)
 
     async def read(self, state: StreamState) -> list[EndangeredReader]:
@@ -56,19 +56,19 @@ class ReaderSurvey:
     async def _listed_positions(self) -> list[ReaderPosition]:
         names, _ = await list_all(self._link, "STREAM.NAMES", "streams", TIMEOUT_S)
         buckets = await self._readable([name for name in map(str, names) if name.startswith(f"KV_{self._realm}_")])
-        singletons = await self._singletons.read(buckets)
+        stored = await self._readers.in_buckets(await self._search.read(buckets))
         consumers, _ = await list_all(self._link, f"CONSUMER.LIST.{self._log}", "consumers", TIMEOUT_S)
-        entities = [each async for each in self._readers.of_entities(buckets)]
-        return [*consumer_and_singleton_positions(consumers, singletons), *entities]
+        return [*consumer_positions(consumers_in_use(consumers, stored.replaced)), *stored.positions]
 
     async def _recorded_positions(self, state: StreamState) -> list[ReaderPosition]:
         consumers: list[dict[str, Any]] = []
         for name in await self._records.names("consumer"):
             with suppress(ApiError):  # The consumer was removed.
                 consumers.append(await call_jetstream(self._link, f"CONSUMER.INFO.{self._log}.{name}", {}, TIMEOUT_S))
-        singletons = await self._singletons.read(await self._readable([f"KV_{self._realm}_{BUCKET}"]))
-        positions = list(consumer_and_singleton_positions(consumers, singletons))
-        for name in await self._records.names("entity"):
+        agents = await self._search.read(await self._readable([f"KV_{self._realm}_{BUCKET}"]))
+        stored = await self._readers.in_buckets(agents)
+        positions = [*consumer_positions(consumers_in_use(consumers, stored.replaced)), *stored.positions]
+        for name in sorted({*await self._records.names("entity")} - {each.name for each in agents.homes}):
             filters, settled, _ = await self._records.read("entity", name)
             # The record of a removed entity stays, so it counts only until the log has been replaced once more.
             if settled and state.first - 1 - state.messages <= max(settled.values()) <= state.last:

@@ -47,6 +47,8 @@ GATEWAY_BUCKET = "agentbus-gateway"
 """The bucket that every realm has for its gateways. Each agent may write the keys under its own name."""
 ENTITY_PREFIX = "entity-"
 """The start of the name of an entity's bucket."""
+ONE_KEY_PREFIX = "{agent}.state."
+"""Precedes the records of an agent with one key, which shares its bucket with other agents."""
 ONE_KEY_MARKER = "checkpoint"
 """Precedes the name of an agent with one key in its marker's subject, where an entity has the name of its bucket."""
 ENTITY_BYTES = default(512 << 20)

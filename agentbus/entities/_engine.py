@@ -27,7 +27,7 @@ from ..errors import DeadlineExceeded
 from ..messaging._encoding._inbound_message import Inbound
 from ..messaging._encoding._serialization import NotStarted, as_interruption
 from ..observability._counters import EntityStatistics
-from ._codec import EntityPartition
+from ._codec import EntityPartition, EntityTypes, RemoveEntityType
 from ._commits import CommitAbandoned, Committer
 from ._copy_status import REFUSED_PAUSE_S, CopyStatus
 from ._cycles import CycleDetector
@@ -287,6 +287,10 @@ class PartitionEngine(ABC):
         if self._host.suspended:
             return NotStarted(f"{self._host.name!r} keeps restarting because of an outage. Send the request again.")
         return self._status.refusal()
+
+    async def remove_type(self, request: RemoveEntityType) -> EntityTypes:
+        """Remove a recorded type. Raises `Refused` while a copy handles the type, or if events would be lost."""
+        return await self.types.remove(request, list(self._view.others.values()))
 
     def statistics(self) -> EntityStatistics:
         """Return a snapshot of this copy's work."""

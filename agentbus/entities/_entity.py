@@ -20,10 +20,10 @@ from ..agents._handler_context import Context
 from ..agents._middleware import Middleware
 from ..errors import DefinitionError
 from ..messaging._encoding._serialization import is_message_type
-from ._codec import DeleteEntityKey, EntityKeyDeleted, EntityTypes, RemoveEntityType
+from ._codec import DeleteEntityKey, EntityKeyDeleted
 from ._context import EntityContext, reminder_key
 from ._model import ABSENT
-from ._operators import require_operator, skip_entity_work
+from ._operators import remove_entity_type, require_operator, skip_entity_work
 from ._release_options import check_options
 from ._runner import EntityRunner
 from ._singletons._definition import give_one_key
@@ -207,12 +207,7 @@ class Entity(Agent):
         return EntityKeyDeleted(existed=existed)
 
     _skip_entity_work = skip_entity_work
-
-    @rpc(RemoveEntityType, EntityTypes)
-    async def _remove_entity_type(self, request: RemoveEntityType, ctx: Context) -> EntityTypes:
-        require_operator(ctx)
-        runner = cast("EntityRunner", ctx._host)  # pyright: ignore[reportPrivateUsage]
-        return await runner.service.remove_type(request)
+    _remove_entity_type = remove_entity_type
 
 
 @usage_example("@reminder(MessageType)")

@@ -11,7 +11,7 @@ from math import inf
 from typing import NamedTuple
 
 from .._support._message_limits import MAX_MESSAGE_BYTES
-from .._support._storage_defaults import ENTITY_PREFIX
+from .._support._storage_defaults import ENTITY_PREFIX, ONE_KEY_PREFIX
 from ..errors import SchemaMismatch
 
 PARTITIONS = 16
@@ -242,7 +242,7 @@ def bucket_name(entity: str) -> str:
 
 def one_key_prefix(agent: str) -> str:
     """Return what precedes the names of an agent with one key, which shares its bucket with other agents."""
-    return f"{agent}.state."
+    return ONE_KEY_PREFIX.format(agent=agent)
 
 
 def key_token(key: str) -> str:

@@ -9,7 +9,7 @@ from ..agents._decorators import rpc
 from ..agents._handler_context import Context
 from ..errors import Unauthorized
 from ..runtime._durable._durable_consumer import OPERATOR
-from ._codec import EntityWorkSkipped, SkipEntityWork
+from ._codec import EntityTypes, EntityWorkSkipped, RemoveEntityType, SkipEntityWork
 from ._context import EntityContext
 from ._engine import PartitionEngine
 from ._keyed_runner import KeyedRunner
@@ -28,4 +28,11 @@ async def _skip_entity_work(_agent: object, _: SkipEntityWork, ctx: EntityContex
     return await cast("KeyedRunner[PartitionEngine]", ctx._host).service.scheduler.skipper.skip(ctx.key)
 
 
+@rpc(RemoveEntityType, EntityTypes)
+async def _remove_entity_type(_agent: object, request: RemoveEntityType, ctx: Context) -> EntityTypes:
+    require_operator(ctx)
+    return await cast("KeyedRunner[PartitionEngine]", ctx._host).service.remove_type(request)
+
+
 skip_entity_work = _skip_entity_work
+remove_entity_type = _remove_entity_type

@@ -14,12 +14,13 @@ from typing import Any, cast
 from google.protobuf.message import DecodeError, Message
 
 from .._support._subjects import check_name
-from ..agents._agent import default_name_of
+from ..agents._agent import default_name_of, is_singleton
 from ..agents._realm_argument import transport_and_realm
 from ..agents._request_and_gather import Speaker
 from ..errors import AgentNotFound, ConfigurationError, SchemaMismatch, Unauthorized
 from ..messaging._encoding._serialization import full_name
 from ..storage._declarations import decode_history
+from ..storage.leases._leader_election import BUCKET
 from ..transports._current_reads import read_current
 from ..transports._domains import DomainTransport
 from ..transports._interface import StoredMessage, Transport
@@ -28,7 +29,7 @@ from ._codec import EntityTypes
 from ._entity import Entity
 from ._entry_reader import EntryReader
 from ._follower import PacedFollower
-from ._model import PARTITIONS, TYPES_KEY, KeyEntry, bucket_name, key_of
+from ._model import ONE_KEY, PARTITIONS, TYPES_KEY, KeyEntry, bucket_name, key_of, one_key_prefix, partition_of
 from ._release_options import release_of
 from ._releases._conversion import StateConverter
 from ._releases._fields import described_fields, message_changes
@@ -43,6 +44,8 @@ async def read_states(node: Speaker, entity: Entity, *, name: str | None = None)
     The result is not a snapshot. A key that exists during the whole iteration is yielded once, and a key that is
     created or deleted meanwhile may be missing. A key that has only reminders has an empty state. The iterator holds
     the names of a sixteenth of the keys in memory, about 16 MiB of small states, and one large state.
+
+    A singleton yields the key "state", unless its state is empty.
 
     With identities, the node needs the identity of an operator or of the entity. With sites, it must be connected to
     the entity's home site.
@@ -66,10 +69,10 @@ async def read_states(node: Speaker, entity: Entity, *, name: str | None = None)
             "read_states(node, Orders())."
         )
     name = check_name(default_name_of(entity) if name is None else name, "entity")
-    scan = _BucketScan(*transport_and_realm(node), name)
+    scan = _BucketScan(*transport_and_realm(node), name, has_one_key=is_singleton(entity))
     converter = _converter(entity, name, await scan.record())
     reader = EntryReader(scan.read)
-    for partition in range(PARTITIONS):
+    for partition in [partition_of(ONE_KEY)] if is_singleton(entity) else range(PARTITIONS):
         async with aclosing(scan.entries(partition)) as entries:
             async for stored in entries:
                 key = key_of(stored.subject)
@@ -115,12 +118,13 @@ def _state(converter: StateConverter, key: str, entry: KeyEntry) -> Message | No
 class _BucketScan:
     """Reads an entity's bucket without creating or changing it."""
 
-    def __init__(self, transport: Transport, realm: str, name: str) -> None:
+    def __init__(self, transport: Transport, realm: str, name: str, *, has_one_key: bool) -> None:
         self._transport = transport
         self._realm = realm
         self._name = name
-        self._stream = f"KV_{realm}_{bucket_name(name)}"
-        self._prefix = f"$KV.{realm}_{bucket_name(name)}."
+        bucket = f"{realm}_{BUCKET if has_one_key else bucket_name(name)}"
+        self._stream = f"KV_{bucket}"
+        self._prefix = f"$KV.{bucket}.{one_key_prefix(name) if has_one_key else ''}"
 
     async def record(self) -> EntityTypes:
         """Return the record of the entity's releases."""
@@ -135,7 +139,7 @@ class _BucketScan:
                 f"this identity may not read the entity {self._name!r}. Use an operator's identity, and check that "
                 "the realm declares the entity."
             ) from None
-        if stored is None:
+        if stored is None or not stored.body:
             raise AgentNotFound(
                 f"realm {self._realm!r} has no entity {self._name!r}. Pass name= with a name from `agentbus entity ls`."
             )

@@ -50,8 +50,7 @@ class Monitor(NodeExtension):
 
     ``/readyz`` returns 503 while the node starts or stops, while the broker is unreachable or refuses the node, and if
     the node's identity has expired or its clock is wrong. It also fails while a `Voter` catches up, while an agent's
-    restarts fail during an outage, after a standby could not start its singleton, and if a newer copy has taken over
-    from the node's only agent.
+    restarts fail during an outage, and after a standby could not start its singleton.
 
     The metrics have the prefix ``agentbus_``, and the labels ``agent`` and ``agent_class``:
 

@@ -8,6 +8,8 @@ from math import inf
 
 from .._support._storage_defaults import ENTITY_PREFIX
 from ..entities._codec import DUE
+from ..entities._model import one_key_prefix
+from ..storage.leases._leader_election import BUCKET
 from ..transports.memory._stream import MemoryStream
 
 
@@ -30,13 +32,13 @@ class PendingReminders:
 
     def update(self, streams: Iterable[MemoryStream], clock_s: float) -> None:
         """Read the new entries, and forget the entries that were replaced."""
-        buckets = {each.spec.name: each for each in streams if f"_{ENTITY_PREFIX}" in each.spec.name}
+        buckets = {each.spec.name: each for each in streams if _index_of(each)}
 
         def is_current(name: str, sequence: int) -> bool:
             return name in buckets and buckets[name].get(sequence) is not None
 
         for name, bucket in buckets.items():
-            patterns = [f"{subject.removesuffix('>')}due.>" for subject in bucket.spec.subjects]
+            patterns = [f"{subject.removesuffix('>')}{_index_of(bucket)}" for subject in bucket.spec.subjects]
             for entry in bucket.since(patterns, self._positions.get(name, 0)):
                 if len(entry.body) == DUE.size:
                     heappush(self._future, (DUE.unpack(entry.body)[0], name, entry.sequence))
@@ -44,3 +46,10 @@ class PendingReminders:
         while self._future and (self.next_s <= clock_s or not is_current(*self._future[0][1:])):
             self.overdue.append(heappop(self._future)[1:])
         self.overdue = [each for each in self.overdue if is_current(*each)]
+
+
+def _index_of(stream: MemoryStream) -> str:
+    """Return the pattern of the keys that index reminders in a stream, or an empty string."""
+    if f"_{ENTITY_PREFIX}" in stream.spec.name:
+        return "due.>"
+    return f"{one_key_prefix('*')}due.>" if stream.spec.name.endswith(f"_{BUCKET}") else ""

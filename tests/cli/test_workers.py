@@ -14,6 +14,7 @@ from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Node
 from agentbus._support._subjects import node_of, worker_name, worker_number
+from agentbus.blackboard import Blackboard
 from agentbus.cli._error_output import UsageError
 from agentbus.cli._supervisor._worker import check_agents
 from agentbus.detection import Detection
@@ -62,8 +63,8 @@ class Shop(Agent):
         ctx.log.info("down")
 
 
-class Counter(CheckpointedAgent):
-    pass
+class Counter(Agent):
+    __agentbus_singleton__ = "it counts in memory"
 """
 
 
@@ -155,7 +156,7 @@ async def test_singleton_is_refused_once_with_the_remedy(shop):
 
 @pytest.mark.parametrize(
     ("kind", "remedy"),
-    [(CheckpointedAgent, "set `singleton = True`"), (Ledger, "without --workers$"), (Detection, "with --heal$")],
+    [(Blackboard, "set `singleton = True`"), (Ledger, "without --workers$"), (Detection, "with --heal$")],
 )
 def test_refusal_of_several_workers_names_only_remedies_that_work(kind, remedy):
     with pytest.raises(UsageError, match=f"{kind.__name__}. must exist only once, because .* {remedy}"):
@@ -167,11 +168,18 @@ def test_single_worker_accepts_any_agent(kind):
     check_agents(Namespace(heal=False, workers=1), {"one": kind})
 
 
-def test_several_workers_accept_a_singleton_only_if_the_attribute_is_true():
+def test_several_workers_accept_a_checkpointed_agent_because_its_copies_stand_by():
     class Till(CheckpointedAgent):
+        __agentbus_singleton__ = "it has one state"
+
+    check_agents(Namespace(heal=False, workers=2), {"one": Till})
+
+
+def test_several_workers_accept_a_singleton_only_if_the_attribute_is_true():
+    class Till(Blackboard):
         singleton = True
 
-    class Other(CheckpointedAgent):
+    class Other(Blackboard):
         singleton = "yes"
 
     check_agents(Namespace(heal=True, workers=2), {"till": Till})

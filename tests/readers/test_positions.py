@@ -1,6 +1,7 @@
 """The core finds endangered readers without the help of a tool."""
 
 from agentbus import StreamLimits, _upward
+from agentbus._readers._homes import Home, StoredAgents
 from agentbus._readers._positions import LogReaders
 from tests.entities.journal import Journal, note, simulated
 from tests.lowlevel.test_core_boundary import TOOLS
@@ -18,7 +19,7 @@ async def test_stopped_entity_is_endangered_when_its_events_nearly_fill_the_log(
     node = await sim.node("a", durable=limits)
     realm = node.subjects.realm
     readers = LogReaders(node.transport, realm, 5)
-    positions = [each async for each in readers.of_entities([f"KV_{realm}_entity-journal", f"KV_{realm}_other"])]
+    positions, _ = await readers.in_buckets(StoredAgents([Home(realm, "journal")]))
     for events, endangered in ((5, []), (90, ["journal"])):
         for _ in range(events):
             await note(node, "k", "waiting")

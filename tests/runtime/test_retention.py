@@ -153,7 +153,7 @@ def test_quiet_reader_reports_only_the_gap_of_its_downtime(agent, orders):
         for _ in range(2):
             await sim.sleep(3)
             await publish(shop, clicks=150)
-        await sim.sleep(0 if agent is Totals else 2)
+        await sim.sleep(2)
         await sim.stop("a")
         await sim.node("b", agents=[agent()], durable=SMALL)
         await sim.sleep(5)

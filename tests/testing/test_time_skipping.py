@@ -113,6 +113,31 @@ kinds = pytest.mark.parametrize(
 )
 
 
+def test_skip_stops_at_the_reminder_of_a_singleton_entity():
+    rang = []
+
+    class Clock(Entity):
+        singleton = True
+        state = Task
+
+        @on(Task, durable="clock")
+        async def wind(self, task: Task, ctx: EntityContext[Task]) -> None:
+            ctx.remind("alarm", Rang(), after_s=86400)
+
+        @reminder(Rang)
+        async def ring(self, _: Rang, ctx: EntityContext[Task]) -> None:
+            rang.append(ctx.clock())
+
+    async def scenario(sim):
+        node = await sim.node("a", agents=[Clock()])
+        began_s = node.bus.clock_us() / 1e6
+        await node.publish(Task(), durable=True)
+        await sim.skip(3 * 86400)
+        assert rang == [pytest.approx(began_s + 86400, abs=2)]
+
+    Simulation(seed=1).run(scenario)
+
+
 def warnings(sim):
     return [entry for entry in sim.logs if entry["level"] in ("warning", "error")]
 

@@ -12,11 +12,8 @@ from agentbus._concurrency._tasks import OwnedTasks
 from agentbus.entities import Entity, EntityContext
 from agentbus.entities._intake import LogIntake
 from agentbus.errors import StorageFailed
-from agentbus.runtime._singletons._stream_position import StreamPosition
-from agentbus.runtime._singletons._stream_reader import StreamReader
 from agentbus.storage import Bucket, CheckpointedAgent
 from agentbus.testing import Cluster
-from agentbus.transport import ConsumerSpec
 from agentbus.transports._current_reads import read_current
 from agentbus.transports.nats._quorum import from_leader
 from agentbus.transports.nats._replica_comparison import RangeCount, ReplicaComparer, compare_replicas, deficits
@@ -242,10 +239,6 @@ async def test_a_damaged_leader_is_reported_and_hides_no_event_or_key(tmp_path, 
         assert await bucket.get("unused", confirmed=True) is None
         with pytest.raises(StorageFailed, match="has lost keys"):
             await read_current(transport, bucket.stream, ["$KV.shop_labels.1", "$KV.shop_labels.12"])
-        spec = ConsumerSpec(stream=LOG, name="retries", filters=("shop.log.>",))
-        reader = StreamReader(transport, node.log, spec, None, print, int)
-        await reader.prepare(StreamPosition(50, 0.0, {5: 2, 6: 2, 49: 2}))
-        assert [*reader.position.open] == [5, 6, 49]
         caplog.clear()
         async with Node(cluster.url, agents=[Depot(), Parcels()], **options):
             await until(lambda: len(by_entity) == 20 and 19 in by_singleton)

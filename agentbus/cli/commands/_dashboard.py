@@ -26,8 +26,8 @@ title), whose value is the problem's count; connected; nodes; readable (source),
 absent; server_up (server); stream_messages, stream_bytes, stream_limit_bytes, stream_replicas, stream_offline_replicas
 and stream_replica_lag (stream); durable_waiting_events, durable_oldest_event_age_seconds and durable_subscribers
 (durable); singleton_up and singleton_checkpoint_age_seconds (agent); uplink_up (site); uplink_waiting_events (site,
-at); and expiry_timestamp_seconds (subject). An event waits until it has been handled, or until a singleton's checkpoint
-contains it. Entities have entity_unheld_partitions and entity_waiting_events (agent).
+at); and expiry_timestamp_seconds (subject). Entities and checkpointed agents have entity_unheld_partitions and
+entity_waiting_events (agent).
 """
 
 from __future__ import annotations

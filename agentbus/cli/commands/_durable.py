@@ -9,7 +9,8 @@ only the position of a type that has a backlog and no subscriber.
 
 With identities, you need the operator role.
 
-'rm' cannot delete a position that has a subscriber, or a singleton's position, which is in its checkpoint.
+'rm' cannot delete a position that has a subscriber. Entities and checkpointed agents store their positions with
+their state, so they are listed by 'agentbus entity ls' instead.
 """
 
 from __future__ import annotations
@@ -102,7 +103,7 @@ async def _list(arguments: Namespace) -> None:
         age_s = None if each.oldest_s is None else round(max(0.0, time() - each.oldest_s), 3)
         if arguments.json:
             facts = {"name": each.name, "waiting": each.waiting, "oldest_s": age_s, "subscribers": agents}
-            record(facts | {"types": each.types, "singleton": each.singleton, "at_risk": bool(each.at_risk)})
+            record(facts | {"types": each.types, "at_risk": bool(each.at_risk)})
         else:
             shown = ",".join(agents[:3]) + f",+{len(agents) - 3}" * (len(agents) > 3)
             shown = shown or ("unknown" if each.pulling else "none")
@@ -121,11 +122,6 @@ async def _remove(arguments: Namespace, *, dry_run: bool) -> DurableStatus:
             listing = again(arguments, "durable", "ls")
             raise UsageError(f"there is no durable name {name!r}{meant(name, found) or '.'} See: {listing}")
         durable, agents = found[name]
-        if durable.singleton:
-            raise Refused(
-                f"{name} belongs to the checkpoint of the singleton {durable.singleton}. Remove the handler and run "
-                f"the singleton once, or delete its whole state with Checkpoints.forget({durable.singleton!r})"
-            )
         if (agents or durable.pulling) and (abandoned := durable.abandoned_types(time())):
             kind, part = min(abandoned.items())
             durable = replace(part, name=f"{name} for {kind}")

@@ -2,6 +2,8 @@
 
 See docs/guides/operating-entities.md. 'show' prints the last committed state as JSON, and needs no --import.
 
+A checkpointed agent or a singleton entity has one key, so omit KEY. 'rm' does not apply to a checkpointed agent.
+
 'rm', 'skip' and 'rm-type' send requests to a running copy. A later event creates a deleted key again.
 'skip' applies to an event or reminder that has failed, or whose handler has run for 5 s. It cancels that handler.
 'rm-type' refuses while a copy handles the type. If events of the type are waiting, it needs --keep or --discard.
@@ -30,10 +32,13 @@ from google.protobuf.message import Message
 from agentbus._inspection._broker_observer import TIMEOUT_S
 from agentbus._inspection._cluster_state import list_streams
 from agentbus._inspection._entities import Entities
-from agentbus._support._storage_defaults import HUB, STORAGE_S
+from agentbus._inspection._entity_home import find_home
+from agentbus._readers._homes import Home, HomeSearch
+from agentbus._support._storage_defaults import STORAGE_S
 from agentbus._support._subjects import check_name
 from agentbus._text._terminal_escaping import listed_name
 from agentbus.entities._codec import (
+    AgentSnapshot,
     DeleteEntityKey,
     EntityKeyDeleted,
     EntityPartition,
@@ -47,24 +52,22 @@ from agentbus.entities._entry_reader import EntryReader
 from agentbus.entities._model import (
     ABSENT,
     DAMAGED,
-    PARTITIONS,
+    ONE_KEY,
     TYPES_KEY,
+    KeyEntry,
     Reminder,
-    bucket_name,
     checked_key,
     key_of,
     partition_of,
     record_key,
 )
 from agentbus.entities._releases._conversion import damaged
-from agentbus.errors import AgentNotFound, DeadlineExceeded, NoResponders, Refused, SchemaMismatch, Unauthorized
+from agentbus.errors import DeadlineExceeded, NoResponders, Refused, SchemaMismatch, Unauthorized
+from agentbus.messaging._encoding._serialization import full_name
 from agentbus.runtime._node import Node
 from agentbus.storage import Bucket
-from agentbus.storage._bucket_stream import BucketStream
 from agentbus.storage._declarations import decode_history
-from agentbus.storage._store_access import stream_of
 from agentbus.transports._current_reads import read_current
-from agentbus.transports._domains import DomainTransport
 from agentbus.transports._interface import StoredMessage
 from agentbus.transports.nats._api_calls import allow_for_election
 
@@ -88,7 +91,7 @@ def execute(arguments: Namespace) -> int:
 
 
 def _add_entity(parser: ArgumentParser) -> None:
-    parser.add_argument("entity", metavar="ENTITY", help="the agent name of the entity class")
+    parser.add_argument("entity", metavar="ENTITY", help="the agent name of the entity or the checkpointed agent")
     add_link(parser)
 
 
@@ -100,7 +103,7 @@ def _add_listing(parser: ArgumentParser) -> None:
 
 def _add_key(parser: ArgumentParser) -> None:
     _add_entity(parser)
-    parser.add_argument("key", metavar="KEY", help="the key")
+    parser.add_argument("key", metavar="KEY", nargs="?", help="the key, unless the agent has only one")
 
 
 def _add_deletion(parser: ArgumentParser) -> None:
@@ -119,47 +122,38 @@ def _add_type(parser: ArgumentParser) -> None:
 
 
 @asynccontextmanager
-async def _opened(arguments: Namespace) -> AsyncGenerator[tuple[Node, Bucket]]:
-    """Yield a node and the entity's bucket, which is not created if it is missing."""
+async def _opened(arguments: Namespace) -> AsyncGenerator[tuple[Node, Home]]:
+    """Yield a node, and the place of the agent's records."""
     entity = check_name(arguments.entity, "entity")
     async with a_node(arguments) as node:
-        transport, realm, name = node.transport, node.subjects.realm, bucket_name(entity)
-        try:
-            exists = isinstance(transport, DomainTransport) and await transport.stream_layout(f"KV_{realm}_{name}")
-        except Unauthorized:
-            raise Unauthorized(
-                f"this identity may not read the entity {entity!r}. Use an operator's identity."
-            ) from None
-        if not exists:
-            where = f" at {node.site}" if node.site else ""
-            raise AgentNotFound(
-                f"realm {realm!r} has no entity {entity!r}{where}. `agentbus entity ls` lists the entities."
-            )
-        try:
-            bucket = await Bucket.open(transport, name, realm=realm, site=node.site)
-            await bucket.get(TYPES_KEY)  # An operator may inspect every stream, but read only the declared streams.
-        except Unauthorized:
-            home = f"={node.site}" if node.site and node.site != HUB else ""
-            raise Unauthorized(
-                f"the entity {entity!r} has a bucket, but even an operator may read it only while the realm declares "
-                f"the entity. Declare it with `agentbus realm change DIR --entity {entity}{home}`."
-            ) from None
-        yield node, bucket
+        yield node, await find_home(node, entity)
 
 
-def _key(arguments: Namespace) -> str:
+def _given_key(arguments: Namespace) -> str | None:
     try:
-        return checked_key(arguments.key)
+        return None if arguments.key is None else checked_key(arguments.key)
     except UnicodeError:
         raise UsageError("the key is not valid UTF-8. `agentbus entity keys` lists the keys.") from None
     except SchemaMismatch as error:
         raise UsageError(str(error)) from None
 
 
-def _no_such_key(arguments: Namespace) -> Refused:
-    return Refused(
-        f"the entity {arguments.entity!r} has no key {arguments.key!r}. `agentbus entity keys` lists the keys."
-    )
+@asynccontextmanager
+async def _opened_key(arguments: Namespace) -> AsyncGenerator[tuple[Node, Home, str]]:
+    """Like `_opened`, and also yield the key that the command applies to."""
+    key = _given_key(arguments)
+    async with _opened(arguments) as (node, home):
+        if home.has_one_key and key not in (None, ONE_KEY):
+            raise UsageError(f"the agent {home.name!r} has only one key. Omit KEY.")
+        if not home.has_one_key and key is None:
+            raise UsageError(f"the entity {home.name!r} needs a KEY. `agentbus entity keys` lists the keys.")
+        yield node, home, key or ONE_KEY
+
+
+def _no_such_key(home: Home, key: str) -> Refused:
+    if home.has_one_key:
+        return Refused(f"the agent {home.name!r} has no stored state.")
+    return Refused(f"the entity {home.name!r} has no key {key!r}. `agentbus entity keys` lists the keys.")
 
 
 async def _list(arguments: Namespace) -> None:
@@ -169,7 +163,8 @@ async def _list(arguments: Namespace) -> None:
             streams = [each["config"]["name"] for each in await list_streams(link, arguments.realm, TIMEOUT_S)]
         except Unauthorized:
             raise Unauthorized("this identity may not list the entities. Use an operator's identity.") from None
-        entities = await Entities(link, arguments.realm, TIMEOUT_S).read(streams)
+        agents = await HomeSearch(link.transport, arguments.realm).read(streams)
+        entities = await Entities(link, TIMEOUT_S).read(agents.homes)
     rows: list[tuple[str, ...]] = []
     for each in entities:
         if arguments.json:
@@ -180,10 +175,18 @@ async def _list(arguments: Namespace) -> None:
         table(COLUMNS, rows, ("UNHELD",))
 
 
-async def _unfinished(bucket: Bucket, partition: int) -> dict[str, dict[str, int]]:
+async def _read(node: Node, home: Home, names: Sequence[str]) -> Sequence[StoredMessage | None]:
+    return (await read_current(node.transport, home.stream, [home.subject(each) for each in names])).messages
+
+
+async def _value(node: Node, home: Home, name: str) -> bytes:
+    (stored,) = await _read(node, home, [name])
+    return stored.body if stored else b""
+
+
+async def _unfinished(node: Node, home: Home, partition: int) -> dict[str, dict[str, int]]:
     """Return the unfinished work of each key of a partition. The sequence number of a reminder is 0."""
-    stored = await bucket.get(record_key(partition))
-    keys = EntityPartition.FromString(stored.value).open if stored else ()
+    keys = EntityPartition.FromString(await _value(node, home, record_key(partition))).open
     return {
         each.key: {"sequence": each.attempted if each.attempts else each.first, "attempts": each.attempts}
         for each in keys
@@ -192,13 +195,14 @@ async def _unfinished(bucket: Bucket, partition: int) -> dict[str, dict[str, int
 
 
 async def _keys(arguments: Namespace) -> None:
-    async with _opened(arguments) as (_, bucket):  # The states of only one partition are in memory at a time.
+    async with _opened(arguments) as (node, home):  # The states of only one partition are in memory at a time.
+        bucket = await Bucket.open(node.transport, home.bucket, realm=home.realm, site=node.site)
         keys: list[str] = []
-        for partition in range(PARTITIONS):
+        for partition in home.partitions:
             if arguments.unfinished:
-                keys += await _unfinished(bucket, partition)
+                keys += await _unfinished(node, home, partition)
             else:
-                keys += map(key_of, await bucket.keys(f"key.{partition}.*"))
+                keys += map(key_of, await bucket.keys(home.key(f"key.{partition}.*")))
     for key in sorted(keys):
         if arguments.json:
             record({"key": key})
@@ -206,38 +210,50 @@ async def _keys(arguments: Namespace) -> None:
             line(listed_name(key))
 
 
-async def _read(bucket: BucketStream, names: Sequence[str]) -> Sequence[StoredMessage | None]:
-    return (await read_current(bucket.transport, bucket.name, [bucket.subject(each) for each in names])).messages
-
-
 async def _show(arguments: Namespace) -> None:
-    key = _key(arguments)
-    async with _opened(arguments) as (_, bucket):
-        entry = await EntryReader(partial(_read, stream_of(bucket))).read(key)
-        recorded = await bucket.get(TYPES_KEY)
-        unfinished = (await _unfinished(bucket, partition_of(key))).get(key)
+    async with _opened_key(arguments) as (node, home, key):
+        entry = await EntryReader(partial(_read, node, home)).read(key)
+        types = EntityTypes.FromString(await _value(node, home, TYPES_KEY))
+        unfinished = (await _unfinished(node, home, partition_of(key))).get(key)
     if entry is ABSENT and unfinished is None:
-        raise _no_such_key(arguments)
+        raise _no_such_key(home, key)
     if entry is DAMAGED:
         raise damaged(key)
-    types = EntityTypes.FromString(recorded.value if recorded else b"")
-    known = KnownTypes()
-    if types.files:
-        known.add_set(types.files, f"the description of {types.state}")
-    reminders = [_reminder(known, each) for each in entry.reminders if not each.dead and not each.cancelled]
-    shown = {"key": key, **_decoded(known, "state", types.state, entry.state), "reminders": reminders}
-    version = entry.version or types.first_version
-    if entry.state and any(version < last.version for last in decode_history(types.history)[-1:]):
-        shown.pop("state", None)  # The recorded type describes only converted states.
-        shown |= {"fields": fields_of(entry.state), "state_version": version}
-    if dead := [each.name for each in entry.reminders if each.dead]:
-        shown["dead_reminders"] = dead
+    shown = {"key": key, **(_snapshot(entry) if _is_checkpointed(types) else _state(types, entry))}
     if unfinished is not None:
         shown["unfinished"] = unfinished
     if arguments.json:
         record(shown)
     else:
         line(compact(shown))
+
+
+def _is_checkpointed(types: EntityTypes) -> bool:
+    return types.state == full_name(AgentSnapshot)
+
+
+def _snapshot(entry: KeyEntry) -> dict[str, Any]:
+    """Describe the result of ``snapshot``, whose format only the agent knows."""
+    shown: dict[str, Any] = {"checkpoint_version": entry.version, "bytes": len(entry.state)}
+    with suppress(UnicodeError):
+        if (text := entry.state.decode()) and "".join(text.split()).isprintable() and text[0].isprintable():
+            return shown | {"text": text}
+    return shown | {"fields": fields_of(entry.state)}
+
+
+def _state(types: EntityTypes, entry: KeyEntry) -> dict[str, Any]:
+    known = KnownTypes()
+    if types.files:
+        known.add_set(types.files, f"the description of {types.state}")
+    reminders = [_reminder(known, each) for each in entry.reminders if not each.dead and not each.cancelled]
+    shown = {**_decoded(known, "state", types.state, entry.state), "reminders": reminders}
+    version = entry.version or types.first_version
+    if entry.state and any(version < last.version for last in decode_history(types.history)[-1:]):
+        shown.pop("state", None)  # The recorded type describes only converted states.
+        shown |= {"fields": fields_of(entry.state), "state_version": version}
+    if dead := [each.name for each in entry.reminders if each.dead]:
+        shown["dead_reminders"] = dead
+    return shown
 
 
 def _reminder(known: KnownTypes, reminder: Reminder) -> dict[str, Any]:
@@ -262,23 +278,25 @@ def _decoded(known: KnownTypes, label: str, kind: str, payload: bytes) -> dict[s
     return shown
 
 
-async def _request(arguments: Namespace, request: Message, reply: type[R], timeout_s: float) -> R:
-    async with _opened(arguments) as (node, _):
-        try:
-            return await node.request(request, reply, to=arguments.entity, timeout_s=timeout_s)
-        except NoResponders:
-            raise NoResponders(
-                f"no copy of the entity {arguments.entity!r} is running. Start one, and try again."
-            ) from None
-        except DeadlineExceeded as error:
-            hint = "A request that has not started is dropped. `agentbus entity show` shows what a key is waiting for."
-            raise DeadlineExceeded(f"{str(error).rstrip('.')}. {hint}") from None
+async def _request(node: Node, home: Home, request: Message, reply: type[R], timeout_s: float) -> R:
+    try:
+        return await node.request(request, reply, to=home.name, timeout_s=timeout_s)
+    except NoResponders:
+        raise NoResponders(f"no copy of the entity {home.name!r} is running. Start one, and try again.") from None
+    except DeadlineExceeded as error:
+        hint = "A request that has not started is dropped. `agentbus entity show` shows what a key is waiting for."
+        raise DeadlineExceeded(f"{str(error).rstrip('.')}. {hint}") from None
 
 
 async def _delete(arguments: Namespace) -> None:
-    key = _key(arguments)
-    if not (await _request(arguments, DeleteEntityKey(key=key), EntityKeyDeleted, arguments.timeout)).existed:
-        raise _no_such_key(arguments)
+    async with _opened_key(arguments) as (node, home, key):
+        if _is_checkpointed(EntityTypes.FromString(await _value(node, home, TYPES_KEY))):
+            raise Refused(
+                f"{home.name!r} is a checkpointed agent, whose running copy would save its state again. Stop the "
+                f"agent, and call Checkpoints.forget({home.name!r})."
+            )
+        if not (await _request(node, home, DeleteEntityKey(key=key), EntityKeyDeleted, arguments.timeout)).existed:
+            raise _no_such_key(home, key)
     if arguments.json:
         record({"entity": arguments.entity, "deleted": key})
     else:
@@ -286,18 +304,20 @@ async def _delete(arguments: Namespace) -> None:
 
 
 async def _skip(arguments: Namespace) -> None:
-    key = _key(arguments)
-    skipped = await _request(arguments, SkipEntityWork(key=key), EntityWorkSkipped, STORAGE_S)
+    async with _opened_key(arguments) as (node, home, key):
+        skipped = await _request(node, home, SkipEntityWork(key=key), EntityWorkSkipped, STORAGE_S)
     if arguments.json:
         record({"entity": arguments.entity, "key": key, "sequence": skipped.sequence, "reminder": skipped.reminder})
     else:
         what = f"Event {skipped.sequence}" if skipped.sequence else f"Reminder {listed_name(skipped.reminder)}"
-        line(f"{what} of {listed_name(key)} is a dead letter. `agentbus dead ls` lists it.")
+        owner = listed_name(home.name if home.has_one_key else key)
+        line(f"{what} of {owner} is a dead letter. `agentbus dead ls` lists it.")
 
 
 async def _remove_type(arguments: Namespace) -> None:
     request = RemoveEntityType(type=arguments.type, keep=arguments.keep, discard=arguments.discard)
-    left = await _request(arguments, request, EntityTypes, TIMEOUT_S)
+    async with _opened(arguments) as (node, home):
+        left = await _request(node, home, request, EntityTypes, TIMEOUT_S)
     if arguments.json:
         record({"entity": arguments.entity, "removed": arguments.type, "types": list(left.types)})
     else:

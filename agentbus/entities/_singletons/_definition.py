@@ -14,7 +14,7 @@ from ...errors import DefinitionError
 from .._codec import DeleteEntityKey, SkipEntityWork
 from .._context import reminder_key
 from .._model import ONE_KEY
-from .._operators import skip_entity_work
+from .._operators import remove_entity_type, skip_entity_work
 from .._undoing import rolling_back
 from ._checkpoint_runner import CheckpointRunner
 from ._runner import SingletonEntityRunner
@@ -30,7 +30,8 @@ def give_one_key(cls: type[Agent]) -> None:
     """Adapt a new subclass of `CheckpointedAgent`, or of `Entity` if it is a singleton. Raises `DefinitionError`."""
     cls.__agentbus_runner__ = CheckpointRunner if has_checkpoints(cls) else SingletonEntityRunner
     if has_checkpoints(cls):
-        setattr(cls, skip_entity_work.__name__, skip_entity_work)
+        for command in (skip_entity_work, remove_entity_type):
+            setattr(cls, command.__name__, command)
     found = specs_of(cls)
     cls.behaviors = replace(
         found, on=tuple(_adapted(cls, each) for each in found.on), rpc=tuple(_adapted(cls, each) for each in found.rpc)

@@ -1,8 +1,8 @@
 """Record the log's last sequence number in the log's metadata after each restore from a backup.
 
-A backup file of version 1 has a log that is older than its checkpoints, so a singleton's position can be ahead of the
-restored log. New events then reuse the sequence numbers up to that position. The marks show the singleton where those
-events start, even if it starts only after further restores, and even if the clocks of the new servers are behind.
+A stored position can be ahead of the restored log, as in a backup file of version 1. New events then reuse the sequence
+numbers up to that position. The marks show an entity where those events start, even if it starts only after further
+restores, and even if the clocks of the new servers are behind.
 
 The history stream gets marks too. They show the dashboard where the shutdowns of nodes are missing.
 """

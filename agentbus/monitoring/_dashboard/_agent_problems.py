@@ -141,7 +141,7 @@ def _queues(
                 error=_slowest_handler(trend, measured_s - trend.since_s),
                 agent=trend.agent,
                 view=view,
-                causes=(*causes, f"checkpoint/{trend.agent}", f"backlog/mailbox/{trend.agent}"),
+                causes=(*causes, f"entity_storage/{trend.agent}", f"backlog/mailbox/{trend.agent}"),
             )
 
 

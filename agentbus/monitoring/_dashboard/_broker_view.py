@@ -24,7 +24,6 @@ def broker_view(facts: NetworkFacts, problems: list[Problem], search: str) -> di
         {each.key for each in problems},
         cluster.offline,
     )
-    keys |= {f"at_risk/{each.name}" for each in broker.durables if f"at_risk/singleton/{each.singleton}" in keys}
     streams = [each for each in cluster.streams if search in each.name.lower()]
     streams.sort(key=lambda each: (bool(each.leader), not each.offline, -each.bytes))
     durables = sorted((each for each in broker.durables if search in each.name.lower()), key=lambda each: -each.waiting)
@@ -42,8 +41,7 @@ def broker_view(facts: NetworkFacts, problems: list[Problem], search: str) -> di
         ],
         "more_durables": len(durables[ROWS:]),
         "singletons": [
-            {name: getattr(each, name) for name in ("name", "node", "renewed_s", "saved_s")}
-            for each in broker.singletons[:ROWS]
+            {name: getattr(each, name) for name in ("name", "node", "renewed_s")} for each in broker.singletons[:ROWS]
         ],
         "entities": [
             {

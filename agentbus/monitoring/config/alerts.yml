@@ -379,13 +379,6 @@ groups:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "The node's durable events, checkpoints or sessions are not stored."
           remedy: "If the stream is full, enlarge it with agentbus cluster --max-bytes. Otherwise, check the servers."
-      - alert: AgentbusCheckpointOld
-        expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"checkpoint\"}[2m]))"
-        labels: {"severity": "critical", "scope": "realm"}
-        annotations:
-          summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
-          description: "A crash would lose or repeat the agent's work since its last checkpoint."
-          remedy: "Fix the cause of the error. If there is no error, look for a handler that does not return."
       - alert: AgentbusSingletonNotRunning
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"singleton\"}[2m]))"
         labels: {"severity": "critical", "scope": "realm"}

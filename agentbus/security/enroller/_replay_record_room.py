@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
-from ..._support._storage_defaults import ENTITY_BYTES, REPLICAS, is_default
+from ..._support._storage_defaults import ENTITY_BYTES, ONE_KEY_PREFIX, REPLICAS, is_default
 from ...errors import AgentBusError
 from ...messaging._durable._durable_streams import log_spec, seen_spec
 from ...messaging._durable._record_growth import grow_if_half_full, grow_stream_if_half_full
@@ -42,8 +42,9 @@ async def make_room_for_records(transport: Transport, state: RealmState, site: s
     async def check_shared(bucket: str) -> None:
         """A bucket of the user's grows only if it is an agent's ``checkpoint_bucket``."""
         name = f"{realm}_{bucket}"
+        types = f"$KV.{name}.{ONE_KEY_PREFIX.format(agent='*')}types"
         with suppress(AgentBusError):
-            if bucket == "checkpoints" or await there.subjects(f"KV_{name}", f"$KV.{name}.*.state.types"):
+            if bucket == "checkpoints" or await there.subjects(f"KV_{name}", types):
                 await check(f"KV_{name}", BUCKET_BYTES)
 
     entities = entity_specs(state.layout, StreamLimits(), Placement(site) if site else None)

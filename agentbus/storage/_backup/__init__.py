@@ -1,7 +1,6 @@
 """Back up the streams of a running realm into one file, and restore them on empty servers.
 
 Nodes must be stopped during ``agentbus restore``. They may keep running only if you instead replace the ``store_dir``
-of stopped servers with a copy. After such a restore, a singleton continues with the events that were stored later than
-its last event, so the servers' clocks must not be set back. A running `CheckpointedAgent` saves its state again, but an
-instance whose save was refused before the restore still cannot save.
+of stopped servers with a copy. After such a restore, entities and checkpointed agents continue with the events that
+were stored later than their last event, so the servers' clocks must not be set back.
 """

@@ -11,7 +11,8 @@ before the server has read its old value, the snapshot contains neither value. T
 messages that were stored meanwhile, until it has the stream's exact contents at one moment.
 
 **Entities.** An entity commits to its bucket and to the log, which are copied at different moments. The two copies fit
-together if the bucket has not changed during the backup. Otherwise the backup reports what a restore can repeat.
+together if the bucket has not changed during the backup. Otherwise the backup reports what a restore can repeat. The
+same applies to a checkpointed agent and its records.
 
 **Outboxes.** Other streams copy an outbox. They would treat a restored outbox as new, and copy all its events again.
 The backup therefore saves only an outbox's settings, and waits until the log has copied the outbox's events.
@@ -27,7 +28,7 @@ from contextlib import AbstractContextManager, suppress
 from datetime import datetime
 from typing import Any, BinaryIO, TypeAlias
 
-from ..._support._storage_defaults import ENTITY_PREFIX
+from ..._support._storage_defaults import ENTITY_PREFIX, ONE_KEY_PREFIX
 from ...errors import ConfigurationError, NotConnected, StorageFailed, Unauthorized
 from ...messaging._durable._realm_streams import realm_streams
 from ...messaging._sites._site_placement import outbox_name
@@ -104,7 +105,7 @@ async def save(
         raise ConfigurationError(f"realm {realm!r} has no stored data at {transport.url}. Check --realm and --url.")
     for entity, _ in sorted(await _entity_revisions(transport, realm) - revisions):
         warn(
-            f"Warning: the entity {entity} was running. After a restore, an event that it published during this backup "
+            f"Warning: the agent {entity} was running. After a restore, an event that it published during this backup "
             "can be newer than its state, and can be published again. For an exact backup, stop the nodes first."
         )
     for finding in sorted(findings):
@@ -129,10 +130,19 @@ def _overwrites(config: Json) -> bool:
 
 
 async def _entity_revisions(transport: NatsTransport, realm: str) -> set[tuple[str, int]]:
-    """Return each entity's name, with the last sequence number of its bucket."""
-    prefix = f"KV_{realm}_{ENTITY_PREFIX}"
-    streams = ((each["config"]["name"], each["state"]["last_seq"]) for each in await list_streams(transport))
-    return {(name.removeprefix(prefix), last) for name, last in streams if name.startswith(prefix)}
+    """Return the name of each entity and checkpointed agent, with the sequence number of its last commit."""
+    found: set[tuple[str, int]] = set()
+    for each in await list_streams(transport):
+        stream = each["config"]["name"]
+        if stream.startswith(prefix := f"KV_{realm}_{ENTITY_PREFIX}"):
+            found.add((stream.removeprefix(prefix), each["state"]["last_seq"]))
+        elif stream.startswith(f"KV_{realm}_"):
+            records = f"$KV.{stream.removeprefix('KV_')}.{ONE_KEY_PREFIX.format(agent='*')}partition.*"
+            with suppress(Unauthorized):  # No agent can use a bucket that the realm has removed.
+                for subject in await transport.subjects(stream, records):
+                    if record := await transport.last(stream, subject):
+                        found.add((subject.split(".")[2], record.sequence))
+    return found
 
 
 def _rank(realm: str, name: str) -> str:

@@ -176,7 +176,7 @@ class EntityMarker(_message.Message):
     def __init__(self, commit: _Optional[int] = ..., sent: _Optional[int] = ...) -> None: ...
 
 class EntityTypes(_message.Message):
-    __slots__ = ("types", "state", "files", "history", "first_version", "fields", "methods", "active_methods", "cutovers", "unused", "events")
+    __slots__ = ("types", "state", "files", "history", "first_version", "fields", "methods", "active_methods", "cutovers", "unused", "events", "replaced_consumers", "former")
     class EventsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -195,6 +195,8 @@ class EntityTypes(_message.Message):
     CUTOVERS_FIELD_NUMBER: _ClassVar[int]
     UNUSED_FIELD_NUMBER: _ClassVar[int]
     EVENTS_FIELD_NUMBER: _ClassVar[int]
+    REPLACED_CONSUMERS_FIELD_NUMBER: _ClassVar[int]
+    FORMER_FIELD_NUMBER: _ClassVar[int]
     types: _containers.RepeatedScalarFieldContainer[str]
     state: str
     files: bytes
@@ -206,7 +208,9 @@ class EntityTypes(_message.Message):
     cutovers: _containers.RepeatedCompositeFieldContainer[EntityCutover]
     unused: _containers.RepeatedScalarFieldContainer[str]
     events: _containers.MessageMap[str, EventFields]
-    def __init__(self, types: _Optional[_Iterable[str]] = ..., state: _Optional[str] = ..., files: _Optional[bytes] = ..., history: _Optional[bytes] = ..., first_version: _Optional[int] = ..., fields: _Optional[_Iterable[_Union[EntityField, _Mapping]]] = ..., methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., active_methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., cutovers: _Optional[_Iterable[_Union[EntityCutover, _Mapping]]] = ..., unused: _Optional[_Iterable[str]] = ..., events: _Optional[_Mapping[str, EventFields]] = ...) -> None: ...
+    replaced_consumers: _containers.RepeatedScalarFieldContainer[str]
+    former: bytes
+    def __init__(self, types: _Optional[_Iterable[str]] = ..., state: _Optional[str] = ..., files: _Optional[bytes] = ..., history: _Optional[bytes] = ..., first_version: _Optional[int] = ..., fields: _Optional[_Iterable[_Union[EntityField, _Mapping]]] = ..., methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., active_methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., cutovers: _Optional[_Iterable[_Union[EntityCutover, _Mapping]]] = ..., unused: _Optional[_Iterable[str]] = ..., events: _Optional[_Mapping[str, EventFields]] = ..., replaced_consumers: _Optional[_Iterable[str]] = ..., former: _Optional[bytes] = ...) -> None: ...
 
 class EventFields(_message.Message):
     __slots__ = ("fields",)

@@ -15,13 +15,13 @@ from agentbus._inspection import _broker_problems, _durable_names, _problem_trac
 from agentbus._inspection._broker_observer import BrokerObserver
 from agentbus._inspection._problem_definitions import DEFINITIONS
 from agentbus._inspection._queries import CommandConnection
+from agentbus._readers import _homes
 from agentbus._web import WebServer, web_app
 from agentbus.cli._main import parse
 from agentbus.demos._temporary_realm import secured
 from agentbus.messaging._durable import _durable_stream_monitor
 from agentbus.messaging._durable._realm_event_history import HistoryWriter
 from agentbus.monitoring._dashboard import _network, _notifier
-from agentbus.runtime._singletons import _unsaved_events
 from agentbus.security import Credentials, Identity, KeyPair
 from agentbus.security.enroller import Enroller
 from agentbus.security.realm import Layout, Wanted, create
@@ -29,7 +29,6 @@ from agentbus.security.realm._operator_folder import ENROLLER
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Cluster, RealmCluster
 from agentbus.testing._nats_cluster import free_ports
-from agentbus.transports.nats import _statistics
 from bench._harness.nats_server import NatsServer
 from bench._harness.waiting import until
 from tests.cli.commands import agentbus, remove_durable_name
@@ -147,14 +146,13 @@ async def test_a_full_stream_is_a_problem_only_with_unhandled_events(server):
     assert found[0].types == ["observed_shop.Sale"]
 
 
-async def test_a_singleton_has_the_backlog_of_its_checkpoint_and_not_of_its_old_consumer(server, tmp_path):
+async def test_a_singleton_has_its_own_backlog_and_not_that_of_its_old_consumer(server, tmp_path, monkeypatch):
+    monkeypatch.setattr(_homes, "SEARCH_S", 0.0)
+
     class Earlier(Agent):
         @on(Sale, topic="north", durable="totals")
         async def count(self, sale: Sale, ctx: Context) -> None:
             pass
-
-    class Later(Totals):
-        count = None
 
     totals = Totals()
     async with Node(server.url, realm="shop") as till, opened(tmp_path, server.url) as page:
@@ -166,10 +164,10 @@ async def test_a_singleton_has_the_backlog_of_its_checkpoint_and_not_of_its_old_
             await view(page, "broker", lambda v: [each["node"] for each in v["singletons"]] == ["office"])
         await sell(till, 3, topic="north")
         await sell(till, 5, topic="south")
-        found = await view(page, "problems", lambda v: cards(v) == {"singleton/totals": ["no_subscriber/totals"]})
-        await view(page, "problems", lambda v: problems(v)["no_subscriber/totals"]["count"] == 3)
+        await view(page, "broker", lambda v: [each["waiting"] for each in v["entities"]] == [8])
+        found = await view(page, "problems", lambda v: cards(v) == {"singleton/totals": []} and "up to 8" in str(v))
         assert found["problems"][0]["title"] == "The singleton totals runs nowhere"
-        async with Node(server.url, realm="shop", agents={"totals": Later()}):
+        async with Node(server.url, realm="shop", agents=[Totals()]):
             await view(page, "problems", lambda v: not v["problems"] and v["complete"])
 
 
@@ -236,17 +234,17 @@ async def test_a_loss_that_a_node_has_counted_outlives_the_node(server, tmp_path
 
 
 @pytest.mark.slow
-async def test_a_full_bucket_is_the_cause_of_an_old_checkpoint(server, tmp_path, monkeypatch):
-    monkeypatch.setattr(_statistics, "WRITE_OUTAGE_S", 0.5)
-    monkeypatch.setattr(_unsaved_events, "OVERDUE_S", 0.5)
+async def test_a_full_bucket_of_a_checkpointed_agent_is_named_in_the_remedy(server, tmp_path, monkeypatch):
     monkeypatch.setattr(Totals, "checkpoint_bucket_bytes", 1 << 16)
     totals = Totals()
-    async with Node(server.url, realm="shop", name="office", agents=[totals]), opened(tmp_path, server.url) as page:
-        totals.padding = 1 << 17
-        found = await view(page, "problems", lambda v: cards(v) == {"cannot_store/office": ["checkpoint/totals"]})
-        assert "shop_totals" in found["problems"][0]["error"]
-        totals.padding = 0
-        await view(page, "problems", lambda v: not v["problems"])
+    async with (
+        Node(server.url, realm="shop", name="office", agents=[totals], drain_s=0) as node,
+        opened(tmp_path, server.url) as page,
+    ):
+        monkeypatch.setattr(Totals, "padding", 1 << 17)
+        await sell(node, 1, topic="north")
+        found = await view(page, "problems", lambda v: "entity_storage/totals" in cards(v) and v["complete"])
+        assert "--max-bytes totals=SIZE" in problems(found)["entity_storage/totals"]["remedy"]
 
 
 @pytest.mark.slow
@@ -317,19 +315,15 @@ async def test_durable_lists_names_and_deletes_one_after_asking(server):
         await node.remove("books")
         await sell(node, 4)
         listed = (await agentbus("durable", "ls", "--json", *link)).objects
-        assert [(each["name"], each["waiting"], each["subscribers"]) for each in listed] == [
-            ("books", 4, []),
-            ("totals", 0, ["totals@office"]),
-        ]
+        assert [(each["name"], each["waiting"], each["subscribers"]) for each in listed] == [("books", 4, [])]
         for name, answer, status, text in (
             ("book", "y\n", 2, "did you mean 'books'?"),
-            ("totals", "y\n", 1, "checkpoint of the singleton totals"),
             ("books", "", 1, "books has 4 unhandled events. Delete it?"),
             ("books", "y\n", 0, "Deleted books"),
         ):
             ended = await agentbus("durable", "rm", name, *link, stdin=answer)
             assert (ended.status, text in ended.out + ended.err) == (status, True), ended.err
-        assert list(await durables(observer_of(node))) == ["totals"]
+        assert list(await durables(observer_of(node))) == []
 
 
 async def test_an_identity_that_its_program_renews_is_not_reported_as_expiring(tmp_path):

@@ -85,4 +85,4 @@ def test_malformed_statistics_of_an_entity_count_as_absent():
     entity = {"partitions": [1, "2"], "missing_types": "all", "backlog": 10**400, "bucket_full": "yes", "error": 3}
     services = read_services((), [json.dumps({"id": "1", "name": "tabs", "data": {"entity": entity}}).encode()])
     assert services[0].entity == EntityStatistics(partitions=(1,))
-    assert not list(copy_problems(services, (), "shop"))
+    assert not list(copy_problems(services, (), "shop", {}))

@@ -6,6 +6,7 @@ from agentbus import Node
 from agentbus.storage._backup import _saving
 from bench._harness.machine_fleet import eventually
 from tests.cli.tabs import Tabs, Takings, balance, charge
+from tests.cli.test_entity_one_key import Safe, Till
 
 from .conftest import back_up, restore
 
@@ -69,9 +70,30 @@ async def test_backup_of_a_running_entity_warns_and_skips_no_later_event(old, ne
     async with Node(old.url, realm=realm, agents=[Tabs()]) as node:
         await charge(node, "ann", 100)
         await back_up(old.url, realm, file)
-    assert "the entity tabs was running. After a restore, an event" in capsys.readouterr().out
+    assert "the agent tabs was running. After a restore, an event" in capsys.readouterr().out
     await restore(new.url, file)
     async with Node(new.url, realm=realm) as till:
         await charge(till, "ann", 1000)
         async with Node(new.url, realm=realm, agents=[Tabs()]):
             assert await balance(till, "ann") == 1150
+
+
+@pytest.mark.parametrize(("agent", "name"), [(Till, "till"), (Safe, "safe")])
+async def test_backup_warns_only_of_an_agent_with_one_key_that_commits(
+    old, realm, file, capsys, monkeypatch, agent, name
+):
+    async def save_and_run(transport, config, *rest, save=_saving._save_with_retries):
+        if config["name"].endswith("_log"):
+            await run()
+        return await save(transport, config, *rest)
+
+    async def run():
+        async with Node(old.url, realm=realm, agents=[agent()]):
+            pass
+
+    await run()
+    await back_up(old.url, realm, file)
+    assert "was running" not in capsys.readouterr().out
+    monkeypatch.setattr(_saving, "_save_with_retries", save_and_run)
+    await back_up(old.url, realm, file)
+    assert f"the agent {name} was running" in capsys.readouterr().out

@@ -15,12 +15,13 @@ import pytest
 
 from agentbus import Node
 from agentbus.cli.commands._restore import _only_restore
+from agentbus.entities import _commits
+from agentbus.entities._codec import EntityPartition
+from agentbus.entities._records import encode_record
 from agentbus.errors import ConfigurationError, StorageFailed
 from agentbus.messaging._durable._durable_streams import seen_spec
 from agentbus.messaging._durable._restore_marks import restored_end, with_mark
 from agentbus.runtime import _storage_check
-from agentbus.runtime._singletons._stream_position import StreamPosition
-from agentbus.runtime._singletons._stream_reader import StreamReader
 from agentbus.sharding import Journal, ShardJob
 from agentbus.storage import Bucket, Put
 from agentbus.storage._backup import _restoring, _saving
@@ -171,7 +172,7 @@ async def test_a_singleton_ahead_of_the_restored_log_skips_no_new_event(
         with monkeypatch.context() as patch:
             patch.setattr(_saving, "_save_with_retries", book_more_after_the_log)
             if clock_is_behind:  # The times that the old server has left in the backup are an hour ahead.
-                patch.setattr(StreamReader, "position", property(an_hour_ahead))
+                patch.setattr(_commits, "encode_record", an_hour_ahead)
                 patch.setattr(BackupWriter, "finish", lambda writer, ended_s: finish(writer, ended_s + 3600))
             await back_up(old.url, realm, file)
     await restore(new.url, file)
@@ -184,9 +185,11 @@ async def test_a_singleton_ahead_of_the_restored_log_skips_no_new_event(
         assert (await booked(node)).numbers == [1, 2, 3, 4, 5, 6, 7, 8, 9]
 
 
-def an_hour_ahead(reader):
-    sequence, time_s = reader._last
-    return StreamPosition(sequence, time_s and time_s + 3600)
+def an_hour_ahead(partition, holder):
+    record = EntityPartition.FromString(encode_record(partition, holder))
+    for name in ("time_s", "position_s", "oldest_s", "handled_s"):
+        setattr(record, name, getattr(record, name) and getattr(record, name) + 3600)
+    return record.SerializeToString()
 
 
 def test_restore_marks_name_the_first_restore_that_lost_an_event():

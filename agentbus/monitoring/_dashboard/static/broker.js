@@ -1,7 +1,7 @@
 // The view of the broker: durable names, entities, servers, sites, singletons, streams and expiry dates.
 
 import { h } from "./dom.js";
-import { agentLink, ago, badge, clock, duration, empty, heading, number, plural, searchForm, section, table } from "./parts.js";
+import { agentLink, badge, clock, duration, empty, heading, number, plural, searchForm, section, table } from "./parts.js";
 
 const TROUBLES = { lost: "lost events", at_risk: "at risk", no_subscriber: "no subscriber" };
 const NOTICE_S = 30 * 86400;
@@ -42,7 +42,6 @@ const site = (row) => [
 const singleton = (row) => [
   agentLink(row.name),
   row.node || `none for ${duration(clock.now - row.renewed_s)}`,
-  row.saved_s == null ? "–" : ago(row.saved_s),
 ];
 
 const entity = (row) => [
@@ -84,7 +83,7 @@ export function broker(facts, { q = "" }) {
     listed("Entities", ["Agent", "Holders (partitions)", "#Waiting", "#Overdue reminders"], facts.entities, entity),
     listed("Servers", ["Server", "State", "Host", "Version"], facts.servers, server),
     listed("Sites", ["Site", "Uplink", "Last contact", "#Waiting at site", "#Waiting at hub"], facts.sites, site),
-    listed("Singletons", ["Agent", "Node", "#Last checkpoint"], facts.singletons, singleton),
+    listed("Singletons", ["Agent", "Node"], facts.singletons, singleton),
     listed("Streams", ["Stream", "Leader", "#Replicas", "#Lag", "#Messages", "#Size"], facts.streams, stream, facts.more_streams),
     listed("Expiry dates", ["Certificate or identity", "Date", "#Expires"], facts.expiries, expiry),
   ];
