@@ -53,12 +53,10 @@ async def asynchronous(self):
 )
 def test_a_snapshot_of_the_wrong_type_is_reported_with_the_remedy(snapshot, remedy):
     async def scenario(sim):
-        await sim.node("shop", agents=[type("Till", (CheckpointedAgent,), {"snapshot": snapshot})()])
-        await sim.sleep(CheckpointedAgent.checkpoint_every_s + 2)
+        with pytest.raises(TypeError, match=f"Till.snapshot returned.*{re.escape(remedy)}"):
+            await sim.node("shop", agents=[type("Till", (CheckpointedAgent,), {"snapshot": snapshot})()])
 
-    sim = Simulation()
-    sim.run(scenario)
-    assert any("Till.snapshot returned" in str(entry) and remedy in str(entry) for entry in sim.logs)
+    Simulation().run(scenario)
 
 
 def test_a_failed_lazy_import_shows_its_cause(tmp_path, monkeypatch):

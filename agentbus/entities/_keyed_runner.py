@@ -105,14 +105,14 @@ class KeyedRunner(AgentRunner, Generic[E]):
     def is_blocked_by(self, run: RunningHandler) -> bool:
         lane = self._lane_of(run)
         worker = run.source
-        if lane is None or lane.entry is None or not isinstance(worker, BehaviorWorker):
+        if lane is None or lane.entry is None:
             return super().is_blocked_by(run)
         due = sum(each.due_s <= self.port.bus.clock_us() / 1e6 for each in lane.entry.reminders)
         waiting = len(lane.events) + due + len(lane.requests) + bool(lane.resume) - (run.kind == "durable")
-        return waiting > 0 or len(worker.tasks) > worker.spec.concurrency
+        return waiting > 0 or (isinstance(worker, BehaviorWorker) and len(worker.tasks) > worker.spec.concurrency)
 
     async def was_cancelled(self, run: RunningHandler) -> bool:
-        if (lane := self._lane_of(run)) is None:
+        if run.kind != "durable" or (lane := self._lane_of(run)) is None:
             return await super().was_cancelled(run)
         return lane.history.attempts is not None and lane.history.attempts.cancelled
 

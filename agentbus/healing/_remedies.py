@@ -58,7 +58,7 @@ class RemedyHost(Protocol):
 
 def _is_protected(run: RunningHandler) -> bool:
     """Return whether a run must not be cancelled. A wait for another agent may be a wait for an approval."""
-    if run.kind in ("timer", "stream") or run.limit_s == inf or (run.kind == "job" and not run.stuck):
+    if run.is_plain_timer or run.kind == "stream" or run.limit_s == inf or (run.kind == "job" and not run.stuck):
         return True
     return any(not module.startswith(("agentbus.runtime.", "agentbus.storage.")) for module in run.waits_in())
 
@@ -99,7 +99,7 @@ class Remedies:
         self._compared_s = {runner: at for runner, at in self._compared_s.items() if now - at < HANGS_S}
         for run in self._handlers.latest:
             is_long = run.stuck or (run.own_s >= HANGS_S and not run.declared)
-            if not is_long or run.kind == "timer" or (runner := self._withdrawal.runners.get(run.agent)) is None:
+            if not is_long or run.is_plain_timer or (runner := self._withdrawal.runners.get(run.agent)) is None:
                 continue
             if run.overdue and runner.is_blocked_by(run):
                 self._blocking.add(run)
@@ -207,13 +207,18 @@ class Remedies:
             await runner.prepare_cancel(run, charged=run.stuck and run.declared)
         restarts = restarts and await self._wait_until_unprotected(runner)  # Other work may have started meanwhile.
         stuck = [run for run in self._handlers.of(runner.name) if run in stuck and not _is_protected(run)]
+        stuck = [run for run in stuck if restarts or run.kind != "timer"]  # Only a restart starts a timer again.
         if not stuck or runner.state != "running":
             return
         if not restarts:
             await self._cancel(runner, stuck, trouble)
-        elif self._episode(runner).hangs_only_here(
-            _worker_name(runner, stuck[0]), self.record_of(runner), copies, self._recent_s
-        ) and self._host.may_restart_node(trouble, self._ctx):
+        elif (
+            stuck[0].kind != "timer"
+            and self._episode(runner).hangs_only_here(
+                _worker_name(runner, stuck[0]), self.record_of(runner), copies, self._recent_s
+            )
+            and self._host.may_restart_node(trouble, self._ctx)
+        ):
             await self._restart_node(trouble, "it is stuck again after its restart, while its copies succeed")
         else:
             await self._restart_agent(runner, trouble, copies)

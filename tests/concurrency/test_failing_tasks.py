@@ -72,7 +72,7 @@ def test_singleton_whose_restart_task_fails_releases_its_lease(monkeypatch):
         holder = await start(sim, "a", Till())
         standby = await start(sim, "b", Till())
         monkeypatch.setattr(SingletonRunner, "_restart", defect)
-        holder._hosted.cells["till"].superseded()
+        holder._hosted.cells["till"]._end_term("a test")
         await sim.sleep(30)
         assert (state_of(holder), state_of(standby)) == ("failed", "running")
 

@@ -32,9 +32,7 @@ def test_a_wrong_behavior_is_refused(base, decorator, remedy):
         type("Wrong", (base,), {"state": Lines, "handle": decorator(handle)})
 
 
-@pytest.mark.parametrize(
-    ("name", "value"), [("state", dict), ("state", Lines()), ("singleton", True), ("max_bytes", "1G")]
-)
+@pytest.mark.parametrize(("name", "value"), [("state", dict), ("state", Lines()), ("max_bytes", "1G")])
 def test_a_wrong_attribute_is_refused(name, value):
     with pytest.raises(DefinitionError, match=name):
         type("Wrong", (Entity,), {name: value})

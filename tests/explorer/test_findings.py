@@ -8,10 +8,11 @@ import pytest
 
 from agentbus import Agent, AgentBusError, Supervision, cooperative, on, rpc
 from agentbus.entities import Entity
+from agentbus.entities._model import ONE_KEY, partition_of
 from agentbus.entities._service import EntityService
 from agentbus.entities._store import PartitionLost
 from agentbus.errors import Busy, Closed, NoResponders
-from agentbus.storage import Bucket, CheckpointedAgent, Checkpoints
+from agentbus.storage import Bucket, CheckpointedAgent
 from agentbus.testing import Simulation
 
 from .application import Ask, Lines, Post
@@ -231,14 +232,13 @@ def test_takeover_that_outlasts_a_stall_fails(fault, recovery, services, monkeyp
     Simulation(seed=1).run(scenario)
 
 
-@pytest.mark.parametrize(("hosts", "healthy_events"), [("a", 1), ("ab", 1), ("abc", 2)])
-def test_restarts_of_a_singleton_spend_no_attempts_of_its_handled_events(hosts, healthy_events):
-    attempts = []
+@pytest.mark.parametrize("hosts", ["a", "ab"])
+def test_restarts_of_a_singleton_repeat_no_handled_event_and_spend_no_attempts(hosts):
+    attempts = {"healthy": [], "slow": []}
 
     class Till(CheckpointedAgent):
         singleton = True
         supervision = Supervision(max_restarts=999)
-        checkpoint_every_s = 60.0
 
         def snapshot(self):
             return Lines()
@@ -246,14 +246,12 @@ def test_restarts_of_a_singleton_spend_no_attempts_of_its_handled_events(hosts, 
         def restore(self, state):
             pass
 
-        @on(Post, durable="till", concurrency=4)
+        @on(Post, durable="till")
         async def post(self, event, ctx):
-            if event.key == "healthy":
-                attempts.append(ctx.node)
-            elif event.key == "slow":
-                await asyncio.sleep(5)  # Each restart cancels this handler, so the state cannot be saved.
+            attempts[event.key].append(ctx.node)
+            await asyncio.sleep(5 if event.key == "slow" else 0)
 
-        @on(Ask)
+        @rpc(Ask, Ask, read_only=True)
         async def fail(self, message, ctx):
             raise RuntimeError("a bug")
 
@@ -261,52 +259,47 @@ def test_restarts_of_a_singleton_spend_no_attempts_of_its_handled_events(hosts, 
         for name in hosts:
             await sim.node(name, agents=[Till()])
         web = await sim.node("web")
-        for number, key in enumerate(["slow", *["healthy"] * healthy_events]):
-            await web.publish(Post(id=number, key=key), topic=str(number), durable=True)
-        for term in range(1, 12):
-            await sim.until(lambda term=term: len(attempts) >= term * healthy_events)
-            await sim.sleep(0.1)
-            await web.send(Ask(), to="till")
-        await sim.until(lambda: len(attempts) >= 12 * healthy_events)
-        sim.crash(attempts[-1])  # A single crash is harmless, unless it interrupts the last attempt.
-        await sim.restart(attempts[-1])
-        await sim.sleep(120)
+        for key in attempts:
+            await web.publish(Post(key=key), durable=True)
+        for term in range(1, 8):
+            await sim.until(lambda term=term: len(attempts["slow"]) == term)
+            with pytest.raises(AgentBusError, match="a bug"):
+                await web.request(Ask(), Ask, to="till")
+        await sim.until(lambda: len(attempts["slow"]) == 8)
+        sim.crash(attempts["slow"][-1])  # A single crash is harmless, unless it interrupts the last attempt.
+        await sim.restart(attempts["slow"][-1])
+        await sim.sleep(20)
         assert await web.dead_letters.ls() == []
-        assert len(attempts) == 13 * healthy_events
+        assert list(map(len, attempts.values())) == [1, 9]
 
     Simulation(seed=1).run(scenario)
 
 
-@pytest.mark.parametrize("kind", ["request", "stream", "job"])
-@pytest.mark.parametrize("is_singleton", [False, True])
-@pytest.mark.parametrize("stops", [False, True])
-def test_call_is_retryable_if_its_save_finds_a_newer_copy(kind, is_singleton, stops):
+@pytest.mark.parametrize("kind", ["request", "job"])
+@pytest.mark.parametrize("saves", [False, True])
+def test_call_is_retryable_if_its_commit_finds_a_newer_copy(kind, saves):
     started = []
 
     class Till(CheckpointedAgent):
-        singleton = is_singleton
-        checkpoint_every_s = 60.0
+        booked = b""
 
         def snapshot(self):
-            return Lines(lines=started)
+            return self.booked
 
         def restore(self, state):
-            pass
+            self.booked = state
 
         async def book(self, ctx):
             started.append(ctx.node)
+            self.booked += ctx.node.encode()
             await asyncio.sleep(1)
-            await self.save_checkpoint(ctx)
+            if saves:
+                await self.save_checkpoint(ctx)
 
         @rpc(Ask, Ask)
         async def ask(self, request, ctx):
             await self.book(ctx)
             return request
-
-        @rpc(Lines, Lines)
-        async def recite(self, request, ctx):
-            await self.book(ctx)
-            yield request
 
         @cooperative(Post, Post)
         async def perform(self, job, ctx):
@@ -317,25 +310,18 @@ def test_call_is_retryable_if_its_save_finds_a_newer_copy(kind, is_singleton, st
         def cost(self, job):
             return 1.0
 
-    async def call(web):
-        if kind == "request":
-            return await web.request(Ask(), Ask, to="till")
-        if kind == "stream":
-            async with web.stream(Lines(), Lines, to="till") as answer:
-                return [chunk async for chunk in answer]
-        return await web.delegate(Post(), Post)
-
     async def scenario(sim):
-        host, web = await sim.node("a", agents=[Till()]), await sim.node("web")
-        checkpoints = Checkpoints(await Bucket.open(web.transport, "checkpoints", realm="default"))
-        calling = asyncio.create_task(call(web))
+        web = await sim.node("web")
+        await sim.node("a", agents=[till := Till()])
+        bucket = await Bucket.open(web.transport, "checkpoints", realm="default")
+        calling = asyncio.create_task(web.request(Ask(), Ask) if kind == "request" else web.delegate(Post(), Post))
         await sim.until(lambda: started)
-        await checkpoints.load("till")
-        await checkpoints.save("till", Lines(lines=["newer"]).SerializeToString())
-        if stops:
-            await host.stop()
-        with pytest.raises(AgentBusError, match="saved by another process") as failure:
+        record = f"till.state.partition.{partition_of(ONE_KEY)}"
+        await bucket.put(record, (await bucket.get(record)).value)  # as a takeover does
+        with pytest.raises(AgentBusError) as failure:
             await calling
         assert failure.value.retryable
+        await sim.sleep(5)
+        assert (await web.request(Ask(), Ask), till.booked) == (Ask(), b"a")
 
     Simulation(seed=1).run(scenario)

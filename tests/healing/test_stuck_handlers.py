@@ -8,9 +8,10 @@ from typing import Any
 
 import pytest
 
-from agentbus import Agent, Context, Message, Node, every, on, rpc
+from agentbus import Agent, Backoff, Context, Message, Node, every, on, rpc
 from agentbus.entities import Entity, EntityContext
 from agentbus.errors import DeadlineExceeded
+from agentbus.middleware import deadline
 from agentbus.security.approvals import Approvals
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Simulation
@@ -181,7 +182,8 @@ def test_first_run_that_blocks_work_is_reported_but_not_cancelled(kind: str) -> 
         depot = Depot(sim, lambda _number, _nodes: FOREVER_S)
         await depot.start(depot.agent(kind), "a")
         await depot.send(50, durable=kind != "live")
-        assert [each["behavior"] for each in sim.logs if each["event"] == "a handler is stuck"] == ["sort"]
+        warning = "a handler has blocked its key for 30 s" if kind == "singleton" else "a handler is stuck"
+        assert [each["agent"] for each in sim.logs if each["event"] == warning] == ["sorter"]
         assert depot.actions == []
 
     Simulation(11).run(scenario)
@@ -243,6 +245,79 @@ def test_timer_that_waits_for_the_lock_of_a_stuck_handler_finishes(kind: str, ta
         assert ticks.count("began") == ticks.count("ended")
 
     Simulation(14).run(scenario)
+
+
+def test_singleton_is_restarted_if_durable_events_wait_behind_a_stuck_live_event() -> None:
+    async def scenario(sim: Simulation) -> None:
+        depot = Depot(sim, lambda *_: 0.01)
+
+        class Surveyor(depot.agent("singleton")):
+            @on(Survey)
+            async def survey(self, survey: Survey, ctx: Context) -> None:
+                await asyncio.sleep(FOREVER_S if depot.sent > 1 else 0)
+
+        await depot.start(Surveyor, "a")
+        for seconds in (1, 1):
+            await depot.send(seconds)
+            await depot.client.publish(Survey())
+            await sim.sleep(1)
+        await depot.send(50)
+        assert (depot.actions, depot.done) == (["restart-agent"], set(range(52)))
+
+    Simulation(15).run(scenario)
+
+
+@pytest.mark.parametrize(("again_s", "actions"), [(0, ["restart-agent"]), (45, ["restart-agent", "report"])])
+def test_tick_that_blocks_a_singleton_is_restarted_once(again_s: float, actions: list[str]) -> None:
+    durations_s = [0, 0, FOREVER_S, again_s]
+
+    async def scenario(sim: Simulation) -> None:
+        depot = Depot(sim, lambda *_: 0.01)
+
+        class Tidy(depot.agent("singleton")):
+            @every(2)
+            async def tidy(self, ctx: Context) -> None:
+                await asyncio.sleep(durations_s.pop(0) if durations_s else 0)
+
+        await depot.start(Tidy, "a")
+        await depot.send(50 + int(again_s))
+        assert (depot.actions, depot.done) == (actions, set(range(depot.sent)))
+
+    Simulation(17).run(scenario)
+
+
+@pytest.mark.parametrize("first", ["retried", "stuck"])
+def test_work_that_waits_for_a_singleton_is_not_stuck_and_does_not_prevent_its_restart(first: str) -> None:
+    def takes_s(number: int, nodes: list[str]) -> float:
+        if first == "retried" and number == 5 and not is_back:
+            raise ConnectionError("the database is down")
+        return hangs_once(number, nodes)
+
+    async def scenario(sim: Simulation) -> None:
+        nonlocal is_back
+        depot = Depot(sim, takes_s)
+
+        class Surveyor(depot.agent("singleton", backoff=Backoff(max_s=5))):
+            @on(Survey, middleware=(deadline(1),))
+            async def survey(self, survey: Survey, ctx: Context) -> None:
+                pass
+
+            @every(1, stuck_after_s=5)
+            async def tidy(self, ctx: Context) -> None:
+                pass
+
+        await depot.start(Surveyor, "a")
+        await depot.send(7)
+        await depot.client.publish(Survey())
+        await depot.send(50)
+        is_back = True
+        await sim.sleep(10)
+        stuck = [each["behavior"] for each in sim.logs if each["event"] == "a handler is stuck"]
+        assert (stuck, depot.actions) == (([], []) if first == "retried" else (["sort"], ["restart-agent"]))
+        assert depot.done == set(range(57))
+
+    is_back = False
+    Simulation(16).run(scenario)
 
 
 def test_restart_waits_for_a_call_that_begins_during_it() -> None:
@@ -385,10 +460,10 @@ def test_live_handler_gets_more_time_after_each_cancellation() -> None:
     Simulation(6).run(scenario)
 
 
-@pytest.mark.sampled
-@pytest.mark.parametrize(("kind", "action"), [("copies", "cancel"), ("singleton", "report")])
-@pytest.mark.parametrize("other", ["timer", "stream", "approval"])
-def test_restart_never_cancels_a_timer_a_stream_or_a_wait_for_approval(kind: str, action: str, other: str) -> None:
+@pytest.mark.parametrize(
+    ("kind", "other"), [("copies", "timer"), ("copies", "stream"), ("copies", "approval"), ("singleton", "stream")]
+)
+def test_restart_never_cancels_a_timer_a_stream_or_a_wait_for_approval(kind: str, other: str) -> None:
     async def scenario(sim: Simulation) -> None:
         depot = Depot(sim, hangs_once)
 
@@ -411,8 +486,8 @@ def test_restart_never_cancels_a_timer_a_stream_or_a_wait_for_approval(kind: str
         await office.publish(Survey())
         async with office.stream(Survey(), Survey, to="sorter", timeout_s=1000):
             await depot.send(70)
-        assert depot.actions == [action]
-        assert (5 in depot.done) == (action == "cancel")
+        assert depot.actions == ["cancel"]
+        assert 5 in depot.done
 
     Simulation(7).run(scenario)
 

@@ -7,7 +7,6 @@ from contextlib import suppress
 
 from agentbus import Agent, AgentBusError, Message, every, on, on_start, on_stop, rpc
 from agentbus.entities import Entity
-from agentbus.storage import CheckpointedAgent
 
 
 class Order(Message, package="tests.mistakes"):
@@ -157,34 +156,6 @@ async def window_in_recovery(sim, fixed=False):
     assert await place_orders(sim, Worker()) <= done
 
 
-async def reply_before_save(sim, fixed=False):
-    class Counter(CheckpointedAgent):
-        singleton = True
-        last = 0
-
-        def snapshot(self):
-            return Order(number=self.last)
-
-        def restore(self, state):
-            self.last = Order.FromString(state).number
-
-        @rpc(Order, Order)
-        async def draw(self, order, ctx):
-            self.last += 1
-            if fixed:
-                await self.save_checkpoint(ctx)
-            return self.snapshot()
-
-    await sim.node("a", agents=[Counter()])
-    web, drawn = await sim.node("web"), []
-    async with sim.chaos("a"):
-        for _ in range(10):
-            with suppress(AgentBusError):
-                drawn.append((await web.request(Order(), Order, to="counter")).number)
-            await sim.sleep(0.5)
-    assert len(drawn) == len(set(drawn))
-
-
 async def unguarded_retry(sim, fixed=False):
     class Basket(Entity):
         state = Numbers
@@ -214,6 +185,5 @@ MISTAKES = (
     check_then_act,
     overlapping_holders,
     window_in_recovery,
-    reply_before_save,
     unguarded_retry,
 )

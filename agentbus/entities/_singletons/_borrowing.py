@@ -27,6 +27,7 @@ from ...messaging._ports._port_replies import report_effect
 from ...messaging._requests._sent_call import ReplyEffect
 from ...observability._log_fields import HANDLED
 from ...runtime._behaviors._mailbox import part
+from ...runtime._behaviors._running_handlers import RunningHandlers
 from ...runtime._requests._deadline_pause import deadline_paused
 from .._changes import Transaction
 from .._intake import LogIntake
@@ -58,6 +59,7 @@ class Loan(BorrowedLane):
     expected: type[Message] = Empty
     outer: Context | None = None
     result: Message | Exception | None = None
+    task: asyncio.Task[object] | None = None
     ended: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property
@@ -161,7 +163,8 @@ class LaneLender:
         self._transactions = transactions
         self._partition = partition
         self._worker = _LoanWorker(host)
-        self.waiting: dict[Loan, None] = {}
+        self._lane: Lane | None = None
+        self._handlers = host.port.bus.shared(RunningHandlers)
         transactions.add_worker(self._worker)
 
     def loan_without_message(self, subject: str = "", payload: bytes = b"") -> Loan:
@@ -179,7 +182,8 @@ class LaneLender:
     async def acquire(self, loan: Loan, *, confirmed: bool = True) -> Lane:
         """Wait for the earlier work. `confirmed` includes all events that are stored now, which costs a read."""
         partition = self._partition()
-        self.waiting[loan] = None
+        loan.task = asyncio.current_task()
+        self._handlers.queued.add(loan.task)
         try:
             (self._intake.order if confirmed else self._intake.order_unconfirmed)(loan, partition)
             await loan.wake.wait()
@@ -187,11 +191,17 @@ class LaneLender:
             self.release(loan)
             raise
         finally:
-            del self.waiting[loan]
+            self._handlers.queued.discard(loan.task)
         if not loan.is_lent:
             assert isinstance(loan.result, Exception)
             raise loan.result
-        return partition.lanes[ONE_KEY]
+        self._handlers.exclusive.add(loan.task)
+        self._lane = partition.lanes[ONE_KEY]
+        return self._lane
+
+    def lane_of(self, task: asyncio.Task[None]) -> Lane | None:
+        """Return the lane if a task has borrowed it."""
+        return self._lane if task in self._handlers.exclusive else None
 
     def is_behind_log(self, lane: Lane) -> bool:
         """Return whether events wait behind the borrower, or may do so because the log has not been read lately."""
@@ -203,6 +213,7 @@ class LaneLender:
         self._router.withdraw(loan)
         if loan.is_lent:
             loan.is_lent = False
+            self._handlers.exclusive.discard(loan.task)
             self._scheduler.tasks.take_back(ONE_KEY)
 
     @asynccontextmanager

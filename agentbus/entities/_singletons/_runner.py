@@ -6,7 +6,7 @@ term, as losing the lease does.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, cast
 
 from google.protobuf.message import Message
@@ -22,10 +22,12 @@ from ...observability._counters import Counters
 from ...observability._log_fields import HANDLED
 from ...runtime._behaviors._background_tasks import PeriodicTask
 from ...runtime._behaviors._mistake_warnings import is_built_in
+from ...runtime._behaviors._running_handlers import RunningHandler
 from ...runtime._lifecycle._singleton_runner import SingletonRunner
 from ...storage.leases._leader_election import BUCKET, BUCKET_BYTES
 from .._engine import MakeTransactions
 from .._keyed_runner import KeyedRunner
+from .._machine import Lane
 from .._release_options import release_of
 from .._releases._declaration import EntityRelease
 from .._store import EntityStore
@@ -154,6 +156,22 @@ class SingletonEntityRunner(KeyedRunner[SingletonService], SingletonRunner):
     def abort(self) -> None:
         super().abort()
         self._end_service()
+
+    # -- healing ---------------------------------------------------------------------------------------------------
+
+    def needs_new_instance(self, runs: Sequence[RunningHandler]) -> bool:
+        return True  # No other key can show that the instance still works.
+
+    def is_blocked_by(self, run: RunningHandler) -> bool:
+        return run.source.holds_up_work or super().is_blocked_by(run)  # A borrower's worker has its own mailbox.
+
+    async def was_cancelled(self, run: RunningHandler) -> bool:
+        if run.kind == "timer" and self._service is not None:
+            return self._service.timers.was_interrupted(run.behavior)
+        return await super().was_cancelled(run)
+
+    def _lane_of(self, run: RunningHandler) -> Lane | None:
+        return super()._lane_of(run) or (self._service and self._service.lender.lane_of(run.task))
 
     # -- work ------------------------------------------------------------------------------------------------------
 

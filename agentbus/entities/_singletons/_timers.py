@@ -78,6 +78,10 @@ class Timers:
             return self._new_tick(tick.began_s)
         return tick
 
+    def was_interrupted(self, name: str) -> bool:
+        """Return whether an earlier term has ended during a timer's current tick."""
+        return name in self._ticks and self._ticks[name].running
+
     def elapsed_s(self, spec: EverySpec) -> float:
         """Return how much of a timer's current period has passed."""
         tick = self._ticks[spec.name]

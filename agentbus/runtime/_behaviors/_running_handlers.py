@@ -112,14 +112,16 @@ class RunningHandler:
             own timeouts, and times in which the whole process did not run.
         stuck: Whether the run is reported. An unusually long run that blocks work is reported before it is `overdue`.
         handled_before: The successes of the behavior at the first sample.
+        is_plain_timer: Whether the run is a tick that holds up no other work, and that nothing would repeat.
     """
 
-    def __init__(self, source: RunSource, run: Run) -> None:
+    def __init__(self, source: RunSource, run: Run, *, is_exclusive: bool = False) -> None:
         self.source, self.history = source, source.history
         self.task, self.inbound, self.index = run
         self.agent, self.behavior = source.host.name, source.spec.name.removeprefix(TURNS_OF)
         self.kind: Kind = _kind_of(source.spec, self.inbound)
         self.age_s = self.own_s = self._own_timeout_s = 0.0
+        self.is_plain_timer = self.kind == "timer" and not is_exclusive
         self.stuck = False
         self.handled_before = source.counters.handled
         self._declared_s = source.spec.stuck_after_s or self._timeout_s()
@@ -206,6 +208,8 @@ class RunningHandlers:
 
     Attributes:
         on_stuck: Functions that are called with each run when it becomes stuck.
+        queued: The tasks whose handlers have not started, because they wait for an agent's other transactions.
+        exclusive: The tasks that have left `queued`, and for which those transactions now wait.
     """
 
     def __init__(self, bus: Bus) -> None:
@@ -215,6 +219,8 @@ class RunningHandlers:
         self._sampled_s = 0.0
         self._timer: asyncio.TimerHandle | None = None
         self.on_stuck: list[Callable[[RunningHandler], None]] = []
+        self.queued: set[asyncio.Task[object] | None] = set()
+        self.exclusive: set[asyncio.Task[object] | None] = set()
 
     def watch(self, source: RunSource) -> None:
         """Sample a source until it is idle."""
@@ -265,11 +271,13 @@ class RunningHandlers:
         for source in self._sources:
             source.sampled = source.busy
             for task, inbound, index in source.runs():
+                if task in self.queued:
+                    continue
                 run = before.get(task)
                 if run is not None and run.inbound is inbound and run.index == index:
                     before.pop(task).advance(elapsed_s)
                 else:
-                    run = RunningHandler(source, (task, inbound, index))
+                    run = RunningHandler(source, (task, inbound, index), is_exclusive=task in self.exclusive)
                     run.history.advance(now, source.counters.handled)
                 self._runs[task] = run
         self._sources = [source for source in self._sources if source.sampled]

@@ -326,8 +326,9 @@ class AgentRunner(AgentHost):
         if self.state == "starting":
             self.port.bus.loop.call_later(UNCLAIMED_S, self._broke, behavior, error)
             return
+        lifecycle = self._lifecycle
         self._fail(behavior, error, resumable=False)
-        if self.state == "failed":
+        if self.state == "failed" and self._lifecycle is lifecycle:  # A singleton has begun to end by itself.
             self._transition(self._end_instance(), "end")
 
     def _returned(self, companion: BackgroundTask) -> None:
