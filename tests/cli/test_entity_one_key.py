@@ -111,7 +111,7 @@ async def test_type_is_removed_only_after_its_holder_has_stopped(url):
         async with Node(url, agents={"till": RefundingTill()}):
             await client.publish(Refund(cents=1), durable=True)
             assert await total(client) == -1
-            assert "handles" in await failure("entity", "rm-type", "till", "test.cli.one_key.Refund", link)
+            assert "still handle" in await failure("entity", "rm-type", "till", "test.cli.one_key.Refund", link)
         await client.publish(Fare(cents=10), durable=True)
         row = next(each for each in (await agentbus("ps", link)).out.splitlines() if each.startswith("till"))
         assert "unsubscribed" in row
