@@ -263,9 +263,7 @@ class DiscoveryService:
 
     def _entry(self, cell: AgentRunner) -> dict[str, object]:
         """Returns an agent's entry in a grouped reply."""
-        data = agent_data(cell.statistics())
-        if outages := self._outages(cell):
-            data["outages"] = outages
+        data = agent_data(cell.statistics()) | self._outages()
         metadata = {"state": cell.reported_state}
         return {
             "name": cell.name,
@@ -282,11 +280,15 @@ class DiscoveryService:
             return
         info = self.info(cell)
         if identity in ("", info.id):
-            # The history cannot report failing writes, because it is stored as well.
-            if verb == "STATS" and (outage := getattr(self._transport, "write_outage", None)) is not None:
-                more = {**more, "outages": {"storage": asdict(outage)}}
+            if verb == "STATS":
+                more = {**more, **self._outages()}
             with suppress(AgentBusError):  # the connection is lost, or the reply is too large
                 self._transport.send(reply, response(verb, info, cell.statistics(), count, more))
+
+    def _outages(self) -> dict[str, object]:
+        """Returns the field for the node's failing writes. The history cannot carry them, because it is stored too."""
+        outage = getattr(self._transport, "write_outage", None)
+        return {} if outage is None else {"outages": {"storage": asdict(outage)}}
 
     def _may_answer(self, reply: str) -> bool:
         return bool(reply) and (not self._inboxes_only or Subjects(self._realm).is_inbox(reply))

@@ -253,14 +253,15 @@ class Counter(CheckpointedAgent):
 
 
 @pytest.mark.slow
-async def test_an_idle_agent_saves_its_state_again(broker):
+async def test_a_running_agent_returns_to_the_restored_state(broker):
     async with Node(broker.server.url, agents=[first := Counter()]):
         first.count = 1
     await broker.back_up()
     async with Node(broker.server.url, agents=[second := Counter()]):
         second.count = 2
-    async with Node(broker.server.url, agents=[Counter()]) as node:
+    async with Node(broker.server.url, agents=[running := Counter()]):
+        assert running.count == 2
         await broker.restore()
-        await until(lambda: node.connections > 1 and node.transport.connected)
+        await until(lambda: running.count == 1)
     async with Node(broker.server.url, agents=[successor := Counter()]):
-        assert successor.count == 2
+        assert successor.count == 1

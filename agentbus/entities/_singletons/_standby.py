@@ -80,7 +80,7 @@ class StandbyRelease:
         removals = OwnedTasks()
 
         def receive(inbound: Inbound) -> None:
-            removals.spawn(self._remove_type(inbound), f"{self._host.name}: remove a type")
+            removals.spawn(self._remove_type(inbound, set_waiting), f"{self._host.name}: remove a type")
 
         subscription = bus.listen(bus.subjects.agent(self._host.name, kind), receive, kind, "agentbus.types")
         try:
@@ -111,7 +111,7 @@ class StandbyRelease:
                 )
         set_waiting(True)
 
-    async def _remove_type(self, inbound: Inbound) -> None:
+    async def _remove_type(self, inbound: Inbound, set_waiting: Callable[[bool], None]) -> None:
         name = self._host.name
         try:
             if inbound.foreign or (inbound.opened is not None and inbound.opened.role != OPERATOR):
@@ -119,7 +119,10 @@ class StandbyRelease:
             request = RemoveEntityType.FromString(inbound.frame.payloads[0])
             if await self._has_holder():
                 raise Refused(f"the running copy of {name!r} still handles {request.type}. Replace or stop it first.")
-            answer(self._host, inbound, 0, await self._types.remove(request, ()))
+            record = await self._types.remove(request, ())
+            if not self._types.missing:  # A request that follows the command must wait for this copy's start.
+                set_waiting(True)
+            answer(self._host, inbound, 0, record)
         except DecodeError as error:
             answer(self._host, inbound, 0, SchemaMismatch(f"not a {full_name(RemoveEntityType)}: {error}"))
         except AgentBusError as error:

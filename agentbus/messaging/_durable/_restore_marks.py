@@ -22,15 +22,6 @@ def with_mark(metadata: Mapping[str, str], end: int, backup_s: float) -> dict[st
     return {**metadata, KEY: json.dumps([*restore_marks(metadata), (end, backup_s)][-MAX_MARKS:])}
 
 
-def restored_end(metadata: Mapping[str, str], sequence: int, time_s: float) -> int | None:
-    """Return the log's end after the restore that lost an event, or None if no restore did.
-
-    `sequence` and `time_s` are the sequence number and the storage time of that event.
-    """
-    ends = (end for end, backup_s in restore_marks(metadata) if end < sequence and time_s <= backup_s + TOLERANCE_S)
-    return next(ends, None)
-
-
 def restore_marks(metadata: Mapping[str, str]) -> list[tuple[int, float]]:
     """Return the log's end and the time of the backup for each restore, oldest first."""
     try:

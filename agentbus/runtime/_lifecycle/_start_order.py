@@ -88,13 +88,6 @@ class StartOrder:
         """Returns whether an agent has not subscribed yet, so that only its start hooks can send messages."""
         return agent in self._waiting
 
-    def may_handle(self, sender: str, type_names: set[str]) -> bool:
-        """Returns False if a sender is an agent of the starting node that has no behavior for any of these types."""
-        if sender not in self._agents:
-            return True
-        behaviors = definition_of(self._agents[sender]).behaviors
-        return any(full_name(spec.type) in type_names for spec in (*behaviors.rpc, *behaviors.on))
-
     def _check(self, log: FilteringBoundLogger, subject: str, frame: Frame) -> None:
         if not self._waiting or frame.source not in self._agents:
             return

@@ -20,7 +20,7 @@ from agentbus.entities._codec import EntityPartition
 from agentbus.entities._records import encode_record
 from agentbus.errors import ConfigurationError, StorageFailed
 from agentbus.messaging._durable._durable_streams import seen_spec
-from agentbus.messaging._durable._restore_marks import restored_end, with_mark
+from agentbus.messaging._durable._restore_marks import restore_marks, with_mark
 from agentbus.runtime import _storage_check
 from agentbus.sharding import Journal, ShardJob
 from agentbus.storage import Bucket, Put
@@ -192,13 +192,9 @@ def an_hour_ahead(partition, holder):
     return record.SerializeToString()
 
 
-def test_restore_marks_name_the_first_restore_that_lost_an_event():
-    marks = with_mark(with_mark({}, 10, 100.0), 50, 200.0)
-    assert restored_end(marks, 60, 99.0) == 10, "the singleton did not run between the two restores"
-    assert restored_end(marks, 60, 199.0) == 50
-    assert restored_end(marks, 40, 199.0) is None
-    assert restored_end(marks, 60, 201.0) is None
-    assert restored_end({"agentbus-restores": "edited"}, 60, 99.0) is None
+def test_restore_marks_list_each_restore_and_survive_an_edit():
+    assert restore_marks(with_mark(with_mark({}, 10, 100.0), 50, 200.0)) == [(10, 100.0), (50, 200.0)]
+    assert restore_marks({"agentbus-restores": "edited"}) == []
 
 
 async def test_a_backup_outlasts_many_aborted_snapshots_but_not_forever(old, realm, file, monkeypatch):
