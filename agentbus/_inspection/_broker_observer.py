@@ -16,8 +16,7 @@ from time import monotonic
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from .._readers._singletons import Singletons, SingletonStatus
-from .._support._storage_defaults import ENTITY_PREFIX
+from .._readers._homes import HomeSearch
 from ..errors import AgentBusError, StorageFailed, Unauthorized
 from ..messaging._durable._retention import Holder
 from ..messaging._durable._trimming._trimmer import Trimmer
@@ -28,6 +27,7 @@ from ._entities import Entities, EntityStatus
 from ._failed_turns import FailedTurns
 from ._queries import CommandConnection
 from ._replica_damage import ReplicaDamage
+from ._singletons import SingletonStatus, read_singletons
 from ._uplinks import UplinkStatus, uplink_status
 
 if TYPE_CHECKING:
@@ -59,8 +59,9 @@ class BrokerObserver:
         self, link: CommandConnection, realm: str, realm_file: RealmFile | None, timeout_s: float = TIMEOUT_S
     ) -> None:
         self._link, self._realm, self._realm_file, self._timeout_s = link, realm, realm_file, timeout_s
-        self._durables, self._singletons = DurableNames(link, realm, timeout_s), Singletons(link, realm, timeout_s)
-        self._entities = Entities(link, realm, timeout_s)
+        self._durables = DurableNames(link, realm, timeout_s)
+        self._search = HomeSearch(link.transport, realm)
+        self._entities = Entities(link, timeout_s)
         self._trimmer: Trimmer | None = None
         self._people: tuple[float, list[Expiry]] = -inf, []
         self.cluster = ClusterState((), ())
@@ -137,26 +138,25 @@ class BrokerObserver:
         self.cluster = cluster
 
     async def _read_durables(self) -> None:
-        singletons = await self._singletons.read(self._stream_names())
-        self.durables, self.singletons = await self._durables.read(singletons), singletons
-        self.entities = await self._entities.read(self._stream_names())
-        await self.failed_turns.read(self._stream_names())
+        streams = self._stream_names()
+        self.singletons = await read_singletons(self._link.transport, self._realm, streams, self._timeout_s)
+        agents = await self._search.read(streams)
+        self.entities = await self._entities.read(agents.homes)
+        replaced = {name for each in self.entities for name in each.replaced_consumers}
+        replaced.update(each.consumer for each in agents.former_positions())
+        self.durables = await self._durables.read(replaced)
+        await self.failed_turns.read(streams)
 
     async def _read_holders(self) -> None:
         transport = self._link.transport
         place = await locate(transport, self._realm)
         if self._trimmer is None or self._trimmer.place != place:
-            self._trimmer = Trimmer(transport, self._realm, place, removed=self._unreadable_entities)
+            self._trimmer = Trimmer(transport, self._realm, place)
         await self._trimmer.measure()
         self.holders = self._trimmer.holders
         limits = {each.reader.name: each.limit for each in self.holders if each.reader.kind == "durable name"}
         for each in self.durables:
             each.at_risk = limits.get(each.name, "") if each.waiting else ""
-
-    def _unreadable_entities(self) -> set[str]:
-        prefix = f"KV_{self._realm}_{ENTITY_PREFIX}"
-        names = {each.removeprefix(prefix) for each in self._stream_names() if each.startswith(prefix)}
-        return names - {each.name for each in self.entities}
 
     async def _read_uplinks(self) -> None:
         transport, realm = self._link.transport, self._realm

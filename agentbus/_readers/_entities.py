@@ -1,4 +1,4 @@
-"""Read the positions of entities from their buckets."""
+"""Read the positions of entities, and of agents with one key, from their buckets."""
 
 from __future__ import annotations
 
@@ -8,24 +8,26 @@ from google.protobuf.message import DecodeError
 
 from .._support._subjects import ALL, Subjects
 from ..entities._codec import EntityPartition, EntityTypes
-from ..entities._model import PARTITIONS, TYPES_KEY, bucket_name, record_key
+from ..entities._model import TYPES_KEY, bucket_name, record_key
 from ..entities._type_entries import KEPT, is_event, type_of
+from ..errors import Unauthorized
 from ..messaging._durable._burial import RETURNED
 from ..messaging._durable._durable_streams import log_spec
 from ..messaging._durable._log_witness import LogWitness
 from ..messaging._durable._restore_marks import restore_marks
 from ..messaging._durable._retention import Reader
 from ..messaging._durable._rewinds import LogHistory
-from ..messaging._durable._trimming._holds import Hold, spans_between
+from ..messaging._durable._trimming._holds import Hold, StoredHolds, spans_between
 from ..transports._current_reads import read_current
 from ..transports._domains import DomainTransport
-from ..transports._interface import StreamLimits, Transport
+from ..transports._interface import StreamLimits, Transport, has_role
+from ._homes import Home, HomeSearch
 
 
 async def entity_holds(
     transport: Transport, realm: str, streams: Sequence[str], removed: Collection[str], captured: str
-) -> tuple[list[Hold], list[Hold]]:
-    """Return what the entities need from the log, and from the stream `captured`, which has their markers.
+) -> StoredHolds:
+    """Return what the agents need from the log, and from the stream `captured`, which has their markers.
 
     Args:
         streams: The names of all streams.
@@ -34,38 +36,53 @@ async def entity_holds(
     Raises:
         StorageFailed, NotConnected, Unauthorized.
     """
-    prefix = f"KV_{realm}_{bucket_name('')}"
-    names = sorted({each.removeprefix(prefix) for each in streams if each.startswith(prefix)} - {*removed})
-    found = [await _holds_of(transport, realm, name, captured) for name in names]
-    return [hold for events, _ in found for hold in events], [hold for _, markers in found for hold in markers]
+    # The buckets of the realm ``shop_eu`` start like those of the realm ``shop``.
+    logs = (each.removeprefix("agentbus_") for each in streams if each.endswith("_log"))
+    foreign = tuple(f"KV_{each.removesuffix('log')}" for each in logs if each.startswith(f"{realm}_"))
+    foreign = tuple(each for each in foreign if each != f"KV_{realm}_")
+    skipped = {f"KV_{realm}_{bucket_name(name)}" for name in removed}
+    own = [each for each in streams if each not in skipped and not each.startswith(foreign)]
+    agents = await HomeSearch(transport, realm).read(own)
+    found = StoredHolds([], [], set())
+    for home in agents.homes:
+        try:
+            await _add_holds(found, transport, home, captured)
+        except Unauthorized:  # A role may read all buckets except those that the realm has removed.
+            if not (has_role(transport) and transport.connected):
+                raise
+    for agent, consumer, filters, settled in agents.former_positions():
+        found.replaced.add(consumer)
+        found.events.append(Hold(reader=Reader("singleton", agent), filters=filters, settled=settled))
+    return found
 
 
-async def _holds_of(transport: Transport, realm: str, name: str, captured: str) -> tuple[list[Hold], list[Hold]]:
-    bucket = f"{realm}_{bucket_name(name)}"
-    keys = [TYPES_KEY, *map(record_key, range(PARTITIONS))]
-    _, stored = await read_current(transport, f"KV_{bucket}", [f"$KV.{bucket}.{key}" for key in keys])
+async def _add_holds(found: StoredHolds, transport: Transport, home: Home, captured: str) -> None:
+    realm, reader = home.realm, Reader("singleton" if home.has_one_key else "entity", home.name)
+    keys = [TYPES_KEY, *map(record_key, home.partitions)]
+    _, stored = await read_current(transport, home.stream, [home.subject(key) for key in keys])
     bodies = [each.body if each else b"" for each in stored]
+    if not any(bodies):
+        return
     try:
         types = EntityTypes.FromString(bodies[0])
         records = [EntityPartition.FromString(body) for body in bodies[1:]]
-    except DecodeError:  # Nobody knows what a damaged entity needs. An application's own bucket has no partitions.
-        return [Hold(reader=Reader("entity", name), filters=(ALL,), settled=0)] if any(bodies[1:]) else [], []
-    markers: list[Hold] = []
+    except DecodeError:  # Nobody knows what a damaged agent needs. An application's own data has no partitions.
+        if any(bodies[1:]):
+            found.events.append(Hold(reader=reader, filters=(ALL,), settled=0))
+        return
+    found.replaced.update(types.replaced_consumers)
     # Only its marker shows whether the events of a partition's last commit have been sent.
-    for number in (number for number, record in enumerate(records) if record.outbox):
-        if marker := await transport.last(captured, f"{realm}.marker.*.{bucket_name(name)}.{number}"):
-            markers.append(Hold(reader=None, filters=(marker.subject,), settled=marker.sequence - 1))
-    if not any(bodies):
-        return [], markers
+    for number, record in zip(home.partitions, records, strict=True):
+        has_outbox = record.outbox or record.HasField("outbox_chunks")
+        if has_outbox and (marker := await transport.last(captured, home.marker(number))):
+            found.markers.append(Hold(reader=None, filters=(marker.subject,), settled=marker.sequence - 1))
     position = await _valid_position(transport, log_spec(realm, StreamLimits()).name, records)
     waiting = [(key.first, max(key.first, key.last)) for record in records for key in record.open if key.first]
-    events = Hold(
-        reader=Reader("entity", name),
-        filters=(*event_filters(realm, [*types.types, *types.unused]), *Subjects(realm).durables(RETURNED, "*")),
-        settled=min(position, *map(settled_in, records)),
-        finished=spans_between(waiting, position),
+    filters = (*event_filters(realm, [*types.types, *types.unused]), *Subjects(realm).durables(RETURNED, "*"))
+    settled = min(position, *map(settled_in, records))
+    found.events.append(
+        Hold(reader=reader, filters=filters, settled=settled, finished=spans_between(waiting, position))
     )
-    return [events], markers
 
 
 async def _valid_position(transport: Transport, log: str, records: Sequence[EntityPartition]) -> int:

@@ -10,6 +10,7 @@ from agentbus.entities import Entity
 from agentbus.errors import StorageFull
 from agentbus.messaging._durable._finished_pages import FinishedPage, page_subject
 from agentbus.runtime._durable._durable_worker import DurableWorker
+from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Simulation
 from agentbus.transports.memory._broker import MemoryBroker
 from tests.entities.journal import simulated
@@ -78,6 +79,23 @@ def customers(handled, broken=()):
             handled.append(order.number)
 
     return Customers()
+
+
+def totals(handled):
+    class Totals(CheckpointedAgent):
+        singleton = True
+
+        def snapshot(self):
+            return b""
+
+        def restore(self, state):
+            pass
+
+        @on(Order, durable="sums")
+        async def add(self, order: Order, ctx: Context) -> None:
+            handled.append(order.number)
+
+    return Totals()
 
 
 READERS = pytest.mark.parametrize("reader", [billing, customers])
@@ -181,6 +199,22 @@ async def test_abandoned_reader_holds_only_its_own_events(sim, reader, limits, s
     await sim.restart("office")
     await sim.sleep(15)
     assert sorted(handled) == list(range(10))
+
+
+@simulated
+async def test_stopped_checkpointed_agent_keeps_its_events_and_is_named(sim):
+    handled = []
+    shop = await absent(sim, totals(handled), SMALL)
+    await offer(shop, range(10))
+    await click(shop, 300)
+    accepted, refusal = await offer(shop, range(10, 200))
+    assert "singleton totals" in str(refusal)
+    await sim.skip(8 * DAY_S)
+    await sim.restart("office")
+    await sim.sleep(15)
+    later, refusal = await offer(shop, range(200, 400))
+    await sim.sleep(5)
+    assert (handled, refusal) == ([*range(10), *accepted, *later], None)
 
 
 @simulated

@@ -1,8 +1,8 @@
 """Record the log's last sequence number in the log's metadata after each restore from a backup.
 
-A backup file of version 1 has a log that is older than its checkpoints, so a singleton's position can be ahead of the
-restored log. New events then reuse the sequence numbers up to that position. The marks show the singleton where those
-events start, even if it starts only after further restores, and even if the clocks of the new servers are behind.
+A stored position can be ahead of the restored log, as in a backup file of version 1. New events then reuse the sequence
+numbers up to that position. The marks show an entity where those events start, even if it starts only after further
+restores, and even if the clocks of the new servers are behind.
 
 The history stream gets marks too. They show the dashboard where the shutdowns of nodes are missing.
 """
@@ -20,15 +20,6 @@ TOLERANCE_S = 1e-5
 def with_mark(metadata: Mapping[str, str], end: int, backup_s: float) -> dict[str, str]:
     """Add a restore that left the log at the sequence number `end`. `backup_s` is the time of the backup's end."""
     return {**metadata, KEY: json.dumps([*restore_marks(metadata), (end, backup_s)][-MAX_MARKS:])}
-
-
-def restored_end(metadata: Mapping[str, str], sequence: int, time_s: float) -> int | None:
-    """Return the log's end after the restore that lost an event, or None if no restore did.
-
-    `sequence` and `time_s` are the sequence number and the storage time of that event.
-    """
-    ends = (end for end, backup_s in restore_marks(metadata) if end < sequence and time_s <= backup_s + TOLERANCE_S)
-    return next(ends, None)
 
 
 def restore_marks(metadata: Mapping[str, str]) -> list[tuple[int, float]]:

@@ -12,12 +12,9 @@ from typing import Literal, NamedTuple, cast, get_args
 from ..._support._storage_defaults import ENTITY_PREFIX
 from ..._support._subjects import Subjects
 from ...errors import StorageFull
+from .._ports._room_gate import WARN_AT
 
-WARN_AT = 1 / 2
-"""A reader is reported when its unfinished events use this much."""
 NEARLY_FULL = 0.8
-RESERVE = 1 / 8
-"""The room that only the events of handlers may use."""
 HOLDER_KEY = "agentbus-held-by"
 """The key of a stream's metadata under which an enroller notes the reader that holds most of the stream."""
 
@@ -34,16 +31,7 @@ CUT_OFF = Marks(1 / 8, 1 / 16)
 """For the streams from which nothing can be removed while an uplink is down. They need their room for that time."""
 
 
-def ceiling(hops: int) -> float:
-    """Return how far an event may fill a stream.
-
-    A handler's event has one hop more than its cause, and so it always has more room. However full the stream is, the
-    handlers at the end of each chain can therefore finish, and make room for the earlier ones.
-    """
-    return 1 - RESERVE / (hops + 1)
-
-
-ReaderKind = Literal["durable name", "entity", "uplink", "log"]
+ReaderKind = Literal["durable name", "singleton", "entity", "uplink", "log"]
 
 
 class Reader(NamedTuple):
@@ -113,6 +101,7 @@ def remedy(realm: str, stream: str, limit: str, reader: Reader | None) -> str:
         first = f"Repair the uplink, check with `{command('doctor')}` at {name} that its log has room"
     remove = {
         "durable name": f"it with `{command(f'durable rm {name}')}`",
+        "singleton": f"it and its state with `Checkpoints.forget({name!r})`",
         "entity": f"it with `agentbus realm change DIR --remove-entity {name}`, or without identities delete its "
         f"state with `nats kv del {realm}_{ENTITY_PREFIX}{name}`",
         "uplink": "the site with `agentbus site rm DIR SITE`",

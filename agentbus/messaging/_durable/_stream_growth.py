@@ -21,10 +21,10 @@ from ...observability._loggers import get_logger
 from ...transports._interface import Transport
 from ...transports._stream_size import StreamSize, StreamSizing, stream_sizing
 from ...transports._stream_specs import StreamLimits, WriteRefused
+from .._ports._room_gate import RESERVE
 from .._sites._site_placement import Placement, outbox_name
 from .._sites._site_streams import content_outbox_name
 from ._durable_streams import content_spec, log_spec
-from ._retention import RESERVE
 
 GROW_AT_BYTES = 32 << 20
 FULL_BYTES = 2 << 30

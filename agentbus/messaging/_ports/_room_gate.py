@@ -21,9 +21,12 @@ from ..._concurrency._tasks import cancel, spawn
 from ...errors import AgentBusError, StorageFull
 from ...transports._interface import Inspecting, StreamState
 from .._bus import Bus
-from .._durable._retention import WARN_AT, ceiling
 
 T = TypeVar("T")
+WARN_AT = 1 / 2
+"""A reader is reported when its unfinished events use this share of a stream."""
+RESERVE = 1 / 8
+"""The share that only the events of handlers may use."""
 OVERHEAD_BYTES = 256
 """An estimate of the bytes that a stored event needs in addition to its payload."""
 PART, MAX_CREDIT = 1 / 4, 1 / 32
@@ -37,6 +40,15 @@ LARGE_S = 300.0
 """A few large events can fill the content stream. A node expects more of them for this long."""
 IN_FLIGHT_S = 1.0
 """An admitted event that the stream still lacks after this long was a duplicate, or has failed."""
+
+
+def ceiling(hops: int) -> float:
+    """Return the share of a stream that an event may fill.
+
+    A handler's event has one hop more than its cause, and so it always has more room. However full the stream is, the
+    handlers at the end of each chain can therefore finish, and make room for the earlier ones.
+    """
+    return 1 - RESERVE / (hops + 1)
 
 
 class RoomMaker(Protocol):

@@ -41,8 +41,7 @@ def broker_view(facts: NetworkFacts, problems: list[Problem], search: str) -> di
         ],
         "more_durables": len(durables[ROWS:]),
         "singletons": [
-            {name: getattr(each, name) for name in ("name", "node", "renewed_s", "saved_s")}
-            for each in broker.singletons[:ROWS]
+            {name: getattr(each, name) for name in ("name", "node", "renewed_s")} for each in broker.singletons[:ROWS]
         ],
         "entities": [
             {

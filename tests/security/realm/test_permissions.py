@@ -63,6 +63,7 @@ def test_every_pattern_is_one_and_none_opens_the_whole_api(layout: Layout) -> No
     assert set(allowed) == set(ROLES)
     administering = {"INFO", "STREAM.LIST", "STREAM.NAMES", "CONSUMER.LIST.*", "CONSUMER.PAUSE.*.*"}
     comparing = {"STREAM.INFO.*", "CONSUMER.CREATE.*.*", "CONSUMER.INFO.*.*"}
+    comparing |= {"STREAM.NAMES", f"CONSUMER.LIST.agentbus_{layout.realm}_log"}  # to find the readers of the log
     administering |= {"STREAM.INFO.*", "STREAM.UPDATE.*", "STREAM.SNAPSHOT.*"}
     for role, each in allowed.items():
         for pattern in each.publish + each.subscribe:
@@ -106,8 +107,13 @@ def test_only_operator_and_enroller_change_streams(layout: Layout) -> None:
         for stream in layout.streams:
             for verb in ("CREATE", "UPDATE"):
                 assert may(each.publish, f"$JS.API.STREAM.{verb}.{stream}") == (role in ("operator", "enroller"))
-            for verb in ("PURGE", "DELETE"):
-                assert may(each.publish, f"$JS.API.STREAM.{verb}.{stream}") == (role == "operator")
+            trims = role == "enroller" and stream.removeprefix(f"agentbus_{layout.realm}_") in (
+                "log",
+                "content",
+                "seen",
+            )
+            assert may(each.publish, f"$JS.API.STREAM.PURGE.{stream}") == (role == "operator" or trims)
+            assert may(each.publish, f"$JS.API.STREAM.DELETE.{stream}") == (role == "operator")
             if role in ("observer", "joiner"):
                 assert not any(stream in pattern for pattern in each.publish + each.subscribe)
             assert not may(each.subscribe, f"$KV.{layout.realm}_x.door")

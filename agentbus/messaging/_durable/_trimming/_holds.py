@@ -60,6 +60,14 @@ class Hold:
         return self.finished[index] if index < len(self.finished) else None
 
 
+class StoredHolds(NamedTuple):
+    """What the agents with positions in buckets need, and the consumers that those positions have replaced."""
+
+    events: list[Hold]
+    markers: list[Hold]
+    replaced: set[str]
+
+
 def spans_between(taken: Iterable[tuple[int, int]], last: int) -> list[Span]:
     """Return the spans from 1 to `last` that touch none of the ranges in `taken`, whose ends are inclusive."""
     spans: list[Span] = []

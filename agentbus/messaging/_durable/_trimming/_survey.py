@@ -68,9 +68,12 @@ class LogSurvey:
         streams = await transport.stream_names()
         self._consumers = await transport.consumer_positions(self._log)
         self._pages = await self._read_pages() if self._seen in streams else []
-        holds = [self._hold_of(name, position) for name, position in self._consumers.items()]
-        events, captured = await upward.entity_holds(transport, realm, streams, self._removed(), outbox or self._log)
-        holds += events
+        stored = await upward.entity_holds(transport, realm, streams, self._removed(), outbox or self._log)
+        pulled = {name.removesuffix("--returned") for name, position in self._consumers.items() if position.pulls}
+        unused = {name for name in stored.replaced if name.removesuffix("--returned") not in pulled}
+        holds = [self._hold_of(name, position) for name, position in self._consumers.items() if name not in unused]
+        holds += stored.events
+        captured = stored.markers
         holds = await find_oldest(transport, self._log, holds, state.last)
         captured += await self._letter_pieces(holds, state, outbox)
         if self._seen in streams:

@@ -12,10 +12,11 @@ from ...._support._subjects import ALL
 from ....errors import StorageFailed
 from ....transports._interface import Inspecting, StreamLimits, StreamState, Transport
 from ....transports._stream_specs import is_missing_stream
+from ..._ports._room_gate import WARN_AT, ceiling
 from ..._sites._site_placement import Placement, outbox_name
 from ..._sites._site_streams import content_outbox_name
 from .._durable_streams import content_spec, log_spec
-from .._retention import CUT_OFF, USUAL, WARN_AT, Holder, Marks, Reader, ceiling, worth_a_warning
+from .._retention import CUT_OFF, USUAL, Holder, Marks, Reader, worth_a_warning
 from ._copies import NewestCopies, copy_holds
 from ._holds import Hold
 from ._payloads import PayloadIndex
