@@ -116,9 +116,9 @@ class DurableEventPort(PortBase):
         stored = None
         try:
             stored = await self._store_admitted(lane, payload, cause, timeout_s, stable_id, chosen, headers)
+            return stored
         finally:
             queue.leave(size, is_stored=stored is not None)
-        return stored
 
     async def _store_admitted(
         self,

@@ -66,7 +66,11 @@ class JournalFeeds:
 
     def follow(self, key: str, wake: Callable[[], None]) -> Subscription:
         """Call `wake` at each notice of a journal, and when the node stops."""
-        subscription = self._bus.transport.subscribe(self._bus.subjects.journal(key), lambda *_: wake())
+
+        def receive(*_: object) -> None:
+            wake()
+
+        subscription = self._bus.transport.subscribe(self._bus.subjects.journal(key), receive)
         self._followers[subscription] = wake
         return subscription
 
