@@ -119,6 +119,8 @@ async def test_no_deleted_state_returns_when_the_server_is_killed(tmp_path, monk
                 return await stored_keys(node) == 31
 
             await poll_until(is_clean, timeout_s=100)
+            # This key would keep the file with the expired markers.
+            await (await Bucket.open(node, "entity-carts")).purge(_compaction.COUNT_KEY)
             await start_new_files()
         server.kill()
         server.start()
