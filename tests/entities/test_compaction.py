@@ -97,6 +97,7 @@ async def test_no_deleted_state_returns_when_the_server_is_killed(tmp_path, monk
     """The deleted states share a file with a live state, and their markers are in a later file."""
     monkeypatch.setattr(_compaction, "MIN_MESSAGES", 1000)
     monkeypatch.setattr(_compaction, "CHECK_S", 0.5)
+    monkeypatch.setattr(_compaction, "FULL_AT", 0.0)  # A pass that has ended early continues without new keys.
     monkeypatch.setattr(_compaction, "FORGOTTEN_S", 1.0)
     monkeypatch.setattr("agentbus.entities._engine.RENEW_S", 0.2)
     monkeypatch.setattr("agentbus.entities._renewals.IDLE_RENEW_S", 0.0)
