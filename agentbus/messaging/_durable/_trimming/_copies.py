@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from typing import cast
 
 from ...._support._subjects import ALL
 from ....errors import StorageFailed
 from ....transports._domains import DomainTransport, StreamLayout
 from ....transports._interface import StreamState, Transport
-from ..._sites._site_placement import Placement, in_domain
+from ..._sites._site_placement import Placement
 from .._retention import Reader
 from ._holds import Hold, Span
 from ._removal import AT_ONCE, for_each, last_before
@@ -34,7 +35,8 @@ async def copy_holds(transport: Transport, place: Placement, copy: str, shared: 
     """
 
     async def hold_of(domain: str) -> Hold:
-        layout = await layout_of(in_domain(transport, domain), copy)
+        # The transport may itself be the view of another place, so even its server's own domain needs a lookup.
+        layout = await layout_of(cast("DomainTransport", transport).in_domain(domain), copy)
         source = None if layout is None else layout.sources.get("" if domain == place.domain else place.domain)
         # A position beyond the end belongs to an outbox that has been replaced by an earlier copy.
         settled = source.copied if source is not None and source.copied <= outbox.last else 0
