@@ -54,6 +54,7 @@ class StreamMonitor:
         self._wanted: dict[str, float] = {}  # the room for which events wait in each stream
         self._crowded_s = -inf  # when a stream was last above its mark
         self._grown_s = -inf
+        self.is_trimming = False
         self._wake = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
@@ -161,7 +162,11 @@ class StreamMonitor:
         if not trimmer.is_due(states, wanted):
             self._wanted = wanted | self._wanted
             return
-        await trimmer.trim(states, wanted)
+        self.is_trimming = True
+        try:
+            await trimmer.trim(states, wanted)
+        finally:
+            self.is_trimming = False
         self._reports.warn(trimmer.holders)
         # A place without a running node stops copying when its log is full, even if nobody reads that log.
         for reader in {each for each in trimmer.largest.values() if each.kind == "uplink"} if place else ():

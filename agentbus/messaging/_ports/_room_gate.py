@@ -52,7 +52,9 @@ def ceiling(hops: int) -> float:
 
 
 class RoomMaker(Protocol):
-    """Enlarges and trims the streams, or leaves that to an enroller."""
+    """Enlarges and trims the streams, or leaves that to an enroller. `is_trimming` is true during a pass."""
+
+    is_trimming: bool
 
     def note_usage(self, stream: str, state: StreamState, wanted: float) -> None:
         """Make room soon if that is needed. `wanted` is the share of the limit for which an event waits, or 0."""
@@ -232,6 +234,8 @@ class RoomGate:
         return 0.0
 
     async def _give_up(self, hops: int, cost: float) -> None:
+        if self._maker.is_trimming:  # A slow pass may still make room.
+            return
         if hops and self._used + cost > 1 - OVERRUN and await self._maker.lend_room(self._stream()):
             self._blocked_s.clear()
             return
