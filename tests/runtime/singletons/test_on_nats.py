@@ -21,6 +21,14 @@ def server(tmp_path):
     server.stop()
 
 
+async def committed(node, count):
+    """A read sees only the committed state, which follows the agent's attributes."""
+    async with asyncio.timeout(10):
+        while len(numbers := (await booked(node)).numbers) < count:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+    return list(numbers)
+
+
 @pytest.mark.slow
 async def test_standby_continues_after_a_stop_and_after_a_crash(server):
     tills = [Till() for _ in range(3)]
@@ -34,7 +42,7 @@ async def test_standby_continues_after_a_stop_and_after_a_crash(server):
             await second.abort()
             await pay(rider, range(600, 700))
             await until(lambda: len(tills[2].numbers) >= 700)
-            assert list((await booked(rider)).numbers) == list(range(700))
+            assert await committed(rider, 700) == list(range(700))
 
 
 async def test_discovery_shows_the_holder_and_the_standby(server):
@@ -60,7 +68,7 @@ async def test_new_singleton_continues_from_the_position_of_the_plain_agent(serv
             await until(lambda: len(plain.numbers) == 5)
         async with Node(server.url, agents=[singleton]):
             await until(lambda: len(singleton.numbers) >= 20)
-            assert list((await booked(rider)).numbers) == list(range(20))
+            assert await committed(rider, 20) == list(range(20))
 
 
 @pytest.mark.parametrize("size", [900_000, 1_500_000])
