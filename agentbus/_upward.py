@@ -31,6 +31,7 @@ _EXPORTS = {
     "agentbus.entities._changed_events": ("warn_of_changed_event",),
     "agentbus.entities._singletons._definition": ("give_one_key",),
     "agentbus.entities._singletons._checkpoint_runner": ("CheckpointRunner",),
+    "agentbus.entities._singletons._stored_state": ("StoredState",),
     "agentbus.healing._settings": ("Healing",),
     "agentbus.monitoring._tracing": ("spans",),
     "agentbus.security._environment_identity": ("identity_source",),
@@ -74,6 +75,7 @@ if TYPE_CHECKING:
     from .entities._changed_events import warn_of_changed_event as warn_of_changed_event
     from .entities._singletons._checkpoint_runner import CheckpointRunner as CheckpointRunner
     from .entities._singletons._definition import give_one_key as give_one_key
+    from .entities._singletons._stored_state import StoredState as StoredState
     from .healing._settings import Healing as Healing
     from .monitoring._tracing import spans as spans
     from .security._environment_identity import identity_source as identity_source

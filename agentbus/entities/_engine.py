@@ -115,7 +115,7 @@ class PartitionEngine(ABC):
             self._commit_ended,
             self._has_stepped_back,
             self.transactions.prepare_commit,
-            self.types.record_uses,
+            self.transactions.before_commit,
         )
         self.scheduler = Scheduler(host, store, decoder, pages, held, self.transactions, requests, self._progressed)
         self._intake = LogIntake(

@@ -9,7 +9,7 @@ find the same keys in the same bytes, and verify the event before it has any eff
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache, lru_cache
 from urllib.parse import quote, unquote
@@ -27,7 +27,8 @@ from ..messaging._sites._site_streams import ContentPending
 from ..runtime._durable._durable_consumer import OPERATOR, ReturnedJob
 from ..transports._interface import Headers, Job, Opened, StoredMessage
 from ..transports._stream_specs import MESSAGE_ID
-from ._model import MAX_KEY_BYTES, NO_KEY, partition_of
+from ._former_handlers import CONSUMERS_HEADER, FormerHandler, letter_consumers
+from ._model import MAX_KEY_BYTES, NO_KEY, ONE_KEY, partition_of
 from ._targets import CACHED_SUBJECTS, EventTarget, EventTargets
 from ._workers import KeyedEventWorker, RemovedMethod, reminder_consumer
 
@@ -75,6 +76,8 @@ class LogEvent:
         key_error: Why the handlers under `NO_KEY` have no key.
         opened, page: The signature of `stored`, and its page of replay windows.
         returned: Whether the event is a dead letter that keeps its `letter_headers` if it fails again.
+        former: The handlers that may have begun the event, by the methods that have taken their places.
+        consumers: If only the successors of some former handlers receive the event, the consumers of those handlers.
     """
 
     stored: StoredMessage
@@ -89,6 +92,8 @@ class LogEvent:
     opened: Opened | None = None
     page: str = ""
     returned: bool = False
+    former: Mapping[KeyedEventWorker, FormerHandler] | None = None
+    consumers: Collection[str] = ()
 
 
 class EventDecoder:
@@ -121,6 +126,8 @@ class EventDecoder:
             self._targets.owner_of_letter(stored.subject.rpartition(".")[2], stored) if kind == RETURNED else None
         )
         targets = () if returned else self._targets.of_event(kind, stored.subject, stored)
+        if targets and self._targets.former is not None:
+            targets = self._continue_former(event, targets)
         if not targets and not returned:
             return event
         # The content of a retried letter or a large event may have to be fetched, which needs a verified message.
@@ -161,11 +168,36 @@ class EventDecoder:
             _find_keys(event, inbound, targets)
         return event
 
+    def _continue_former(self, event: LogEvent, targets: Sequence[EventTarget]) -> Sequence[EventTarget]:
+        """Return the targets that have yet to handle an event, and note what their predecessors have left."""
+        former = self._targets.former
+        assert former is not None
+        consumers = ()
+        if event.returned:
+            consumers = letter_consumers(event.job.headers, event.stored.subject, KEY_HEADER)
+        elif event.time_s > former.until_s:
+            return targets
+        handlers = former.predecessors(event.job.subject, [each.worker for each in targets])
+        if event.returned:
+            owners = [each for each in targets if (one := handlers.get(each.worker)) and one.consumer in consumers]
+            remaining = owners or targets
+        else:
+            remaining = [each for each in targets if not former.has_handled(handlers.get(each.worker), event.stored)]
+        workers = {each.worker for each in remaining}
+        if len(remaining) < len(targets):
+            event.consumers = sorted({one.consumer for worker, one in handlers.items() if worker in workers})
+        if workers <= handlers.keys() and all(handlers[each].seed_of(event.job) for each in workers):
+            event.former = handlers
+        return remaining
+
     def _route_letter(self, event: LogEvent, inbound: Inbound, worker: KeyedEventWorker) -> None:
         # The handlers with the same key were rolled back together, so they run again together.
         targets = (
             () if worker.is_reminder else self._targets.of_event(inbound.frame.type, inbound.subject, event.stored)
         )
+        former = self._targets.former
+        if targets and former is not None:
+            targets = self._continue_former(event, targets)
         if targets:
             worker = targets[0].worker
         if not isinstance(worker, RemovedMethod):
@@ -174,6 +206,8 @@ class EventDecoder:
             return
         # Retrying has dropped the letter, so it must be stored again. A letter without a key is an ordinary agent's.
         key = (event.job.headers or {}).get(KEY_HEADER)
+        if former is not None and former.has_consumer(event.stored.subject.rpartition(".")[2]):
+            key = ONE_KEY
         own = f"{self._name}--{type_token(inbound.frame.type)}", reminder_consumer(self._name, inbound.frame.type)
         if key is not None and worker.consumer in own:
             usable = key != _quoted(NO_KEY) and len(unquote(key).encode()) <= MAX_KEY_BYTES
@@ -232,10 +266,11 @@ def _quoted(key: str) -> str:
 
 def letter_headers(key: str, event: LogEvent | None) -> dict[str, str]:
     """Return the headers by which a retried dead letter reaches only the key that has failed."""
-    if event is not None and event.returned:
+    consumers = {CONSUMERS_HEADER: ",".join(event.consumers)} if event and event.consumers else {}
+    if event is not None and event.returned and not consumers:
         return {}
     others = [_quoted(each) for each in event.targets if each != key] if event else []
-    return {KEY_HEADER: _quoted(key), OTHER_KEYS_HEADER: ",".join(others)}
+    return {KEY_HEADER: _quoted(key), OTHER_KEYS_HEADER: ",".join(others), **consumers}
 
 
 def _select_returned_key(event: LogEvent) -> None:

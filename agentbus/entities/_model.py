@@ -169,7 +169,8 @@ class Receipt:
 
     Attributes:
         digest: The result of `receipt_digest`.
-        content: A hash of a request whose `digest` does not cover its content, or the time of a cutoff.
+        content: A hash of a request whose `digest` does not cover its content, the time of a cutoff, or the
+            `delivery_mark` of a checkpointed agent's event.
         reply: The serialized reply to a request, which is a `Failure` if the request has `failed`.
         parts: The number of separate entries that hold a large reply, whose hash is then in `reply`.
         size: An upper bound of the serialized size.

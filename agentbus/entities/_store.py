@@ -68,6 +68,7 @@ class EntityStore:
 
     Attributes:
         bucket_name: The name of the bucket, without the realm.
+        bucket, whole_bucket: The agent's keys, and all keys of a shared bucket.
         errors: The last error of each activity that is failing.
         full_s: The loop time at which the bucket last refused a write because it was full.
         no_room_s: The loop time at which the result of a handler last found no room outside the reserve.
@@ -83,6 +84,7 @@ class EntityStore:
         name = f"{self._bus.subjects.realm}_{self.bucket_name}"
         prefix = one_key_prefix(host.name) if shared_bucket else ""
         self.bucket = BucketStream(self.transport, name, STORAGE_S, partial(secrets.token_hex, 8), prefix)
+        self.whole_bucket = BucketStream(self.transport, name, STORAGE_S, self.bucket.new_id)
         self.entries = EntryReader(self.read, CACHED_CHUNK_BYTES)
         self._initial_bytes = 0  # the default size of a bucket that this node may enlarge
         self._marker_stream = ""

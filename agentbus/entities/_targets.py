@@ -13,6 +13,7 @@ from ..messaging._encoding._inbound_message import Inbound
 from ..messaging._encoding._serialization import full_name
 from ..transports._interface import StoredMessage
 from ._codec import EntityCutover, EntityMethod, EntityTypes
+from ._former_handlers import FormerHandlers
 from ._model import NO_KEY
 from ._releases._cutovers import cutover_after, predecessors
 from ._releases._declaration import EntityRelease
@@ -41,6 +42,7 @@ class EventTargets:
     Attributes:
         filters: The subjects to follow. They cover whole types, because filters must not overlap. `follow` changes the
             list in place. It gains a type only while the copy lacks that type, and so holds no partition.
+        former: The progress of an agent with one key from before its first transaction, if there is any.
     """
 
     def __init__(self, host: AgentView, workers: Sequence[KeyedEventWorker], release: EntityRelease) -> None:
@@ -57,12 +59,15 @@ class EventTargets:
         self._cutovers: list[EntityCutover] = []
         self._last_cutover = 0
         self._kept: list[EntityMethod] = []
+        self.former: FormerHandlers | None = None
         self.has_events = bool(self._by_type)
         self.filters: list[str] = []
         self.follow(EntityTypes())
 
     def follow(self, record: EntityTypes) -> None:
         """Adopt a new record."""
+        if record.former != (self.former.stored if self.former else b""):
+            self.former = FormerHandlers(self._host, record.former) if record.former else None
         self._cutovers = list(record.cutovers)
         self._last_cutover = max((each.sequence for each in record.cutovers), default=0)
         self._kept = [each for each in record.methods if each.kept]
@@ -122,6 +127,8 @@ class EventTargets:
     def owner_of_letter(self, consumer: str, stored: StoredMessage) -> KeyedEventWorker | None:
         """Return the method for a retried dead letter, a stand-in if it may be a removed method's, or else None."""
         cutover = self._cutover(stored)
+        if self.former is not None and not (consumer := self.former.receiver_of_letter(consumer, stored)):
+            return None
         if not consumer.startswith(f"{self._host.name}--") or (cutover and cutover.letters_handled):
             return None
         return self._by_consumer.get(consumer) or self.removed(consumer)

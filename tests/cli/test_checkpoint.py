@@ -5,8 +5,8 @@ import pytest
 from agentbus import Context, Node, on
 from bench._harness.nats_server import NatsServer
 from bench._harness.waiting import until
+from tests.entities.singletons.test_upgrades import release
 from tests.runtime.singletons.journal import Journal, alternate
-from tests.runtime.singletons.test_upgrades import release
 from tests.runtime.singletons.till import Booked, Fare, PlainTill, Till, booked, pay
 
 from .commands import agentbus
@@ -55,12 +55,12 @@ async def test_restore_repeats_the_later_events_and_can_be_undone(node):
     assert first not in (await checkpoint(node, "ls", "till")).objects
 
 
-@pytest.mark.parametrize(("base", "reason"), [(Journal, "has dropped"), (PlainTill, "not a singleton")])
-async def test_restore_needs_force_if_the_events_cannot_be_repeated(node, base, reason):
+@pytest.mark.parametrize("base", [Journal, PlainTill])
+async def test_restore_needs_force_if_the_events_cannot_be_repeated(node, base):
     await upgrade(node, base)
-    await node.transport.purge(node.streams.log, "default.log.>")
+    await node.transport.purge(node.streams.log, "default.>")
     refused = await checkpoint(node, "restore", "till", "v1")
-    assert (refused.status, reason in refused.err, "--force" in refused.err) == (1, True, True)
+    assert (refused.status, "has dropped" in refused.err, "--force" in refused.err) == (1, True, True)
     assert (await checkpoint(node, "ls", "till")).objects[0]["version"] == 2
     assert (await checkpoint(node, "restore", "till", "v1", "--force")).status == 0
     await node.add(base(), name="till")
@@ -106,7 +106,7 @@ async def test_events_that_were_dropped_before_a_rare_or_an_added_type_need_no_f
 
 
 async def test_restore_without_room_changes_nothing(node):
-    members = {"snapshot": lambda _: bytes(100_000), "restore": lambda *_: None, "checkpoint_bucket_bytes": 450_000}
+    members = {"snapshot": lambda _: bytes(100_000), "restore": lambda *_: None, "checkpoint_bucket_bytes": 380_000}
     for version in (1, 2):
         await node.add(release(PlainTill, version, **members)(), name="till")
         await node.remove("till")

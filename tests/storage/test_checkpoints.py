@@ -9,7 +9,6 @@ from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Context, on_start, rpc
 from agentbus.errors import (
-    AgentStopped,
     CheckpointInvalid,
     ConfigurationError,
     Conflict,
@@ -207,17 +206,16 @@ def test_an_agent_goes_on_from_its_checkpoint_elsewhere_and_here() -> None:
         await sim.node("a", agents=[Counter()])
         for _ in range(5):
             await ask("add")
-        await sim.sleep(3.5)  # saved
         assert await ask("add") == 6
-        sim.crash("a")  # the sixth is lost with it
+        sim.crash("a")
         await sim.node("b", agents=[Counter()])
-        assert await ask("look") == 5
+        assert await ask("look") == 6
         await ask("add")
-        await sim.stop("b")  # saved at the end
+        await sim.stop("b")
         c = Counter()
         await sim.node("c", agents=[c])
-        assert await ask("look") == 6
-        assert c.before == 6
+        assert await ask("look") == 7
+        assert c.before == 7
 
     Simulation(seed=3).run(scenario)
 
@@ -252,7 +250,7 @@ def test_a_new_release_takes_an_older_state_over_or_drops_it(release: type[Count
         old.count = 3
         await sim.node("a", agents={"counter": old})
         await sim.stop("a")
-        with pytest.raises(AgentStopped, match=r"write upgrade_checkpoint\(self, state, version\)"):
+        with pytest.raises(ConfigurationError, match=r"Write upgrade_checkpoint\(self, state, version\)"):
             await sim.node("b", agents={"counter": TextCounter()})
         for node, before in (("c", count), ("d", count + 1)):
             new = release()

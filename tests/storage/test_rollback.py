@@ -37,7 +37,7 @@ async def test_a_rollback_names_the_method_that_converts_or_drops_the_state(url,
     async with Node(url) as node:
         await node.add(LaterDiary(b"RAIN"), name="diary")
         await node.remove("diary")
-        with pytest.raises(AgentBusError, match=r"write downgrade_checkpoint\(self, state, version\)"):
+        with pytest.raises(AgentBusError, match=r"Write downgrade_checkpoint\(self, state, version\)"):
             await node.add(Diary(), name="diary")
         diary = RolledBack()
         await node.add(diary, name="diary")

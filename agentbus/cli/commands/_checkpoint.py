@@ -2,7 +2,7 @@
 
 'ls' shows when each checkpoint was saved or kept.
 
-Before 'restore', stop all copies of the agent, including standbys. The replaced checkpoint is kept. A singleton then
+Before 'restore', stop all copies of the agent, including standbys. The replaced checkpoint is kept. The agent then
 replays the durable events since the restored checkpoint, but other changes are lost.
 See docs/guides/changing-entities.md.
 
@@ -18,9 +18,9 @@ from datetime import UTC, datetime
 
 from agentbus._inspection._discovery import Census, read_services
 from agentbus._support._subjects import check_name
+from agentbus.entities._singletons._restoring import Rollback
 from agentbus.errors import AgentNotFound, Conflict, Refused, StorageFull, Unauthorized
 from agentbus.storage import Bucket
-from agentbus.storage.checkpoints._rollback import Rollback
 from agentbus.transports._domains import DomainTransport
 
 from .._broker_connection import a_node, linked
@@ -116,7 +116,7 @@ async def _list(arguments: Namespace) -> None:
 
 
 async def _check_stopped(arguments: Namespace, site: str) -> None:
-    """A copy that does not answer is fenced by the restore, and cannot save again."""
+    """A copy that does not answer loses its partition in the restore, and continues from the restored state."""
     async with linked(arguments.url, arguments.realm, arguments.identity) as link:
         replies = await link.collect("$SRV.INFO", timeout_s=DISCOVERY_S, census=Census(), required=True)
     nodes = {

@@ -17,7 +17,6 @@ from ...storage._declarations import (
     History,
     Reader,
     Refusal,
-    compare,
     decode_history,
     encode_history,
     with_started,
@@ -143,8 +142,9 @@ class EntityRelease:
 
     def refusal(self, record: EntityTypes, settled: int) -> Refusal | None:
         """Return why this release must not use the stored state, or None. `settled` is a `settled_position`."""
-        if refusal := compare(self._history(record), self._declaration, upgrades=bool(self.upgrade)).refusal:
-            return refusal
+        stored = next((each.version for each in self._history(record)[-1:]), self.version)
+        if stored > self.version or (stored < self.version and not self.upgrade):
+            return self._other_version(stored)
         if self.version > (first := self.first_version(record)) and not self.upgrade:
             return Refusal(f"unused keys may still have a state of version {first}", "Keep the method upgrade_state.")
         if found := [refusal for field, refusal in self._differences(record) if not field.inherited]:
@@ -154,6 +154,19 @@ class EntityRelease:
                 "and upgrade_state(self, state, version).",
             )
         return next(self._key_refusals(record, settled), None)
+
+    def _other_version(self, stored: int) -> Refusal:
+        cause = f"the stored state is of version {stored}, and the class has state_version = {self.version}"
+        if stored < self.version:
+            return Refusal(
+                cause, "Write upgrade_state(self, state, version), which returns the state in its new format."
+            )
+        return Refusal(
+            cause,
+            f"Run a release with state_version = {stored}. To return to the earlier format, set state_version = "
+            f"{stored + 1}, and convert the state back in upgrade_state. Unused keys may still have any earlier "
+            "version, so upgrade_state must check its `version` argument and handle each of them.",
+        )
 
     def warnings(self, record: EntityTypes) -> list[Refusal]:
         """Return the differences from fields that were stored without a history, which may be a rollback."""

@@ -19,9 +19,10 @@ from ...messaging._durable._reader_records import ReaderRecord, ReaderRecords
 from ...messaging._encoding._serialization import full_name
 from ...storage._declarations import Refusal
 from ...storage._pending_write import REFUSALS
+from ...storage.leases._leader_election import BUCKET
 from ...transports._current_reads import read_current
-from .._codec import EntityCutover, EntityMethod, EntityPartition, EntityTypes
-from .._model import TYPES_KEY, bucket_name
+from .._codec import AgentSnapshot, EntityCutover, EntityMethod, EntityPartition, EntityTypes
+from .._model import TYPES_KEY, bucket_name, one_key_prefix
 from .._store import EntityStore
 from .._type_entries import is_event, patterns_of, type_of
 from ._declaration import EntityRelease
@@ -54,6 +55,8 @@ class EarlierReaders:
 
     async def first_cutovers(self) -> list[EntityCutover] | Refusal:
         """Return the cutovers with which a new entity starts."""
+        if refusal := await self._singleton_state():
+            return refusal
         choice = self._release.start_from
         if choice == "oldest" or not self._types:
             return []
@@ -161,6 +164,16 @@ class EarlierReaders:
         ]
 
     # -- other entities --------------------------------------------------------------------------------------------
+
+    async def _singleton_state(self) -> Refusal | None:
+        key = one_key_prefix(self._host.name) + TYPES_KEY
+        stored = b"" if self._store.bucket_name == BUCKET else await bucket_value(self._store, BUCKET, key)
+        if EntityTypes.FromString(stored).state in ("", full_name(AgentSnapshot)):
+            return None
+        return Refusal(
+            "a singleton entity has stored its state under that name, and an entity with keys cannot use that state",
+            "Keep `singleton = True`. To start with empty states, give the entity another name.",
+        )
 
     async def _renamed_entity(self) -> Refusal | None:
         similar = self._similar_in_records() if self._records.enabled else self._similar_in_buckets()

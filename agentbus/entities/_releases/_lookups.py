@@ -41,6 +41,11 @@ async def bucket_value(store: EntityStore, bucket: str, key: str) -> bytes:
     return stored.body if stored else b""
 
 
+def durable_key(consumer: str) -> str:
+    """Return the key under which a checkpointed agent records a durable name of its first release."""
+    return f"reads.{consumer}"
+
+
 async def is_active(host: AgentView, agent: str) -> bool:
     """Return whether an agent runs, or starts on this node. Copies of the starting entity do not count."""
     if agent != host.name and agent in host.port.bus.shared(HistoryWriter).agents:

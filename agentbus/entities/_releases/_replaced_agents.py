@@ -1,6 +1,7 @@
 """Finds the positions of the durable handlers that a new entity replaces.
 
-The checkpoint of an agent lists its handlers. For other agents, `durable_owners` supplies the durable names.
+The records of a checkpointed agent list its handlers, and so does a checkpoint that it has not imported yet. For other
+agents, `durable_owners` supplies the durable names.
 """
 
 from __future__ import annotations
@@ -10,20 +11,26 @@ import sys
 from collections import defaultdict
 from collections.abc import Collection
 from contextlib import suppress
+from itertools import product
 from typing import NamedTuple, cast
 
+from ..._support._subjects import type_token
 from ...agents._agent_and_node_views import AgentView
 from ...errors import CheckpointInvalid, Unauthorized
 from ...messaging._encoding._serialization import full_name
-from ...runtime._singletons._stream_position import StreamPosition, position_of
 from ...storage._declarations import Reader
-from ...storage.checkpoints._codec import Head, read_head
-from ...storage.checkpoints._succession import history_of
+from ...storage.checkpoints._codec import Head, decode_position, read_head
+from ...storage.checkpoints._positions import StreamPosition, position_of
 from ...storage.leases._leader_election import BUCKET
 from ...transports._interface import Inspecting
 from ...transports._stream_specs import DetailedPosition, NoConsumer
+from ...wire.v1.checkpoints_pb2 import FormerProgress
+from .._codec import EntityPartition, EntityTypes
+from .._model import ONE_KEY, TYPES_KEY, one_key_prefix, partition_of, record_key
 from .._store import EntityStore
-from ._lookups import bucket_value, is_active
+from .._type_entries import patterns_of, type_of
+from ._cutovers import settled_position
+from ._lookups import bucket_value, durable_key, is_active
 
 _NAME = re.compile(r"[\w-]+", re.ASCII)
 
@@ -59,24 +66,71 @@ class ReplacedAgents:
     async def handlers(self, chosen: str) -> list[ReplacedHandler]:
         """Return the handlers of the agent with the entity's name, and of the agents with the durable name `chosen`."""
         found: dict[tuple[str, tuple[str, ...]], ReplacedHandler] = {}
-        for agent in filter(_NAME.fullmatch, sorted({self._host.name, *self._owners[chosen]})):
-            head = await self._checkpoint(agent)
-            for reader in self._readers(agent, head, chosen or self._host.name):
-                handler = await self._position(agent, head, reader)
-                if handler and (handler.durable == chosen or not await self._stays(handler)):
+        agents = {self._host.name, chosen, *self._owners[chosen], *await self._readers_of(chosen)}
+        for agent in filter(_NAME.fullmatch, sorted(agents)):
+            for handler in await self._handlers_of(agent, chosen):
+                if handler.durable == chosen or not await self._stays(handler):
                     key = handler.durable, handler.filters
                     found[key] = max(handler, found.get(key, handler))
         return list(found.values())
 
+    async def _readers_of(self, durable: str) -> list[str]:
+        """Return the checkpointed agents whose first releases had a durable name."""
+        if not _NAME.fullmatch(durable):
+            return []
+        keys = [
+            one_key_prefix(agent) + durable_key(f"{durable}--{type_token(kind)}")
+            for agent, kind in product(("*", self._host.name), self._types)
+        ]
+        return [(await bucket_value(self._store, BUCKET, key)).decode(errors="replace") for key in keys]
+
+    async def _handlers_of(self, agent: str, chosen: str) -> list[ReplacedHandler]:
+        types, partition = await self._records(agent)
+        if types.state:
+            return await self._methods(agent, chosen, types, partition)
+        head = await self._checkpoint(agent)
+        found = [await self._position(agent, head, each) for each in self._readers(agent, head, chosen or agent)]
+        return [each for each in found if each]
+
+    async def _records(self, agent: str) -> tuple[EntityTypes, EntityPartition]:
+        prefix = one_key_prefix(agent)
+        types = await bucket_value(self._store, BUCKET, prefix + TYPES_KEY)
+        partition = await bucket_value(self._store, BUCKET, prefix + record_key(partition_of(ONE_KEY)))
+        return EntityTypes.FromString(types), EntityPartition.FromString(partition)
+
+    async def _methods(
+        self, agent: str, chosen: str, types: EntityTypes, partition: EntityPartition
+    ) -> list[ReplacedHandler]:
+        """Return the methods of an agent with one key. They share one position, for which any of their names stands."""
+        former = FormerProgress.FromString(types.former)
+        positions = {each.entry: decode_position(each.events) for each in former.handlers}
+        is_chosen = agent in {*self._owners[chosen], *await self._readers_of(chosen)}
+        settled = settled_position([partition])
+        begun = max((key.attempted for key in partition.open if key.attempts), default=0)
+        running = await is_active(self._host, agent)
+        handlers: list[ReplacedHandler] = []
+        for method in (each for each in types.methods if type_of(each.entry) in self._types):
+            filters = patterns_of(method.entry, self._subjects)
+            handler = ReplacedHandler(chosen if is_chosen else agent, type_of(method.entry), filters, settled, settled)
+            if (position := positions.get(method.entry)) and position.after > settled:
+                handler = _at(handler, position)
+            # If the last holder has crashed, it may have started any event after the committed position.
+            last_begun = sys.maxsize if partition.holder else max(begun, handler.begun)
+            handlers.append(handler._replace(running=running, begun=last_begun))
+        return handlers
+
     async def handled_letters(self) -> int:
         """Return the position in the retried dead letters. An entity receives only the letters under its own name."""
         name = self._host.name
+        types, partition = await self._records(name)
+        if types.state:
+            return settled_position([partition])
         head = await self._checkpoint(name)
         found = [await self._position(name, head, Reader(kind, durable=name), "--returned") for kind in self._types]
         return max((each.settled for each in found if each), default=0)
 
     def _readers(self, agent: str, head: Head | None, durable: str) -> list[Reader]:
-        declared = history_of(head)[-1].readers if head else ()
+        declared = head.readers if head else ()
         names = {durable, *(name for name, agents in self._owners.items() if agent in agents and not declared)}
         undeclared = filter(_NAME.fullmatch, sorted(names - {each.durable for each in declared}))
         return [
@@ -107,7 +161,7 @@ class ReplacedAgents:
         consumer = reader.consumer + suffix
         handler = ReplacedHandler(reader.durable, reader.type, self._subjects.durables(reader.type, reader.topic))
         if head and head.progress and (saved := position_of(head.progress.positions, consumer, handler.filters)):
-            is_declared = reader in history_of(head)[-1].readers
+            is_declared = reader in head.readers
             running = is_declared and await is_active(self._host, agent)
             retried = max((sequence for sequence, attempt in saved.open.items() if attempt > 1), default=0)
             # If the last holder ended without saving, it may have started any event after the saved position.

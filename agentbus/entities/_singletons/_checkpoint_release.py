@@ -18,7 +18,7 @@ from .._releases._declaration import EntityRelease
 from .._workers import KeyedEventWorker
 
 
-def checkpoint_release(agent: CheckpointedAgent, workers: Sequence[KeyedEventWorker]) -> EntityRelease:
+def checkpoint_release(workers: Sequence[KeyedEventWorker]) -> EntityRelease:
     """Return the declaration of a checkpointed agent."""
     return EntityRelease(
         state=AgentSnapshot,

@@ -21,7 +21,8 @@ from ...agents._handler_context import Context
 from ...agents._middleware import Handler
 from ...errors import ConfigurationError
 from ...runtime._behaviors._start_gate import StartGate
-from ...storage.checkpoints._checkpointed_agent import CheckpointedAgent
+from ...storage._pending_write import REFUSALS
+from ...storage.checkpoints._checkpointed_agent import CheckpointedAgent, open_checkpoint_bucket
 from .._engine import MakeTransactions
 from .._machine import Lane
 from .._model import ONE_KEY
@@ -32,6 +33,7 @@ from .._workers import KeyedRequestWorker, event_workers
 from ._checkpoint_release import checkpoint_release, converted_state, trial_refusal, version_refusal
 from ._committed_state import CommittedState
 from ._live_state import LiveState
+from ._restoring import keep_state
 from ._runner import SingletonEntityRunner
 from ._service import SingletonService
 from ._snapshot_transactions import SnapshotTransaction, SnapshotTransactions
@@ -62,7 +64,7 @@ class CheckpointRunner(SingletonEntityRunner):
         return self.service.transactions
 
     def _release(self) -> EntityRelease:
-        return checkpoint_release(self._agent, event_workers(self))
+        return checkpoint_release(event_workers(self))
 
     def _make_transactions(self) -> MakeTransactions:
         return SnapshotTransactions
@@ -72,11 +74,9 @@ class CheckpointRunner(SingletonEntityRunner):
         await store.open(self._agent.checkpoint_bucket_bytes, self._agent.checkpoint_replicas)
         return store
 
-    async def _check_state(self, service: SingletonService, *, has_lease: bool) -> None:
-        await super()._check_state(service, has_lease=has_lease)
-        version = await service.store.entries.version_of(ONE_KEY)
+    async def _check_version(self, service: SingletonService, version: int, *, may_try: bool) -> None:
         service.types.refuse(version_refusal(self._agent, version))
-        if not has_lease and version not in (0, self._agent.checkpoint_version):
+        if may_try and version not in (0, self._agent.checkpoint_version):
             service.types.refuse(trial_refusal(self._agent, await service.store.entries.read(ONE_KEY)))
 
     # -- the instance ----------------------------------------------------------------------------------------------
@@ -108,6 +108,8 @@ class CheckpointRunner(SingletonEntityRunner):
         )
         self._is_converted = entry.version not in (0, self._agent.checkpoint_version) and not self._has_started
         self._is_restored = True
+        if entry.version not in (0, self._agent.checkpoint_version):
+            self._transactions.keep_replaced_state = self._keep_replaced_state
         if state is not None:
             self.log.info("checkpoint restored", size=len(state))
         elif entry.size:
@@ -150,6 +152,20 @@ class CheckpointRunner(SingletonEntityRunner):
         self._forget_instance()
 
     # -- a converted state -----------------------------------------------------------------------------------------
+
+    async def _keep_replaced_state(self) -> None:
+        """Keep the state of the other version, if the next commit may replace it."""
+        entry = self._lane.entry
+        assert entry is not None
+        if entry.version != self._agent.checkpoint_version:
+            return
+
+        async def keep() -> None:
+            await keep_state(self, await open_checkpoint_bucket(self._agent, self.port.bus), entry.size)
+
+        transactions = self._transactions
+        await transactions.persist(keep, REFUSALS)
+        transactions.keep_replaced_state = None
 
     async def _open_gate_if_needed(self) -> None:
         until_s = self.port.bus.loop.time() + SLOW_START_S

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from typing import Any, NoReturn
 
 from google.protobuf.message import Message
 
+from ...agents._attempts import innermost
 from ...agents._handler_context import Context
-from ...messaging._encoding._serialization import Cause
+from ...messaging._encoding._idempotency import chosen_id, scoped_event_id
+from ...messaging._encoding._serialization import Cause, full_name, serialize
 from .._context import EntityContext
 
 
@@ -20,6 +23,29 @@ class SingletonContext(EntityContext[Any]):
         """See `Context.caught_up`. Only a read-only request can start before the earlier events have been handled."""
         if self._transaction.closed or self._transaction.is_read:
             await super().caught_up()
+
+    async def publish(self, message: Message, **options: Any) -> None:
+        """See `EntityContext.publish`."""
+        if options.get("durable") and (was_published := self._changes.was_published) is not None:
+            await self._publish_again(message, options, was_published)
+        else:
+            await super().publish(message, **options)
+
+    async def _publish_again(
+        self, message: Message, options: dict[str, Any], was_published: Callable[[str, bytes], Awaitable[bool]]
+    ) -> None:
+        """Publish as the handler did that has begun this work, so that receivers recognize a repeated event."""
+        subject = self._host.port.bus.subjects.durable(full_name(message), options.get("topic", ""))
+        payload = serialize(message, True)
+        ids = innermost(self._transaction.ids)
+        if (name := options.get("id")) is None:
+            stable_id = ids.fork().event_id(self._step_path(), subject, payload)
+        else:
+            stable_id = scoped_event_id(chosen_id(name, subject), payload, self._caller_scope())
+        if not await was_published(subject, stable_id):
+            await Context.publish(self, message, **options)
+        elif name is None:
+            ids.event_id(self._step_path(), subject, payload)  # An equal event after this one has the next id.
 
     def _cause(self) -> tuple[int, Cause | str]:
         return (0, Cause(trace=self._trace)) if self._inbound is None else super()._cause()

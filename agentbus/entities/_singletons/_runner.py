@@ -6,12 +6,14 @@ term, as losing the lease does.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, cast
 
 from google.protobuf.message import Message
 
 from ..._support._storage_defaults import is_default
+from ...agents._agent import has_checkpoints, is_singleton
 from ...agents._behavior_specs import EverySpec, OnSpec, RpcSpec
 from ...agents._handler_context import Context
 from ...agents._middleware import Handler
@@ -28,6 +30,7 @@ from ...storage.leases._leader_election import BUCKET, BUCKET_BYTES
 from .._engine import MakeTransactions
 from .._keyed_runner import KeyedRunner
 from .._machine import Lane
+from .._model import ONE_KEY
 from .._release_options import release_of
 from .._releases._declaration import EntityRelease
 from .._store import EntityStore
@@ -35,8 +38,17 @@ from .._transactions import Transactions
 from .._undoing import rolling_back
 from .._workers import KeyedRequest, event_workers
 from ._context import SingletonContext
+from ._import import CheckpointImport
+from ._other_states import (
+    keyed_entity_marker,
+    keyed_entity_refusal,
+    other_bucket_refusal,
+    other_kind_refusal,
+    shared_name_refusal,
+)
 from ._service import SingletonService
 from ._standby import StandbyRelease
+from ._stored_state import AgentRecords, StoredState
 from ._timers import TimerTurns
 
 
@@ -69,7 +81,40 @@ class SingletonEntityRunner(KeyedRunner[SingletonService], SingletonRunner):
 
     async def _check_state(self, service: SingletonService, *, has_lease: bool) -> None:
         """Raise `ReleaseRefused` unless this release can continue with what is stored."""
+        store = service.store
+        state = StoredState(store.whole_bucket, self.name)
+        records, marker = await asyncio.gather(state.records(), keyed_entity_marker(self, store))
+        if records.has_run or not has_lease:
+            version = await self._stored_version(store, records)
+            saved = None
+        else:
+            saved = await state.from_slots(records)
+            version = saved.head.version if saved else 0
+        service.types.refuse(await keyed_entity_refusal(self, store, records, marker, version))
+        service.types.refuse(other_kind_refusal(self, self._release(), records, version))
+        if not records.has_run:
+            service.types.refuse(await other_bucket_refusal(self, store))
+        await self._check_version(service, version, may_try=records.has_run and not has_lease)
+        if has_lease and not records.has_run and (saved or has_checkpoints(self.agent)):
+            if not is_singleton(self.agent):
+                service.types.refuse(await shared_name_refusal(self, store))
+            await CheckpointImport(self, store, records, saved).run(state)
+            records = await state.records()
         await service.types.check()
+        if has_lease:
+            await state.clear_slots(records)
+
+    async def _stored_version(self, store: EntityStore, records: AgentRecords) -> int:
+        if records.has_run:
+            return await store.entries.version_of(ONE_KEY)
+        return next((head.version for _, head in records.heads), 0)
+
+    async def _check_version(self, service: SingletonService, version: int, *, may_try: bool) -> None:
+        """Raise `ReleaseRefused` unless the class can use a state of this version. The record does that for an entity.
+
+        Args:
+            may_try: Whether another copy may run, so that a conversion should be tried first.
+        """
 
     async def _check_release(self, *, has_lease: bool) -> bool:
         keep_receipts_s = cast("Any", type(self.agent)).keep_receipts_s

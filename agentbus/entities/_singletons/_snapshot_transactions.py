@@ -16,7 +16,7 @@ from functools import partial
 from ...agents._agent_and_node_views import AgentView
 from ...errors import Conflict, PayloadTooLarge, error_text
 from ...messaging._encoding._inbound_message import Inbound
-from .._changes import Transaction
+from .._changes import Transaction, delivery_mark
 from .._events import LogEvent
 from .._machine import Lane, Outcome
 from .._model import ABSENT, MAX_STATE_BYTES, KeyEntry, OutgoingEvent, Receipt
@@ -61,6 +61,9 @@ class SnapshotTransaction(Transaction):
     shares_snapshot = False
     _calls_begun = 0
     _savepoint: KeyEntry | None = None
+
+    def event_receipt(self, digest: bytes) -> Receipt:
+        return Receipt(digest, delivery_mark(self.inbound))
 
     def savepoint(self) -> KeyEntry:
         if self.is_void or self.owner.live.is_damaged:  # Middleware must not call the handler again.

@@ -37,7 +37,7 @@ class Declaration:
     """The parts of an agent's class that its stored state depends on.
 
     Attributes:
-        kind: "checkpointed", "singleton" or "entity".
+        kind: "entity". The checkpoints of agentbus 0.5.0 have "checkpointed" or "singleton".
         version: `checkpoint_version` or `state_version`.
         fields: An entity's description of its fields. A snapshot is opaque, so other kinds have none.
     """

@@ -28,11 +28,11 @@ class Refusal:
         """Return the error to raise. `url` is the URL of the node's transport."""
         return ReleaseRefused(
             f"this release of {agent!r} cannot start, because {self.cause}. {self.remedy} The stored state is "
-            f"unchanged (see docs/guides/state-upgrades.md).{discard_hint(url)}"
+            f"unchanged (see docs/guides/state-upgrades.md).{_discard_hint(url)}"
         )
 
 
-def discard_hint(url: str) -> str:
+def _discard_hint(url: str) -> str:
     """Return a sentence to append to a refusal. Only the embedded server has data that may be a mere experiment."""
     if not url.startswith("embedded://"):
         return ""

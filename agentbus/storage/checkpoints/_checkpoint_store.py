@@ -19,16 +19,17 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from math import inf
 
+from ... import _upward as upward
 from ..._support._subjects import check_name
 from ...errors import CheckpointInvalid, ConfigurationError, Conflict, PayloadTooLarge
-from ...runtime._singletons._stream_position import Progress
 from ...transports._interface import MAX_BATCH
 from .._key_value_bucket import Bucket
 from .._pending_write import OutcomeUnknown, PendingWrite, Version
-from .._store_access import backend_of, chunk_bytes
+from .._store_access import backend_of, chunk_bytes, stream_of
 from .._store_interface import Delete, Put, Store
-from ._codec import NO_LINEAGE, ReleaseLineage, read_head, split
-from ._kept_checkpoints import KeptCheckpoints, Saved, read_state
+from ._codec import NO_LINEAGE, ReleaseLineage, read_head, slot_contents, split
+from ._kept_checkpoints import KeptCheckpoints, read_state
+from ._positions import Progress
 
 Upgrade = Callable[[bytes, int], bytes | None]
 CLAIMS = 5
@@ -46,16 +47,11 @@ class Checkpoint:
 
 @dataclass(frozen=True, slots=True)
 class _Slot:
-    """The contents of one slot when it was last read or written.
-
-    `digest` identifies the state in the slot's chunks. It is empty unless this writer has verified or written those
-    chunks.
-    """
+    """The contents of one slot when it was last read or written."""
 
     revision: int = 0
     number: int = 0
     chunks: int = 0
-    digest: bytes = field(default=b"", compare=False)
 
 
 @dataclass(slots=True)
@@ -69,10 +65,10 @@ class _CheckpointWriter:
         loaded_revision, loaded_s: The revision and the broker's time of the newest write that the load has found.
         pending: The last save while its outcome is unknown, with the contents that it gives to its slot.
         fenced: Whether another writer has taken the name.
-        progress: A singleton's position in the stream of durable events. Each save stores it again, so that a program
-            that edits the state does not make the singleton repeat its events.
+        is_agent: Whether the name belongs to an agent that has run.
+        progress: The position in an agent's checkpoint that is not imported yet. Each save stores it again, so that a
+            program that edits the state does not make the agent repeat its events.
         lineage: Each save stores it again, for the same reason.
-        read: The intact checkpoints that the load has tried, newest first and unconverted, until the next save.
     """
 
     slots: list[_Slot]
@@ -83,9 +79,9 @@ class _CheckpointWriter:
     pending: tuple[PendingWrite, _Slot] | None = None
     saved: bool = False
     fenced: bool = False
+    is_agent: bool = False
     progress: Progress | None = None
     lineage: ReleaseLineage = NO_LINEAGE
-    read: list[Saved] = field(default_factory=list[Saved])
     saving: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def follows(self, head: Version) -> bool:
@@ -100,6 +96,9 @@ class Checkpoints:
 
     A checkpoint is one atomic commit of at most 1,000 broker messages. It never overwrites the previous checkpoint, to
     which `load` falls back after damage.
+
+    In the bucket of a `CheckpointedAgent`, the agent's name stands for its committed state. You can `load` that state,
+    and `forget` it while the agent is stopped. Once the agent has run, only the agent can save it.
 
     Args:
         store: Needs room for `keep` copies of each name's largest state, and for one more copy during a save.
@@ -130,34 +129,37 @@ class Checkpoints:
         self._downgrade = downgrade
         self._backend = backend_of(store)
         self._writers: dict[str, _CheckpointWriter] = {}
-        self._may_reuse_chunks = False  # whether a save writes only the head if its slot already has the state
 
     async def save(self, name: str, state: bytes) -> int:
         """Save a state, and return the number of the checkpoint.
 
         Raises:
+            ConfigurationError: The name belongs to an agent that has run.
             Conflict: Another writer came first. Call `load` before saving again.
             PayloadTooLarge: The state exceeds `max_bytes` or the size of one commit.
             StorageFailed: The write was not acknowledged in time. The next `save` finishes it first.
         """
-        return await self._save(name, state, self._version)
-
-    async def _save(self, name: str, state: bytes, version: int) -> int:
         writer = self._writers.get(name)
         if writer is None:
             found = self._new_writer(await self._heads(name, confirmed=True))
             writer = self._writers.setdefault(name, found)
         async with writer.saving:
-            while not writer.fenced:
+            while not writer.fenced and not writer.is_agent:
                 with suppress(Conflict, OutcomeUnknown):
                     if writer.pending is not None:
                         await self._send(writer)
-                    writer.pending = self._prepare(name, writer, state, version)
+                    writer.pending = self._prepare(name, writer, state)
                     return await self._send(writer)
                 heads = await self._heads(name, confirmed=True)
                 slots = [_slot(head) for head in heads]
                 writer.fenced = slots == writer.slots or not all(writer.follows(head) for head in heads if head)
                 writer.slots = slots
+                writer.is_agent = _is_moved(heads)
+        if writer.is_agent:
+            raise ConfigurationError(
+                f"{name!r} is the name of an agent, and only that agent can save its state. Send it a request, convert "
+                "the state with upgrade_checkpoint, or use another name."
+            )
         raise Conflict(f"checkpoint {name!r} was saved by another process first. Load it before you save again.")
 
     async def load(self, name: str) -> Checkpoint | None:
@@ -183,21 +185,21 @@ class Checkpoints:
                     found = await self._load(name, confirmed=False)
             found = found or await self.load(name)
             try:
-                return await self._fence(name, found)
+                return found and Checkpoint(name=name, number=await self.save(name, found.state), state=found.state)
             except Conflict:
                 if attempt == CLAIMS:
                     raise
         raise AssertionError("unreachable")
-
-    async def _fence(self, name: str, found: Checkpoint | None) -> Checkpoint | None:
-        return found and Checkpoint(name=name, number=await self.save(name, found.state), state=found.state)
 
     async def forget(self, name: str) -> None:
         """Delete all checkpoints of a name, including those kept from other versions.
 
         Raises `Conflict` as `save` does.
         """
-        slots = [_slot(head) for head in await self._heads(name, confirmed=True)]
+        heads = await self._heads(name, confirmed=True)
+        if _is_moved(heads) and isinstance(self._store, Bucket):
+            await upward.StoredState(stream_of(self._store), name).delete(self._store)
+        slots = [_slot(head) for head in heads]
         changes: list[Put | Delete] = []
         for index, slot in enumerate(slots):
             if slot.revision:
@@ -211,22 +213,20 @@ class Checkpoints:
             for label in await kept.heads():
                 await kept.delete(label)
 
-    def _prepare(self, name: str, writer: _CheckpointWriter, state: bytes, version: int) -> tuple[PendingWrite, _Slot]:
+    def _prepare(self, name: str, writer: _CheckpointWriter, state: bytes) -> tuple[PendingWrite, _Slot]:
         number = max(slot.number for slot in writer.slots) + 1
         index = number % self._keep
         slot, key = writer.slots[index], f"{name}.{index}"
         head, chunks = split(
             state,
             number=number,
-            version=version,
+            version=self._version,
             room=chunk_bytes(self._store, len(state)),
             progress=writer.progress,
             lineage=writer.lineage,
         )
-        written = _Slot(0, number, len(chunks), read_head(head, "").digest if chunks else b"")
-        changes: list[Put | Delete] = []
-        if (slot.chunks, slot.digest) != (written.chunks, written.digest) or not self._may_reuse_chunks:
-            changes += [Put(f"{key}.{at}", chunk) for at, chunk in enumerate(chunks)]
+        written = _Slot(0, number, len(chunks))
+        changes: list[Put | Delete] = [Put(f"{key}.{at}", chunk) for at, chunk in enumerate(chunks)]
         changes += [Delete(f"{key}.{at}") for at in range(len(chunks), slot.chunks)]
         changes.append(Put(key, head, slot.revision))  # the head's revision guards the whole slot
         if len(state) > self._max_bytes or len(changes) > MAX_BATCH:
@@ -246,7 +246,7 @@ class Checkpoints:
             if not write.undecided:
                 writer.pending = None
         writer.slots[slot.number % self._keep] = replace(slot, revision=revisions[-1])
-        writer.saved, writer.read = True, []
+        writer.saved = True
         return slot.number
 
     async def _heads(self, name: str, *, confirmed: bool) -> list[Version | None]:
@@ -260,6 +260,7 @@ class Checkpoints:
         time_s = max((head.time_s for head in heads if head), default=-inf)
         authors = {author for head in heads if head and (author := _author(head))}
         writer = _CheckpointWriter([_slot(head) for head in heads], self._backend.new_id(), authors, revision, time_s)
+        writer.is_agent = _is_moved(heads)
         if (newest := max(filter(None, heads), key=lambda head: _slot(head).number, default=None)) is not None:
             with suppress(CheckpointInvalid):
                 head = read_head(newest.entry.value, "")
@@ -270,6 +271,8 @@ class Checkpoints:
     async def _load(self, name: str, *, confirmed: bool) -> Checkpoint | None:
         heads = await self._heads(name, confirmed=confirmed)
         writer = self._writers[name] = self._new_writer(heads)
+        if writer.is_agent and isinstance(self._store, Bucket):
+            return await self._load_from_agent(self._store, name)
         values = {index: head.entry.value for index, head in enumerate(heads) if head and not head.entry.deleted}
         reasons: list[str] = []
         for index in sorted(values, key=lambda index: writer.slots[index].number, reverse=True):
@@ -281,25 +284,35 @@ class Checkpoints:
             raise CheckpointInvalid(f"no checkpoint of {name!r} can be used: {'; '.join(reasons)}", reasons=reasons)
         return None
 
+    async def _load_from_agent(self, bucket: Bucket, name: str) -> Checkpoint | None:
+        if (saved := await upward.StoredState(stream_of(bucket), name).committed()) is None:
+            return None
+        state = self._converter(name, saved.head.version, f"the state of the agent {name!r}")(saved.state)
+        return None if state is None else Checkpoint(name=name, number=saved.head.number, state=state)
+
     async def _read(self, name: str, index: int, value: bytes) -> Checkpoint | None:
         what = f"checkpoint {name!r} in slot {index}"
         head = read_head(value, what)
-        argument, convert = (
-            ("upgrade", self._upgrade) if head.version < self._version else ("downgrade", self._downgrade)
-        )
-        if head.version != self._version and convert is None:
-            raise CheckpointInvalid(
-                f"{what}: it is of version {head.version}, this program reads {self._version}. Convert it with "
-                f"Checkpoints({argument}=...), or delete it with Checkpoints.forget({name!r})"
-            )
-        stored = await read_state(self._backend, f"{name}.{index}", head, what)
-        slots = self._writers[name].slots
-        slots[index] = replace(slots[index], digest=head.digest)
-        self._writers[name].read.append(Saved(head, stored))
-        state = stored if head.version == self._version or convert is None else convert(stored, head.version)
+        convert = self._converter(name, head.version, what)
+        state = convert(await read_state(self._backend, f"{name}.{index}", head, what))
         self._writers[name].progress = head.progress
         self._writers[name].lineage = head.lineage
         return None if state is None else Checkpoint(name=name, number=head.number, state=state)
+
+    def _converter(self, name: str, version: int, what: str) -> Callable[[bytes], bytes | None]:
+        if version == self._version:
+            return bytes
+        argument, convert = ("upgrade", self._upgrade) if version < self._version else ("downgrade", self._downgrade)
+        if convert is None:
+            raise CheckpointInvalid(
+                f"{what}: it is of version {version}, this program reads {self._version}. Convert it with "
+                f"Checkpoints({argument}=...), or delete it with Checkpoints.forget({name!r})"
+            )
+        return lambda state: convert(state, version)
+
+
+def _is_moved(heads: list[Version | None]) -> bool:
+    return any(head and slot_contents(head.entry.value)[0] for head in heads)
 
 
 def _author(head: Version) -> str | None:
@@ -314,5 +327,5 @@ def _slot(found: Version | None) -> _Slot:
     try:
         head = read_head(found.entry.value, "")
     except CheckpointInvalid:
-        return _Slot(found.entry.revision)
+        return _Slot(found.entry.revision, chunks=slot_contents(found.entry.value)[1])
     return _Slot(found.entry.revision, head.number, head.chunks)

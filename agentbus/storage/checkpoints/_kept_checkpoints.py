@@ -7,16 +7,16 @@ again therefore keeps one copy, and a second upgrade from the same version does 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import replace
 from typing import NamedTuple
 
-from ...errors import CheckpointInvalid, StorageFailed, StorageFull
-from ...transports._interface import Inspecting, Transport
+from ...errors import CheckpointInvalid, StorageFull
+from ...transports._interface import Inspecting
 from .._bucket_reserve import reserve_of
 from .._key_value_bucket import Bucket
 from .._pending_write import Backend, Version
-from .._store_access import backend_of, chunk_bytes
+from .._store_access import backend_of, chunk_bytes, stream_of
 from .._store_interface import Delete, Put
 from ._codec import Head, joined, read_head, split
 
@@ -26,15 +26,17 @@ MARKER_S = 7 * 86400
 """The TTL of an upgrade's deletion markers. Each upgrade uses new keys, so permanent markers would accumulate."""
 CHUNKS_AT_ONCE = 8
 """The number of chunks that are read concurrently."""
+PAGE = "seen-"
 SPARE_BYTES = 4096
 """The room that a kept checkpoint leaves for heads and leases."""
 
 
 class Saved(NamedTuple):
-    """A checkpoint as it is stored."""
+    """A checkpoint as it is stored. With identities, `pages` has the replay windows of its position, by name."""
 
     head: Head
     state: bytes
+    pages: Mapping[str, bytes] = {}
 
 
 def label_of(head: Head) -> str:
@@ -58,46 +60,26 @@ async def read_state(backend: Backend, key: str, head: Head, what: str) -> bytes
         return await read(True)
 
 
-async def _with_next_events(saved: Saved, transport: Transport, log: str) -> Saved:
-    """Record where the next event of each position is, while the stream still shows that.
-
-    The position of a rare type is far behind the stream's end. The stream soon drops the events in between, and a
-    rollback must know that it needs none of them.
-    """
-    progress = saved.head.progress
-    if progress is None or not progress.positions:
-        return saved
-    positions = dict(progress.positions)
-    with suppress(StorageFailed):  # A rollback then assumes the worst.
-        end = await transport.last(log, ">")
-        for name, position in progress.positions.items():
-            found = [await transport.after(log, pattern, position.after) for pattern in position.filters]
-            next_event = min([end.sequence + 1 if end else 0, *(event.sequence for event in found if event)])
-            positions[name] = replace(position, next_event=next_event)
-    return saved._replace(head=replace(saved.head, progress=replace(progress, positions=positions)))
-
-
 class KeptCheckpoints:
     """The kept checkpoints of one agent. All methods raise the errors of the bucket."""
 
     def __init__(self, bucket: Bucket, agent: str) -> None:
         self._bucket, self._backend, self._prefix = bucket, backend_of(bucket), f"{agent}.kept."
 
-    async def add(self, saved: Saved, new_bytes: int, transport: Transport, log: str) -> str:
+    async def add(self, saved: Saved, new_bytes: int) -> str:
         """Keep a checkpoint, and return its label. Raises `StorageFull` if the agent could not save afterwards.
 
         Args:
             new_bytes: The size of the state that replaces the checkpoint.
-            log: The name of the stream of durable events.
         """
+        transport = stream_of(self._bucket).transport
         if isinstance(transport, Inspecting):
-            # Both slots may grow, and a save needs room while it replaces a slot.
-            needed = len(saved.state) + 2 * max(0, new_bytes - len(saved.state)) + new_bytes + SPARE_BYTES
+            # The state may grow, and a commit stores the next state beside the last one.
+            needed = len(saved.state) + max(0, new_bytes - len(saved.state)) + new_bytes + SPARE_BYTES
             bucket = await transport.stream_state(self._bucket.stream)
             limit = bucket.limits.max_bytes
             if limit > 0 and (free := max(0, limit - reserve_of(limit) - bucket.size)) < needed:
                 raise StorageFull(f"bucket {self._bucket.name} has {free:,} free bytes, but needs {needed:,}")
-        saved = await _with_next_events(saved, transport, log)
         old, label = saved.head, label_of(saved.head)
         head, chunks = split(
             saved.state,
@@ -106,8 +88,13 @@ class KeptCheckpoints:
             room=chunk_bytes(self._bucket, len(saved.state)),
             progress=old.progress,
             lineage=old.lineage,
+            partition=old.partition,
         )
         key = self._prefix + label
+        if await self._bucket.revision(key):  # An equal state may have had another position, with other pages.
+            await self.delete(label)
+        for name, page in saved.pages.items():
+            await self._bucket.put(f"{key}.{PAGE}{name}", page)
         await self._bucket.commit([*(Put(f"{key}.{at}", chunk) for at, chunk in enumerate(chunks)), Put(key, head)])
         return label
 
@@ -122,7 +109,14 @@ class KeptCheckpoints:
 
     async def read(self, label: str, head: Head) -> Saved:
         """Return a checkpoint that `heads` has listed. Raises `CheckpointInvalid` if it is damaged."""
-        return Saved(head, await read_state(self._backend, self._prefix + label, head, f"checkpoint {label}"))
+        key = self._prefix + label
+        state = await read_state(self._backend, key, head, f"checkpoint {label}")
+        pages = {
+            name.removeprefix(PAGE): entry.value
+            for each in await self._bucket.keys(f"{key}.*")
+            if (name := each.rpartition(".")[2]).startswith(PAGE) and (entry := await self._bucket.get(each))
+        }
+        return Saved(head, state, pages)
 
     async def delete_oldest(self) -> list[str]:
         """Delete all but the newest `MAX_KEPT` checkpoints, and return their labels."""

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"agentbus/wire/v1/checkpoints.proto\x12\x10\x61gentbus.wire.v1\"\xd5\x04\n\x0e\x43heckpointHead\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x0e\n\x06number\x18\x02 \x01(\x04\x12\x0f\n\x07version\x18\x03 \x01(\r\x12\x0e\n\x06length\x18\x04 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x05 \x01(\x0c\x12\x0e\n\x06\x63hunks\x18\x06 \x01(\r\x12\r\n\x05state\x18\x07 \x01(\x0c\x12\x36\n\x08progress\x18\x08 \x01(\x0b\x32$.agentbus.wire.v1.CheckpointProgress\x12\x14\n\x0c\x64\x65\x63larations\x18\t \x01(\x0c\x12\x37\n\tinherited\x18\n \x01(\x0b\x32$.agentbus.wire.v1.CheckpointProgress\x12>\n\x07handled\x18\x0b \x03(\x0b\x32-.agentbus.wire.v1.CheckpointHead.HandledEntry\x12\x41\n\x0c\x66ormer_seeds\x18\x0c \x03(\x0b\x32+.agentbus.wire.v1.CheckpointHead.FormerSeed\x1aM\n\nFormerSeed\x12\x0f\n\x07handler\x18\x01 \x01(\t\x12\x0c\n\x04seed\x18\x02 \x01(\t\x12\x0f\n\x07\x66ilters\x18\x03 \x03(\t\x12\x0f\n\x07until_s\x18\x04 \x01(\x01\x1a\x1e\n\tSequences\x12\x11\n\tsequences\x18\x01 \x03(\x04\x1aZ\n\x0cHandledEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x39\n\x05value\x18\x02 \x01(\x0b\x32*.agentbus.wire.v1.CheckpointHead.Sequences:\x02\x38\x01\"\xba\x03\n\x12\x43heckpointProgress\x12\x0f\n\x07\x63rashes\x18\x01 \x01(\r\x12\x46\n\tpositions\x18\x02 \x03(\x0b\x32\x33.agentbus.wire.v1.CheckpointProgress.PositionsEntry\x1a\xe9\x01\n\x08Position\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\x04\x12\x0e\n\x06time_s\x18\x02 \x01(\x01\x12\x45\n\x04open\x18\x03 \x03(\x0b\x32\x37.agentbus.wire.v1.CheckpointProgress.Position.OpenEntry\x12\x0f\n\x07\x66ilters\x18\x04 \x03(\t\x12\x14\n\x0crepeat_until\x18\x05 \x01(\x04\x12\x0f\n\x07refused\x18\x06 \x03(\x04\x12\x12\n\nnext_event\x18\x07 \x01(\x04\x1a+\n\tOpenEntry\x12\x0b\n\x03key\x18\x01 \x01(\x04\x12\r\n\x05value\x18\x02 \x01(\r:\x02\x38\x01\x1a_\n\x0ePositionsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12<\n\x05value\x18\x02 \x01(\x0b\x32-.agentbus.wire.v1.CheckpointProgress.Position:\x02\x38\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"agentbus/wire/v1/checkpoints.proto\x12\x10\x61gentbus.wire.v1\"\xfa\x04\n\x0e\x43heckpointHead\x12\x0e\n\x06\x66ormat\x18\x01 \x01(\r\x12\x0e\n\x06number\x18\x02 \x01(\x04\x12\x0f\n\x07version\x18\x03 \x01(\r\x12\x0e\n\x06length\x18\x04 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x05 \x01(\x0c\x12\x0e\n\x06\x63hunks\x18\x06 \x01(\r\x12\r\n\x05state\x18\x07 \x01(\x0c\x12\x36\n\x08progress\x18\x08 \x01(\x0b\x32$.agentbus.wire.v1.CheckpointProgress\x12\x14\n\x0c\x64\x65\x63larations\x18\t \x01(\x0c\x12\x37\n\tinherited\x18\n \x01(\x0b\x32$.agentbus.wire.v1.CheckpointProgress\x12>\n\x07handled\x18\x0b \x03(\x0b\x32-.agentbus.wire.v1.CheckpointHead.HandledEntry\x12\x41\n\x0c\x66ormer_seeds\x18\x0c \x03(\x0b\x32+.agentbus.wire.v1.CheckpointHead.FormerSeed\x12\x11\n\tpartition\x18\r \x01(\x0c\x12\x10\n\x08is_moved\x18\x0e \x01(\x08\x1aM\n\nFormerSeed\x12\x0f\n\x07handler\x18\x01 \x01(\t\x12\x0c\n\x04seed\x18\x02 \x01(\t\x12\x0f\n\x07\x66ilters\x18\x03 \x03(\t\x12\x0f\n\x07until_s\x18\x04 \x01(\x01\x1a\x1e\n\tSequences\x12\x11\n\tsequences\x18\x01 \x03(\x04\x1aZ\n\x0cHandledEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x39\n\x05value\x18\x02 \x01(\x0b\x32*.agentbus.wire.v1.CheckpointHead.Sequences:\x02\x38\x01\"\xe6\x03\n\x0e\x46ormerProgress\x12:\n\x08handlers\x18\x01 \x03(\x0b\x32(.agentbus.wire.v1.FormerProgress.Handler\x12\r\n\x05start\x18\x02 \x01(\x04\x12\x0b\n\x03\x65nd\x18\x03 \x01(\x04\x12\x39\n\x07skipped\x18\x04 \x03(\x0b\x32(.agentbus.wire.v1.FormerProgress.Skipped\x12\r\n\x05\x65nd_s\x18\x05 \x01(\x01\x1a\xf1\x01\n\x07Handler\x12\r\n\x05\x65ntry\x18\x01 \x01(\t\x12\x0e\n\x06method\x18\x02 \x01(\t\x12\x0c\n\x04name\x18\x03 \x01(\t\x12=\n\x06\x65vents\x18\x04 \x01(\x0b\x32-.agentbus.wire.v1.CheckpointProgress.Position\x12>\n\x07letters\x18\x05 \x01(\x0b\x32-.agentbus.wire.v1.CheckpointProgress.Position\x12:\n\x05seeds\x18\x06 \x03(\x0b\x32+.agentbus.wire.v1.CheckpointHead.FormerSeed\x1a>\n\x07Skipped\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\x0e\n\x06time_s\x18\x02 \x01(\x01\x12\x11\n\tconsumers\x18\x03 \x03(\t\"\xba\x03\n\x12\x43heckpointProgress\x12\x0f\n\x07\x63rashes\x18\x01 \x01(\r\x12\x46\n\tpositions\x18\x02 \x03(\x0b\x32\x33.agentbus.wire.v1.CheckpointProgress.PositionsEntry\x1a\xe9\x01\n\x08Position\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\x04\x12\x0e\n\x06time_s\x18\x02 \x01(\x01\x12\x45\n\x04open\x18\x03 \x03(\x0b\x32\x37.agentbus.wire.v1.CheckpointProgress.Position.OpenEntry\x12\x0f\n\x07\x66ilters\x18\x04 \x03(\t\x12\x14\n\x0crepeat_until\x18\x05 \x01(\x04\x12\x0f\n\x07refused\x18\x06 \x03(\x04\x12\x12\n\nnext_event\x18\x07 \x01(\x04\x1a+\n\tOpenEntry\x12\x0b\n\x03key\x18\x01 \x01(\x04\x12\r\n\x05value\x18\x02 \x01(\r:\x02\x38\x01\x1a_\n\x0ePositionsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12<\n\x05value\x18\x02 \x01(\x0b\x32-.agentbus.wire.v1.CheckpointProgress.Position:\x02\x38\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -38,19 +38,25 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_CHECKPOINTPROGRESS_POSITIONSENTRY']._loaded_options = None
   _globals['_CHECKPOINTPROGRESS_POSITIONSENTRY']._serialized_options = b'8\001'
   _globals['_CHECKPOINTHEAD']._serialized_start=57
-  _globals['_CHECKPOINTHEAD']._serialized_end=654
-  _globals['_CHECKPOINTHEAD_FORMERSEED']._serialized_start=453
-  _globals['_CHECKPOINTHEAD_FORMERSEED']._serialized_end=530
-  _globals['_CHECKPOINTHEAD_SEQUENCES']._serialized_start=532
-  _globals['_CHECKPOINTHEAD_SEQUENCES']._serialized_end=562
-  _globals['_CHECKPOINTHEAD_HANDLEDENTRY']._serialized_start=564
-  _globals['_CHECKPOINTHEAD_HANDLEDENTRY']._serialized_end=654
-  _globals['_CHECKPOINTPROGRESS']._serialized_start=657
-  _globals['_CHECKPOINTPROGRESS']._serialized_end=1099
-  _globals['_CHECKPOINTPROGRESS_POSITION']._serialized_start=769
-  _globals['_CHECKPOINTPROGRESS_POSITION']._serialized_end=1002
-  _globals['_CHECKPOINTPROGRESS_POSITION_OPENENTRY']._serialized_start=959
-  _globals['_CHECKPOINTPROGRESS_POSITION_OPENENTRY']._serialized_end=1002
-  _globals['_CHECKPOINTPROGRESS_POSITIONSENTRY']._serialized_start=1004
-  _globals['_CHECKPOINTPROGRESS_POSITIONSENTRY']._serialized_end=1099
+  _globals['_CHECKPOINTHEAD']._serialized_end=691
+  _globals['_CHECKPOINTHEAD_FORMERSEED']._serialized_start=490
+  _globals['_CHECKPOINTHEAD_FORMERSEED']._serialized_end=567
+  _globals['_CHECKPOINTHEAD_SEQUENCES']._serialized_start=569
+  _globals['_CHECKPOINTHEAD_SEQUENCES']._serialized_end=599
+  _globals['_CHECKPOINTHEAD_HANDLEDENTRY']._serialized_start=601
+  _globals['_CHECKPOINTHEAD_HANDLEDENTRY']._serialized_end=691
+  _globals['_FORMERPROGRESS']._serialized_start=694
+  _globals['_FORMERPROGRESS']._serialized_end=1180
+  _globals['_FORMERPROGRESS_HANDLER']._serialized_start=875
+  _globals['_FORMERPROGRESS_HANDLER']._serialized_end=1116
+  _globals['_FORMERPROGRESS_SKIPPED']._serialized_start=1118
+  _globals['_FORMERPROGRESS_SKIPPED']._serialized_end=1180
+  _globals['_CHECKPOINTPROGRESS']._serialized_start=1183
+  _globals['_CHECKPOINTPROGRESS']._serialized_end=1625
+  _globals['_CHECKPOINTPROGRESS_POSITION']._serialized_start=1295
+  _globals['_CHECKPOINTPROGRESS_POSITION']._serialized_end=1528
+  _globals['_CHECKPOINTPROGRESS_POSITION_OPENENTRY']._serialized_start=1485
+  _globals['_CHECKPOINTPROGRESS_POSITION_OPENENTRY']._serialized_end=1528
+  _globals['_CHECKPOINTPROGRESS_POSITIONSENTRY']._serialized_start=1530
+  _globals['_CHECKPOINTPROGRESS_POSITIONSENTRY']._serialized_end=1625
 # @@protoc_insertion_point(module_scope)

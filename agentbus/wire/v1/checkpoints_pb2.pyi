@@ -6,7 +6,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class CheckpointHead(_message.Message):
-    __slots__ = ("format", "number", "version", "length", "digest", "chunks", "state", "progress", "declarations", "inherited", "handled", "former_seeds")
+    __slots__ = ("format", "number", "version", "length", "digest", "chunks", "state", "progress", "declarations", "inherited", "handled", "former_seeds", "partition", "is_moved")
     class FormerSeed(_message.Message):
         __slots__ = ("handler", "seed", "filters", "until_s")
         HANDLER_FIELD_NUMBER: _ClassVar[int]
@@ -42,6 +42,8 @@ class CheckpointHead(_message.Message):
     INHERITED_FIELD_NUMBER: _ClassVar[int]
     HANDLED_FIELD_NUMBER: _ClassVar[int]
     FORMER_SEEDS_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    IS_MOVED_FIELD_NUMBER: _ClassVar[int]
     format: int
     number: int
     version: int
@@ -54,7 +56,47 @@ class CheckpointHead(_message.Message):
     inherited: CheckpointProgress
     handled: _containers.MessageMap[str, CheckpointHead.Sequences]
     former_seeds: _containers.RepeatedCompositeFieldContainer[CheckpointHead.FormerSeed]
-    def __init__(self, format: _Optional[int] = ..., number: _Optional[int] = ..., version: _Optional[int] = ..., length: _Optional[int] = ..., digest: _Optional[bytes] = ..., chunks: _Optional[int] = ..., state: _Optional[bytes] = ..., progress: _Optional[_Union[CheckpointProgress, _Mapping]] = ..., declarations: _Optional[bytes] = ..., inherited: _Optional[_Union[CheckpointProgress, _Mapping]] = ..., handled: _Optional[_Mapping[str, CheckpointHead.Sequences]] = ..., former_seeds: _Optional[_Iterable[_Union[CheckpointHead.FormerSeed, _Mapping]]] = ...) -> None: ...
+    partition: bytes
+    is_moved: bool
+    def __init__(self, format: _Optional[int] = ..., number: _Optional[int] = ..., version: _Optional[int] = ..., length: _Optional[int] = ..., digest: _Optional[bytes] = ..., chunks: _Optional[int] = ..., state: _Optional[bytes] = ..., progress: _Optional[_Union[CheckpointProgress, _Mapping]] = ..., declarations: _Optional[bytes] = ..., inherited: _Optional[_Union[CheckpointProgress, _Mapping]] = ..., handled: _Optional[_Mapping[str, CheckpointHead.Sequences]] = ..., former_seeds: _Optional[_Iterable[_Union[CheckpointHead.FormerSeed, _Mapping]]] = ..., partition: _Optional[bytes] = ..., is_moved: bool = ...) -> None: ...
+
+class FormerProgress(_message.Message):
+    __slots__ = ("handlers", "start", "end", "skipped", "end_s")
+    class Handler(_message.Message):
+        __slots__ = ("entry", "method", "name", "events", "letters", "seeds")
+        ENTRY_FIELD_NUMBER: _ClassVar[int]
+        METHOD_FIELD_NUMBER: _ClassVar[int]
+        NAME_FIELD_NUMBER: _ClassVar[int]
+        EVENTS_FIELD_NUMBER: _ClassVar[int]
+        LETTERS_FIELD_NUMBER: _ClassVar[int]
+        SEEDS_FIELD_NUMBER: _ClassVar[int]
+        entry: str
+        method: str
+        name: str
+        events: CheckpointProgress.Position
+        letters: CheckpointProgress.Position
+        seeds: _containers.RepeatedCompositeFieldContainer[CheckpointHead.FormerSeed]
+        def __init__(self, entry: _Optional[str] = ..., method: _Optional[str] = ..., name: _Optional[str] = ..., events: _Optional[_Union[CheckpointProgress.Position, _Mapping]] = ..., letters: _Optional[_Union[CheckpointProgress.Position, _Mapping]] = ..., seeds: _Optional[_Iterable[_Union[CheckpointHead.FormerSeed, _Mapping]]] = ...) -> None: ...
+    class Skipped(_message.Message):
+        __slots__ = ("sequence", "time_s", "consumers")
+        SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+        TIME_S_FIELD_NUMBER: _ClassVar[int]
+        CONSUMERS_FIELD_NUMBER: _ClassVar[int]
+        sequence: int
+        time_s: float
+        consumers: _containers.RepeatedScalarFieldContainer[str]
+        def __init__(self, sequence: _Optional[int] = ..., time_s: _Optional[float] = ..., consumers: _Optional[_Iterable[str]] = ...) -> None: ...
+    HANDLERS_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_FIELD_NUMBER: _ClassVar[int]
+    END_S_FIELD_NUMBER: _ClassVar[int]
+    handlers: _containers.RepeatedCompositeFieldContainer[FormerProgress.Handler]
+    start: int
+    end: int
+    skipped: _containers.RepeatedCompositeFieldContainer[FormerProgress.Skipped]
+    end_s: float
+    def __init__(self, handlers: _Optional[_Iterable[_Union[FormerProgress.Handler, _Mapping]]] = ..., start: _Optional[int] = ..., end: _Optional[int] = ..., skipped: _Optional[_Iterable[_Union[FormerProgress.Skipped, _Mapping]]] = ..., end_s: _Optional[float] = ...) -> None: ...
 
 class CheckpointProgress(_message.Message):
     __slots__ = ("crashes", "positions")

@@ -122,8 +122,9 @@ async def test_a_singleton_with_another_durable_name_is_found(sim):
     await send(await sim.node("old", agents={"shop": Shipping()}), Bought, [0])
     await sim.sleep(1)
     await sim.stop("old")
-    with pytest.raises(ConfigurationError, match='start_from = "shipping"'):
+    with pytest.raises(ConfigurationError, match='start_from = "shop"'):
         await sim.node("new", agents=release())
+    await sim.node("chosen", agents=release(start_from="shipping"))
 
 
 class Checkpointed(Single):
@@ -151,30 +152,41 @@ def agent_with(base, first, second):
     return Replaced()
 
 
-@pytest.mark.parametrize(
-    ("base", "name"), [(Agent, "shop"), (Checkpointed, "shop"), (Single, "shop"), (Single, "till")]
-)
 @simulated
-async def test_each_method_continues_from_its_own_durable_name(sim, base, name):
+async def test_each_method_continues_from_its_own_durable_name(sim):
     web = await sim.node("web")
-    await sim.node("app", agents={name: agent_with(base, on(Bought, durable="a"), on(Paid, durable="b", mailbox=1))})
+    await sim.node("app", agents={"shop": agent_with(Agent, on(Bought, durable="a"), on(Paid, durable="b", mailbox=1))})
     await send(web, Paid, range(3))
     await send(web, Bought, range(2))
     await sim.sleep(1)
     await sim.stop("app")
     await send(web, Bought, [2])
-    if name == "shop":
-        with pytest.raises(ConfigurationError, match='start_from = "a"'):
-            await sim.node("undecided", agents=release(BOTH))
+    with pytest.raises(ConfigurationError, match='start_from = "a"'):
+        await sim.node("undecided", agents=release(BOTH))
     await sim.node("new", agents=release(BOTH, start_from="a"))
     await sim.sleep(1)
     assert (await handled(web, "buy"), await handled(web, "pay")) == ([2], [1, 2])
 
 
-@pytest.mark.parametrize("base", [Agent, Single])
+@pytest.mark.parametrize(("name", "choice"), [("shop", "a"), ("till", "a"), ("till", "till")])
+@pytest.mark.parametrize("base", [Checkpointed, Single])
 @simulated
-async def test_topics_at_different_positions_need_separate_methods(sim, base):
-    agent = agent_with(base, on(Bought, durable="a", topic="eu"), on(Bought, durable="b", topic="us", mailbox=1))
+async def test_all_methods_continue_from_the_one_position_of_a_checkpointed_agent(sim, base, name, choice):
+    web = await sim.node("web")
+    await sim.node("app", agents={name: agent_with(base, on(Bought, durable="a"), on(Paid, durable="b"))})
+    await send(web, Bought, [0])
+    await send(web, Paid, range(3))
+    await send(web, Bought, [1])
+    await sim.sleep(1)
+    await sim.stop("app")
+    await sim.node("new", agents=release(BOTH, start_from=choice))
+    await sim.sleep(1)
+    assert (await handled(web, "buy"), await handled(web, "pay")) == ([1], [1, 2])
+
+
+@simulated
+async def test_topics_at_different_positions_need_separate_methods(sim):
+    agent = agent_with(Agent, on(Bought, durable="a", topic="eu"), on(Bought, durable="b", topic="us", mailbox=1))
     await send(old := await sim.node("old", agents={"shop": agent}), Bought, range(2), topic="us")
     await send(old, Bought, [2], topic="eu")
     await sim.sleep(1)

@@ -5,8 +5,8 @@ import pytest
 from agentbus.security._replay_claim_pages import Page
 from bench._harness.waiting import until
 from tests.cli.commands import agentbus
+from tests.entities.singletons.test_upgrades import release
 from tests.runtime.singletons.journal import Journal, alternate
-from tests.runtime.singletons.test_upgrades import release
 from tests.runtime.singletons.till import PlainTill, Till, booked, pay
 
 

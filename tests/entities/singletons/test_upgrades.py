@@ -1,20 +1,17 @@
 """A change of `checkpoint_version` never destroys a state."""
 
-import asyncio
-
 import pytest
 from structlog.testing import capture_logs
 
-from agentbus import Agent, Context, Node, on, on_start, on_stop
+from agentbus import Context, Node, on_start, on_stop
+from agentbus.entities._singletons._restoring import Rollback
 from agentbus.errors import AgentBusError
 from agentbus.storage import Bucket, Checkpoints
 from agentbus.storage.checkpoints._kept_checkpoints import KeptCheckpoints
-from agentbus.storage.checkpoints._rollback import Rollback
 from agentbus.testing import Simulation
+from tests.runtime.singletons.journal import start
+from tests.runtime.singletons.till import Booked, PlainTill, Till, booked, pay
 from tests.security.guards import guard
-
-from .journal import start
-from .till import Booked, Fare, PlainTill, Till, booked, pay, state_of
 
 both_kinds = pytest.mark.parametrize("base", [PlainTill, Till])
 
@@ -68,27 +65,6 @@ def test_failed_start_saves_nothing(base, bug):
     Simulation().run(scenario)
 
 
-@pytest.mark.parametrize("version", [1, 2])
-def test_failed_subscription_saves_nothing_in_the_stop_hooks(version):
-    class Other(Agent):
-        @on(Fare, durable="taken", topic="other")
-        async def book(self, fare: Fare, ctx: Context) -> None: ...
-
-    class TakenName(release(PlainTill, version, save_again=save_again)):
-        @on(Fare, durable="taken")
-        async def audit(self, fare: Fare, ctx: Context) -> None: ...
-
-    async def scenario(sim):
-        web = await first_release(sim, PlainTill)
-        await web.add(Other())
-        with pytest.raises(AgentBusError, match="consumer"):
-            await start(sim, "new", TakenName())
-        await start(sim, "back", release(PlainTill, 1, fail)())
-        assert (await booked(web)).numbers == [0, 1, 2]
-
-    Simulation().run(scenario)
-
-
 @pytest.mark.parametrize("days", [1, 31])
 def test_rollback_reports_events_whose_signatures_have_expired(days):
     async def scenario(sim):
@@ -102,26 +78,6 @@ def test_rollback_reports_events_whose_signatures_have_expired(days):
         await rollback.read_current()
         ((label, (head, _)),) = (await rollback.kept.heads()).items()
         assert ("signatures" in await rollback.obstacle(await rollback.kept.read(label, head))) == (days > 30)
-
-    Simulation().run(scenario)
-
-
-def test_old_copy_stands_by_while_the_new_release_is_still_starting():
-    @on_start
-    async def warm_up(self, ctx: Context) -> None:
-        await asyncio.sleep(10)
-
-    async def scenario(sim):
-        old = await start(sim, "old", PlainTill())
-        await sim.sleep(6)
-        starting = asyncio.create_task(start(sim, "new", release(PlainTill, 2, warm_up=warm_up)()))
-        await sim.sleep(1)
-        await pay(old, [1])
-        await sim.sleep(6)
-        assert state_of(old) == "standby"
-        await starting
-        await sim.sleep(1)
-        assert state_of(old) == "superseded"
 
     Simulation().run(scenario)
 
@@ -146,7 +102,7 @@ def test_each_version_is_kept_also_if_it_is_dropped_or_returns(base):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("copies", "is_kept"), [(3.2, False), (4.2, True)])
+@pytest.mark.parametrize(("copies", "is_kept"), [(2.4, False), (3.6, True)])
 async def test_large_state_is_kept_only_if_saves_still_have_room(url, copies, is_kept):
     state = bytes(range(256)) * 5000
     members = {

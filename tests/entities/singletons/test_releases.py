@@ -6,17 +6,16 @@ from contextlib import nullcontext
 
 import pytest
 
-from agentbus import Agent, Context, Node, Supervision, every, lifespan, on, on_start, rpc
+from agentbus import Agent, Context, Node, every, lifespan, on, on_start, rpc
 from agentbus.entities import Entity
+from agentbus.entities._codec import EntityTypes, RemoveEntityType
 from agentbus.errors import AgentStopped, ConfigurationError
-from agentbus.messaging._encoding._serialization import HandoverQuery, HandoverStatus
-from agentbus.runtime._singletons._stream_position import StreamPosition
-from agentbus.storage import Bucket
+from agentbus.storage import Bucket, Checkpoints
 from agentbus.testing import Simulation
-from agentbus.wire.v1.checkpoints_pb2 import CheckpointHead
+from tests.runtime.singletons.journal import Tip, alternate
+from tests.runtime.singletons.till import Ask, Booked, Fare, PlainTill, Till, booked, logged, pay, state_of
 
 from .test_upgrades import both_kinds, fail, kept_states, release
-from .till import Ask, Fare, PlainTill, Till, booked, logged, pay, state_of
 
 pytestmark = pytest.mark.slow
 
@@ -54,38 +53,15 @@ async def add_all(node, numbers):
 
 
 @both_kinds
-@pytest.mark.parametrize("old_is_stopping", [False, True])
-def test_handover_keeps_every_request_even_before_the_first_checkpoint(base, old_is_stopping):
+def test_new_release_keeps_every_request(base):
     async def scenario(sim):
         web = await sim.node("web")
         await sim.node("old", agents={"till": version(PlainTill)()})
         adding = asyncio.create_task(add_all(web, range(10)))
         await sim.sleep(1)
-        stopping = [sim.stop("old")] if old_is_stopping else []
-        await asyncio.gather(*stopping, sim.node("new", agents={"till": version(base)()}), adding)
+        await asyncio.gather(sim.stop("old"), sim.node("new", agents={"till": version(base)()}), adding)
         reply = await booked(web)
         assert (reply.node, reply.numbers) == ("new", list(range(10)))
-
-    Simulation().run(scenario)
-
-
-@both_kinds
-@pytest.mark.parametrize("crashes", [False, True])
-def test_old_copy_continues_if_the_new_node_does_not_start(base, crashes):
-    async def scenario(sim):
-        web = await sim.node("web")
-        old = await sim.node("old", agents={"till": release(PlainTill, 1, fail, add=add)()})
-        await add_all(web, range(3))
-        starting = asyncio.create_task(sim.node("new", agents={"till": version(base, 2)(), "mailer": Mailer()}))
-        await sim.sleep(0.5)
-        assert state_of(old) == "standby"
-        await pay(web, [3])
-        if crashes:
-            sim.crash("new")
-        await add_all(web, [4])
-        await asyncio.gather(starting, return_exceptions=True)
-        await sim.sleep(40)
-        assert (sorted((await booked(web)).numbers), await kept_states(web)) == (list(range(5)), [])
 
     Simulation().run(scenario)
 
@@ -159,63 +135,6 @@ def test_converted_singleton_catches_up_for_a_start_hook():
 
 
 @both_kinds
-@pytest.mark.parametrize("fails", [False, True])
-def test_messages_of_a_start_hook_do_not_save_a_conversion(base, fails):
-    async def act(ctx):
-        await pay(ctx, [10])
-        await add_all(ctx, [11])
-        await asyncio.sleep(6)
-
-    async def scenario(sim):
-        web = await sim.node("web")
-        await sim.node("old", agents={"till": release(PlainTill, 1, fail, add=add)()})
-        adding = asyncio.create_task(add_all(web, range(10)))
-        agents = {"till": version(base, 2)(), "needy": hook(act)} | ({"mailer": Mailer()} if fails else {})
-        with pytest.raises(AgentStopped) if fails else nullcontext():
-            await sim.node("new", agents=agents)
-        await adding
-        reply = await booked(web)
-        assert (reply.node, sorted(reply.numbers)) == (("old", [*range(11)]) if fails else ("new", [*range(12)]))
-
-    Simulation().run(scenario)
-
-
-@pytest.mark.parametrize("new", [PlainTill, renamed(PlainTill, "other"), version(PlainTill, 2)])
-@pytest.mark.parametrize("cut_off", [False, True])
-def test_new_copy_continues_after_a_restarted_old_copy_has_stopped(new, cut_off):
-    async def scenario(sim):
-        await pay(await sim.node("old", agents={"till": version(PlainTill)()}), [0], 1)
-        node = await sim.node("new", agents={"till": new()})
-        await sim.sleep(6)
-        if cut_off:
-            sim.disconnect("new")
-        await sim.restart("old")
-        if cut_off:
-            sim.reconnect("new")
-        await sim.sleep(20)
-        await pay(node, [1], 1)
-        assert state_of(node) == "superseded"
-        await sim.stop("old")
-        await pay(node, [2], 15)
-        assert ((await booked(node)).numbers, node.not_ready) == ([0, 1, 2], "")
-
-    Simulation().run(scenario)
-
-
-@pytest.mark.parametrize("new", [Till, version(PlainTill, 2)])
-def test_superseded_copy_does_not_roll_a_later_release_back(new):
-    async def scenario(sim):
-        old = await sim.node("old", agents={"till": version(PlainTill)()})
-        await sim.node("new", agents={"till": new()})
-        await sim.sleep(1)
-        await sim.stop("new")
-        await sim.sleep(30)
-        assert state_of(old) == "superseded"
-
-    Simulation().run(scenario)
-
-
-@both_kinds
 @pytest.mark.parametrize(
     ("members", "remedy"),
     [
@@ -258,79 +177,12 @@ def test_standby_does_not_try_a_conversion_that_may_need_its_lifespan():
     Simulation().run(scenario)
 
 
-@pytest.mark.parametrize("new", [renamed(Till, "other"), PlainTill, renamed(PlainTill, "other")])
-@pytest.mark.parametrize("recorded", [False, True])
-def test_position_of_a_singleton_moves_with_its_unfinished_events(new, recorded):
-    async def refuse(till, fare, ctx):
-        if fare.number == 1:
-            raise OSError("the bank is down")
-
-    async def scenario(sim):
-        web = await sim.node("web")
-        await sim.node("old", agents=[Till(refuse)])
-        await pay(web, range(3), 0.1)
-        await sim.stop("old")
-        bucket = await Bucket.open(web, "checkpoints")
-        for key in () if recorded else ("till.0", "till.1"):
-            head = CheckpointHead.FromString((await bucket.get(key)).value)
-            head.ClearField("declarations")
-            await bucket.put(key, head.SerializeToString())
-        for number, kind in enumerate([new, new, Till, new], 3):
-            await pay(web, [number])
-            await sim.node(f"n{number}", agents={"till": kind()})
-            await sim.sleep(1)
-            assert sorted((await booked(web)).numbers) == list(range(number + 1))
-            await sim.stop(f"n{number}")
-
-    Simulation().run(scenario)
-
-
-@both_kinds
-def test_new_durable_name_rebuilds_a_state_that_the_release_drops(base):
-    async def scenario(sim):
-        await pay(await sim.node("old", agents={"till": base()}), range(3), 0.1)
-        await sim.stop("old")
-        new = await sim.node("new", agents={"till": release(renamed(base, "other"), 2, lambda _: None)()})
-        await sim.sleep(1)
-        assert (await booked(new)).numbers == [0, 1, 2]
-
-    Simulation().run(scenario)
-
-
-def test_inherited_position_does_not_contain_the_new_events_of_a_restored_stream():
-    position = StreamPosition(10, 1000.0)
-    assert (position.contains_stored(9, 999.0), position.contains_stored(9, 1001.0)) == (True, False)
-
-
-def test_handover_is_only_for_a_copy_of_the_agent():
-    async def scenario(sim):
-        node = await sim.node("a", agents={"till": PlainTill()})
-        reply = await node.request(HandoverQuery(bucket="checkpoints", take_over=True), HandoverStatus, to="till")
-        assert (reply.state, state_of(node)) == (HandoverStatus.STATE_UNSPECIFIED, "running")
-
-    Simulation().run(scenario)
-
-
-def test_handover_gives_up_on_a_copy_that_hangs():
-    async def scenario(sim):
-        old = await sim.node("old", agents={"till": PlainTill()})
-        await sim.sleep(6)
-        sim.pause("old")
-        new = await sim.node("new", agents={"till": PlainTill()})
-        assert sim.now() < 10
-        sim.resume("old")
-        await pay(new, range(10), 1)
-        assert (state_of(old), state_of(new)) == ("superseded", "running")
-        assert any("has not handed over" in event for event in logged(sim, "warning"))
-
-    Simulation().run(scenario)
-
-
 async def test_refusal_on_the_embedded_server_names_the_folder_to_delete(tmp_path):
     class New(Till):
         checkpoint_version = 2
 
-    async with Node(f"embedded://{tmp_path}", name="old", agents=[Till()]):
+    async with Node(f"embedded://{tmp_path}", name="old", agents={"till": version(Till)()}) as old:
+        await old.request(Fare(), Ask, to="till")
         with pytest.raises(ConfigurationError) as refused:
             await Node(f"embedded://{tmp_path}", name="new", agents={"till": New()}).start()
     assert f"delete the folder {tmp_path}" in str(refused.value)
@@ -364,76 +216,10 @@ def test_timer_of_a_singleton_keeps_its_period_across_deployments(base, ending):
 
 
 @both_kinds
-@pytest.mark.parametrize("saves", [False, True])
-@pytest.mark.parametrize("fails", [False, True])
-def test_start_hook_can_wait_for_the_durable_events_of_a_converted_agent(base, saves, fails):
-    async def scenario(sim):
-        handled = asyncio.Event()
-
-        @on(Fare, durable="other")
-        async def book(self, fare: Fare, ctx: Context) -> None:
-            self.numbers.append(fare.number)
-            handled.set()
-            if saves:
-                await self.save_checkpoint(ctx)
-
-        web = await sim.node("web")
-        await sim.node("old", agents={"till": base()})
-        await sim.stop("old")
-        await pay(web, range(3))
-        agents = {"till": version(base, 2, book=book)(), "needy": hook(lambda _: handled.wait())}
-        with pytest.raises(AgentStopped, match="a bug") if fails else nullcontext():
-            await sim.node("new", agents=agents | ({"mailer": Mailer()} if fails else {}))
-        await sim.sleep(1)
-        await sim.restart("old" if fails else "new")
-        await sim.sleep(1)
-        assert sorted((await booked(web)).numbers) == [0, 1, 2]
-
-    Simulation().run(scenario)
-
-
-def test_one_of_the_copies_that_convert_at_the_same_time_runs():
-    async def scenario(sim):
-        await pay(await sim.node("old", agents={"till": PlainTill()}), [0], 1)
-        new = version(renamed(PlainTill, "other"), 2)
-        nodes = await asyncio.gather(*(sim.node(name, agents={"till": new()}) for name in "abc"))
-        await pay(nodes[0], [1], 20)
-        assert sorted(map(state_of, nodes)) == ["running", "superseded", "superseded"]
-        assert (await booked(nodes[0])).numbers == [0, 1]
-
-    Simulation().run(scenario)
-
-
-@both_kinds
-def test_split_handler_is_merged_again_although_one_topic_is_behind(base):
-    class Split(base):
-        @on(Fare, durable="home", topic="eu")
-        async def book(self, fare: Fare, ctx: Context) -> None:
-            self.numbers.append(fare.number)
-
-        @on(Fare, durable="abroad", topic="us")
-        async def abroad(self, fare: Fare, ctx: Context) -> None:
-            raise OSError("the bank is down")
-
-    async def scenario(sim):
-        web = await sim.node("web")
-        for index, kind in enumerate([base, Split, base, Split, base]):
-            await sim.node(f"n{index}", agents={"till": kind()})
-            for number, topic in enumerate(["us", "eu"], 2 * index):
-                await web.publish(Fare(number=number), topic=topic, durable=True)
-            await sim.sleep(0.5)
-            numbers = (await booked(web)).numbers
-            await sim.stop(f"n{index}")
-        assert sorted(numbers) == list(range(10))
-
-    Simulation().run(scenario)
-
-
-@both_kinds
 @pytest.mark.parametrize("hangs", [False, True])
-def test_rename_continues_with_the_events_that_an_ordinary_copy_has_left_unfinished(base, hangs):
+def test_other_durable_name_continues_with_the_unfinished_events(base, hangs):
     class Busy(PlainTill):
-        @on(Fare, durable="busy", concurrency=4)
+        @on(Fare, durable="busy")
         async def book(self, fare: Fare, ctx: Context) -> None:
             if fare.number % 3 == 1:
                 await asyncio.sleep(1000 if hangs else 0)
@@ -533,8 +319,8 @@ def test_overdue_timer_waits_for_the_later_agents_of_its_node():
 @pytest.mark.parametrize("number", [1, 2])
 def test_nodes_that_start_two_agents_in_opposite_order_do_not_wait_for_each_other(number):
     def agents(first, second, number):
-        kind = version(PlainTill, number)
-        return {first: kind(), "slow": hook(lambda _: asyncio.sleep(1)), second: kind()}
+        one, other = (version(renamed(PlainTill, name), number)() for name in (first, second))
+        return {first: one, "slow": hook(lambda _: asyncio.sleep(1)), second: other}
 
     async def scenario(sim):
         old = await sim.node("old", agents=agents("till", "safe", 1))
@@ -550,20 +336,135 @@ def test_nodes_that_start_two_agents_in_opposite_order_do_not_wait_for_each_othe
 
 
 @both_kinds
-def test_restart_during_a_failing_start_does_not_save_a_conversion(base):
-    @rpc(Fare, Ask)
-    async def add(self, fare: Fare, ctx: Context) -> Ask:
-        return fail()
-
-    async def act(ctx):
-        await asyncio.gather(add_all(ctx, [1]), asyncio.sleep(2), return_exceptions=True)
+@pytest.mark.parametrize("is_rolling", [False, True])
+def test_added_type_gets_only_later_events_and_is_removed_by_an_operator(base, is_rolling):
+    @on(Tip, durable="till")
+    async def tip(self, tip: Tip, ctx: Context) -> None:
+        self.numbers.append(tip.number)
 
     async def scenario(sim):
-        await pay(await sim.node("old", agents={"till": base()}), [0], 1)
+        web = await sim.node("web")
+        await sim.node("old", agents={"till": base()})
+        await alternate(web, [0, 1])
+        await sim.sleep(2)
+        if not is_rolling:
+            await sim.stop("old")
+        await sim.node("new", agents={"till": version(base, tip=tip)()})
+        await alternate(web, [2, 3])
+        await sim.sleep(2)
+        assert (await booked(web)).numbers == [0, 2, 3]
+        await sim.stop("new")
+        back = await sim.node("back", agents={"till": base()})
         await sim.stop("old")
-        new = release(base, 2, bytes, add=add, supervision=Supervision(max_restarts=100))
-        with pytest.raises(AgentStopped):
-            await sim.node("new", agents={"till": new(), "needy": hook(act), "mailer": Mailer()})
-        assert (await booked(await sim.restart("old"))).numbers == [0]
+        await pay(web, [4], 20)
+        assert state_of(back) == "standby"
+        await web.request(RemoveEntityType(type="test.journal.Tip"), EntityTypes, to="till")
+        await sim.sleep(2)
+        assert (await booked(web)).numbers == [0, 2, 3, 4]
+
+    Simulation().run(scenario)
+
+
+class OneTill(Entity):
+    singleton = True
+    state = Booked
+
+    @on(Fare, durable="till")
+    async def book(self, fare, ctx):
+        ctx.state.numbers.append(fare.number)
+
+    @rpc(Ask, Booked)
+    async def total(self, ask, ctx):
+        return ctx.state
+
+
+class KeyedTill(Entity):
+    state = Booked
+    start_from = "new"
+
+    @on(Fare, key="number")
+    async def book(self, fare, ctx):
+        ctx.state.numbers.append(fare.number)
+
+
+def as_entity(number, **members):
+    def upgrade_state(self, state, version):
+        return Booked(numbers=[-version, *Booked.FromString(state).numbers])
+
+    return type("Converted", (OneTill,), {"state_version": number, "upgrade_state": upgrade_state, **members})
+
+
+@both_kinds
+@pytest.mark.parametrize("number", [1, 3])
+def test_checkpointed_agent_becomes_an_entity_only_through_a_higher_version(base, number):
+    async def scenario(sim):
+        web = await sim.node("web")
+        await pay(await sim.node("old", agents={"till": version(base, number)()}), [0], 1)
+        await sim.stop("old")
+        await pay(web, [1])
+        for index, kind in enumerate([OneTill, as_entity(number), type("Plain", (OneTill,), {"state_version": 9})]):
+            with pytest.raises(ConfigurationError, match=f"Set state_version = {number + 1}"):
+                await sim.node(f"refused{index}", agents={"till": kind()})
+        await sim.node("new", agents={"till": as_entity(number + 1)()})
+        assert (await booked(web)).numbers == [-number, 0, 1]
+        await sim.stop("new")
+        with pytest.raises(ConfigurationError, match="Keep the class an Entity"):
+            await sim.node("back", agents={"till": version(base, number + 2)()})
+
+    Simulation().run(scenario)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "remedy"),
+    [
+        (KeyedTill, OneTill, "Keep the class an Entity with key="),
+        (KeyedTill, Till, "Keep the class an Entity with key="),
+        (KeyedTill, PlainTill, "Keep the class an Entity with key="),
+        (OneTill, KeyedTill, "Keep `singleton = True`"),
+        (OneTill, Till, "Keep the class an Entity"),
+    ],
+)
+def test_other_kind_of_agent_does_not_start_empty(old, new, remedy):
+    async def scenario(sim):
+        await pay(await sim.node("old", agents={"till": old()}), [0], 1)
+        await sim.stop("old")
+        with pytest.raises(ConfigurationError, match=remedy):
+            await sim.node("new", agents={"till": new()})
+        await sim.restart("old")
+
+    Simulation().run(scenario)
+
+
+@pytest.mark.parametrize("at_once", [False, True])
+def test_agents_with_different_names_cannot_share_a_durable_name(at_once):
+    async def scenario(sim):
+        first = asyncio.create_task(sim.node("a", agents={"till": PlainTill()}))
+        await sim.sleep(0 if at_once else 1)
+        results = await asyncio.gather(first, sim.node("b", agents={"other": PlainTill()}), return_exceptions=True)
+        (error,) = [each for each in results if isinstance(each, Exception)]
+        assert "has the durable name 'till' too" in str(error)
+        await sim.node("own", agents={"third": renamed(PlainTill, "third")(), "a": Till(), "b": Till()})
+
+    Simulation().run(scenario)
+
+
+@both_kinds
+def test_checkpoints_reads_and_forgets_the_state_of_an_agent_but_cannot_save_it(base):
+    async def scenario(sim):
+        web = await sim.node("web")
+        bucket = await Bucket.open(web, "checkpoints")
+        early, late = Checkpoints(bucket), Checkpoints(bucket)
+        await early.save("till", Booked(numbers=[-1]).SerializeToString())
+        await pay(await sim.node("old", agents={"till": base()}), [0], 1)
+        assert Booked.FromString((await late.load("till")).state).numbers == [-1, 0]
+        for write in early.save("till", b""), late.save("till", b""), Checkpoints(bucket).claim("till"):
+            with pytest.raises(ConfigurationError, match="only that agent can save"):
+                await write
+        await sim.stop("old")
+        await late.forget("till")
+        assert (await late.load("till"), await bucket.keys("till.>")) == (None, ())
+        await sim.restart("old")
+        await sim.sleep(1)
+        assert (await booked(web)).numbers == [0]
 
     Simulation().run(scenario)
