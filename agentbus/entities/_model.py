@@ -241,6 +241,11 @@ def bucket_name(entity: str) -> str:
     return ENTITY_PREFIX + entity
 
 
+def one_key(_message: object) -> str:
+    """The key function of an agent with one key."""
+    return ONE_KEY
+
+
 def one_key_prefix(agent: str) -> str:
     """Return what precedes the names of an agent with one key, which shares its bucket with other agents."""
     return ONE_KEY_PREFIX.format(agent=agent)

@@ -17,7 +17,7 @@ from ._former_handlers import FormerHandlers
 from ._model import NO_KEY
 from ._releases._cutovers import cutover_after, predecessors
 from ._releases._declaration import EntityRelease
-from ._releases._keys import recorded_key
+from ._releases._keys import has_recorded_key, recorded_key
 from ._type_entries import receives, type_of
 from ._workers import KeyedEventWorker, RemovedMethod, message_key
 
@@ -99,7 +99,7 @@ class EventTargets:
         if not (kept := [each for each in methods if each.kept]):
             return []
         worker = self.removed(f"{self._host.name}--{type_token(kind)}")
-        if all(each.key_path for each in kept):
+        if all(map(has_recorded_key, kept)):
             # A method with the same key continues exactly where that key's dead letters end.
             successors = [
                 next((one for one in targets if one.worker.method.key_path == each.key_path), None) for each in kept

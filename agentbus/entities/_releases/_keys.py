@@ -24,7 +24,7 @@ from ...declared._descriptor_compatibility import is_repeated, map_fields
 from ...errors import SchemaMismatch
 from ...messaging._encoding._inbound_message import Inbound
 from .._codec import EntityMethod
-from .._model import checked_key
+from .._model import ONE_KEY, checked_key, one_key
 
 KeyFunction = Callable[[Any], object]
 SAMPLE_DEPTH = 4
@@ -40,12 +40,19 @@ _INTEGERS = (
 
 def describe_key(kind: type[Message], function: KeyFunction) -> EntityMethod:
     """Return a method that has only the description of a key."""
-    return EntityMethod(key_digest=_digest(kind, function), key_path=_path(kind, function))
+    return EntityMethod(
+        key_digest=_digest(kind, function), key_path=_path(kind, function), has_one_key=function is one_key
+    )
 
 
 def key_name(method: EntityMethod) -> str:
     """Return the dotted name of the key's field, or an empty string for a function."""
     return ".".join(each.name for each in method.key_path)
+
+
+def has_recorded_key(method: EntityMethod) -> bool:
+    """Return whether `recorded_key` can find the keys of a method."""
+    return bool(method.key_path) or method.has_one_key
 
 
 def keys_differ(one: EntityMethod, other: EntityMethod) -> bool:
@@ -130,6 +137,8 @@ def _path(kind: type[Message], function: KeyFunction) -> Sequence[EntityMethod.S
 
 def recorded_key(method: EntityMethod, inbound: Inbound) -> str:
     """Return the key at a method's `key_path`, which needs no class of the event. Raises `SchemaMismatch`."""
+    if method.has_one_key:
+        return ONE_KEY
     message = _class_with(tuple((each.name, each.number, each.type) for each in method.key_path))()
     try:
         if inbound.foreign == "json":

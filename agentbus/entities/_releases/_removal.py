@@ -16,6 +16,7 @@ from .._codec import EntityCopy, EntityMethod, EntityPartition, EntityTypes, Rem
 from .._placement import RunningCopy
 from .._type_entries import KEPT, KEYS, STATE, is_event, missing_types, patterns_of, receives, type_of
 from ._cutovers import settled_position
+from ._keys import has_recorded_key
 
 MAX_SUBJECTS = 32
 """If more topics than this lose their method, all unhandled events of the removed entry count as waiting."""
@@ -82,7 +83,7 @@ class TypeRemoval:
     ) -> None:
         """Raise `Refused` if an event would be lost or repeated. `handled` has the entries of the running release."""
         settled = settled_position(partitions)
-        keyed = {each.entry for each in record.active_methods if each.key_path}
+        keyed = {each.entry for each in record.active_methods if has_recorded_key(each)}
         entries = self.entries(record)
         if not self.request.keep:
             entries = [each.removeprefix(KEPT) for each in entries]

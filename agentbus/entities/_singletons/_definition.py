@@ -13,17 +13,13 @@ from ...agents._behavior_specs import TURNS_OF, OnSpec, PolicySpec, RpcSpec
 from ...errors import DefinitionError
 from .._codec import DeleteEntityKey, SkipEntityWork
 from .._context import reminder_key
-from .._model import ONE_KEY
+from .._model import one_key
 from .._operators import remove_entity_type, skip_entity_work
 from .._undoing import rolling_back
 from ._checkpoint_runner import CheckpointRunner
 from ._runner import SingletonEntityRunner
 
 SpecT = TypeVar("SpecT", OnSpec, RpcSpec)
-
-
-def one_key(_message: object) -> str:
-    return ONE_KEY
 
 
 def give_one_key(cls: type[Agent]) -> None:

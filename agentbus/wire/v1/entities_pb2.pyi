@@ -244,7 +244,7 @@ class EntityField(_message.Message):
     def __init__(self, numbers: _Optional[_Iterable[int]] = ..., path: _Optional[str] = ..., type: _Optional[str] = ..., oneof: _Optional[str] = ..., members: _Optional[_Mapping[str, int]] = ..., retired: bool = ..., inherited: bool = ...) -> None: ...
 
 class EntityMethod(_message.Message):
-    __slots__ = ("entry", "name", "key_digest", "key_path", "kept", "waits_until_s")
+    __slots__ = ("entry", "name", "key_digest", "key_path", "kept", "waits_until_s", "has_one_key")
     class Step(_message.Message):
         __slots__ = ("name", "number", "type")
         NAME_FIELD_NUMBER: _ClassVar[int]
@@ -260,13 +260,15 @@ class EntityMethod(_message.Message):
     KEY_PATH_FIELD_NUMBER: _ClassVar[int]
     KEPT_FIELD_NUMBER: _ClassVar[int]
     WAITS_UNTIL_S_FIELD_NUMBER: _ClassVar[int]
+    HAS_ONE_KEY_FIELD_NUMBER: _ClassVar[int]
     entry: str
     name: str
     key_digest: bytes
     key_path: _containers.RepeatedCompositeFieldContainer[EntityMethod.Step]
     kept: bool
     waits_until_s: float
-    def __init__(self, entry: _Optional[str] = ..., name: _Optional[str] = ..., key_digest: _Optional[bytes] = ..., key_path: _Optional[_Iterable[_Union[EntityMethod.Step, _Mapping]]] = ..., kept: bool = ..., waits_until_s: _Optional[float] = ...) -> None: ...
+    has_one_key: bool
+    def __init__(self, entry: _Optional[str] = ..., name: _Optional[str] = ..., key_digest: _Optional[bytes] = ..., key_path: _Optional[_Iterable[_Union[EntityMethod.Step, _Mapping]]] = ..., kept: bool = ..., waits_until_s: _Optional[float] = ..., has_one_key: bool = ...) -> None: ...
 
 class EntityCutover(_message.Message):
     __slots__ = ("sequence", "time_s", "methods", "letters_handled")

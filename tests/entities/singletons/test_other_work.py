@@ -6,6 +6,7 @@ import pytest
 
 from agentbus import Agent, Context, HandlerFailed, Message, Refused, cooperative, every, on, on_start, rpc
 from agentbus.entities import Entity, EntityContext, reminder
+from agentbus.entities._codec import EntityTypes, RemoveEntityType
 from agentbus.errors import DefinitionError
 from tests.entities.journal import simulated
 
@@ -310,3 +311,20 @@ async def test_kept_context_of_a_checkpointed_agent_can_still_publish(sim):
     await texts(node)
     await kept[0].publish(Add(text="late"), durable=True)
     await sim.until(lambda: seen == ["late"])
+
+
+@simulated
+async def test_removed_type_keeps_the_events_that_a_crashed_holder_had_read(sim):
+    class WithoutBook(Ledger):
+        book = None
+
+    web = await sim.node("web")
+    await start(sim, "a", Ledger(lambda agent, text, ctx: asyncio.Event().wait()))
+    await book(web, "one", "two")
+    await sim.sleep(15)
+    sim.crash("a")
+    await start(sim, "b", WithoutBook())
+    await sim.sleep(15)
+    await web.request(RemoveEntityType(type="ledger.Book", keep=True), EntityTypes, to="ledger")
+    await sim.sleep(15)
+    assert (await texts(web), len(await web.dead_letters.ls())) == ([], 2)
