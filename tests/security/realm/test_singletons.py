@@ -2,7 +2,7 @@
 
 import pytest
 
-from agentbus.security._replay_claim_pages import Page
+from bench._harness.machine_fleet import eventually
 from bench._harness.waiting import until
 from tests.cli.commands import agentbus
 from tests.entities.singletons.test_upgrades import release
@@ -10,29 +10,35 @@ from tests.runtime.singletons.journal import Journal, alternate
 from tests.runtime.singletons.till import PlainTill, Till, booked, pay
 
 
+async def numbers_up_to(node, last):
+    """Return the committed numbers as soon as they include `last`."""
+    return list((await eventually(lambda: booked(node), lambda found: last in found.numbers)).numbers)
+
+
 @pytest.mark.slow
-async def test_successor_of_a_crashed_singleton_books_the_unsaved_events(world):
+async def test_successor_of_a_crashed_singleton_books_the_uncommitted_events(world):
     first, second = Till(), Till()
     old, new = (world.node(name, {"till": till}, names=("till",)) for name, till in (("n1", first), ("n2", second)))
     async with world.enroller(), world.node("rider") as rider, old, new:
         await pay(rider, range(100))
         await until(lambda: len(first.numbers) == 100)
-        await pay(rider, range(100, 110))  # These claims also store any completions of the earlier events.
+        await pay(rider, range(100, 110))
         await old.abort()
         await until(lambda: len(second.numbers) >= 110)
-        assert list((await booked(rider)).numbers) == list(range(110))
+        assert await numbers_up_to(rider, 109) == list(range(110))
 
 
 @pytest.mark.parametrize("kind", [PlainTill, Till])
-async def test_graceful_stop_leaves_no_claim_open(world, kind):
-    till = kind()
+async def test_successor_refuses_a_replayed_copy(world, kind):
     async with world.enroller(), world.node("rider") as rider:
-        async with world.node("n1", {"till": till}, names=("till",)):
-            await pay(rider, range(20))
-            await until(lambda: len(till.numbers) == 20)
-        stored = await rider.transport.last(rider.streams.seen, "plant.seen.n1.*.*")
-        (stream,) = Page.from_bytes(stored.body)._streams.values()
-        assert (stream.claims.highest, stream.claims.open) == (20, {})
+        async with world.node("n1", {"till": kind()}, names=("till",)):
+            await pay(rider, [0])
+            await numbers_up_to(rider, 0)
+        event = await rider.transport.after(rider.streams.log, "plant.log.>", 0)
+        await rider.transport.store(event.subject, event.body, message_id="copy")
+        await pay(rider, [1])
+        async with world.node("n2", {"till": kind()}, names=("till",)):
+            assert await numbers_up_to(rider, 1) == [0, 1]
 
 
 @pytest.mark.slow
