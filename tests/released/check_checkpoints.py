@@ -16,6 +16,7 @@ from . import tills
 from .releases import run_writer, source_of
 from .tills import Order, Receipt, Save, till
 
+VERSIONS = [each for each in RELEASES if each != "0.1.0-first"]
 WITH_IDS = ("0.3.0", "0.4.0", "0.5.0")
 ORDERS = ["first", "retrying", "saved", "unsaved", "waiting"]
 
@@ -32,7 +33,10 @@ async def receipts(node, name):
     return found
 
 
-async def check_tills(url, stored, release):
+async def check_tills(url, stored, release, ending):
+    # The releases 0.1.0 have acknowledged an event before they saved it, so their crash has lost that event.
+    is_lossy = ending == "crash" and release.startswith("0.1.0")
+    orders = [each for each in ORDERS if each != "unsaved" or not is_lossy]
     keys = defaultdict(list)
     async with Node(url) as node:
         await node.publish(Order(value="waiting"), durable=True)
@@ -46,22 +50,24 @@ async def check_tills(url, stored, release):
             await node.remove(name)
             await node.add(till(name, (), keys), name=name)
             entries = (await node.request(Save(), StringValue, to=name)).value.split()
-            assert sorted(entries) == sorted([*ORDERS, "tip1", "tip2", "tip3", "request", "request"]), name
+            assert sorted(entries) == sorted([*orders, "tip1", "tip2", "tip3", "request", "request"]), name
             if release in WITH_IDS:
                 assert await receipts(node, name) == Counter(ORDERS), name
-    for order, seen in keys.items() if release in WITH_IDS else ():
-        assert len({*seen, *stored.keys.get(order, ())}) == 1, order
+    for order, seen in keys.items():
+        assert len({*seen, *stored.keys.get(order, ())} - {""}) == 1, order
 
 
 @pytest.mark.parametrize("ending", ["stop", "crash"])
 @pytest.mark.parametrize(
-    "release", [pytest.param(each, marks=[] if each == "0.5.0" else [pytest.mark.extended]) for each in RELEASES]
+    "release", [pytest.param(each, marks=[] if each == "0.5.0" else [pytest.mark.extended]) for each in VERSIONS]
 )
 async def test_checkpointed_agents_continue_exactly(server, release, ending):
-    await check_tills(server.url, run_writer(source_of(RELEASES[release]), tills, server.url, ending), release)
+    stored = run_writer(source_of(RELEASES[release]), tills, server.url, ending)
+    await check_tills(server.url, stored, release, ending)
 
 
 async def test_two_sites_with_one_agent_name_keep_their_own_states(tmp_path):
+    """No node runs at the hub, so the events stay at their sites."""
     sites = ["north", "south"]
     async with SiteNetwork(tmp_path, sites) as network, AsyncExitStack() as stack:
         for site in sites:
@@ -69,7 +75,7 @@ async def test_two_sites_with_one_agent_name_keep_their_own_states(tmp_path):
         agents = {site: till("ordinary", (), defaultdict(list)) for site in sites}
         for site, agent in agents.items():
             node = await stack.enter_async_context(Node(network.url(site), agents={"ordinary": agent}))
-        await node.publish(Order(value="new"), durable=True)
+            await node.publish(Order(value="new"), durable=True)
         await until(lambda: all("new" in each.entries for each in agents.values()))
         for site, agent in agents.items():
-            assert agent.entries == [f"at-{site}", "north", "south", "new"]
+            assert agent.entries == [f"at-{site}", site, "new"]

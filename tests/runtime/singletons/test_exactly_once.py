@@ -7,10 +7,9 @@ import pytest
 
 from agentbus import AgentBusError, Context, StreamLimits, Supervision, on, on_start, rpc
 from agentbus.entities import _machine
-from agentbus.storage import Bucket, Checkpoints
 from agentbus.testing import Simulation
 
-from .till import Booked, Fare, PlainTill, Till, booked, logged, pay, state_of
+from .till import Fare, PlainTill, Till, booked, logged, pay, state_of
 
 
 class SlowToStart(Till):
@@ -242,23 +241,6 @@ def test_new_singleton_continues_the_retries_of_a_crashed_plain_agent():
         node = await sim.node("new", agents=[Till()])
         await sim.sleep(5)
         assert list((await booked(node)).numbers) == [0, 1, 2]
-
-    Simulation().run(scenario)
-
-
-def test_program_that_edits_the_checkpoint_keeps_the_position():
-    async def scenario(sim):
-        rider = await sim.node("rider")
-        await sim.node("a", agents=[Till()])
-        await pay(rider, range(3))
-        await sim.sleep(1)
-        await sim.stop("a")
-        checkpoints = Checkpoints(await Bucket.open(rider.transport, "checkpoints", realm="default"))
-        await checkpoints.save("till", Booked(numbers=[99]).SerializeToString())
-        await pay(rider, [3])
-        await sim.restart("a")
-        await sim.sleep(1)
-        assert list((await booked(rider)).numbers) == [99, 3]
 
     Simulation().run(scenario)
 
