@@ -19,7 +19,7 @@ from .copies import NEIGHBOR, NUMBER, Once, Watched, change_record, changes_a_ke
 
 
 async def drop_markers(node, service):
-    await node.transport.purge(node.streams.log, f"{service._store._marker_prefix}*")
+    await node.transport.purge(node.streams.log, f"{service._store._marker_prefix}.>")
 
 
 def has_events(events, markers):
