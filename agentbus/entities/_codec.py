@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from struct import Struct
 
+from ..wire.v1.checkpoints_pb2 import FormerProgress
 from ..wire.v1.entities_pb2 import (
     AgentSnapshot,
     DeleteEntityKey,
@@ -49,6 +50,7 @@ __all__ = [
     "EntityTick",
     "EntityTypes",
     "EntityWaits",
+    "FormerProgress",
     "ForwardedRequest",
     "ReceiptDirectory",
     "RemoveEntityType",

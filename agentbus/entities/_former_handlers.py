@@ -24,9 +24,8 @@ from ..messaging._encoding._idempotency import Attempt, event_origin
 from ..storage.checkpoints._codec import decode_position
 from ..storage.checkpoints._positions import TIME_TOLERANCE_S
 from ..transports._interface import Job, StoredMessage, storage_time_s
-from ..wire.v1.checkpoints_pb2 import FormerProgress
 from ._changes import Transaction
-from ._codec import EntityMethod
+from ._codec import EntityMethod, FormerProgress
 from ._releases._cutovers import predecessors
 from ._type_entries import receives
 from ._workers import KeyedEventWorker

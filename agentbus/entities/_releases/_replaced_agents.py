@@ -24,8 +24,7 @@ from ...storage.checkpoints._positions import StreamPosition, position_of
 from ...storage.leases._leader_election import BUCKET
 from ...transports._interface import Inspecting
 from ...transports._stream_specs import DetailedPosition, NoConsumer
-from ...wire.v1.checkpoints_pb2 import FormerProgress
-from .._codec import EntityPartition, EntityTypes
+from .._codec import EntityPartition, EntityTypes, FormerProgress
 from .._model import ONE_KEY, TYPES_KEY, one_key_prefix, partition_of, record_key
 from .._store import EntityStore
 from .._type_entries import patterns_of, type_of

@@ -29,8 +29,7 @@ from ...storage.checkpoints._positions import FormerSeed, StreamPosition, positi
 from ...storage.leases._leader_election import open_election_bucket
 from ...transports._interface import ConsumerSpec, StreamState
 from ...transports._stream_specs import DetailedPosition
-from ...wire.v1.checkpoints_pb2 import FormerProgress
-from .._codec import EntityPartition, EntityTick, EntityTypes
+from .._codec import EntityPartition, EntityTick, EntityTypes, FormerProgress
 from .._model import ABSENT, KeyEntry, one_key_prefix
 from .._releases._lookups import durable_key
 from .._store import EntityStore

@@ -27,8 +27,7 @@ from ...storage.checkpoints._codec import encode_position
 from ...storage.checkpoints._kept_checkpoints import KeptCheckpoints, Saved
 from ...storage.checkpoints._positions import StreamPosition, position_of
 from ...transports._interface import StoredMessage
-from ...wire.v1.checkpoints_pb2 import FormerProgress
-from .._codec import EntityPartition
+from .._codec import EntityPartition, FormerProgress
 from .._events import KEY_HEADER
 from .._former_handlers import letter_consumers
 from .._model import KeyEntry

@@ -17,13 +17,12 @@ from ...storage._bucket_stream import BucketStream
 from ...storage._pending_write import PendingWrite
 from ...storage.checkpoints._codec import Head, decode_position, moved_head, read_head, slot_contents
 from ...storage.checkpoints._kept_checkpoints import Saved, read_state
-from ...storage.checkpoints._positions import Progress
+from ...storage.checkpoints._positions import Progress, StreamPosition
 from ...transports._current_reads import read_current
 from ...transports._interface import StoredMessage
-from ...wire.v1.checkpoints_pb2 import FormerProgress
 from .._call_records import SECRET_KEY
 from .._chunks import MAX_CHANGES, ChunkedCommit
-from .._codec import EntityPartition, EntityTypes
+from .._codec import EntityPartition, EntityTypes, FormerProgress
 from .._entry_reader import EntryReader
 from .._machine import Partition
 from .._model import ABSENT, DAMAGED, ONE_KEY, TYPES_KEY, KeyEntry, entry_key, one_key_prefix, partition_of, record_key
@@ -125,16 +124,17 @@ class StoredState:
             raise CheckpointInvalid(reason, reasons=[reason])
         if entry == ABSENT:
             return None
-        positions = {}
+        positions: dict[str, StreamPosition] = {}
         for each in FormerProgress.FromString(records.types.former).handlers:
-            positions |= {each.name: each.events, letters_name(each.name): each.letters}
+            positions[each.name] = decode_position(each.events)
+            positions[letters_name(each.name)] = decode_position(each.letters)
         head = Head(
             number=records.partition_message.sequence if records.partition_message else 0,
             version=entry.version or records.types.first_version,
             length=len(entry.state),
             digest=sha256(entry.state).digest(),
             chunks=0,
-            progress=Progress(0, {name: decode_position(each) for name, each in positions.items()}),
+            progress=Progress(0, positions),
             partition=with_position(EntityPartition(is_only=True), records.partition).SerializeToString(),
         )
         return Saved(head, entry.state)
