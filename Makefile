@@ -1,5 +1,6 @@
 # `make help` lists the targets. Each target installs what it needs when it first runs.
 PYTHON ?= python3
+PYTHON_VERSION := $(shell cat .python-version)
 LAST_RELEASE := e9b7e353
 RELEASES := 423dd8fd ea65d06c abe12dce f4ffef15 9c994d1a $(LAST_RELEASE)
 
@@ -85,7 +86,7 @@ site: $(READY)  ## the documentation site, in build/site; a broken link fails th
 	NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict
 
 site-search: $(READY)  ## the site's own search code finds the right pages (needs Node.js)
-	@command -v node >/dev/null || { echo "node is missing. Install Node.js 20 or newer."; exit 1; }
+	@command -v node >/dev/null || { echo "node is missing. Install Node.js 26 or newer."; exit 1; }
 	$(BIN)/python -m pytest tests/docs/check_site.py $(ARGS)
 
 ##@ Further checks and maintenance
@@ -112,15 +113,15 @@ coverage: $(READY)  ## the test suite with coverage, of child processes too
 	$(BIN)/coverage report
 	$(BIN)/coverage report --fail-under=98 $(PURE:%=agentbus/%.py)
 
-bench: $(READY) $(PEERS)/.ready nats-clients  ## every comparison: a table, JSON and a plot in bench/results/
+bench: $(READY) $(PEERS)/.ready $(NATS_CLIENTS)/.ready  ## every comparison: a table, JSON and a plot in bench/results/
 	$(BIN)/python -m bench $(ARGS)
 
 bench-task-queues: $(READY) $(TASK_QUEUES)/.redis $(TASK_QUEUES)/.postgres  ## jobs beside Celery, Dramatiq and Taskiq, and turns beside DBOS (needs micromamba)
 	$(BIN)/python -m bench.task_queues --peers $(TASK_QUEUES) $(ARGS)
 
 pins:  ## newest versions that fit, with hashes, into constraints.txt (needs uv)
-	uv pip compile pyproject.toml --extra dev --extra proto --group installer --group build --group test \
-	    --universal --python-version 3.11 --upgrade \
+	uv pip compile pyproject.toml --extra dev --extra proto --group installer --group build \
+	    --universal --python-version $(PYTHON_VERSION) --upgrade \
 	    --generate-hashes --no-annotate --no-header --no-emit-index-url --no-emit-find-links -q -o constraints.txt
 
 clean:  ## removes all environments and the results of benchmarks

@@ -109,10 +109,10 @@ __all__ = [
 if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept every name
     import sys
 
-    if sys.version_info < (3, 11):  # noqa: UP036 - pip checks this too, but not in a checkout
+    if sys.version_info < (3, 14):  # noqa: UP036 - pip checks this too, but not in a checkout
         raise ImportError(
-            f"agentbus needs Python 3.11 or newer, and this is Python {sys.version.split()[0]}. Create an environment "
-            "with a newer version, for example with `python3.13 -m venv .venv`."
+            f"agentbus needs Python 3.14 or newer, and this is Python {sys.version.split()[0]}. Create an environment "
+            "with a newer version, for example with `python3.14 -m venv .venv`."
         )
 
     from agentbus._support._lazy import lazy_exports

@@ -9,7 +9,7 @@ BASIC := .venv-test
 VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready
-NEWEST := .venv-python314
+NEWEST := .venv-python315
 PEERS := .venv-peers
 TASK_QUEUES := .venv-task-queues
 NATS_CLIENTS := .venv-clients
@@ -27,7 +27,7 @@ $(DEMO).group := demo
 $(BASIC).group := test
 $(VENV).group := dev
 $(VENV).note := It has all extras and development tools, so the installation takes a few minutes.
-$(NEWEST).group := python314
+$(NEWEST).group := python315
 $(NEWEST).python := $(NEWEST)/conda/bin/python
 $(PEERS).group := peers
 $(PEERS).options := --editable .
@@ -42,9 +42,9 @@ $(OPEN_WEBUI).python := $(BIN)/python
 # Programs import only a small part of most packages, so pip skips compilation, and Python compiles modules on demand.
 PIP_INSTALL := -m pip install --quiet --no-user --no-compile
 PINS := --require-hashes --constraint constraints.txt
-REQUIRE_PYTHON = $(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { \
-    echo "agentbus needs Python 3.11 or newer, but '$(PYTHON)' is $$($(PYTHON) --version 2>&1)."; \
-    echo "Choose another interpreter: make PYTHON=python3.12 ..."; exit 1; }
+REQUIRE_PYTHON = $(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 14))' || { \
+    echo "agentbus needs Python 3.14 or newer, but '$(PYTHON)' is $$($(PYTHON) --version 2>&1)."; \
+    echo "Choose another interpreter: make PYTHON=python3.14 ..."; exit 1; }
 
 # Usage: $(call require_micromamba,PROGRAM)
 require_micromamba = command -v micromamba >/dev/null || \
@@ -73,7 +73,7 @@ INSTALLED_VENVS := $(patsubst %/.ready,%,$(wildcard $(VENVS:%=%/.ready)))
 STALE_VENVS := $(foreach venv,$(INSTALLED_VENVS),$(shell $(call is_usable,$(venv)) || echo $(venv)))
 .PHONY: $(STALE_VENVS:%=%/.ready)
 
-# The pip that comes with Python 3.11 does not support dependency groups, so this rule first installs the pinned pip.
+# The groups need a newer pip than some interpreters bring, so this rule first installs the pinned pip.
 $(VENVS:%=%/.ready): %/.ready: constraints.txt pyproject.toml
 	@$(REQUIRE_PYTHON)
 	@echo "Installing the dependency group '$($*.group)' into $*. $($*.note)"
@@ -88,8 +88,8 @@ $(TASK_QUEUES)/.ready $(OPEN_WEBUI)/.ready: | $(READY)
 $(NEWEST)/.ready: | $($(NEWEST).python)
 
 $($(NEWEST).python):
-	@$(call require_micromamba,Python 3.14)
-	micromamba create --quiet --yes --prefix $(CURDIR)/$(NEWEST)/conda --channel conda-forge python=3.14
+	@$(call require_micromamba,Python 3.15)
+	micromamba create --quiet --yes --prefix $(CURDIR)/$(NEWEST)/conda --channel conda-forge python=3.15
 
 $(TASK_QUEUES)/.redis: | $(TASK_QUEUES)/.ready
 	@command -v redis-server >/dev/null || $(call require_micromamba,redis-server)
@@ -102,19 +102,6 @@ $(TASK_QUEUES)/.postgres: | $(TASK_QUEUES)/.ready
 	command -v initdb || \
 	    micromamba create --quiet --yes --prefix $(CURDIR)/$(TASK_QUEUES)/postgres --channel conda-forge postgresql=18.6
 	@touch $@
-
-# nats-core and natsio need Python 3.13. The first of these interpreters that is new enough is used.
-CLIENTS_PYTHON ?= $(PYTHON) python3.13 python3.14 $$(uv python find --no-project '>=3.13' 2>/dev/null) \
-    $${PYENV_ROOT:-$$HOME/.pyenv}/versions/3.1[3-9]*/bin/python
-
-.PHONY: nats-clients
-nats-clients:
-	@for python in $(CLIENTS_PYTHON); do \
-	    "$$python" -c 'import sys; sys.exit(sys.version_info < (3, 13))' 2>/dev/null || continue; \
-	    exec $(MAKE) --silent $(NATS_CLIENTS)/.ready PYTHON="$$python"; \
-	done; \
-	echo "Python 3.13 was not found, so nats-core and natsio are skipped."; \
-	echo "To specify the interpreter, run: make bench CLIENTS_PYTHON=..."
 
 $(OLDEST)/.ready: pyproject.toml | $(READY)
 	$(call install_into,$(OLDEST),oldest) --no-deps

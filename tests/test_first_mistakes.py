@@ -62,7 +62,7 @@ def test_an_old_python() -> None:
     assert ast.parse(source.read_text(), feature_version=(3, 8)), "it gets as far as saying it"
     code = "import sys; sys.version_info, sys.version = (3, 10, 13), '3.10.13 (main)'; import agentbus"
     ended = subprocess.run([sys.executable, "-c", code], cwd=source.parents[1], capture_output=True, check=False)
-    assert b"agentbus needs Python 3.11 or newer, and this is Python 3.10.13. Create an environment" in ended.stderr
+    assert b"agentbus needs Python 3.14 or newer, and this is Python 3.10.13. Create an environment" in ended.stderr
 
 
 @pytest.mark.parametrize(

@@ -87,7 +87,7 @@ def test_the_last_failures_decide_the_environment_of_their_rerun(failed, mode, t
     assert classify("--lf") == mode
 
 
-@pytest.mark.parametrize("target", ["demo", "test", "check", "python314"])
+@pytest.mark.parametrize("target", ["demo", "test", "check", "python315"])
 def test_pinned_environments_download_only_packages_with_known_hashes(target):
     installations = [line for line in commands_of(target).splitlines() if "pip install" in line]
     [unchecked] = [line for line in installations if "--require-hashes" not in line]

@@ -11,9 +11,10 @@ from typing import Any
 
 from .._support._file_operations import lock, unlock
 from ..errors import ChainUnavailable, ConfigurationError
-from ._libraries import Account, AsyncWeb3, PrivateKey, PublicKey
+from ._libraries import Account, BadSignature, PrivateKey, Signature
 
 LOCK_POLL_S = 0.05
+_CURVE_ORDER = 0xFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFEBAAEDCE6AF48A03BBFD25E8CD0364141
 _REMEDY = "A key file holds 64 hexadecimal digits. Create one with: (umask 077; openssl rand -hex 32 > chain.key)"
 
 
@@ -35,10 +36,9 @@ class AccountKey:
             raise ConfigurationError(f"the key file {path} cannot be read: {error.strerror}. {_REMEDY}") from None
         except UnicodeDecodeError:  # This error would show bytes of the key.
             raise ConfigurationError(f"the key file {path} is not UTF-8 text. Save it as UTF-8. {_REMEDY}") from None
-        try:
-            self._key = PrivateKey(secret or bytes(32))
-        except ValueError:
-            raise ConfigurationError(f"{path} does not hold a private key. {_REMEDY}") from None
+        if not 0 < int.from_bytes(secret) < _CURVE_ORDER:
+            raise ConfigurationError(f"{path} does not hold a private key. {_REMEDY}")
+        self._key = PrivateKey(secret)
         self._account: Any = Account.from_key(secret)
         self.address: str = self._account.address
 
@@ -47,7 +47,7 @@ class AccountKey:
 
     def sign(self, digest: bytes) -> bytes:
         """Return r, s and the recovery id, in 65 bytes."""
-        return self._key.sign_recoverable(digest, hasher=None)  # pyright: ignore[reportUnknownMemberType]
+        return self._key.sign_msg_hash(digest).to_bytes()
 
     @asynccontextmanager
     async def exclusive(self, timeout_s: float) -> AsyncGenerator[None]:
@@ -79,10 +79,9 @@ def signer_of(digest: bytes, signature: bytes) -> str | None:
     if len(signature) != 65 or signature[64] > 1:
         return None
     try:
-        public = PublicKey.from_signature_and_message(signature, digest, hasher=None)
-    except ValueError:
+        return Signature(signature).recover_public_key_from_msg_hash(digest).to_checksum_address()
+    except BadSignature:
         return None
-    return AsyncWeb3.to_checksum_address(AsyncWeb3.keccak(public.format(compressed=False)[1:])[12:])
 
 
 def _secret(text: str) -> bytes:

@@ -9,8 +9,9 @@ import sys
 _limit = sys.getrecursionlimit()
 try:
     import aiohttp
-    from coincurve import PrivateKey, PublicKey
     from eth_account import Account
+    from eth_keys.datatypes import PrivateKey, Signature
+    from eth_keys.exceptions import BadSignature
     from web3 import AsyncWeb3
     from web3.exceptions import TransactionNotFound, Web3RPCError
     from web3.providers.async_base import AsyncBaseProvider, AsyncJSONBaseProvider
@@ -22,8 +23,9 @@ __all__ = [
     "AsyncBaseProvider",
     "AsyncJSONBaseProvider",
     "AsyncWeb3",
+    "BadSignature",
     "PrivateKey",
-    "PublicKey",
+    "Signature",
     "TransactionNotFound",
     "Web3RPCError",
     "aiohttp",

@@ -22,7 +22,7 @@ OURS = ("agentbus-network", "nats-py", "protobuf", "uvloop", "structlog", "hdrhi
 PEERS = ("faststream", "pydantic", "pykka", "autogen-core", "nats-py", "protobuf", "uvloop")
 REMEDY = "python -m venv .venv-peers && .venv-peers/bin/pip install -e '.[bench-peers]'"
 CLIENTS = ("nats-py", "nats-core", "natsio")
-CLIENTS_REMEDY = "run make bench with Python 3.13 or newer on PATH, or name it: make bench CLIENTS_PYTHON=..."
+CLIENTS_REMEDY = "run make bench"
 ASK = (
     "import importlib.metadata as m, json, platform, sys\n"
     "def v(n):\n"

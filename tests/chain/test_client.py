@@ -164,6 +164,6 @@ async def test_the_command_deploys_and_keeps_the_recursion_limit(evm, tmp_path):
     address, limit = (await finish(await start("-c", script, *words))).out.split()
     await DeployedContract(chain, "tabs", address).check()
     assert limit == "1000"
-    ended = await finish(await start("-c", f"import sys; sys.modules['coincurve'] = None; {script}", *words))
+    ended = await finish(await start("-c", f"import sys; sys.modules['eth_keys'] = None; {script}", *words))
     assert 'pip install "agentbus-network[chain]"' in ended.err
     assert main(["chain", "deploy", "bank", *words[3:]]) == 2

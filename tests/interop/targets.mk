@@ -6,7 +6,7 @@ BROWSER_TOOLS := .venv-browser
 PROMETHEUS := .venv-prometheus
 GATEWAY_SUITES := .venv-gateways
 TRAFFIC := .venv-traffic
-OPTIMIZED := .venv-python311
+OPTIMIZED := .venv-python
 WINE := .venv-windows
 VALIDATORS := .venv-deployment
 DATABASES := .venv-databases
@@ -17,7 +17,7 @@ INTEROP_PROGRAMS := 'llama.cpp=9222=cpu*' kubo=0.40.1
 INTEROP_TEST = PATH="$(CURDIR)/$(PROGRAMS)/bin:$$PATH" PYTHONPATH=$(CURDIR)/$(INTEROP) HF_HUB_DISABLE_TELEMETRY=1 $(BIN)/python -m pytest
 WITH_DATABASES = PATH="$(CURDIR)/$(DATABASES)/servers/bin:$$PATH" PYTHONPATH=$(CURDIR)/$(DATABASES)/python $(BIN)/python
 NEWEST_TESTS := tests/declared tests/agents tests/messaging tests/runtime tests/observability tests/bidding \
-    tests/storage/turns/test_sleeping.py tests/interop/check_python314.py
+    tests/storage/turns/test_sleeping.py
 DOWNLOAD_SYSTEMD = apt-get download -qq systemd libsystemd-shared \
     $$(apt-get install --simulate --no-install-recommends systemd | awk '/^Inst / { print $$2 }')
 WINE_PROGRAMS := wine wine64 gcc-mingw-w64-x86-64-win32
@@ -30,7 +30,7 @@ WASI_WORKS = echo 'int main(void) {}' | clang --target=wasm32-wasi -x c - -o $(V
 # .ci/run decides which targets run in CI, and which run only in `make release-check`.
 INTEROP_WAITING := sites partitions workers
 INTEROP_ONE_CORE := month interop-windows torch clients llama gateways hub traffic prometheus wasi deployment databases
-INTEROP_ALL_CORES := browser python314
+INTEROP_ALL_CORES := browser python315
 INTEROP_TARGETS := $(INTEROP_WAITING) $(INTEROP_ONE_CORE) $(INTEROP_ALL_CORES)
 
 .PHONY: interop interop-waiting interop-one-core interop-all-cores interop-install interop-install-programs ci-install \
@@ -59,7 +59,7 @@ workers: $(READY)  ## worker processes with a gateway, the dashboard and one ide
 	$(BIN)/python -m pytest tests/interop/check_workers.py $(ARGS)
 
 clients: $(READY)  ## the official clients of NATS and IPFS, in JavaScript
-	@command -v npm >/dev/null || { echo "npm is missing. Install Node.js 20 or newer."; exit 1; }
+	@command -v npm >/dev/null || { echo "npm is missing. Install Node.js 26 or newer."; exit 1; }
 	$(BIN)/python -m pytest $(wildcard tests/clients/check_*.py) $(ARGS)
 
 prometheus: $(READY) $(PROMETHEUS)/.ready  ## the metrics, alert rules and Grafana queries with Prometheus and promtool
@@ -105,7 +105,7 @@ llama: $(INTEROP)/.ready $(PROGRAMS)/.ready  ## language-model agents with llama
 hub: $(INTEROP)/.ready $(PROGRAMS)/.ready  ## the content store with a Hugging Face model, Parquet and kubo
 	$(INTEROP_TEST) $(wildcard tests/interop/check_content*.py) $(ARGS)
 
-python314: $(NEWEST)/.ready  ## the quick tests of the core on Python 3.14 (needs micromamba)
+python315: $(NEWEST)/.ready  ## the quick tests of the core on Python 3.15 (needs micromamba)
 	$(NEWEST)/bin/python -m pytest --numprocesses auto --dist worksteal -m 'not slow' $(NEWEST_TESTS) $(ARGS)
 
 interop-windows: $(READY) $(WINE)/.ready  ## the README, the tutorial and the commands on Python for Windows, under Wine (needs micromamba)
@@ -139,7 +139,7 @@ optimized-venv: $(OPTIMIZED)/bin/python
 
 $(OPTIMIZED)/bin/python:
 	@$(call require_micromamba,Python)
-	micromamba create --quiet --yes --prefix $(CURDIR)/$(OPTIMIZED) --channel conda-forge python=3.11.17
+	micromamba create --quiet --yes --prefix $(CURDIR)/$(OPTIMIZED) --channel conda-forge python=$(PYTHON_VERSION)
 
 network-tools:
 	@command -v ip >/dev/null && command -v nft >/dev/null || \
@@ -160,7 +160,7 @@ $(PROGRAMS)/.ready:
 	@touch $@
 
 $(BROWSER_TOOLS)/.ready: | $(READY)
-	@command -v npm >/dev/null || { echo "npm is missing. Install Node.js 20 or newer."; exit 1; }
+	@command -v npm >/dev/null || { echo "npm is missing. Install Node.js 26 or newer."; exit 1; }
 	$(call install_into,$(BROWSER_TOOLS),browser)
 	npm install --silent --no-audit --no-fund --no-update-notifier --prefix $(BROWSER_TOOLS) axe-core@4.14.0
 	@touch $@
@@ -200,7 +200,7 @@ $(KUBERNETES)/.ready:
 	@$(call require_micromamba,Kubernetes)
 	apt-get update -qq && apt-get install -y -qq --no-install-recommends $(CONTAINER_PACKAGES)
 	micromamba create --quiet --yes --prefix $(CURDIR)/$(KUBERNETES)/programs --channel conda-forge \
-	    kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16 python=3.13 pip
+	    kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16 python=$(PYTHON_VERSION) pip
 	debootstrap --variant=minbase --include=python3,python3-pip trixie $(KUBERNETES)/debian
 	@touch $@
 

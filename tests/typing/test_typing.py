@@ -26,7 +26,7 @@ def basedpyright(folder: Path) -> dict[str, set[int]]:
     settings = {
         "include": [str(HERE / "use.py"), str(HERE / "misuse.py")],
         "extraPaths": [str(ROOT)],
-        "pythonVersion": "3.11",
+        "pythonVersion": "3.14",
         "typeCheckingMode": "strict",
     }
     (folder / "pyrightconfig.json").write_text(json.dumps(settings))
@@ -46,7 +46,7 @@ def mypy(folder: Path) -> dict[str, set[int]]:
     shutil.copytree(stubs, folder / "stubs" / "google")  # mypy takes no path inside site-packages
     settings = folder / "mypy.ini"
     settings.write_text(
-        f"[mypy]\nstrict = True\npython_version = 3.11\nfollow_imports = silent\nmypy_path = {folder / 'stubs'}\n"
+        f"[mypy]\nstrict = True\npython_version = 3.14\nfollow_imports = silent\nmypy_path = {folder / 'stubs'}\n"
         "no_site_packages = True\n"  # Reading the SDKs of all extras would take minutes.
         "[mypy-google.*]\nignore_errors = True\n"
     )

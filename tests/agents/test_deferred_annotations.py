@@ -1,4 +1,4 @@
-"""Python 3.14 evaluates annotations on demand, so its programs use names that are defined later or never imported."""
+"""Python evaluates annotations on demand, so its programs use names that are defined later or never imported."""
 
 from __future__ import annotations
 
@@ -53,7 +53,6 @@ asyncio.run(main())
 
 
 def test_annotations_may_name_what_is_only_imported_for_type_checkers(tmp_path: Path) -> None:
-    assert sys.version_info >= (3, 14), "Run this file with `make python314`."
     (tmp_path / "shop.py").write_text(PROGRAM)
     words = [sys.executable, "-W", "error", "shop.py"]
     done = subprocess.run(words, cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False)
