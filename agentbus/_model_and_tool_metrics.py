@@ -12,7 +12,7 @@ from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from itertools import islice
-from typing import Literal, TypeVar
+from typing import Literal
 
 from ._support._token_prices import price_of_tokens
 from .agents._handler_context import Context
@@ -31,8 +31,6 @@ MAX_LISTED = 64
 """The number of running turns that an agent lists."""
 MAX_STEPS = 200
 """The number of steps that a turn records. Beyond that, the oldest are only counted."""
-
-C = TypeVar("C", ToolCounters, ModelCounters)
 
 
 @dataclass(slots=True, eq=False)
@@ -313,7 +311,7 @@ def _meters(ctx: Context) -> AgentMeters:
     return meters
 
 
-def _named(counters: dict[str, C], name: str, kind: type[C]) -> C:
+def _named[C: (ToolCounters, ModelCounters)](counters: dict[str, C], name: str, kind: type[C]) -> C:
     name = name[:100]
     return counters.setdefault(name if name in counters or len(counters) < MAX_NAMES else OTHER, kind())
 

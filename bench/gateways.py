@@ -79,7 +79,7 @@ def serve_alone(port: int) -> None:
 
 
 @asynccontextmanager
-async def started(*words: object, cwd: Path | None = None) -> AsyncGenerator[int, None]:
+async def started(*words: object, cwd: Path | None = None) -> AsyncGenerator[int]:
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-m", *map(str, words), stdout=asyncio.subprocess.DEVNULL, cwd=cwd
     )

@@ -96,7 +96,7 @@ async def serve(role: str, url: str) -> None:
 
 
 @asynccontextmanager
-async def started(role: str, url: str) -> AsyncGenerator[tuple[int, str], None]:
+async def started(role: str, url: str) -> AsyncGenerator[tuple[int, str]]:
     command = (sys.executable, "-m", "bench.gateways_a2a", role, url)
     process = await asyncio.create_subprocess_exec(*command, stdout=asyncio.subprocess.PIPE)
     try:

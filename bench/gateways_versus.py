@@ -38,7 +38,7 @@ class Side:
 
 
 @asynccontextmanager
-async def side(checkout: Path) -> AsyncGenerator[Side, None]:
+async def side(checkout: Path) -> AsyncGenerator[Side]:
     port = free_port()
     async with (
         nats_server() as url,

@@ -19,7 +19,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from agentbus import Agent, Context, Message, Node, rpc
 from agentbus.conversations import Ask, Model, Part, tool
@@ -33,7 +33,6 @@ from bench._harness.processes import Child, child
 from bench._harness.realm_servers import World
 from bench.child import Channel
 
-T = TypeVar("T")
 Listed = tuple[approvals.WaitingReply, approvals.WaitingCall]
 
 DEADLINE_S = 3600
@@ -103,7 +102,7 @@ async def usage(process: Child) -> dict[str, Any]:
     return await process.expect("usage")
 
 
-async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[None]]) -> None:
+async def for_each[T](items: Iterable[T], work: Callable[[T], Awaitable[None]]) -> None:
     remaining = iter(items)
 
     async def worker() -> None:

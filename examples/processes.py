@@ -86,7 +86,7 @@ def run_example(
     try:
         with open(options.log, "a", buffering=1, encoding="utf-8") as log, redirect_stderr(log):
             return 0 if asyncio.run(_until_signal(story(log))) else 1
-    except (KeyboardInterrupt, asyncio.CancelledError):
+    except KeyboardInterrupt, asyncio.CancelledError:
         return 130
     except (AgentBusError, OSError, ExceptionGroup) as error:
         print(f"The run failed with {error!r}. Use --log FILE to see the logs.", file=sys.stderr)

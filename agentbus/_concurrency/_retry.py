@@ -6,15 +6,12 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from math import inf
-from typing import TYPE_CHECKING, Literal, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Literal, NoReturn
 
 from ..observability._grace_period import GracePeriod, is_interruption
 
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
-
-T = TypeVar("T")
-E = TypeVar("E", bound=Exception)
 
 
 @dataclass
@@ -57,7 +54,7 @@ class OutageLog:
         self.failures = 0
 
 
-async def retry(
+async def retry[T, E: Exception](
     attempt: Callable[[], Awaitable[T]],
     errors: type[E] | tuple[type[E], ...],
     delay_s: float | Callable[[int], float],
@@ -98,7 +95,7 @@ async def retry(
         step += 1
 
 
-async def repeat(
+async def repeat[E: Exception](
     work: Callable[[], Awaitable[object]],
     errors: type[E] | tuple[type[E], ...],
     delay_s: float,

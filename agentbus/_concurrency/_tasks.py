@@ -14,12 +14,11 @@ import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, suppress
 from contextvars import Context
-from typing import Any, TypedDict, TypeVar, Unpack
+from typing import Any, TypedDict, Unpack
 
 from ._backoff import backoff_s
 from ._retry import retry
 
-T = TypeVar("T")
 ErrorTypes = type[BaseException] | tuple[type[BaseException], ...]
 
 
@@ -37,7 +36,7 @@ class TaskOptions(TypedDict, total=False):
     on_failure: Callable[[BaseException], object]
 
 
-def spawn(work: Coroutine[Any, Any, T], name: str, **options: Unpack[TaskOptions]) -> asyncio.Task[T]:
+def spawn[T](work: Coroutine[Any, Any, T], name: str, **options: Unpack[TaskOptions]) -> asyncio.Task[T]:
     """Start a task whose failure is logged. The caller keeps the task, and ends it."""
 
     def report(task: asyncio.Task[T]) -> None:
@@ -54,7 +53,7 @@ def spawn(work: Coroutine[Any, Any, T], name: str, **options: Unpack[TaskOptions
     return task
 
 
-async def restarting(work: Callable[[], Awaitable[T]]) -> T:
+async def restarting[T](work: Callable[[], Awaitable[T]]) -> T:
     """Run the body of a task that holds no state. An error is logged as by `spawn`, and the body starts again.
 
     The pause doubles from one second to one minute.
@@ -104,7 +103,7 @@ class OwnedTasks:
     def __init__(self) -> None:
         self._tasks: dict[asyncio.Task[Any], None] = {}
 
-    def spawn(self, work: Coroutine[Any, Any, T], name: str, **options: Unpack[TaskOptions]) -> asyncio.Task[T]:
+    def spawn[T](self, work: Coroutine[Any, Any, T], name: str, **options: Unpack[TaskOptions]) -> asyncio.Task[T]:
         """Start a task with `spawn`, and keep it until it ends."""
         task = spawn(work, name, **options)
         self._tasks[task] = None
@@ -128,7 +127,7 @@ class OwnedTasks:
 
 
 @asynccontextmanager
-async def background(
+async def background[T](
     work: Coroutine[Any, Any, T], name: str, **options: Unpack[TaskOptions]
 ) -> AsyncGenerator[asyncio.Task[T]]:
     """Run a task beside a block. The task is cancelled and awaited when the block ends."""
@@ -136,7 +135,7 @@ async def background(
         yield tasks.spawn(work, name, **options)
 
 
-async def race(*works: Coroutine[Any, Any, T], name: str) -> T:
+async def race[T](*works: Coroutine[Any, Any, T], name: str) -> T:
     """Return the result, or raise the error, of the coroutine that ends first. In a tie, the earlier argument wins.
 
     The other coroutines are cancelled and awaited, and their outcomes are discarded.

@@ -10,7 +10,7 @@ import hashlib
 import re
 import time
 from collections.abc import Iterable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from google.protobuf.message import DecodeError, Message
 
@@ -29,8 +29,6 @@ from ..security.approvals import (
 )
 from ..users import UserClaim, read_claim, with_user
 from ._queries import CommandConnection
-
-M = TypeVar("M", bound=Message)
 
 
 class ListedCall(NamedTuple):
@@ -155,7 +153,7 @@ async def send_decision(
     return len(theirs)
 
 
-def _parsed(kind: type[M], body: bytes) -> M | None:
+def _parsed[M: Message](kind: type[M], body: bytes) -> M | None:
     """Parse a message, or return None. Other programs may publish on the same subject."""
     try:
         return kind.FromString(body)

@@ -158,9 +158,9 @@ async def incomplete_streams(link: CommandConnection, state: ClusterState, timeo
         try:
             async with asyncio.timeout(timeout_s):
                 await until_replicated(cast("NatsTransport", link.transport), stream.name, in_use=True)
-        except (Unauthorized, ApiError):
+        except Unauthorized, ApiError:
             return not stream.lag
-        except (TimeoutError, StorageFailed):
+        except TimeoutError, StorageFailed:
             return False
         return True
 

@@ -82,7 +82,7 @@ class Entities:
             try:
                 if home not in skipped and (status := await _read(self._link, liveness, home, self._timeout_s)):
                     found.append(status)
-            except (DecodeError, Unauthorized):  # an application's own data, or an entity that the realm has removed
+            except DecodeError, Unauthorized:  # an application's own data, or an entity that the realm has removed
                 skipped[home] = monotonic() + SKIP_S
         # A release that changes an agent's kind or bucket leaves the former records behind.
         found.sort(key=lambda each: (each.name, bool(each.holders), each.unheld_s))

@@ -53,6 +53,6 @@ class CopyLiveness:
                     silent.discard(read_reply_origin(body).epoch)
         except Unauthorized:  # The stored heartbeats are then the only evidence.
             silent.clear()
-        except (DeadlineExceeded, NoResponders):
+        except DeadlineExceeded, NoResponders:
             pass
         return silent

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from google.protobuf.message import Message
 
 from .._support._subjects import Subjects
@@ -14,8 +12,6 @@ from ..messaging._encoding._serialization import PLAIN, SEALED, decode_frame, fu
 from ..runtime._node_identity_interface import NodeIdentity
 from ..transports._interface import StreamLimits, Transport
 
-M = TypeVar("M", bound=Message)
-
 
 def log_place(transport: Transport, realm: str) -> tuple[str, tuple[str, ...]]:
     """Return the name of the stream and the subjects of the healing log."""
@@ -23,7 +19,9 @@ def log_place(transport: Transport, realm: str) -> tuple[str, tuple[str, ...]]:
     return DurableStreams(transport, subjects, StreamLimits()).log, subjects.durables(full_name(HealingAction), ">")
 
 
-def read_events(kind: type[M], subject: str, body: bytes, identity: NodeIdentity | None, *, durable: bool) -> list[M]:
+def read_events[M: Message](
+    kind: type[M], subject: str, body: bytes, identity: NodeIdentity | None, *, durable: bool
+) -> list[M]:
     """Return the events in a frame. With an identity, the frame must be signed.
 
     Raises:

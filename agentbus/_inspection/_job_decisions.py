@@ -13,7 +13,7 @@ def read_decisions(bodies: Iterable[bytes]) -> list[dict[str, Any]]:
     for body in bodies:
         try:
             value: object = json.loads(body)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             continue
         if isinstance(value, dict) and _is_decision(entry := cast("dict[str, Any]", value)):
             found.append(entry)

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from google.protobuf.message import DecodeError, Message
 
 from ..errors import AgentBusError, SchemaMismatch
 
-M = TypeVar("M", bound=Message)
 
-
-def parse_message(kind: type[M], data: bytes, error_type: type[AgentBusError] = SchemaMismatch, text: str = "") -> M:
+def parse_message[M: Message](
+    kind: type[M], data: bytes, error_type: type[AgentBusError] = SchemaMismatch, text: str = ""
+) -> M:
     """Return the message in `data`. Invalid bytes raise `error_type` with `text`, which by default names `kind`."""
     try:
         return kind.FromString(data)

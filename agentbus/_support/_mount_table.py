@@ -31,7 +31,7 @@ def mounts() -> list[Mount]:
         if sys.platform == "linux":
             return [_parse(line) for line in MOUNTS.read_bytes().split(b"\n") if line]
         listing = subprocess.run(["/sbin/mount"], capture_output=True, timeout=5, check=False).stdout
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return []
     return [Mount(point, kind) for point, kind in re.findall(r" on (.+) \((\w+)", os.fsdecode(listing))]
 

@@ -85,6 +85,6 @@ def _parse(header: str) -> RetryAfter:
     try:
         date = parsedate_tz(header)
         until_s = mktime_tz(date) if date else 0
-    except (IndexError, OverflowError, ValueError):
+    except IndexError, OverflowError, ValueError:
         return RetryAfter()
     return RetryAfter(until_s=until_s) if 0 < until_s < 2**64 else RetryAfter()  # An error reply has 64 bits for it.

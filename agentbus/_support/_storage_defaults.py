@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TypeVar, cast
-
-Number = TypeVar("Number", int, float)
+from typing import cast
 
 
 class _DefaultInt(int):
@@ -15,7 +13,7 @@ class _DefaultFloat(float):
     """A float that `default` has marked."""
 
 
-def default(value: Number) -> Number:
+def default[Number: (int, float)](value: Number) -> Number:
     """Mark a value as a default, so that an existing stream keeps its own setting.
 
     The mark survives argument passing and `dataclasses.replace`, but not arithmetic.

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeVar
-
-N = TypeVar("N", int, float)
 
 
-def price_of_tokens(price: Sequence[N], asked: int, answered: int, cached: int, cache_written: int) -> N:
+def price_of_tokens[N: (int, float)](
+    price: Sequence[N], asked: int, answered: int, cached: int, cache_written: int
+) -> N:
     """Return the cost in millionths of the price's unit. See `Price` and `Usage` for the arguments."""
     total = answered * price[1]
     for reported, rate in zip((cached, cache_written), price[2:], strict=False):

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import inspect
 import sys
+from annotationlib import Format
 from collections.abc import Callable, Iterable
 from decimal import Decimal
 from enum import Enum
@@ -20,11 +21,9 @@ from functools import cache
 from math import inf, isnan
 from numbers import Real
 from operator import index
-from typing import Annotated, Any, ClassVar, TypeVar, cast, get_args, get_origin
+from typing import Annotated, Any, ClassVar, cast, get_args, get_origin
 
 from ..errors import ConfigurationError, DefinitionError
-
-E = TypeVar("E", bound=Enum)
 
 _TIMES_S = (1.4e9, 2.6e9)
 """Unix times from 2014 to 2052. A duration in this range is most likely a timestamp that was passed by mistake."""
@@ -34,7 +33,7 @@ _LONGEST = 80
 """The maximum number of characters of an invalid argument that an error shows."""
 
 
-def chosen(kind: type[E], given: object, name: str) -> E:
+def chosen[E: Enum](kind: type[E], given: object, name: str) -> E:
     """Return the enum member given as itself, its value, or its name in any case. Raises `ConfigurationError`."""
     for member in kind:
         if given is member or (type(given) is type(member.value) and given == member.value):
@@ -194,13 +193,9 @@ def _instead(given: object, wanted: str) -> str:
 def signature_of(function: Callable[..., Any]) -> inspect.Signature:
     """Return the signature of a user's function, whose annotations may use names that are not defined yet.
 
-    Python 3.14 allows such names without quotes, and `inspect.signature` would raise `NameError` for them.
+    Python allows such names without quotes, and `inspect.signature` would raise `NameError` for them.
     """
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format
-
-        return inspect.signature(function, annotation_format=Format.FORWARDREF)
-    return inspect.signature(function)
+    return inspect.signature(function, annotation_format=Format.FORWARDREF)
 
 
 class _Bound:

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from contextvars import ContextVar
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class VariableBlock(Generic[T]):
+class VariableBlock[T]:
     """A context manager. `contextmanager` is slower, and fails if the block raises a frozen dataclass."""
 
     __slots__ = ("_token", "_value", "_variable")

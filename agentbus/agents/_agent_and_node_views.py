@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 from .. import _upward as upward
 from ..messaging._encoding._inbound_message import Inbound
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from ._bidding_policies import PolicyState
     from ._middleware import Middleware
 
-T = TypeVar("T")
 Handled = tuple[Inbound, int]
 """A message that is being handled: its frame, and its index in the frame."""
 
@@ -152,7 +151,7 @@ class AgentView(Protocol):
         """Passes requests for which the agent has no method to a copy that has one, or returns False."""
         ...
 
-    def replies(self, generator: AsyncIterator[T]) -> AsyncIterator[T]:
+    def replies[T](self, generator: AsyncIterator[T]) -> AsyncIterator[T]:
         """Wraps the generator of a streaming reply or a durable turn, which is no transaction."""
         ...
 

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import suppress
 from copy import copy
 from dataclasses import replace
-from typing import Any, Generic, TypeVar, cast, overload
+from typing import Any, TypeVar, cast, overload
 
 from google.protobuf.message import Message
 
@@ -49,7 +49,7 @@ METER = "__agentbus_meter__"
 """The attribute through which `@priced` passes its `Meter` to the `@rpc` above it."""
 
 
-class Rpc(Generic[Q, R]):
+class Rpc[Q: Message, R: Message]:
     """The descriptor that `@rpc` creates. It is an `Endpoint` on the class and a bound method on an instance."""
 
     def __init__(self, function: Answer[Any, Q, R], spec: RpcSpec, request: type[Q], reply: type[R]) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, Literal, Protocol, TypeVar, cast
+from typing import Any, Literal, Protocol, cast
 
 from google.protobuf.message import Message
 
@@ -14,9 +14,6 @@ from .._support._subjects import ALL
 from ..errors import DefinitionError
 from ..limits import Rate
 from ..messaging._encoding._serialization import full_name
-
-Q = TypeVar("Q", bound=Message)
-R = TypeVar("R", bound=Message)
 
 Overflow = Literal["reject", "drop_oldest", "block"]
 Unsigned = Literal["refuse", "allow"]
@@ -275,7 +272,7 @@ class Behaviors:
         return bool(self.start or self.stop or any(not spec.beside for spec in self.lifespans))
 
 
-class Endpoint(Generic[Q, R]):
+class Endpoint[Q: Message, R: Message]:
     """An `@rpc` method that is accessed on its class, such as ``Greeter.greet``. Pass it to `request` or `gather`."""
 
     __slots__ = ("name", "reply", "request")

@@ -5,12 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from threading import get_ident
-from typing import Any, TypeVar
+from typing import Any
 
 from ..errors import Closed
 from ..messaging._ports._sending_port import Port
-
-T = TypeVar("T")
 
 
 class OtherLoop(Closed, RuntimeError):
@@ -36,7 +34,7 @@ def is_elsewhere(port: Port) -> bool:
 
 
 # Callers pass a `partial`, because a nested function would slow down every call of their method.
-async def in_loop(port: Port, say: Callable[[], Coroutine[Any, Any, T]]) -> T:
+async def in_loop[T](port: Port, say: Callable[[], Coroutine[Any, Any, T]]) -> T:
     """Runs `say` in the node's event loop, from any thread. Raises `OtherLoop` if that loop is not running."""
     loop = port.bus.loop
     if not is_elsewhere(port):  # only the coroutine was created elsewhere

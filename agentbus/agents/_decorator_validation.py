@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import wraps
 from operator import attrgetter
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from google.protobuf.message import Message
 
@@ -19,10 +19,8 @@ from ..messaging._encoding._serialization import instead, is_message_type
 from ._behavior_collection import Rpc
 from ._behavior_specs import UNREAD_S
 
-F = TypeVar("F", bound=Callable[..., Any])
 
-
-def usage_example(example: str) -> Callable[[F], F]:
+def usage_example[F: Callable[..., Any]](example: str) -> Callable[[F], F]:
     """Makes a decorator show `example` in its error when it is called with the wrong arguments."""
 
     def explain(decorator: F) -> F:

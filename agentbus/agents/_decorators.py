@@ -61,7 +61,6 @@ T = TypeVar("T", bound=Message)
 Q = TypeVar("Q", bound=Message)
 R = TypeVar("R", bound=Message)
 C = TypeVar("C", bound="upward.Context")
-S = TypeVar("S", bound=Callable[[Any, "upward.Context"], AsyncIterator[None] | Coroutine[Any, Any, None]])
 
 Hear = Callable[[A, T, "upward.Context"], Coroutine[Any, Any, None]]
 _EventMethod = Callable[[A, T, C], Coroutine[Any, Any, None]]
@@ -70,7 +69,7 @@ Tick = Callable[[A, "upward.Context"], Coroutine[Any, Any, None]]
 
 
 @usage_example("@on(MessageType)")
-def on(
+def on[T: Message](
     kind: type[T],
     *,
     topic: str = ALL,
@@ -165,7 +164,7 @@ def on(
     if key is not None and durable is None:
         durable = "{agent}"
 
-    def mark(function: _EventMethod[A, T, C]) -> _EventMethod[A, T, C]:
+    def mark[A, C: upward.Context](function: _EventMethod[A, T, C]) -> _EventMethod[A, T, C]:
         where = check_method(function, "on", 2, "async def name(self, message, ctx) -> None")
         check_type(kind, f"@on at {where}")
         policy: Overflow = overflow or ("reject" if durable is None else "block")
@@ -220,7 +219,7 @@ def on(
 
 
 @usage_example("@rpc(RequestType, ReplyType)")
-def rpc(
+def rpc[Q: Message, R: Message](
     request: type[Q],
     reply: type[R],
     *,
@@ -299,7 +298,7 @@ def rpc(
     # Locking a free key takes three JetStream operations: one read and one write before the handler runs, and one write
     # afterwards.
 
-    def mark(function: _RequestMethod[A, Q, Any, R]) -> Rpc[Q, R]:
+    def mark[A](function: _RequestMethod[A, Q, Any, R]) -> Rpc[Q, R]:
         where = check_method(function, "rpc", 2, "async def name(self, request, ctx) -> Reply")
         parts = inspect.isasyncgenfunction(function)
         if hasattr(function, MARK):
@@ -359,7 +358,7 @@ def rpc(
 
 
 @usage_example("@every(10.0) to run every ten seconds")
-def every(
+def every[A](
     period_s: float, *, jitter: float = 0.0, immediately: bool = False, stuck_after_s: float | None = None
 ) -> Callable[[Tick[A]], Tick[A]]:
     """Marks a method that runs periodically: ``async def name(self, ctx)``.
@@ -402,7 +401,7 @@ def every(
 
 
 @usage_example("@on_start without brackets")
-def on_start(function: Tick[A]) -> Tick[A]:
+def on_start[A](function: Tick[A]) -> Tick[A]:
     """Marks a method that runs when the agent starts: ``async def name(self, ctx)``. It runs before the agent's first
     message, and again after each restart."""
     check_method(function, "on_start", 1, "async def name(self, ctx) -> None")
@@ -411,7 +410,7 @@ def on_start(function: Tick[A]) -> Tick[A]:
 
 
 @usage_example("@on_stop without brackets")
-def on_stop(function: Tick[A]) -> Tick[A]:
+def on_stop[A](function: Tick[A]) -> Tick[A]:
     """Marks a method that runs when the agent stops: ``async def name(self, ctx)``. It runs after the agent's last
     message."""
     check_method(function, "on_stop", 1, "async def name(self, ctx) -> None")
@@ -420,7 +419,7 @@ def on_stop(function: Tick[A]) -> Tick[A]:
 
 
 @usage_example("@lifespan without brackets")
-def lifespan(function: S) -> S:
+def lifespan[S: Callable[[Any, "upward.Context"], AsyncIterator[None] | Coroutine[Any, Any, None]]](function: S) -> S:
     """Marks a method that runs for as long as the agent does: ``async def name(self, ctx)``.
 
     A method with one `yield` manages a resource (see docs/guides/lifecycle.md). Such methods run in the same task as

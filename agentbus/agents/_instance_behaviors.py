@@ -7,19 +7,15 @@ lists the behaviors of an agent must therefore use ``definition_of(agent)`` inst
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from ._behavior_collection import MARK, Rpc
 
-A = TypeVar("A")
 
-
-def definition_of(agent: A) -> type[A]:
+def definition_of[A](agent: A) -> type[A]:
     """Return the class that declares the agent's behaviors, which is usually the agent's own class."""
     return vars(agent).get("__definition__", type(agent))
 
 
-def set_definition(agent: A, definition: type[A]) -> None:
+def set_definition[A](agent: A, definition: type[A]) -> None:
     """Give the agent the behaviors of `definition`, which is a subclass of the agent's class."""
     if definition is type(agent):
         return

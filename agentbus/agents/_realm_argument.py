@@ -42,14 +42,16 @@ class RealmFunction(Protocol[P, R_co]):
     """A function that takes either a node or a context, or a transport and a realm."""
 
     @overload
-    def __call__(self, node: Speaker, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, R_co]: ...
+    def __call__[**P, R_co](self, node: Speaker, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, R_co]: ...
     @overload
-    def __call__(
+    def __call__[**P, R_co](
         self, transport: Transport, realm: str, *args: P.args, **kwargs: P.kwargs
     ) -> Coroutine[Any, Any, R_co]: ...
 
 
-def accepts_node(function: Callable[Concatenate[Transport, str, P], Awaitable[R_co]]) -> RealmFunction[P, R_co]:
+def accepts_node[**P, R_co](
+    function: Callable[Concatenate[Transport, str, P], Awaitable[R_co]],
+) -> RealmFunction[P, R_co]:
     """Let callers pass a node or a context in place of a function's first two arguments, `transport` and `realm`."""
 
     @wraps(function)

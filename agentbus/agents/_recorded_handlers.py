@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TypeVar
 
 from google.protobuf.message import Message
 
@@ -19,8 +18,6 @@ from ._repetition._recorded_attempt import RecordedAttempt
 from ._repetition._running import RUNNING
 from ._repetition._stored_records import StoredRecords
 from ._repetition._stores import LocalRecords
-
-T = TypeVar("T")
 
 
 def recorded(handler: Handler) -> Handler:
@@ -36,7 +33,7 @@ def recorded(handler: Handler) -> Handler:
     return call
 
 
-async def run_recorded(ctx: Context, origin: str, function: Callable[[RecordedAttempt, int], Awaitable[T]]) -> T:
+async def run_recorded[T](ctx: Context, origin: str, function: Callable[[RecordedAttempt, int], Awaitable[T]]) -> T:
     """Run work that a request's handler identifies itself, such as another agent's tool call.
 
     Args:
@@ -109,7 +106,7 @@ async def _run_repetition(handler: Handler, message: Message, ctx: Context, reco
     return reply
 
 
-async def _run_stored(
+async def _run_stored[T](
     ctx: Context, records: StoredRecords, path: str, function: Callable[[RecordedAttempt], Awaitable[T]]
 ) -> T:
     decision = Decision.parse(ctx._decision())

@@ -38,7 +38,7 @@ def route_to(
 ) -> RequestRoute[Any]:
     try:
         return port.route_to(message, kind, to, hops, asking)
-    except (SubjectError, TypeError):
+    except SubjectError, TypeError:
         check_recipient("" if to is None else to, ", and use `gather` or `stream_all` for several")
         raise
 

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from threading import get_ident
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, NoReturn, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, Self, TypeVar, cast
 
 from google.protobuf.message import Message
 
@@ -51,7 +51,7 @@ class _LargeChunk(NamedTuple):
     reference: bytes
 
 
-class _ReplyStream(Generic[R]):
+class _ReplyStream[R: Message]:
     """The common base of `Answer` and `Answers`. It sends the request, reads chunks, and grants credit to the
     writer.
     """
@@ -230,11 +230,11 @@ class Answer(_ReplyStream[R]):
     """
 
     @property
-    def deal(self) -> Deal[R] | None:
+    def deal[R: Message](self) -> Deal[R] | None:
         """The `Deal` if `stream` was called with ``award=``, or else None. Its `result` is the first chunk."""
         return self._deal
 
-    async def __anext__(self) -> R:
+    async def __anext__[R: Message](self) -> R:
         if get_ident() != self._port.bus.thread:
             _, part = await self._next()
         elif (self._reading is not None and self._reading.items) or await self._more():
@@ -264,7 +264,7 @@ class Answers(_ReplyStream[R]):
 
     _written = "async with node.stream_all(...) as answers:"
 
-    def __init__(self, port: Port, kind: type[R], left_s: Callable[[], float | None], send: Send) -> None:
+    def __init__[R: Message](self, port: Port, kind: type[R], left_s: Callable[[], float | None], send: Send) -> None:
         super().__init__(port, kind, left_s, send)
         self._failures: dict[str, AgentBusError] = {}
 
@@ -273,7 +273,7 @@ class Answers(_ReplyStream[R]):
         """The error of each agent whose reply has failed, by the agent's name."""
         return self._failures
 
-    async def __anext__(self) -> tuple[str, R]:
+    async def __anext__[R: Message](self) -> tuple[str, R]:
         while True:
             flow, part = await self._next()
             if flow is not None and isinstance(part, Message):

@@ -24,7 +24,7 @@ MIN_ERROR = 1e-11
 
 def checksums(lives: Mapping[str, int]) -> Mass:
     """Return the total weight and the checksums of these nodes."""
-    columns = zip(*map(_numbers, lives, lives.values()), strict=True)
+    columns = zip(*map(_numbers, lives, lives.values(), strict=False), strict=True)
     return {WEIGHT: float(len(lives)), **dict(zip(CHECKSUMS, map(fsum, columns), strict=True))}
 
 

@@ -11,16 +11,14 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from math import isfinite
-from typing import NamedTuple, Protocol, TypeVar, cast
+from typing import NamedTuple, Protocol, cast
 
 from .._support._validation import number, shown, whole
 from ..errors import ENDING, ConfigurationError, InvalidBid, error_text
 
-T = TypeVar("T")
-
 
 class _FromFields(Protocol):
-    def __call__(self, kind: type[T], fields: tuple[object, ...], /) -> T: ...
+    def __call__[T](self, kind: type[T], fields: tuple[object, ...], /) -> T: ...
 
 
 from_fields = cast("_FromFields", tuple.__new__)  # pyright: ignore[reportUnknownMemberType]

@@ -8,7 +8,8 @@ and the groups would differ in size.
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Generic
+
+from google.protobuf.message import Message
 
 from .._support._subjects import check_length
 from ..errors import AgentBusError, NoResponders
@@ -22,7 +23,7 @@ from ._sampling import SampledOffer
 from ._weighted_negotiation import key_of, name_of, peer_of
 
 
-class _DirectCall(LaterCall, Generic[R]):
+class _DirectCall[R: Message](LaterCall):
     """A further call for proposals that goes to one bidder."""
 
     def __init__(self, job: SampledDelegation[R], bidder: str, timeout_s: float, *, for_quotes: bool) -> None:
@@ -34,7 +35,7 @@ class _DirectCall(LaterCall, Generic[R]):
         self._on_absence(self._bidder)
 
 
-class SampledDelegation(Delegation[R]):
+class SampledDelegation[R: Message](Delegation[R]):
     """A `Delegation` whose argument `sample` is at least 1."""
 
     _machine_class = SampledOffer

@@ -5,14 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable
 from contextlib import suppress
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 from urllib.parse import urlsplit
 
 from .._concurrency._backoff import backoff_s
 from ..errors import AgentBusError, ChainFailed, ChainUnavailable, ConfigurationError
 from ._libraries import AsyncBaseProvider, AsyncJSONBaseProvider, AsyncWeb3, TransactionNotFound, Web3RPCError, aiohttp
-
-T = TypeVar("T")
 
 REQUEST_S = 20.0
 """The time limit of one request."""
@@ -39,7 +37,7 @@ class JsonRpc:
         provider.global_ccip_read_enabled = False  # A contract must not make this process fetch URLs.
         self.web3: Any = AsyncWeb3(provider, middleware=[])
 
-    async def ask(self, request: Awaitable[T]) -> T:
+    async def ask[T](self, request: Awaitable[T]) -> T:
         """Await a request. Raises `ChainUnavailable` without an answer, and `ChainFailed` for a refusal."""
         try:
             async with asyncio.timeout(REQUEST_S):
@@ -60,7 +58,7 @@ class JsonRpc:
             why = getattr(error, "message", None) or error
             raise ChainFailed(f"the chain at {self.name} refused a request: {why}") from error
 
-    async def find(self, request: Awaitable[T]) -> T | None:
+    async def find[T](self, request: Awaitable[T]) -> T | None:
         """Await a request for a transaction or its receipt. Returns None if the chain does not have it."""
 
         async def found() -> T | None:
@@ -106,7 +104,7 @@ class _HttpProvider(AsyncJSONBaseProvider):
             raise _unavailable(self._name, f"HTTP status {status}")
         try:
             response: Any = self.decode_rpc_response(content)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             response = None
         if not isinstance(response, dict) or "jsonrpc" not in response:
             raise _unavailable(self._name, f"the answer, with HTTP status {status}, is not JSON-RPC")

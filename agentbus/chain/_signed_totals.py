@@ -89,7 +89,7 @@ class SignedTotals:
         """Return a tab's record, or None if it is missing or damaged."""
         try:
             record = TabRecord(**json.loads(self._path(name, "tab").read_bytes()))
-        except (FileNotFoundError, ValueError, TypeError):
+        except FileNotFoundError, ValueError, TypeError:
             return None
         return replace(record, closed=True) if name in self._closed else record
 
@@ -104,7 +104,7 @@ class SignedTotals:
                 return int(stored["wei"]), signature
         except FileNotFoundError:
             return 0, b""
-        except (ValueError, TypeError, KeyError):
+        except ValueError, TypeError, KeyError:
             pass
         raise ChainFailed(f"{path} is damaged. Restore the file, or delete it to give the tab's coins back")
 

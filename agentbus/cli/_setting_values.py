@@ -92,7 +92,7 @@ def _resolve(annotation: object, constructor: Any) -> object:
             if not error.name or error.name in names:
                 return object
             names[error.name] = object
-        except (TypeError, AttributeError, SyntaxError):
+        except TypeError, AttributeError, SyntaxError:
             return object
 
 

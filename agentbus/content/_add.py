@@ -13,7 +13,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import IO, Self, TypeVar
+from typing import IO, Self
 
 from .._support._state_folders import REPLICATED
 from ..errors import ConfigurationError, ContentFailed, ContentNotFound
@@ -25,9 +25,6 @@ from ._file_hashing import add_folder, add_path, check_unchanged, file_status
 from ._group_key_handling import Hosted, sealer_for
 from ._symlinks import Selection
 from .store import BlockStore, Tree
-
-Result = TypeVar("Result")
-
 
 PART = 4 << 20
 """The number of bytes to read from a stream at a time."""
@@ -329,7 +326,7 @@ async def add_stream(addition: Addition, source: AsyncIterable[bytes], progress:
         await asyncio.shield(asyncio.to_thread(addition.__exit__, None, None, None))
 
 
-async def in_own_thread(work: Callable[[], Result], name: str) -> Result:
+async def in_own_thread[Result](work: Callable[[], Result], name: str) -> Result:
     """Run `work` in a new daemon thread, and return its result. Cancellation does not stop the thread.
 
     Use this for calls that can block indefinitely, such as reading from a pipe. `asyncio.to_thread` has only a few

@@ -99,7 +99,7 @@ class Staging:
         changed = {path.parent for path in (*self._unwanted, *(path for _, path in self._renames))}
         try:
             self._rename_all()
-        except (KeyboardInterrupt, SystemExit):  # stopping here would leave a mixture of two versions
+        except KeyboardInterrupt, SystemExit:  # stopping here would leave a mixture of two versions
             self._rename_all()
             raise
         _sync_all(list(changed))

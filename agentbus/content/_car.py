@@ -129,7 +129,7 @@ def _roots(header: bytes) -> tuple[Cid, ...]:
     """Reads ``{"roots": [...], "version": 1}`` in CBOR."""
     try:
         return _read_roots(header)
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         raise ContentInvalid("this is not a CAR file: it does not start with a CAR header. Export it again") from None
 
 

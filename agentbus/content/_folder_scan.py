@@ -145,7 +145,7 @@ class FolderScan:
         cycle = ContentInvalid(f"the link {entry.path} -> {target} is part of a cycle. {remedy}")
         try:
             real = Path(os.path.realpath(entry.path, strict=True))
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             raise ContentInvalid(f"the link {entry.path} -> {target} points to nothing. {remedy}") from None
         except OSError as error:
             if error.errno == errno.ELOOP:

@@ -167,7 +167,7 @@ class LargeMessageStore:
             if self._bus.subjects.is_inbox(reference.holder):  # Otherwise the fetch queries for a holder.
                 fetch.found(reference.holder, ProviderRecord(root, reference.store, readers))
             await fetch.done()
-        except (ContentNotFound, NotConnected):  # The sender or the broker is gone, so the message is lost.
+        except ContentNotFound, NotConnected:  # The sender or the broker is gone, so the message is lost.
             await fetch.close()
             await asyncio.to_thread(self._drop, store, root)
             raise

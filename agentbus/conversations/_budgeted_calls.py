@@ -53,7 +53,7 @@ class BudgetedProvider:
 
     async def chat(
         self, messages: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
-    ) -> AsyncGenerator[AnswerPiece | None, None]:
+    ) -> AsyncGenerator[AnswerPiece | None]:
         """See `Provider`. `BudgetExceeded` is raised before the model is called."""
         longest = min(filter(None, (longest, self.longest)), default=0)
         most = Usage(request_size(messages, offers), longest or LONGEST)

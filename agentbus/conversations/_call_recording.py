@@ -30,7 +30,7 @@ class ActivityRecorder:
 
     async def chat(
         self, messages: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
-    ) -> AsyncGenerator[AnswerPiece | None, None]:
+    ) -> AsyncGenerator[AnswerPiece | None]:
         """See `Provider`."""
         with record_activity(self.ctx, "asks its model") as facts:
             async with aclosing(self.model.chat(messages, offers, longest)) as pieces:
@@ -54,7 +54,7 @@ class MeteredProvider:
 
     async def chat(
         self, messages: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
-    ) -> AsyncGenerator[AnswerPiece | None, None]:
+    ) -> AsyncGenerator[AnswerPiece | None]:
         """See `Provider`."""
         measure = call_elsewhere(self.ctx, "model", self.name, self.price) if self.shared else None
         with measure or model_call(self.ctx, self.name, self.price) as call:

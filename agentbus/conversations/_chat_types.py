@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Literal, Protocol, TypeAlias
+from typing import Any, Literal, Protocol
 
 AROUND = 16
 """The bytes that a server adds around each message and tool. This is also an upper bound in tokens."""
@@ -17,7 +17,7 @@ SHORTEST_RESULT = 80
 """Minimum bytes that remain of a tool result, which is enough for the note that it was truncated."""
 
 
-Role: TypeAlias = Literal["system", "user", "assistant", "tool"]
+type Role = Literal["system", "user", "assistant", "tool"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,7 +146,7 @@ class Options:
 
 DEFAULTS = Options()
 
-AnswerPiece: TypeAlias = str | Call | Usage | Extra | AnswerProgress
+type AnswerPiece = str | Call | Usage | Extra | AnswerProgress
 """A piece of a model's answer."""
 
 
@@ -155,7 +155,7 @@ class Provider(Protocol):
 
     def chat(
         self, messages: Sequence[Said], /, offers: Sequence[ToolDefinition], longest: int = 0
-    ) -> AsyncGenerator[AnswerPiece | None, None]:
+    ) -> AsyncGenerator[AnswerPiece | None]:
         """Stream the answer to a history. A None means that the answer restarts, because a process has died.
 
         Args:

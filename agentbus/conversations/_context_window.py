@@ -107,7 +107,7 @@ class ContextFitter:
 
     async def chat(
         self, messages: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
-    ) -> AsyncGenerator[AnswerPiece | None, None]:
+    ) -> AsyncGenerator[AnswerPiece | None]:
         """See `Provider`. Raises `SessionFull` if the history is too long, and the session refuses to shorten it."""
         self._draft = await self._session.within_limit(self._memory.history())
         self._scale = Scale.of(self._draft)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from google.protobuf.message import Message
 
 from .._lowlevel import Handling, full_name, parse_json
@@ -12,10 +10,8 @@ from ..agents._handler_context import Context
 from ..users import NO_USER, UserClaim, claim_of
 from ._wire_messages import Ask, CallTool
 
-M = TypeVar("M", bound=Message)
 
-
-def handled(ctx: Context, kind: type[M]) -> M | None:
+def handled[M: Message](ctx: Context, kind: type[M]) -> M | None:
     """Return the context's request as it arrived, or None if it has another type."""
     handling = Handling(ctx)
     inbound, index = handling.inbound, handling.index

@@ -7,7 +7,7 @@ import re
 from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, replace
-from typing import Any, ClassVar, Generic, TypeVar, overload
+from typing import Any, ClassVar, overload
 
 from pydantic import PydanticUserError, TypeAdapter, ValidationError
 
@@ -33,8 +33,6 @@ from .sessions import Session
 from .sharing import HostedModel, SharedModel
 from .tools._argument_schema import readable
 from .tools._toolbox import Given
-
-T = TypeVar("T")
 
 ATTEMPTS = 3
 """Maximum attempts that a model has to produce valid structured output."""
@@ -142,7 +140,7 @@ class Model(models.Model, HostedModel):
         instructions: str = "",
         settings: Mapping[str, Any] | None = None,
         attachments: Iterable[Attachment] = (),
-    ) -> AsyncGenerator[Part, None]:
+    ) -> AsyncGenerator[Part]:
         """Stream the answer to a question, and call the tools that the model requests.
 
         Each `Part` has the next `text`, or the name of a called `tool`. The last has the turn's `tokens`.
@@ -177,7 +175,7 @@ class Model(models.Model, HostedModel):
     ) -> str: ...
 
     @overload
-    async def ask(
+    async def ask[T](
         self,
         session: Session,
         text: str,
@@ -189,7 +187,7 @@ class Model(models.Model, HostedModel):
         attachments: Iterable[Attachment] = (),
     ) -> T: ...
 
-    async def ask(
+    async def ask[T](
         self,
         session: Session,
         text: str,
@@ -280,7 +278,7 @@ class _ConfiguredProvider:
 
     def chat(
         self, messages: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
-    ) -> AsyncGenerator[AnswerPiece, None]:
+    ) -> AsyncGenerator[AnswerPiece]:
         return self.model.chat(messages, offers, longest, self.options)
 
 
@@ -337,7 +335,7 @@ def _check_shared(to: str, others: dict[str, Any]) -> None:
             )
 
 
-class Output(Generic[T]):
+class Output[T]:
     """Describes a type to the model, and validates the answer against that type.
 
     Attributes:
@@ -377,7 +375,7 @@ def _json_in(answer: str) -> str:
     for candidate in (text, fenced[1] if fenced else "", text[text.find("{") : text.rfind("}") + 1]):
         try:
             json.loads(candidate)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             continue
         return candidate
     return text

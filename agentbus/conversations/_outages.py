@@ -7,13 +7,10 @@ asks again would cause the effects of both questions.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
-from typing import TypeVar
 
 from .._lowlevel.storage import GIVEN_UP, OutageWait, TurnContext, is_outage, positional_step, step_path
 from .._support._error_attributes import is_marked
 from ..agents._handler_context import Context
-
-T = TypeVar("T")
 
 MODEL = "the model"
 """The name of a model call's wait."""
@@ -24,7 +21,7 @@ def outage_wait(ctx: Context, name: str, awaited_s: float = 0.0) -> OutageWait |
     return OutageWait(ctx, name, awaited_patience_s=awaited_s) if isinstance(ctx, TurnContext) else None
 
 
-async def outlasting(
+async def outlasting[T](
     ctx: Context, name: str, attempt: Callable[[], Awaitable[T]], only_if: Callable[[Exception], bool] = is_outage
 ) -> T:
     """Repeat an attempt of a durable turn during an outage, unless a call within it has already waited."""
@@ -42,7 +39,7 @@ async def outlasting(
             return result
 
 
-def rewinding(ctx: Context, attempt: Callable[[], Awaitable[T]]) -> Callable[[], Awaitable[T]]:
+def rewinding[T](ctx: Context, attempt: Callable[[], Awaitable[T]]) -> Callable[[], Awaitable[T]]:
     """Wrap the function of the running step, so that its inner steps keep their results and keys in each attempt."""
 
     def rewound() -> Awaitable[T]:
@@ -53,7 +50,7 @@ def rewinding(ctx: Context, attempt: Callable[[], Awaitable[T]]) -> Callable[[],
     return rewound
 
 
-def patient_step(ctx: Context, name: str, attempt: Callable[[], Awaitable[T]]) -> Awaitable[T]:
+def patient_step[T](ctx: Context, name: str, attempt: Callable[[], Awaitable[T]]) -> Awaitable[T]:
     """Run `outlasting` as a `positional_step`."""
     return positional_step(ctx, name, outlasting, ctx, name, attempt)
 

@@ -32,7 +32,7 @@ KINDS: dict[str, type[AgentBusError]] = {kind.__name__: kind for kind in (*_MODE
 
 
 @contextmanager
-def own_errors() -> Generator[None, None, None]:
+def own_errors() -> Generator[None]:
     """Re-raise a `HandlerFailed` from the block as the original model error."""
     try:
         yield

@@ -13,7 +13,6 @@ import secrets
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 from .._lowlevel import full_name
 from .._lowlevel.security import ApproverDecision, OwnApprovalDesk
@@ -30,7 +29,6 @@ from ._run_at import DEADLINE_S
 
 MAX_OUTPUT = 64 << 10
 
-T = TypeVar("T")
 Save = Callable[[ProgramRequest], None]
 """Stores the progress of a request. It runs in a thread."""
 
@@ -140,7 +138,7 @@ def new_request(message: RunAtData, ctx: Context, lifetime_s: float, request_id:
     )
 
 
-async def in_folder(ctx: Context, function: Callable[..., T], *arguments: object) -> T:
+async def in_folder[T](ctx: Context, function: Callable[..., T], *arguments: object) -> T:
     """Run a file operation in a thread. Only the owner's log shows the cause of a failure."""
     try:
         return await ctx.work(function, *arguments)

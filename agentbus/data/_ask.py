@@ -9,7 +9,6 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from math import ceil, hypot
-from typing import TypeVar
 
 from .._lowlevel import Speaker, logger_of
 from .._support._subjects import check_name
@@ -20,7 +19,6 @@ from ._noise import margin_factor, scales
 from ._questions import Count, Histogram, Mean, Sum, TableQuery, WrittenQuestion, written
 from ._terms import Column, NumericColumn, epsilon_text, millionths
 
-T = TypeVar("T")
 LISTEN_S = 0.25
 """The least time for which an asker listens for a second owner of a name."""
 MAX_LISTEN_S = 3.0
@@ -236,7 +234,7 @@ def _owner_names(to: object) -> list[str]:
     return list(dict.fromkeys(check_name(text("to", name), "owner") for name in names))
 
 
-async def _from_each(
+async def _from_each[T](
     owners: Iterable[str], call: Callable[[str], Awaitable[T]], failures: dict[str, AgentBusError]
 ) -> dict[str, T]:
     """Call all owners at once, and add their errors to `failures`. Raises if no owner has succeeded."""

@@ -79,7 +79,7 @@ def read_counts(folder: str | os.PathLike[str]) -> list[Record]:
         return []
     except OSError as error:
         raise ConfigurationError(f"cannot read {file}: {error.strerror}. Correct its permissions") from None
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         pass
     raise ConfigurationError(
         f"{file} is damaged. Restore or delete it. It counts repeats and refusals, and does not affect the budget"

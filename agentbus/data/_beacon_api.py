@@ -163,7 +163,7 @@ def _from_body(body: bytes) -> dict[str, Any]:
     """Return all parameters of a POST request in one mapping, as a GET request has them."""
     try:
         content = json.loads(body or b"{}")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise Refused('the body is not JSON. Send {"meta": {...}, "query": {"requestParameters": {...}}}') from None
     given = _object("the body", content)
     given.pop("meta", None)

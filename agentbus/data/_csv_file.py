@@ -77,7 +77,7 @@ def _codec_name(encoding: Any) -> str:
     try:
         "".encode(encoding)  # also refuses codecs such as base64, which are not for text
         return codecs.lookup(encoding).name
-    except (LookupError, TypeError, ValueError):
+    except LookupError, TypeError, ValueError:
         raise ConfigurationError(
             f'encoding={shown(encoding)} is unknown. Use a name such as "utf-8", "cp1250" or "shift_jis"'
         ) from None

@@ -200,7 +200,7 @@ def _record(line: bytes) -> Record | None:
         record = cast("Record", json.loads(line))
         fields = {"time": str, "asker": str, **_FIELDS[record["kind"]]}
         return record if all(isinstance(record[name], kind) for name, kind in fields.items()) else None
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return None
 
 

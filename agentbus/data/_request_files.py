@@ -110,7 +110,7 @@ def _read_request(file: Path) -> ProgramRequest:
         fields = json.loads(file.read_bytes())
         fields["user"] = UserClaim(*fields["user"])
         return ProgramRequest(**fields)
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         raise ConfigurationError(
             f"the stored request {file} is damaged. Restore the file, or delete it so that the asker can start again"
         ) from None

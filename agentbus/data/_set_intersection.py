@@ -85,7 +85,7 @@ class Blinder:
     def _point(self, point: bytes) -> bytes:
         try:  # libsodium rejects points outside the prime-order subgroup
             return self._sodium.crypto_scalarmult_ed25519_noclamp(self._secret, point)
-        except (RuntimeError, TypeError):
+        except RuntimeError, TypeError:
             raise SchemaMismatch("the message contains bytes that are not a point of Ed25519") from None
 
 

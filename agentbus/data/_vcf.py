@@ -156,7 +156,7 @@ def read_vcf(path: str | os.PathLike[str], least: int, assembly: str = "") -> Vc
                         content.common.add(allele)
                     else:
                         content.rare[allele] = tuple(carriers)
-    except (EOFError, zlib.error, gzip.BadGzipFile):
+    except EOFError, zlib.error, gzip.BadGzipFile:
         raise BadInput(f"{path} is cut off or damaged. Copy or compress the file again") from None
     except OSError as error:
         raise BadInput(f"{path} cannot be read: {error.strerror}. Check the path") from None

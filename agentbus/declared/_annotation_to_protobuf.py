@@ -31,7 +31,6 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from ..errors import DefinitionError
 
-T = TypeVar("T")
 MISSING: Any = object()
 KEYS: frozenset[type] = frozenset({str, int, bool})
 SUPPORTED = (
@@ -67,9 +66,9 @@ class FieldOptions:
 
 
 @overload
-def field(*, default: T, number: int | None = None) -> T: ...
+def field[T](*, default: T, number: int | None = None) -> T: ...
 @overload
-def field(*, default_factory: Callable[[], T], number: int | None = None) -> T: ...
+def field[T](*, default_factory: Callable[[], T], number: int | None = None) -> T: ...
 @overload
 def field(*, number: int) -> Any: ...
 def field(

@@ -14,7 +14,7 @@ from datetime import datetime, timedelta
 from enum import Enum
 from math import isfinite
 from numbers import Real
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from google.protobuf import json_format
 from google.protobuf.message import Message
@@ -26,14 +26,13 @@ from ._scalar_conversion import as_string, map_key, scalar, timestamp, unexpecte
 
 _EXACT = 2**53
 """Every integer up to this size is a float."""
-M = TypeVar("M", bound=Message)
 MAX_DEPTH = 64
 """Levels of nested messages. The limit also ends a value that contains itself."""
 _TOO_DEEP = f"the value is nested more than {MAX_DEPTH} levels deep."
 _VALUE = "google.protobuf.Value"
 
 
-def from_dict(kind: type[M], value: object, *, ignore_unknown: bool = False) -> M:
+def from_dict[M: Message](kind: type[M], value: object, *, ignore_unknown: bool = False) -> M:
     """Build a message from a dictionary, a pydantic model or a dataclass.
 
     The dictionary may be in the format that `to_dict` returns, or in protobuf's JSON format. A field that is missing or

@@ -108,7 +108,7 @@ def _float(value: Any, *, single: bool) -> float:
         raise unexpected("a number", value)
     try:
         number = float(value)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise unexpected("a number", value) from None
     if single and _FLOAT_MAX < abs(number) < float("inf"):
         raise ValueError(f"{number} is too large for a 32-bit float.")

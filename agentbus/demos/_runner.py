@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Coroutine, Generator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from rich.console import Console
 from rich.live import Live
@@ -21,7 +21,6 @@ from agentbus._concurrency._tasks import spawn
 
 from ._child_processes import MemberFailed
 
-T = TypeVar("T")
 FAILED, USAGE = 1, 2
 """The exit statuses of a failed run, and of wrong options or data."""
 SERVER_EXIT_S = 30.0
@@ -45,7 +44,7 @@ def open_console(pipe_width: int = 100) -> Console:
 
 
 @contextmanager
-def open_screen(
+def open_screen[T](
     console: Console, *, json: bool, lines: T, live: Callable[[Live], T], **live_options: Any
 ) -> Generator[T | SilentScreen]:
     """Choose how to show progress: not at all for ``--json``, as a `live` table on a terminal, otherwise as `lines`."""
@@ -58,7 +57,7 @@ def open_screen(
             yield live(view)
 
 
-def run_demo(name: str, work: Callable[[Path], Coroutine[Any, Any, T]], finish: Callable[[T], bool]) -> int:
+def run_demo[T](name: str, work: Callable[[Path], Coroutine[Any, Any, T]], finish: Callable[[T], bool]) -> int:
     """Run a demo in a temporary folder, and return its exit status.
 
     Args:
@@ -82,7 +81,7 @@ def run_demo(name: str, work: Callable[[Path], Coroutine[Any, Any, T]], finish: 
     return 0 if finish(result) else FAILED
 
 
-async def _cancel_on_signal(work: Coroutine[Any, Any, T], signals: list[int]) -> T:
+async def _cancel_on_signal[T](work: Coroutine[Any, Any, T], signals: list[int]) -> T:
     task = spawn(work, "demo", expected=Exception)
 
     def stop(number: int) -> None:

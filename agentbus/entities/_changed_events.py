@@ -126,7 +126,7 @@ def _payload(host: AgentView, event: StoredMessage, name: str) -> bytes:
     job = CommittedJob(event.subject, event.body, event.headers, event.sequence, event.time_s)
     try:
         inbound = host.port.bus.reading.decode_stored(job, name)
-    except (SchemaMismatch, Unauthorized):
+    except SchemaMismatch, Unauthorized:
         return b""
     return inbound.frame.payloads[0] if inbound.frame.type == name and inbound.foreign != "json" else b""
 

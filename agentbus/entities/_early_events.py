@@ -33,7 +33,7 @@ async def bury_early_events(
     for _, (kind, job) in sorted(jobs.items()):
         try:
             is_own = bus.reading.decode_stored(job, kind).frame.epoch == bus.epoch
-        except (SchemaMismatch, Unauthorized):
+        except SchemaMismatch, Unauthorized:
             continue
         if is_own:
             consumer = f"{host.name}--{type_token(kind)}"

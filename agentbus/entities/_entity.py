@@ -32,7 +32,6 @@ from ._undoing import rolling_back
 A = TypeVar("A")
 T = TypeVar("T", bound=Message)
 S = TypeVar("S", bound=Message)
-SpecT = TypeVar("SpecT", OnSpec, RpcSpec)
 _ReminderMethod = Callable[[A, T, EntityContext[S]], Coroutine[Any, Any, None]]
 
 CONCURRENCY = 1024
@@ -209,7 +208,7 @@ class Entity(Agent):
 
 
 @usage_example("@reminder(MessageType)")
-def reminder(
+def reminder[T: Message](
     kind: type[T],
     *,
     concurrency: int = CONCURRENCY,
@@ -238,7 +237,7 @@ def reminder(
     """
     check_brackets(kind, "reminder", "@reminder(MessageType)")
 
-    def mark(function: _ReminderMethod[A, T, S]) -> _ReminderMethod[A, T, S]:
+    def mark[A, S: Message](function: _ReminderMethod[A, T, S]) -> _ReminderMethod[A, T, S]:
         check_method(function, "reminder", 2, "async def name(self, message, ctx) -> None")
         return on(
             kind,
@@ -253,7 +252,7 @@ def reminder(
     return mark
 
 
-def _adapted(cls: type[Entity], spec: SpecT) -> SpecT:
+def _adapted[SpecT: (OnSpec, RpcSpec)](cls: type[Entity], spec: SpecT) -> SpecT:
     """Check a behavior, and give it the defaults of an entity if it has a key."""
     if problem := _problem(cls, spec):
         raise DefinitionError(f"{cls.__qualname__}.{spec.method_name}: {problem}")
@@ -292,7 +291,7 @@ def _needs_key(method: Callable[..., object]) -> bool:
         return True
     try:
         nodes = ast.walk(ast.parse(dedent(inspect.getsource(method))))
-    except (OSError, TypeError, SyntaxError):
+    except OSError, TypeError, SyntaxError:
         return False
     used = {node.attr for node in nodes if isinstance(node, ast.Attribute) and ast.unparse(node.value) == "ctx"}
     return any(hasattr(EntityContext, name) and not hasattr(Context, name) for name in used)

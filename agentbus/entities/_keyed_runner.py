@@ -5,7 +5,6 @@ from __future__ import annotations
 from abc import abstractmethod
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import Generic, TypeVar
 
 from .._support._subjects import expand_topic
 from ..agents._behavior_specs import OnSpec, RpcSpec
@@ -24,14 +23,12 @@ from ._reads import refusing_changes
 from ._undoing import rolling_back
 from ._workers import KeyedEventWorker, KeyedRequest, KeyedRequestWorker
 
-E = TypeVar("E", bound=PartitionEngine)
-
 HUNG_KEYS = 3
 HUNG_S = 5.0
 """If this many keys wait this long, and their behaviors no longer succeed, the instance is broken and not a key."""
 
 
-class KeyedRunner(AgentRunner, Generic[E]):
+class KeyedRunner[E: PartitionEngine](AgentRunner):
     """The base of the runners whose handlers are transactions."""
 
     _service: E | None = None

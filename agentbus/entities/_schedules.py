@@ -158,7 +158,7 @@ def _clock_matches(cron: str, start: datetime) -> Iterator[float]:
 def _zone(name: str) -> ZoneInfo:
     try:
         return ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+    except ZoneInfoNotFoundError, ValueError, OSError:
         raise ConfigurationError(
             f"remind: the time zone {name!r:.80} is unknown. Use an IANA name in its exact case, such as 'UTC' or "
             "'Europe/Berlin'. For a new zone, upgrade the tzdata package."

@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, S
 from contextlib import contextmanager, suppress
 from functools import partial
 from math import inf
-from typing import TypeVar
 
 from .._concurrency._backoff import backoff_s
 from .._concurrency._retry import OutageLog, retry
@@ -47,7 +46,6 @@ from ._entry_reader import EntryReader
 from ._log_poll import LogPoll
 from ._model import MAX_STATE_BYTES, TYPES_KEY, OutgoingEvent, bucket_name, one_key_prefix
 
-T = TypeVar("T")
 READS_AT_ONCE = 64
 """The replies to this many reads of the largest entry fit into the broker's buffer for one connection."""
 CACHED_CHUNK_BYTES = 2 * MAX_STATE_BYTES
@@ -165,7 +163,7 @@ class EntityStore:
                 f"is at {site!r}. Run all copies at one site, or give this agent another name."
             )
 
-    async def persist(self, attempt: Callable[[], Awaitable[T]], final: tuple[type[Exception], ...] = ()) -> T:
+    async def persist[T](self, attempt: Callable[[], Awaitable[T]], final: tuple[type[Exception], ...] = ()) -> T:
         """Repeat an operation until it succeeds or raises one of `final`, and report the outage meanwhile."""
         operation = object()
 

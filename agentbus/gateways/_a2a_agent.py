@@ -171,14 +171,12 @@ class A2aAgent(Agent):
                 await (await self._storage(ctx)).put(key, kept.SerializeToString(), ttl_s=CONTEXT_S)
         task.raise_failure()
 
-    async def _events(
-        self, message: a2a.Message, task: RemoteTask, ctx: Context
-    ) -> AsyncGenerator[a2a.StreamResponse, None]:
+    async def _events(self, message: a2a.Message, task: RemoteTask, ctx: Context) -> AsyncGenerator[a2a.StreamResponse]:
         client = await self._connected()
         context = ClientCallContext(service_parameters={"traceparent": ctx.trace} if ctx.trace else None)
         sent = client.send_message(a2a.SendMessageRequest(message=message), context=context)
         try:
-            async with aclosing(cast("AsyncGenerator[a2a.StreamResponse, None]", sent)) as events:
+            async with aclosing(cast("AsyncGenerator[a2a.StreamResponse]", sent)) as events:
                 async for event in events:
                     yield event
                     if task.settled:

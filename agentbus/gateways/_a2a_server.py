@@ -70,7 +70,7 @@ STREAMING_METHODS = ("SendStreamingMessage", "SubscribeToTask", "message/stream"
 
 
 @asynccontextmanager
-async def a2a_routes(frontend: Frontend) -> AsyncGenerator[Sequence[BaseRoute], None]:
+async def a2a_routes(frontend: Frontend) -> AsyncGenerator[Sequence[BaseRoute]]:
     async with aclosing(TaskManager(frontend.ctx, frontend.store.all)) as tasks:
         frontend.drain.interrupts.add(tasks.detach_readers)
         handler, contexts = _A2aHandler(frontend, tasks), _CallContextBuilder()
@@ -178,7 +178,7 @@ async def _card(frontend: Frontend, version: str, request: Request) -> Response:
 
 
 @contextmanager
-def _call(params: Message, context: ServerCallContext) -> Generator[str, None, None]:
+def _call(params: Message, context: ServerCallContext) -> Generator[str]:
     """Validate a call, yield the scope of its tasks, and convert the errors of agentbus to A2A's."""
     validate_proto_required_fields(params)
     request: Request = context.state["request"]
@@ -274,7 +274,7 @@ class _A2aHandler(RequestHandler):
 
     async def on_message_send_stream(
         self, params: a2a.SendMessageRequest, context: ServerCallContext
-    ) -> AsyncGenerator[TaskEvent, None]:
+    ) -> AsyncGenerator[TaskEvent]:
         with _call(params, context) as scope:
             task = await self._start_once(scope, params, context.state["request"])
             if isinstance(task, str):
@@ -289,7 +289,7 @@ class _A2aHandler(RequestHandler):
 
     async def on_subscribe_to_task(
         self, params: a2a.SubscribeToTaskRequest, context: ServerCallContext
-    ) -> AsyncGenerator[TaskEvent, None]:
+    ) -> AsyncGenerator[TaskEvent]:
         with _call(params, context) as scope:
             task = await self._tasks.follow(scope, params.id)
             if task is None:

@@ -143,7 +143,7 @@ class LiveTask:
             task.artifacts.add(artifact_id=ARTIFACT, parts=[a2a.Part(text=text)])
         return task
 
-    async def events(self, *, from_start: bool = False) -> AsyncGenerator[TaskEvent, None]:
+    async def events(self, *, from_start: bool = False) -> AsyncGenerator[TaskEvent]:
         """Yield the task as it is now or as it started, and then each update until the task has ended."""
         task, position = self.snapshot(), 0 if from_start else len(self._updates)
         if from_start:

@@ -6,7 +6,7 @@ import json
 from collections.abc import AsyncIterator, Sequence
 from hashlib import sha256
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, Self, TypeVar
 
 from google.protobuf.message import Message
 
@@ -96,7 +96,7 @@ class Caller:
         return f"{self.owner}/{name}" if name else ""
 
 
-class Call(Generic[R]):
+class Call[R: Message]:
     """A request to an agent. Use it like an `Answer`. It is sent when its block is entered."""
 
     def __init__(
@@ -178,7 +178,7 @@ class _RepeatableCall(Call[R]):
     id, while a release of the application replaces the copies.
     """
 
-    def __init__(
+    def __init__[R: Message](
         self,
         answer: Answer[R],
         fallback: Answer[R],
@@ -200,7 +200,7 @@ class _RepeatableCall(Call[R]):
     def __aiter__(self) -> Self:
         return self
 
-    async def __anext__(self) -> R:
+    async def __anext__[R: Message](self) -> R:
         try:
             chunk = await anext(self._answer)
         except AgentBusError as error:
@@ -270,7 +270,7 @@ class CallFactory:
     def __init__(self, drain: Drain | None = None, quotas: Quotas | None = None) -> None:
         self._drain, self._quotas = drain, quotas
 
-    def call(
+    def call[R: Message](
         self,
         caller: Caller,
         message: Message,

@@ -6,12 +6,10 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from math import inf
-from typing import Any, TypeVar
+from typing import Any
 
 from .._concurrency._tasks import OwnedTasks, cancel_and_wait
 from ..errors import Closed, NoResponders
-
-T = TypeVar("T")
 
 ARRIVAL_S = 0.5
 """Seconds after the start of a stop in which we still accept requests, because they may have been on their way."""
@@ -37,7 +35,7 @@ class Drain:
     async def aclose(self) -> None:
         await cancel_and_wait(*self._tasks)
 
-    def spawn(self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
+    def spawn[T](self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
         """Start work that outlives its request, and that a stopping gateway waits for."""
         self.begin_work()
         task = self._tasks.spawn(work, name)

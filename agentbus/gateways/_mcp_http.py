@@ -182,7 +182,7 @@ def _with_session_id(send: Send) -> Send:
 
 
 @asynccontextmanager
-async def mcp_routes(frontend: Frontend) -> AsyncGenerator[Sequence[BaseRoute], None]:
+async def mcp_routes(frontend: Frontend) -> AsyncGenerator[Sequence[BaseRoute]]:
     """Without security settings, the SDK leaves ``Host`` and ``Origin`` to our own check."""
     names = ToolNames(frontend.ctx, frontend.store)
     handlers = McpHandlers(frontend.catalog, names, frontend.calls, _http_caller.get)

@@ -43,7 +43,7 @@ def _is_repeated(data: Any, texts: list[str]) -> bool:
 def _parsed(text: str) -> Any:
     try:
         return json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text
 
 

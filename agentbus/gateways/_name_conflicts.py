@@ -24,7 +24,7 @@ async def check_unused(ctx: Context, name: str, served: Sequence[str]) -> None:
 async def _is_agent(ctx: Context, name: str) -> bool:
     try:
         await ctx.describe(name, timeout_s=PROBE_S)
-    except (NoResponders, DeadlineExceeded):
+    except NoResponders, DeadlineExceeded:
         return False
     except SchemaMismatch:  # The description is invalid, but something has answered under this name.
         pass

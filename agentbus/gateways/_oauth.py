@@ -111,7 +111,7 @@ def _is_dex_subject(subject: str) -> bool:
     """Return whether a subject has the format of Dex, which is a protobuf message of two strings in base64url."""
     try:
         fields = UnknownFieldSet(Empty.FromString(urlsafe_b64decode(subject + "==")))
-    except (ValueError, DecodeError):
+    except ValueError, DecodeError:
         return False
     return [(field.field_number, type(field.data)) for field in fields] == [(1, bytes), (2, bytes)]
 

@@ -80,7 +80,7 @@ async def _completion(turn: ChatTurn, head: dict[str, Any]) -> Response:
     return JSONResponse({**head, "object": "chat.completion", "choices": [choice], "usage": _usage(turn)})
 
 
-async def _chunks(turn: ChatTurn, head: dict[str, Any], usage: bool) -> AsyncGenerator[bytes, None]:
+async def _chunks(turn: ChatTurn, head: dict[str, Any], usage: bool) -> AsyncGenerator[bytes]:
     head, role = {**head, "object": "chat.completion.chunk"}, {"role": "assistant"}
     async with aclosing(turn.parts()) as parts:
         async for part in parts:
@@ -94,7 +94,7 @@ async def _chunks(turn: ChatTurn, head: dict[str, Any], usage: bool) -> AsyncGen
 
 
 @asynccontextmanager
-async def chat_routes(frontend: Frontend) -> AsyncGenerator[Sequence[BaseRoute], None]:
+async def chat_routes(frontend: Frontend) -> AsyncGenerator[Sequence[BaseRoute]]:
     api = _ChatApi(frontend)
     yield [
         Route("/v1/models", api.models),

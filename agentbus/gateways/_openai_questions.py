@@ -73,7 +73,7 @@ class ChatMessage(BaseModel):
                 else:
                     text = f"a question cannot have a part of the type {part.type[:40]!r}"
                     raise HTTPException(400, f"{text}. Send only text and inline images")
-            except (HTTPException, AgentBusError):
+            except HTTPException, AgentBusError:
                 if strict:
                     raise
                 texts.append(LEFT_OUT)

@@ -118,7 +118,7 @@ class _ResponseWriter:
         await self._save(ending.text)
         return JSONResponse(self._finished(ending.text))
 
-    async def events(self) -> AsyncGenerator[bytes, None]:
+    async def events(self) -> AsyncGenerator[bytes]:
         """The opening events wait for the first text, so that an early error can have its own status."""
         texts = list[str]()
         try:
@@ -231,7 +231,7 @@ async def _delete(frontend: Frontend, request: Request) -> Response:
 
 
 @asynccontextmanager
-async def responses_routes(frontend: Frontend) -> AsyncGenerator[Sequence[BaseRoute], None]:
+async def responses_routes(frontend: Frontend) -> AsyncGenerator[Sequence[BaseRoute]]:
     async def refuse(_: Request) -> Response:
         return error_response(400, ONLY_CREATE)
 

@@ -93,7 +93,7 @@ class ChatTurn:
             return self.call.ending(error, "".join(texts))
         return self.call.ending(None, "".join(texts))
 
-    async def parts(self) -> AsyncGenerator[Part, None]:
+    async def parts(self) -> AsyncGenerator[Part]:
         """Yield the answer. Closing or cancelling this generator stops the agent."""
         async with AsyncExitStack() as stack:
             for hooks in (self._drain.interrupts, self._client.aborts):
@@ -109,7 +109,7 @@ class ChatTurn:
                 if (reason := self.call.ending(error).finish_reason) is None:
                     raise
                 self.finish_reason = reason
-            except (asyncio.CancelledError, GeneratorExit):
+            except asyncio.CancelledError, GeneratorExit:
                 if self._cancels_turn:
                     self._drain.spawn(self._cancel_turn(stack.pop_all()), "cancel a stopped turn")
                 raise

@@ -152,13 +152,13 @@ async def _whole(call: Call[Any]) -> Response:
         return call.ending(error).http_response()
 
 
-async def _events(call: Call[Any]) -> AsyncGenerator[bytes, None]:
+async def _events(call: Call[Any]) -> AsyncGenerator[bytes]:
     async with call:
         async for part in call:
             yield event(_as_json(part))
 
 
 @asynccontextmanager
-async def http_routes(frontend: Frontend) -> AsyncGenerator[Sequence[BaseRoute], None]:
+async def http_routes(frontend: Frontend) -> AsyncGenerator[Sequence[BaseRoute]]:
     api = _HttpApi(frontend)
     yield [Route("/agents/{agent}/{behavior}", api.call, methods=["POST"]), Route("/openapi.json", api.openapi)]

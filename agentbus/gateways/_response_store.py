@@ -21,7 +21,6 @@ from functools import partial
 from hashlib import sha256
 from math import ceil
 from struct import Struct
-from typing import TypeVar
 
 from starlette.exceptions import HTTPException
 
@@ -35,9 +34,6 @@ from ._calls import Caller
 from ._frontend import Frontend
 from ._openai_questions import QUESTION_BYTES
 from ._quota import BATCH, ENTRY_BYTES
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 DAY_S, KEEP_DAYS = 86_400, 30
 MOST_MESSAGES = 4096
@@ -198,7 +194,7 @@ def _missing(what: str) -> HTTPException:
     return HTTPException(404, f"{text}. Send the earlier messages in `input`")
 
 
-async def _in_batches(work: Callable[[T], Awaitable[R]], items: Sequence[T]) -> list[R]:
+async def _in_batches[T, R](work: Callable[[T], Awaitable[R]], items: Sequence[T]) -> list[R]:
     results: list[R] = []
     for start in range(0, len(items), BATCH):
         for result in await asyncio.gather(*map(work, items[start : start + BATCH]), return_exceptions=True):

@@ -82,7 +82,7 @@ class Keepalive:
 
 
 @asynccontextmanager
-async def until_disconnected(receive: Receive) -> AsyncGenerator[Callable[[], None], None]:
+async def until_disconnected(receive: Receive) -> AsyncGenerator[Callable[[], None]]:
     """Cancel the block quietly when the client disconnects, or when the yielded function is called.
 
     The request's body must have been read.
@@ -187,7 +187,7 @@ class EventStream:
 
     def __init__(
         self,
-        events: AsyncGenerator[bytes, None],
+        events: AsyncGenerator[bytes],
         ending: Callable[[AgentBusError], Ending],
         report: Callable[[Ending], bytes] = error_event,
     ) -> None:

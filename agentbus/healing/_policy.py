@@ -28,7 +28,7 @@ P = TypeVar("P", bound="Policy")
 Rule = Callable[[P, Trouble, Known], Iterable[Action]]
 
 
-def on_fault(*kinds: str) -> Callable[[Rule[P]], Rule[P]]:
+def on_fault[P: Policy](*kinds: str) -> Callable[[Rule[P]], Rule[P]]:
     """Mark a method of a `Policy` subclass as the rule for the given kinds of fault.
 
     The method takes a `Trouble` and a `Known`, and returns the actions in order. Every node runs it, so it must be

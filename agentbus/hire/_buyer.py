@@ -13,7 +13,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from .._concurrency._backoff import backoff_s
 from .._concurrency._retry import retry
@@ -29,7 +29,6 @@ from ._refusals import refused
 
 # pyright: reportPrivateUsage=false
 
-T = TypeVar("T")
 
 CONFIRM_S = 5.0
 """The time limit of one request for an acknowledgement."""
@@ -194,7 +193,7 @@ class BuyerTab:
         self.closed = True
         await self.report(closed=True)
 
-    async def _repeat(self, attempt: Callable[[], Awaitable[T]]) -> T:
+    async def _repeat[T](self, attempt: Callable[[], Awaitable[T]]) -> T:
         def failed(error: AgentBusError) -> None:
             self.failure = error
 

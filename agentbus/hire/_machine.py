@@ -12,9 +12,6 @@ from bisect import insort
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, MutableMapping
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
-
-V = TypeVar("V", bound=Hashable)
 
 TRUSTED = 10
 """The number of correct results after which only a sample of a provider's results is checked."""
@@ -31,7 +28,7 @@ STRIKES = 3
 
 
 @dataclass(slots=True)
-class ChunkProgress(Generic[V]):
+class ChunkProgress[V: Hashable]:
     """The progress of one chunk.
 
     Attributes:
@@ -73,7 +70,7 @@ class ChunkProgress(Generic[V]):
         return not has_spare and sum(not overdue for overdue in self.running.values()) < self.wanted
 
 
-class CheckedJob(Generic[V]):
+class CheckedJob[V: Hashable]:
     """The state of a job. A provider runs one chunk at a time.
 
     Args:

@@ -7,7 +7,7 @@ import inspect
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Self, TypeVar, cast
+from typing import Any, Self, cast
 
 from google.protobuf.message import Message
 
@@ -35,8 +35,6 @@ from ._payments import EscrowPayments
 from ._refusals import refused
 from ._seller import Seller, SellerTab
 
-T = TypeVar("T")
-
 SWEEP_S = 5.0
 ONE_INSTANCE = "__priced_instance__"
 """Marks a class that was made to put a price on one agent."""
@@ -58,7 +56,7 @@ class PriceMeter:
     def behaviors(self) -> Mapping[str, Any]:
         return _BEHAVIORS
 
-    def mark(self, method: T) -> T:
+    def mark[T](self, method: T) -> T:
         """Mark a method, so that the `@rpc` above it uses this meter."""
         setattr(method, METER, self)
         return method

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeAlias
+from typing import Any
 
-Pay: TypeAlias = Callable[[], Coroutine[Any, Any, None]]
+type Pay = Callable[[], Coroutine[Any, Any, None]]
 
 
 class OpenTabs:

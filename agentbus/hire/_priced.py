@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from .._lowlevel import is_hosted
 from .._lowlevel.decorators import Rpc, definition_of, set_definition, usage_example
@@ -19,11 +19,9 @@ from ._codec import Ask, AskModel, AskModelOnce, ModelPiece, Part
 from ._metering import ONE_INSTANCE, PriceMeter, refusal
 from ._model import Tariff, check_amount
 
-T = TypeVar("T")
-
 
 @usage_example("@priced(call=5, part=0, byte=2, credit=20_000)")
-def priced(*, call: int = 0, part: int = 0, byte: int = 0, credit: int = 20_000) -> Callable[[T], T]:
+def priced[T](*, call: int = 0, part: int = 0, byte: int = 0, credit: int = 20_000) -> Callable[[T], T]:
     """Put a price on an `@rpc` method, or on the answers of a language-model agent.
 
     Decorate a method, or call ``priced(...)(agent)`` on a `Hosted` agent or a `Model`. All amounts are in ticks.

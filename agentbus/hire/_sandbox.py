@@ -199,7 +199,7 @@ def _is_valid(binary: bytes) -> bool:
 
     try:
         wasmtime.Module.validate(_engine(), binary)
-    except (wasmtime.WasmtimeError, ValueError):
+    except wasmtime.WasmtimeError, ValueError:
         return False
     return True
 

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
-from typing import Any, Generic, Self, TypeVar, overload
+from typing import Any, Self, overload
 
 from google.protobuf.message import DecodeError, Message
 
@@ -53,8 +53,6 @@ from ._refusals import refused
 
 # pyright: reportPrivateUsage=false
 
-Q = TypeVar("Q", bound=Message)
-R = TypeVar("R", bound=Message)
 
 CLOSE_S = 60.0
 """Seconds for which the last payment is repeated."""
@@ -187,7 +185,7 @@ class Tab:
         return sum(tab.unconfirmed for tab in self._tabs.values())
 
     @overload
-    def stream(
+    def stream[R: Message](
         self,
         what: Message,
         reply: type[R],
@@ -197,7 +195,7 @@ class Tab:
         budget: str = "",
     ) -> TabAnswer[R]: ...
     @overload
-    def stream(
+    def stream[Q: Message, R: Message](
         self,
         what: Endpoint[Q, R],
         reply: Q,
@@ -235,11 +233,11 @@ class Tab:
         return TabAnswer(self, message, kind, {"idle_s": idle_s, "timeout_s": timeout_s, "budget": budget})
 
     @overload
-    async def request(
+    async def request[R: Message](
         self, what: Message, reply: type[R], *, timeout_s: float | None = None, budget: str = ""
     ) -> R: ...
     @overload
-    async def request(
+    async def request[Q: Message, R: Message](
         self, what: Endpoint[Q, R], reply: Q, *, timeout_s: float | None = None, budget: str = ""
     ) -> R: ...
     async def request(self, what: Any, reply: Any = None, *, timeout_s: float | None = None, budget: str = "") -> Any:
@@ -251,7 +249,7 @@ class Tab:
         """
         return await self._single(self.stream(what, reply, timeout_s=timeout_s, budget=budget))
 
-    async def _single(self, answer: TabAnswer[R], store: Callable[[R, str], None] | None = None) -> R:
+    async def _single[R: Message](self, answer: TabAnswer[R], store: Callable[[R, str], None] | None = None) -> R:
         """Return the only part of a reply. `store` receives it and its tab's id before its payment can start."""
         if self.listing.parts:
             raise SchemaMismatch(f"{self.listing.agent}.{self.listing.behavior} streams its reply. Use `tab.stream`")
@@ -445,7 +443,7 @@ class Tab:
         )
 
 
-class TabAnswer(Generic[R]):
+class TabAnswer[R: Message]:
     """The streaming reply of a hired behavior. Read it with ``async for part in answer``, inside ``async with``."""
 
     __slots__ = (

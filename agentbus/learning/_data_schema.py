@@ -14,9 +14,9 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256
 from math import ceil
-from typing import TypeAlias, cast
+from typing import cast
 
-DataSchema: TypeAlias = Mapping[str, str]
+type DataSchema = Mapping[str, str]
 
 ASPECTS = ("columns", "positions", "classes", "targets")
 LONGEST = 200

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from ..errors import ContentNotFound
 from ._run_identity import RunIdentity
@@ -18,7 +18,7 @@ from .standby import CoordinatorFailover, Saved
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
 
-Recall: TypeAlias = Callable[[RunIdentity, int], Awaitable[tuple[int, list[Array]] | None]]
+type Recall = Callable[[RunIdentity, int], Awaitable[tuple[int, list[Array]] | None]]
 """Asks the learners for the last round and the shared arrays of a saved run, given its identity and its number."""
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from math import inf
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 import numpy as np
 
@@ -13,7 +13,7 @@ from ..errors import ConfigurationError
 from ._weight_layout import ModelLayout
 from ._weight_serialization import Vector
 
-ServerState: TypeAlias = tuple[Vector, ...]
+type ServerState = tuple[Vector, ...]
 """The state of a server optimizer: vectors of the size of the weights. It is empty before the first round."""
 
 

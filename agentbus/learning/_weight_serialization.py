@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from math import prod
-from typing import Any, NamedTuple, TypeAlias, cast
+from typing import Any, NamedTuple, cast
 
 import numpy as np
 from numpy.typing import NDArray
 
 from ..errors import ConfigurationError
 
-Array: TypeAlias = NDArray[Any]
-Weights: TypeAlias = Sequence[Array]
+type Array = NDArray[Any]
+type Weights = Sequence[Array]
 """The arrays of a model, in an order that all learners share."""
-Vector: TypeAlias = NDArray[np.floating[Any]]
+type Vector = NDArray[np.floating[Any]]
 """All weights in one flat array: float64 if any array needs that precision, otherwise float32."""
 
-Bytes: TypeAlias = bytes | bytearray | memoryview
+type Bytes = bytes | bytearray | memoryview
 
 NUMBERS = frozenset(["b1", "i1", "i2", "i4", "i8", "u1", "u2", "u4", "u8", "f2", "f4", "f8", "c8", "c16"])
 """The dtypes that can be averaged, without their byte order. Other packages add dtypes that cannot."""
@@ -35,7 +35,7 @@ class Form(NamedTuple):
     shape: tuple[int, ...]
 
 
-Forms: TypeAlias = tuple[Form, ...]
+type Forms = tuple[Form, ...]
 
 
 def arrays(value: object, what: str) -> list[Array]:

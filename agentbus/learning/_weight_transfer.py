@@ -99,7 +99,7 @@ class WeightServer:
         """
         try:
             data = room(freight.size)
-        except (MemoryError, OverflowError, ValueError):
+        except MemoryError, OverflowError, ValueError:
             raise Refused(f"this machine cannot allocate {freight.size} bytes for the weights") from None
         download = WeightDownload(
             freight, data, transport=self._bus.transport, inbox=self._bus.inbox, window=self._window, notify=port.notify

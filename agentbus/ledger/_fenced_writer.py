@@ -51,7 +51,7 @@ class FencedWriter:
             written = self._new_value() if take_over or value is None else value
             try:
                 self._fence = await self._bucket.update(self._key, written, revision), written
-            except (Conflict, OutcomeUnknown):
+            except Conflict, OutcomeUnknown:
                 continue
             except StorageFull:  # The records of a full log can still be read and proved.
                 if take_over:

@@ -135,7 +135,7 @@ class LogDirectory:
         """The content of a file; None if it is missing."""
         try:
             return content_of(self.root / path)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return None
         except OSError as error:
             raise StorageFailed(f"{self.root / path}: {error.strerror or error}") from error
@@ -369,7 +369,7 @@ def syncing_all(folder: Path) -> Callable[[int], None] | None:
         return None
     try:
         syncfs = ctypes.CDLL(None, use_errno=True).syncfs
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return None
     syncfs.argtypes, syncfs.restype = [ctypes.c_int], ctypes.c_int
 

@@ -67,7 +67,7 @@ class Reader:
             for candidate in self._candidates(place):
                 try:
                     return candidate, content_of(self.folder / candidate.path)
-                except (FileNotFoundError, NotADirectoryError, IsADirectoryError):
+                except FileNotFoundError, NotADirectoryError, IsADirectoryError:
                     continue
                 except OSError as error:
                     text = f"{place.path} can't be read: {error.strerror}"

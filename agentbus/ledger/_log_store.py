@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from .._concurrency._tasks import cancel_and_wait, spawn
 from .._lowlevel import DEFAULT_REALM, Speaker, hub_of, transport_and_realm
@@ -23,7 +23,6 @@ from ..transports._interface import Transport
 from ._fenced_writer import FencedWriter
 from ._merkle_tiles import MAX_ENTRY, WIDTH, File, decode_bundle, encode_bundle
 
-T = TypeVar("T")
 Batch = tuple[int, list[bytes]]
 """The index of the first record of a batch, and the batch's records."""
 
@@ -224,7 +223,7 @@ class InBucket:
             return entry.value
         return (await self._confirmed(read_confirmed(self._bucket, self._under + path)))[1]
 
-    async def _confirmed(self, read: Coroutine[Any, Any, T]) -> T:
+    async def _confirmed[T](self, read: Coroutine[Any, Any, T]) -> T:
         return await read
 
     async def write(self, files: Sequence[File]) -> None:
@@ -321,7 +320,7 @@ class FencedBucket(InBucket):
         await super().open(*transport_and_realm(transport, realm))
         await self._writer.begin(take_over=True)
 
-    async def _confirmed(self, read: Coroutine[Any, Any, T]) -> T:
+    async def _confirmed[T](self, read: Coroutine[Any, Any, T]) -> T:
         """Write the fence while a read waits for its confirmation, so that the servers respond to their leader at once.
 
         With identities, each of the reads in a takeover would otherwise wait a second for the next heartbeat.

@@ -298,7 +298,7 @@ class _Audit:
         """The first record in which an older, narrower tile differs from the wider one."""
         try:
             whole, content = reader.find(now)[1], content_of(self._folder / past.path)
-        except (LedgerInvalid, FileNotFoundError):
+        except LedgerInvalid, FileNotFoundError:
             return None  # The fault has already been reported, or the file has been removed.
         except OSError:
             return past.first

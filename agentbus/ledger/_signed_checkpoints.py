@@ -192,5 +192,5 @@ def _verifies(key: Key, text: str, content: bytes) -> bool:
 def _decoded(text: str) -> bytes:
     try:
         return b64decode(text, validate=True)
-    except (Error, ValueError):
+    except Error, ValueError:
         raise LedgerInvalid(f"not base64: {text[:100]!r}") from None

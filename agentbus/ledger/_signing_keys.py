@@ -76,7 +76,7 @@ class Ed25519:
         signing = _nacl().SigningKey
         try:
             self._key = signing.generate() if seed is None else signing(seed)
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             raise ConfigurationError(f"the key {name!r} takes a seed of 32 bytes") from None
         self.public: bytes = bytes(self._key.verify_key)
 
@@ -115,7 +115,7 @@ class Key:
         try:
             name, key_id, content = parts
             decoded = b64decode(content, validate=True)
-        except (ValueError, Error):
+        except ValueError, Error:
             raise ConfigurationError(f"{text!r} is not a verifier key. The format is name+id+base64.") from None
         key = cls(name, decoded[1:], decoded[0] if decoded else 0)
         if key.kind not in (NOTE, COSIGNATURE) or len(key.public) != PUBLIC_BYTES:

@@ -11,7 +11,7 @@ from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Self, TypeVar
 
 from google.protobuf.message import Message
 
@@ -74,7 +74,7 @@ Messages = Callable[[int], M]
 """Returns the message for a message number."""
 
 
-class Target(ABC, Generic[M]):
+class Target[M](ABC):
     """Sends the messages of one test, and collects the results per node. Each test needs a new target.
 
     Args:
@@ -120,10 +120,10 @@ class Target(ABC, Generic[M]):
     async def act(self, sending: ScheduledMessage) -> float | None:
         """Send a message and return once it has succeeded. Return the completion time if that was earlier."""
 
-    async def begin(self, generator: Generator) -> None:
+    async def begin(self, generator: Generator) -> None:  # noqa: B027
         """Called when the test starts."""
 
-    async def end(self, stop: asyncio.Event) -> None:
+    async def end(self, stop: asyncio.Event) -> None:  # noqa: B027
         """Called exactly once when the test ends, for any reason. If `stop` is set, it must not wait."""
 
     @property

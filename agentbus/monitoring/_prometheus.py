@@ -13,7 +13,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Sized
 from math import inf
 from operator import attrgetter
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from .._lowlevel.telemetry import AgentRunner
     from ..runtime._node import Node
 
-T = TypeVar("T")
 
 MAX_AGENTS = 200
 """A node with more agents sums them by class."""
@@ -95,7 +94,7 @@ Samples = defaultdict[tuple[_Family, str, str], float]
 """The values of an agent or a class, by family and the values of its two further labels."""
 
 
-def _by_name(mappings: Iterable[Mapping[str, T]]) -> dict[str, list[T]]:
+def _by_name[T](mappings: Iterable[Mapping[str, T]]) -> dict[str, list[T]]:
     """Group the values of several mappings by their keys."""
     groups = defaultdict[str, list[T]](list)
     for mapping in mappings:

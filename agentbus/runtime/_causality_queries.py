@@ -179,6 +179,6 @@ def _user(value: object) -> UserClaim | None:
 def _object(body: bytes) -> dict[str, Any]:
     try:
         value: object = json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return cast("dict[str, Any]", value) if isinstance(value, dict) else {}

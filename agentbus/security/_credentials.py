@@ -238,7 +238,7 @@ class Credentials:
             enrolled = found.enrolled
         except ConfigurationError as error:
             raise ConfigurationError(f"{path}: {error}") from None
-        except (KeyError, TypeError, ValueError, AttributeError, SubjectError, Unauthorized):
+        except KeyError, TypeError, ValueError, AttributeError, SubjectError, Unauthorized:
             raise ConfigurationError(wrong) from None
         if enrolled.key != found.pair.key or enrolled.realm != found.realm.realm:
             raise ConfigurationError(

@@ -113,7 +113,7 @@ class KeyPair:
         if text.lstrip().startswith("{"):  # The file of an enrolled identity also contains its key.
             try:
                 text = str(json.loads(text)["seed"])
-            except (ValueError, KeyError, TypeError):
+            except ValueError, KeyError, TypeError:
                 raise ConfigurationError(f"{path} holds no key. Create one with agentbus identity new") from None
         try:
             return cls.from_seed(text, kind)
@@ -157,7 +157,7 @@ class KeyPair:
         try:
             theirs = _x25519(key)
             return crypto_scalarmult(crypto_sign_ed25519_sk_to_curve25519(self._secret), theirs)
-        except (CryptoError, TypeError, ValueError):
+        except CryptoError, TypeError, ValueError:
             raise Unauthorized(f"{key[:KEY_BYTES].hex()} is not a valid Ed25519 public key for encryption") from None
 
     def reveal_seed(self) -> str:

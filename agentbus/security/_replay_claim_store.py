@@ -388,7 +388,7 @@ class ClaimStore:
                 await self._write(name, kept, kept.own, {})
             kept.unchecked = True
         claims = kept.combined()
-        return claims, list(map(_checked, found, _verdicts(claims, deliveries)))
+        return claims, list(map(_checked, found, _verdicts(claims, deliveries), strict=False))
 
     async def _write(
         self, name: str, kept: _CachedPage, body: bytes, tentative: dict[bytes, list[int]] | None = None

@@ -146,7 +146,7 @@ def own_fields(sealed: bytes, end: int) -> tuple[int, bytes, int]:
 def _name(octets: bytes) -> str:
     try:
         return check_name(octets.decode("ascii"), "sender")
-    except (UnicodeDecodeError, SubjectError):
+    except UnicodeDecodeError, SubjectError:
         raise Unauthorized("not a signed frame: its sender's name is not valid") from None
 
 
@@ -162,7 +162,7 @@ def frame_hash(subject: str, reply: str, head: bytes, body: bytes | memoryview) 
     """
     try:
         address = _address(subject, reply)
-    except (UnicodeEncodeError, error):
+    except UnicodeEncodeError, error:
         raise Unauthorized(f"a subject that can't be signed: {subject[:40]!r}..., {reply[:40]!r}...") from None
     hashed = sha256(address + head)
     hashed.update(body)

@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol, TypeVar
 
 from structlog.typing import FilteringBoundLogger
 
@@ -38,24 +38,24 @@ S = TypeVar("S")
 class Work(Protocol[S]):
     """The user's work on a shard. Its results must depend only on the shard's inputs and their order."""
 
-    def begin(self, shard: int) -> S:
+    def begin[S](self, shard: int) -> S:
         """The state before the first input."""
         ...
 
-    def step(self, state: S, batch: bytes) -> bytes:
+    def step[S](self, state: S, batch: bytes) -> bytes:
         """Processes one input: changes the state, and returns the result."""
         ...
 
-    def snapshot(self, state: S) -> bytes:
+    def snapshot[S](self, state: S) -> bytes:
         """The state as bytes: the same bytes for the same state."""
         ...
 
-    def restore(self, data: bytes) -> S:
+    def restore[S](self, data: bytes) -> S:
         """The state from a snapshot. Continuing from it must give exactly the results of continuing without it."""
         ...
 
 
-class Recomputation(Generic[S]):
+class Recomputation[S]:
     """Checks a segment by processing its inputs again with the user's `work`."""
 
     def __init__(self, work: Work[S], journal: Journal) -> None:
@@ -134,7 +134,7 @@ class StepFailed(Exception):
         self.sequence = sequence
 
 
-class ShardProcessor(Generic[S]):
+class ShardProcessor[S]:
     """Claims one shard, and commits its segments for as long as this worker holds the lease.
 
     Args:

@@ -19,7 +19,6 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from math import inf
-from typing import Generic, TypeVar
 
 from ..agents._handler_context import Context
 from ..errors import AgentBusError
@@ -140,13 +139,11 @@ class SpotCheckQueue:
         return key
 
 
-S = TypeVar("S")
-
 Accusation = Callable[[PeerId, str, str], Awaitable[None]]
 """Called with the accused, its node, and the evidence."""
 
 
-class SpotChecker(Generic[S]):
+class SpotChecker[S]:
     """Runs the checks that `SpotCheckQueue` chooses, and publishes the attestations and accusations.
 
     Args:

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from functools import partial
-from typing import Generic, TypeVar
 
 from .._concurrency._retry import repeat
 from .._concurrency._tasks import cancel_and_wait, spawn
@@ -32,8 +31,6 @@ from ._result_log import ShardLog
 from ._shard_processor import Fenced, ShardProcessor, Work
 from ._spot_checker import Accusation, Key, SpotChecker
 
-S = TypeVar("S")
-
 DEAF = 10
 """Seconds without a tick after which supervision is assumed to have given up on the agent."""
 COUNT_S = 0.5
@@ -42,7 +39,7 @@ RESTORE_S = 2.0
 """Seconds between two checks of whether the stream still has the newest log entry that this worker has read."""
 
 
-class ShardScheduler(Generic[S]):
+class ShardScheduler[S]:
     """Starts and stops the processing of shards as one worker's leases come and go.
 
     Args:

@@ -113,7 +113,7 @@ class Table:
         """Return the index of a column, given its name or position. Raises `BadInput`."""
         return _place(self.header, column, self.name)
 
-    def rows(self) -> Generator[Row, None, None]:
+    def rows(self) -> Generator[Row]:
         """Yield the non-empty rows below the header. Raises `BadInput`."""
         width = len(self.header)
         named = max((place for place, cell in enumerate(self.header, 1) if cell), default=width)

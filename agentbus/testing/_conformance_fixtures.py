@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from types import TracebackType
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 from uuid import uuid4
 
 from ..errors import AgentBusError, NotConnected
@@ -26,7 +26,6 @@ from ..transports._interface import (
     TransportFactory,
 )
 
-ItemT = TypeVar("ItemT")
 POLL_S = 0.02
 """Seconds between two polls of a condition that has no event."""
 
@@ -48,7 +47,7 @@ class ReceivedMessage:
     headers: Headers | None
 
 
-class ItemCollector(Generic[ItemT]):
+class ItemCollector[ItemT]:
     """Collects items in order, so that a check can wait for a number of items instead of sleeping."""
 
     def __init__(self, patience_s: float) -> None:

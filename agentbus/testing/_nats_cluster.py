@@ -312,7 +312,7 @@ class Cluster:
         try:
             async with asyncio.timeout(ASK_S):
                 await self._send_across(source, target)
-        except (OSError, EOFError, TimeoutError, AgentBusError):
+        except OSError, EOFError, TimeoutError, AgentBusError:
             return False
         return True
 

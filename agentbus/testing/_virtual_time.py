@@ -86,7 +86,7 @@ class NumberedTask(asyncio.Task[T]):
 
     __slots__ = ("creator", "is_detached", "number", "process", "trace")
 
-    def __init__(
+    def __init__[T](
         self,
         number: int,
         process: Process | None,
@@ -255,7 +255,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         self._numbers += 1
         return NumberedFuture(self._numbers, loop=self)
 
-    def create_task(
+    def create_task[T](
         self,
         coro: Generator[Any, None, T] | Coroutine[Any, Any, T],
         *,

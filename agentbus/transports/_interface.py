@@ -28,7 +28,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
 from enum import Enum
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias, runtime_checkable
+from typing import TYPE_CHECKING, NamedTuple, Protocol, runtime_checkable
 
 from .._support._storage_defaults import STORAGE_S
 from ..errors import AgentBusError, Unauthorized
@@ -688,7 +688,7 @@ class UnsequencedMessage(NamedTuple):
     sent_s: float
 
 
-BatchedWrite: TypeAlias = "tuple[str, bytes, str, Future[Stored | UnsequencedMessage]]"
+type BatchedWrite = "tuple[str, bytes, str, Future[Stored | UnsequencedMessage]]"
 """The subject, body and id of a message, and the future for its result."""
 
 

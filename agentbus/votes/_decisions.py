@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from hashlib import sha256
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 
 from google.protobuf.message import DecodeError, Message
 
@@ -26,11 +26,9 @@ from ._ballots import Ballot, chosen_id, tally
 from ._charter import Charter, charter_from, check_charter, check_successor, type_name_of
 from ._codec import CHARTER_TYPE, RECORD_TYPE, CharterMessage, DecisionProof, ProposalWithVotes, is_understood
 
-T = TypeVar("T", bound=Message | Charter)
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Decision(Generic[T]):
+class Decision[T: Message | Charter]:
     """The outcome of a proposal.
 
     If it was accepted, ``bytes(decision)`` is a proof for `verified_decision`.
@@ -75,7 +73,7 @@ class AcceptedProposal:
     votes: Mapping[str, bool]
     successor: Charter | None
 
-    def decision(self, kind: type[T], proof: DecisionProof) -> Decision[T]:
+    def decision[T: Message | Charter](self, kind: type[T], proof: DecisionProof) -> Decision[T]:
         """Decode the proposed value, and return the decision. Raises `SchemaMismatch`."""
         return Decision(
             accepted=True,
@@ -89,7 +87,7 @@ class AcceptedProposal:
         )
 
 
-def value_of(kind: type[T], payload: bytes) -> T:
+def value_of[T: Message | Charter](kind: type[T], payload: bytes) -> T:
     """Decode a proposed message or charter. Raises `SchemaMismatch`."""
     try:
         return cast("T", charter_from(payload) if kind is Charter else cast("Any", kind).FromString(payload))
@@ -97,7 +95,7 @@ def value_of(kind: type[T], payload: bytes) -> T:
         raise SchemaMismatch(f"the proposal is not a valid {type_name_of(kind)}: {error}") from None
 
 
-def verified_decision(content: bytes, charter: Charter, kind: type[T]) -> Decision[T]:
+def verified_decision[T: Message | Charter](content: bytes, charter: Charter, kind: type[T]) -> Decision[T]:
     """Verify ``bytes(decision)`` offline, and return the decision.
 
     It cannot detect that `charter` had already been replaced, or that the proposal appears earlier in the log. `Voter`

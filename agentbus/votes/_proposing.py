@@ -14,7 +14,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 from math import inf
-from typing import Generic, Literal, TypeVar
+from typing import Literal
 
 from google.protobuf.message import DecodeError, Message
 
@@ -36,8 +36,6 @@ from ._codec import ACCEPTED, NOT_ACCEPTED, OPEN, UNKNOWN, ClerkReply, ClerkRequ
 from ._decisions import Decision, DecisionSequence, value_of, verified_decision
 from ._refusals import refused
 
-T = TypeVar("T", bound=Message | Charter)
-
 MAX_DEADLINE_S = 366 * 86_400.0
 AWAITED: ContextVar[list[str]] = ContextVar("awaited proposals")
 """The proposals that the current `enacts` method is waiting for. The voter must go on voting meanwhile."""
@@ -48,7 +46,7 @@ LOG_IS_READ: ContextVar[Callable[[], Awaitable[object]]] = ContextVar("log is re
 
 
 @dataclass(frozen=True, slots=True)
-class ProposalOutcome(Generic[T]):
+class ProposalOutcome[T: Message | Charter]:
     """What the clerk knows about a chosen id.
 
     Attributes:
@@ -62,7 +60,7 @@ class ProposalOutcome(Generic[T]):
     decision: Decision[T] | None = None
 
 
-async def propose(
+async def propose[T: Message | Charter](
     node: Speaker,
     charter: Charter,
     value: T,
@@ -145,7 +143,14 @@ async def propose(
         awaited.remove(ballot.id)
 
 
-async def outcome_of(node: Speaker, charter: Charter, kind: type[T], *, key: KeyPair, id: str) -> ProposalOutcome[T]:  # noqa: A002
+async def outcome_of[T: Message | Charter](
+    node: Speaker,
+    charter: Charter,
+    kind: type[T],
+    *,
+    key: KeyPair,
+    id: str,  # noqa: A002
+) -> ProposalOutcome[T]:
     """Ask the clerk what became of a proposal that was made with ``propose(..., id=id)``.
 
     This function submits nothing, and does not wait for votes. An accepted decision is verified.
@@ -193,7 +198,9 @@ def _payload(charter: Charter, value: Message | Charter) -> bytes:
     return payload
 
 
-async def _submit_and_wait(node: Speaker, charter: Charter, ballot: Ballot, value: T, deadline_s: float) -> Decision[T]:
+async def _submit_and_wait[T: Message | Charter](
+    node: Speaker, charter: Charter, ballot: Ballot, value: T, deadline_s: float
+) -> Decision[T]:
     loop, proposal = asyncio.get_running_loop(), ballot.proposal
     until_s = ends_s = loop.time() + deadline_s + TAKEOVER_S
     submit = ClerkRequest(propose_once=proposal) if chosen_id(proposal) else ClerkRequest(propose=proposal)
@@ -245,7 +252,7 @@ def _first_in(reply: ClerkReply, asked: SignedProposal, charter: Charter) -> tup
         stored = ProposalWithVotes.FromString(reply.records[0].attachment) if reply.records else reply.proposals[0]
         its_charter = charter_from(reply.charter) if reply.charter else charter
         check_successor(charter, its_charter)
-    except (DecodeError, IndexError, ConfigurationError):
+    except DecodeError, IndexError, ConfigurationError:
         raise Unauthorized("the clerk's reply does not contain a valid proposal. Do not trust this clerk.") from None
     first, chosen = Ballot(stored.proposal), chosen_id(asked)
     name = first.check(its_charter)
@@ -273,7 +280,9 @@ def _check_same_content(first: SignedProposal, repeated: SignedProposal, kind: t
     raise refused("id used", f"the id {chosen_id(first)!r} was used for a proposal with other content. Use a new id.")
 
 
-def _decision(reply: ClerkReply, ballot: Ballot, charter: Charter, kind: type[T]) -> Decision[T] | None:
+def _decision[T: Message | Charter](
+    reply: ClerkReply, ballot: Ballot, charter: Charter, kind: type[T]
+) -> Decision[T] | None:
     """Return the decision in a reply, or None if the proposal has no final outcome yet."""
     if reply.state == NOT_ACCEPTED:
         return Decision(

@@ -95,7 +95,7 @@ def simulate(load: Load, seed: int, weight: float = 0.0) -> list[float]:
                     await buyer.request(job, Chore, timeout_s=load.deadline_s)
                 else:
                     await buyer.delegate(job, Chore, deadline_s=load.deadline_s, patience_s=inf)
-            except (DeadlineExceeded, RequestFailed):
+            except DeadlineExceeded, RequestFailed:
                 return inf
             return sim.now() - began_s
 

@@ -14,11 +14,8 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 from agentbus._support._file_operations import WINDOWS, replace_file
-
-T = TypeVar("T")
 
 
 def paths_in(folder: Path, pattern: str = "**/*") -> list[Path]:
@@ -26,7 +23,7 @@ def paths_in(folder: Path, pattern: str = "**/*") -> list[Path]:
     return [folder / name for name in sorted(glob.glob(pattern, root_dir=folder, recursive=True, include_hidden=True))]
 
 
-def map_files(function: Callable[[Path], T], folder: Path, pattern: str = "**/*") -> dict[Path, T]:
+def map_files[T](function: Callable[[Path], T], folder: Path, pattern: str = "**/*") -> dict[Path, T]:
     """Apply a function to each matching file, and return the results by path."""
     results: dict[Path, T] = {}
     for path in paths_in(folder, pattern):

@@ -8,7 +8,7 @@ import time
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from agentbus import Node
 from agentbus._concurrency._process import ChildProcess
@@ -30,8 +30,6 @@ from agentbus.security.realm._server_push_and_drift import connect_as, push
 
 from .nats_server import free_port
 
-T = TypeVar("T")
-
 ROOT = Path(__file__).parents[2]
 DAY_S = 86400
 
@@ -40,7 +38,7 @@ def now() -> int:
     return int(time.time())
 
 
-async def eventually(attempt: Callable[[], Awaitable[T]], accept: Callable[[T], object] = bool) -> T:
+async def eventually[T](attempt: Callable[[], Awaitable[T]], accept: Callable[[T], object] = bool) -> T:
     """Repeat an attempt until it gives an acceptable result."""
     async with asyncio.timeout(90):
         while True:

@@ -20,9 +20,8 @@ from collections.abc import Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 _SECCOMP = {"x86_64": 317, "aarch64": 277}
 _FSYNC = {"x86_64": 74, "aarch64": 82}  # fdatasync has the next number.
 _LOAD, _IF_AT_LEAST, _RETURN = 0x20, 0x35, 0x06
@@ -39,7 +38,7 @@ class SlowDisk:
         self.flush_s = flush_s
         self._flushed: dict[int, int] = {}  # the size of each inode at its last flush
 
-    def run(self, main: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, main: Coroutine[Any, Any, T]) -> T:
         """Like `asyncio.run`. The coroutine must stop the programs that it starts."""
         with ThreadPoolExecutor(1) as filtered, ThreadPoolExecutor(32) as flushing:
             listener = filtered.submit(_install_filter).result()

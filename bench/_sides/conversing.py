@@ -104,7 +104,7 @@ class Timer(Agent):
             if number >= WARM:
                 yield Part(text=json.dumps(times))
 
-    async def _alone(self, said: Sequence[Said]) -> AsyncGenerator[object, None]:
+    async def _alone(self, said: Sequence[Said]) -> AsyncGenerator[object]:
         messages: Any = [{"role": each.role, "content": each.text} for each in said]
         asked = self._client.chat.completions.create(model="any", messages=messages, stream=True)
         async with await asked as stream:
@@ -113,7 +113,7 @@ class Timer(Agent):
                     yield chunk
 
 
-async def _first_ms(pieces: AsyncGenerator[object, None]) -> float:
+async def _first_ms(pieces: AsyncGenerator[object]) -> float:
     begun = time.perf_counter()
     async with aclosing(pieces):
         await anext(pieces)

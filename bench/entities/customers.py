@@ -7,7 +7,6 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from functools import partial
 from random import Random
-from typing import TypeVar
 
 from agentbus import AgentBusError, Node
 from agentbus.security._signed_frame_format import parsed
@@ -19,13 +18,12 @@ from ..failover.fleet import PATIENCE_S, RunFailed
 from .audit import Receipts, audit, expected_outcomes, stored_outcomes
 from .shop import ACCOUNTS, PAY_WITHIN_S, Account, Lookup, Order, Outcome, Paid, Placed, Tip
 
-T = TypeVar("T")
 _POLL_S = 2.0
 _SIGNED = b"\x00\x02"
 _TYPES = {f"bench.entities.{kind.__name__}": kind for kind in (Placed, Paid, Outcome)}
 
 
-async def insist(call: Callable[[], Awaitable[T]]) -> T:
+async def insist[T](call: Callable[[], Awaitable[T]]) -> T:
     """Repeat a call until it succeeds. Raises `RunFailed`."""
     now = asyncio.get_running_loop().time
     deadline_s = now() + 3 * PATIENCE_S

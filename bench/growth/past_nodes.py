@@ -81,7 +81,7 @@ async def enrol_and_read(channel: Channel, *, past_nodes: int) -> Measures:
                 began_s = time.process_time()
                 try:
                     await fleet.join(f"new-{number}")
-                except (Busy, DeadlineExceeded):
+                except Busy, DeadlineExceeded:
                     failed += 1
                 costs_s.append(time.process_time() - began_s)
             async with connect_as(fleet.realm, "operator", now(), 30.0) as transport:

@@ -98,7 +98,7 @@ class Container:
             with closing(HTTPConnection(address, port, probe["timeoutSeconds"])) as connection:
                 connection.request("GET", action["path"])
                 return connection.getresponse().status < 400
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return False
 
     def stop(self) -> int:

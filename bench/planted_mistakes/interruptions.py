@@ -7,13 +7,11 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from agentbus import Agent, AgentBusError, Context, Message, Node, every, lifespan, on, on_start, on_stop, rpc
 from agentbus.storage import Bucket, Put
 from agentbus.testing import Simulation
-
-T = TypeVar("T")
 
 LATENCY_S = 0.01
 ORDERS = ("tea", "cake", "jam")
@@ -56,7 +54,7 @@ class ServiceClient(Agent):
         self.service, self.corrected = service, corrected
 
 
-async def retry(call: Callable[[], Awaitable[T]]) -> T:
+async def retry[T](call: Callable[[], Awaitable[T]]) -> T:
     """Repeat a call for as long as its error is retryable."""
     while True:
         try:

@@ -60,7 +60,7 @@ async def measure(workload: Workload, mbit_per_s: float, round_trip_s: float) ->
     async with running_fleet(mbit_per_s, round_trip_s) as fleet:
         try:
             figures = await workload(fleet)
-        except* (AgentBusError, TimeoutError):
+        except* AgentBusError, TimeoutError:
             traceback.print_exc()
             figures = [Figure("workloads that failed", 1, at_most=0)]
         return [*figures, *fleet.disruptions()]

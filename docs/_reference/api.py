@@ -149,7 +149,7 @@ def parameters(running: Any) -> dict[str, inspect.Parameter]:
     """The arguments of a function or a constructor."""
     try:
         known = inspect.signature(running).parameters
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return {}
     return {name: parameter for name, parameter in known.items() if name not in ("self", "cls")}
 

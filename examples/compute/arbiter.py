@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable
-from typing import TypeVar
 
 from agentbus import Agent, Context, Refused, on, rpc
 from agentbus.market import EscrowClient, Reputation, ReputationConfig
@@ -25,8 +24,6 @@ from .v1.compute_pb2 import (
     TrustReply,
     TrustRequest,
 )
-
-T = TypeVar("T", words.Demand, words.Usage)
 
 KEPT = 1_000
 """The number of deals whose messages are stored."""
@@ -114,7 +111,7 @@ class Arbiter(Agent):
         return TrustReply(trust=found, rated=sorted(set(self._rated.values())))
 
 
-def _slot(slots: dict[str, asyncio.Future[T]], demand: str) -> asyncio.Future[T]:
+def _slot[T: (words.Demand, words.Usage)](slots: dict[str, asyncio.Future[T]], demand: str) -> asyncio.Future[T]:
     if demand not in slots:
         slots[demand] = asyncio.get_running_loop().create_future()
         if len(slots) > KEPT:
@@ -122,11 +119,11 @@ def _slot(slots: dict[str, asyncio.Future[T]], demand: str) -> asyncio.Future[T]
     return slots[demand]
 
 
-def _keep(slots: dict[str, asyncio.Future[T]], demand: str, message: T) -> None:
+def _keep[T: (words.Demand, words.Usage)](slots: dict[str, asyncio.Future[T]], demand: str, message: T) -> None:
     slot = _slot(slots, demand)
     if not slot.done():  # the first answer counts
         slot.set_result(message)
 
 
-def _kept(slots: dict[str, asyncio.Future[T]], demand: str) -> Awaitable[T]:
+def _kept[T: (words.Demand, words.Usage)](slots: dict[str, asyncio.Future[T]], demand: str) -> Awaitable[T]:
     return asyncio.shield(_slot(slots, demand))

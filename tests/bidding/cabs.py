@@ -47,7 +47,7 @@ class Cab(Agent):
             for _ in range(tour.stops):
                 yield Trip(node=ctx.node)
                 await asyncio.sleep(0)
-        except (asyncio.CancelledError, GeneratorExit):
+        except asyncio.CancelledError, GeneratorExit:
             self._log.append(f"cancel {ctx.node}")
             raise
 

@@ -293,7 +293,7 @@ def test_on_a_network_that_loses_delays_and_repeats_each_job_ends_and_a_receipt_
         for number in range(10):
             try:
                 receipt = await buyer.delegate(Delivery(number=number), Receipt, deadline_s=2.0)
-            except (NoBids, DeadlineExceeded):
+            except NoBids, DeadlineExceeded:
                 failed += 1
             else:
                 done += 1

@@ -90,7 +90,7 @@ def test_value_that_does_not_fit_is_refused(annotation, text):
 
 @dataclass
 class Cleaner(Agent):
-    delete: "bool" = True
+    delete: bool = True
 
 
 class Forwarding(Cleaner):

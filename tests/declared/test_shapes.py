@@ -12,7 +12,7 @@ class Mail(Message, package="value_shapes"):
     subject: str
     at: Time
     note: str | None = None
-    answer: "Mail | None" = None
+    answer: Mail | None = None
 
 
 class Sack(Message, package="value_shapes"):

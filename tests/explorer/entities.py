@@ -125,7 +125,7 @@ class Entities(Application):
             return
         try:
             self.replies.append((call.key, earlier, await self.request(call)))
-        except (Busy, NoResponders):
+        except Busy, NoResponders:
             self.rejected.append(f"Ask {call.id}")
         except DeadlineExceeded as error:
             had_time = call.timeout_s >= 20 and not any(c.takes_s or c.hangs_s or c.failures for c in self.calls)

@@ -347,7 +347,7 @@ def outcomes(request, tmp_path_factory):
         await SCENARIOS[name](tmp_path_factory.mktemp("sites"))
 
     async def run_all():
-        return await asyncio.gather(*map(run, range(len(names)), names), return_exceptions=True)
+        return await asyncio.gather(*map(run, range(len(names)), names, strict=False), return_exceptions=True)
 
     return dict(zip(names, asyncio.run(run_all()), strict=True))
 

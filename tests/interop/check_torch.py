@@ -247,7 +247,7 @@ def federated_accuracy(norm, option):
             set_weights(model, federation.weights)
             assert all((each >= 0).all() for name, each in model.named_buffers() if name.endswith("running_var"))
         if "noise" in option:
-            assert all(map(torch.equal, model.buffers(), cnn(norm).buffers()))
+            assert all(map(torch.equal, model.buffers(), cnn(norm).buffers(), strict=False))
         else:
             assert accuracy(model, tests) == pytest.approx(done.evaluation["accuracy"])
         return done.evaluation["accuracy"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 from hypothesis import settings
@@ -21,8 +21,6 @@ VALUES = st.binary(max_size=3)
 OFFSETS = st.integers(-1, 1)
 """What is added to the right revision: only 0 may succeed."""
 
-T = TypeVar("T")
-
 
 class BucketMachine(RuleBasedStateMachine):
     """`last`: of each key its last write, (revision, value or None for a deletion, when it ends)."""
@@ -35,7 +33,7 @@ class BucketMachine(RuleBasedStateMachine):
         self.told: dict[str, tuple[int, bytes | None]] = {}
         self.expired: set[str] = set()
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         return self.loop.run_until_complete(work)
 
     @initialize()
@@ -67,7 +65,7 @@ class BucketMachine(RuleBasedStateMachine):
         self.last[key] = (revision, value, self.loop.time() + ttl_s)
         self.expired.discard(key)
 
-    def attempt(self, work: Coroutine[Any, Any, T], allowed: bool) -> T | None:
+    def attempt[T](self, work: Coroutine[Any, Any, T], allowed: bool) -> T | None:
         try:
             done = self.run(work)
         except Conflict:

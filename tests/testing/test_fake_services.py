@@ -279,7 +279,7 @@ def test_service_fails_in_each_kind_of_work_but_not_in_the_scenario():
         async def turn(self, invoice, ctx):
             try:
                 await ctx.step("charge", bank.charge, patience_s=0)
-            except (ConnectionError, AgentBusError):
+            except ConnectionError, AgentBusError:
                 failed["step"] = True
             yield invoice
 

@@ -145,7 +145,7 @@ class CallArguments:
             return Likeness.DIFFERENT
         if len(self._others) != len(earlier._others):
             return Likeness.UNKNOWN
-        found = set(map(_likeness, self._others, earlier._others))
+        found = set(map(_likeness, self._others, earlier._others, strict=False))
         return next((each for each in (Likeness.DIFFERENT, Likeness.UNKNOWN) if each in found), Likeness.SAME)
 
     def _digest_without(self, positions: Collection[int]) -> bytes:

@@ -138,7 +138,7 @@ def decode_work(content: bytes) -> WorkRecords:
     try:
         wire = WorkCalls.FromString(content)
         records = decode_records(wire.records)
-    except (DecodeError, UnicodeDecodeError):
+    except DecodeError, UnicodeDecodeError:
         raise StorageFailed("the stored record of an earlier attempt's calls is damaged. Restore a backup.") from None
     former_letter = wire.former_letter if wire.HasField("former_letter") else None
     return WorkRecords(records, wire.is_stopped, wire.decision, wire.forced_s, wire.unverified_writer, former_letter)

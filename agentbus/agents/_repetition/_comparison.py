@@ -95,7 +95,7 @@ def differs_only_in_time(first: Message, first_period: Period, second: Message, 
         if hasattr(one, "keys"):
             return set(one) == set(other) and all(are_equal(one[key], other[key]) for key in one)
         if hasattr(one, "extend"):
-            return len(one) == len(other) and all(map(are_equal, one, other))
+            return len(one) == len(other) and all(map(are_equal, one, other, strict=False))
         return is_current_time(one, first_period) and is_current_time(other, second_period)
 
     return are_equal(first, second)

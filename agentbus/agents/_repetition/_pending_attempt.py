@@ -5,12 +5,10 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Coroutine
 from threading import Lock
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from ._recorded_attempt import RecordedAttempt
 from ._running import RUNNING, OutgoingCall
-
-T = TypeVar("T")
 
 _creating = Lock()
 
@@ -19,9 +17,6 @@ class AttemptSource(Protocol):
     """The context of a handler."""
 
     def clock(self) -> float: ...
-
-
-C = TypeVar("C", bound=AttemptSource)
 
 
 class PendingAttempt:
@@ -35,7 +30,7 @@ class PendingAttempt:
 
     __slots__ = ("_create", "_ctx", "_started_s", "attempt", "has_failed", "has_read_key")
 
-    def __init__(self, ctx: C, create: Callable[[C, float], RecordedAttempt]) -> None:
+    def __init__[C: AttemptSource](self, ctx: C, create: Callable[[C, float], RecordedAttempt]) -> None:
         self._ctx: Any = ctx
         self._create: Callable[[Any, float], RecordedAttempt] = create
         self._started_s = ctx.clock()
@@ -58,7 +53,7 @@ class PendingAttempt:
                     self.attempt.key_was_read_earlier()
         return self.attempt
 
-    def send(self, call: OutgoingCall[T]) -> Coroutine[Any, Any, T]:
+    def send[T](self, call: OutgoingCall[T]) -> Coroutine[Any, Any, T]:
         """See `CallRecorder`."""
         return (self.attempt or self.started()).send(call)
 

@@ -10,13 +10,11 @@ from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from dataclasses import dataclass
 from inspect import isawaitable
-from typing import Any, TypeVar
+from typing import Any
 
 from ..._support._variable_block import VariableBlock
 from ...errors import ConfigurationError
 from ...messaging._encoding._idempotency import Attempt, hosted_work_key
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True, eq=False)
@@ -51,7 +49,7 @@ _running: ContextVar[PlainStep | None] = ContextVar("agentbus_plain_step", defau
 running_plain_step = _running.get
 
 
-async def run_plain_step(name: str, function: Callable[..., Awaitable[T] | T], args: tuple[Any, ...]) -> T:
+async def run_plain_step[T](name: str, function: Callable[..., Awaitable[T] | T], args: tuple[Any, ...]) -> T:
     """Call a function as a step."""
     outer = _running.get()
     step = PlainStep((*(outer.names if outer else ()), name), function, args)

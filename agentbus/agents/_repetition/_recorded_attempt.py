@@ -20,7 +20,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractContextManager, suppress
 from functools import partial
 from itertools import count
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from google.protobuf.message import Message
 
@@ -38,8 +38,6 @@ from ._model import Period, RecordedCall, Resolution, Route
 from ._running import RUNNING, OutgoingCall
 from ._stop_errors import differing_call, dropped_call, skipped_call, undone_call, undone_work, unreadable_call
 from ._stores import RecordStore
-
-T = TypeVar("T")
 
 WAIT_S = 10.0
 """How much later than in the earlier attempt another task may repeat a message, while a new message waits for it."""
@@ -106,7 +104,7 @@ class RecordedAttempt:
         """Return an attempt at a step or a tool call within this work. The path must be unique in the whole work."""
         return RecordedAttempt(self._store, path, self._clock, self._remaining_s, self.stop)
 
-    def retried(self, function: Callable[[], Awaitable[T]]) -> Callable[[], Awaitable[T]]:
+    def retried[T](self, function: Callable[[], Awaitable[T]]) -> Callable[[], Awaitable[T]]:
         """Wrap code that this attempt may call several times. Each call is an attempt at the same inner work."""
         path = f"{self.record.path}retry {next(self._retried_numbers)}/"
 
@@ -130,7 +128,7 @@ class RecordedAttempt:
 
     # -- start and end -------------------------------------------------------------------------------------------------
 
-    async def run(self, function: Callable[[], Awaitable[T]]) -> T:
+    async def run[T](self, function: Callable[[], Awaitable[T]]) -> T:
         """Run the attempt's code."""
         self.start()
         try:
@@ -191,11 +189,11 @@ class RecordedAttempt:
             self._repeatable[route].append(self.record.add(route, b"", self._period()))
         self._made[self._repeatable[route][0]] = None
 
-    def send(self, call: OutgoingCall[T]) -> Coroutine[Any, Any, T]:
+    def send[T](self, call: OutgoingCall[T]) -> Coroutine[Any, Any, T]:
         """See `CallRecorder`. The handled error is read at once, because another task may await the call."""
         return self._send(call, sys.exception())
 
-    async def _send(self, outgoing: OutgoingCall[T], handled: BaseException | None) -> T:
+    async def _send[T](self, outgoing: OutgoingCall[T], handled: BaseException | None) -> T:
         call, content = await self._match(outgoing.route, outgoing.message, handled)
         self._mark_made(call)
         if self._is_earlier(call) and call not in self._refusals and call.has_answer:
@@ -350,7 +348,7 @@ class RecordedAttempt:
 
     # -- outcomes ------------------------------------------------------------------------------------------------------
 
-    def _recorded_answer(self, call: RecordedCall, outgoing: OutgoingCall[T], content: Message) -> T:
+    def _recorded_answer[T](self, call: RecordedCall, outgoing: OutgoingCall[T], content: Message) -> T:
         if call.refusal is not None:
             self._refusals[call] = as_error(call.refusal)
             raise self._refusals[call]

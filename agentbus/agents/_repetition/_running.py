@@ -5,17 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from google.protobuf.message import Message
 
 from ._model import Route
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True, slots=True)
-class OutgoingCall(Generic[T]):
+class OutgoingCall[T]:
     """A request, a job or a durable event that has not been sent yet.
 
     Attributes:
@@ -34,7 +32,7 @@ class OutgoingCall(Generic[T]):
 class CallRecorder(Protocol):
     """Receives the effects of running code. It is a `RecordedAttempt`, or the handler of a durable turn."""
 
-    def send(self, call: OutgoingCall[T]) -> Coroutine[Any, Any, T]:
+    def send[T](self, call: OutgoingCall[T]) -> Coroutine[Any, Any, T]:
         """Record a call, and make it."""
         ...
 
@@ -46,7 +44,7 @@ class CallRecorder(Protocol):
 RUNNING: ContextVar[CallRecorder | None] = ContextVar("agentbus_attempt", default=None)
 
 
-def send_recorded(call: OutgoingCall[T]) -> Coroutine[Any, Any, T]:
+def send_recorded[T](call: OutgoingCall[T]) -> Coroutine[Any, Any, T]:
     """Make a call through the running attempt, if there is one."""
     recorder = RUNNING.get()
     if recorder is None or is_internal(call.route.name):

@@ -233,7 +233,7 @@ class StoredRecords:
     def _add_noticed(self, stream: str, event: StoredMessage) -> None:
         try:
             frame, opened = self._bus.reading.open(event.subject, event.body, "", "", True, event.time_s)
-        except (SchemaMismatch, Unauthorized):
+        except SchemaMismatch, Unauthorized:
             self.work.unverified_writer = "?"
             return
         is_chosen = (event.headers or {}).get(WORK_HEADER, "").endswith(" id")

@@ -98,7 +98,7 @@ def run_worker(
         raise
     except RestartRequested as error:
         return _request_restart(parent, str(error))
-    except (AgentBusError, ModuleNotFoundError):
+    except AgentBusError, ModuleNotFoundError:
         with suppress(Closed):
             if parent.call(kind="failed")[0]["report"]:  # All workers find the same mistake, and one reports it.
                 raise

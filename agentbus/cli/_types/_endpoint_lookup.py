@@ -75,7 +75,7 @@ async def _described(node: Node, known: KnownTypes, realm: str, agent: str, kind
     """
     try:
         description = await node.describe(check_name(agent, "agent"), timeout_s=DISCOVERY_S)
-    except (RequestFailed, Unauthorized):
+    except RequestFailed, Unauthorized:
         return None
     endpoints = [
         ServiceEndpoint(

@@ -288,5 +288,5 @@ def as_text(body: bytes) -> object:
         return None
     try:
         return cast("object", json.loads(text, parse_constant=str))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text if printable_lines(plain := text.replace("\r", "")) == plain else None

@@ -124,7 +124,7 @@ class TypeResolver:
         try:
             files = await described_by(self._link, self._realm, agent, [kind])
             known.add_set(files.SerializeToString(), f"what agent {agent!r} describes")
-        except (AgentBusError, ConfigurationError):
+        except AgentBusError, ConfigurationError:
             return False
         return known.get(kind) is not None
 
@@ -148,7 +148,7 @@ async def search_type(
     async def described(agent: str) -> bytes:
         try:
             return (await ask(agent)).SerializeToString()
-        except (AgentBusError, DecodeError):
+        except AgentBusError, DecodeError:
             return b""
 
     for names in (handlers, others):

@@ -185,7 +185,7 @@ class Cells:
         rows = ((line, [cells[place] for place in self.places]) for line, cells in table.rows())
         return dropwhile(lambda row: not any(map(_has_digit, row[1])), rows)
 
-    def records(self) -> Generator[Record, None, None]:
+    def records(self) -> Generator[Record]:
         """Yield the records. Raises `BadInput`."""
         for line, texts in self._selected(self._table):
             column = self._wanted[0]
@@ -215,7 +215,7 @@ def _has_digit(text: str) -> bool:
 
 
 @contextmanager
-def _text(file: str, name: str, encoding: str | None) -> Generator[TextIO, None, None]:
+def _text(file: str, name: str, encoding: str | None) -> Generator[TextIO]:
     """Open a file, a pipe or a device, or standard input for ``-``."""
     try:
         source = open(sys.stdin.fileno() if file == "-" else file, "rb", closefd=file != "-")  # noqa: SIM115
@@ -226,7 +226,7 @@ def _text(file: str, name: str, encoding: str | None) -> Generator[TextIO, None,
 
 
 @contextmanager
-def _target(name: str | None, source: str, *, is_live: bool) -> Generator[TextIO, None, None]:
+def _target(name: str | None, source: str, *, is_live: bool) -> Generator[TextIO]:
     """Open the output. Unless the input is live, a bad line leaves an existing file as it was."""
     if name is None:
         yield sys.stdout

@@ -25,7 +25,7 @@ from collections.abc import AsyncGenerator, Sequence
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from google.protobuf.message import Message
 
@@ -78,7 +78,6 @@ from .._output import compact, line, record, table
 from .._types._message_decoding import fields_of
 from .._types._message_type_registry import KnownTypes
 
-R = TypeVar("R", bound=Message)
 COLUMNS = ("NAME", "HOLDERS", "UNHELD", "TYPES")
 
 
@@ -278,7 +277,7 @@ def _decoded(known: KnownTypes, label: str, kind: str, payload: bytes) -> dict[s
     return shown
 
 
-async def _request(node: Node, home: Home, request: Message, reply: type[R], timeout_s: float) -> R:
+async def _request[R: Message](node: Node, home: Home, request: Message, reply: type[R], timeout_s: float) -> R:
     try:
         return await node.request(request, reply, to=home.name, timeout_s=timeout_s)
     except NoResponders:

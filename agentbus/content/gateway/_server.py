@@ -7,7 +7,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
-from typing import Self, TypeVar
+from typing import Self
 
 from ..._web import WebServer  # It comes first, because it names the missing extra.
 
@@ -23,8 +23,6 @@ from ..store import BlockStore
 from ._path_resolution import PublicBlocks
 from ._request_parsing import GatewayRefusal, read_request
 from ._response import GatewayResponse, answer
-
-T = TypeVar("T")
 
 PORT = 8080
 THREADS = 4
@@ -143,7 +141,7 @@ class Gateway:
         else:
             await send({"type": "http.response.body"})
 
-    async def _in_thread(self, work: Callable[[], T]) -> T:
+    async def _in_thread[T](self, work: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._threads, work)
 
 

@@ -92,7 +92,7 @@ class ReplicaStore:
         """Make a replica available to other nodes again. If it is damaged, drop it and return False."""
         try:
             self._add(replace(copy, id=0, realm=self._realm, pinned=False, replicas=1, name=""))
-        except (ContentNotFound, ContentInvalid):
+        except ContentNotFound, ContentInvalid:
             self._store.drop(copy.id)
             return False
         return True
@@ -131,7 +131,7 @@ class ReplicaStore:
         number = self._store.begin(tree)
         try:
             self._add_blocks(number, tree.root)
-        except (ContentNotFound, ContentInvalid):
+        except ContentNotFound, ContentInvalid:
             self._store.drop(number)
             raise
         self._store.finish(number, tree.root, tree.size)

@@ -6,7 +6,7 @@ import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from ...errors import ContentStoreFull
 from .._cid import Cid
@@ -21,8 +21,6 @@ if TYPE_CHECKING:
 
 RESERVE_BYTES = 8 << 20
 """The size of the reserve file, which does not count against the limit of the store."""
-
-Result = TypeVar("Result")
 
 
 IDLE_US = 600 * 1_000_000
@@ -143,7 +141,7 @@ class DiskReserve:
                 else:
                     self._path.unlink()
 
-    def lend(self, remove: Callable[[], Result]) -> Result:
+    def lend[Result](self, remove: Callable[[], Result]) -> Result:
         """Call `remove`. If the disk is full, release the reserve and call it once more."""
         try:
             return remove()

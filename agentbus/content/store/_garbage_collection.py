@@ -200,7 +200,7 @@ def reclaim(index: Index, segments: Segments, size: int, most: int | None) -> No
                         _empty(index, segments, segment, fresh, size)
                 finally:
                     segment.release()
-    except (OSError, ContentFailed):
+    except OSError, ContentFailed:
         release(fresh)
         tidy(index, segments)  # On a full disk, the useless copies would block further work.
         raise

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from decimal import Decimal
 from hashlib import sha256
 from math import lcm
-from typing import TYPE_CHECKING, Literal, TypeAlias, get_args
+from typing import TYPE_CHECKING, Literal, get_args
 
 from ..._support._subjects import check_name
 from ..._support._token_prices import price_of_tokens
@@ -26,9 +26,9 @@ SESSION_S = 30 * 86400.0
 """Seconds for which the account of a session is stored. The session's history is stored equally long."""
 
 
-Per: TypeAlias = Literal["turn", "session", "agent", "team"]
-Unit: TypeAlias = Literal["cents", "tokens", "calls"]
-Price: TypeAlias = tuple[float, float] | tuple[float, float, float] | tuple[float, float, float, float]
+type Per = Literal["turn", "session", "agent", "team"]
+type Unit = Literal["cents", "tokens", "calls"]
+type Price = tuple[float, float] | tuple[float, float, float] | tuple[float, float, float, float]
 """Cents per million tokens of input, output, cache reads and cache writes. The last two default to the input price."""
 LARGEST = 1 << 62
 MOST_TOKENS = 10**9
@@ -110,9 +110,9 @@ class Budget:
         given: list[tuple[Unit, float | Decimal]] = [(u, limit) for u, limit in limits.items() if limit is not None]
         if len(given) != 1:
             raise ConfigurationError(f"Budget({name!r}) needs exactly one limit. Pass cents=, tokens= or calls=")
-        if per not in get_args(Per):
+        if per not in get_args(Per.__value__):
             raise ConfigurationError(
-                f"Budget({name!r}): per={per!r} is invalid. Use one of {', '.join(map(repr, get_args(Per)))}"
+                f"Budget({name!r}): per={per!r} is invalid. Use one of {', '.join(map(repr, get_args(Per.__value__)))}"
             )
         unit, limit = given[0]
         self.terms = Terms(unit, _whole(limit, 10**6 if unit == "cents" else 1, f"Budget({name!r}): {unit}"), per)
@@ -132,7 +132,7 @@ def _whole(limit: float | Decimal, parts: int, what: str) -> int:
     try:
         found = Decimal(str(limit)) * parts  # via str, so that 0.1 is exactly a tenth
         whole = int(found)
-    except (ArithmeticError, ValueError):
+    except ArithmeticError, ValueError:
         whole, found = -1, Decimal()
     if whole != found or not 0 <= whole <= LARGEST:
         smallest = "millionths of a cent" if parts > 1 else "a whole number"
@@ -158,7 +158,7 @@ def cost(unit: Unit, usage: Usage, price: Price | None, name: str) -> int:
         )
     try:
         ratios = [Decimal(str(each)).as_integer_ratio() for each in price]
-    except (ArithmeticError, ValueError, TypeError):
+    except ArithmeticError, ValueError, TypeError:
         ratios = []
     if not 2 <= len(ratios) <= 4:
         raise ConfigurationError(

@@ -81,6 +81,6 @@ async def has_ended(port: Port, hold: Hold) -> bool:
             port.probe(hold.node, hold.epoch, nobody.set)
             async with asyncio.timeout(LOOK_S):
                 await nobody.wait()
-        except (AgentBusError, TimeoutError):
+        except AgentBusError, TimeoutError:
             return False
     return True

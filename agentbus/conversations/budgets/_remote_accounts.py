@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TypeAlias
-
 from ..._lowlevel import Port
 from ..._lowlevel.frames import Payment
 from ..._support._subjects import check_name
@@ -93,5 +91,5 @@ class RemoteAccounts:
             self._subject = keeper_of(self._port.bus.subjects.realm, nodes[self._failovers % len(nodes)])
 
 
-Accounts: TypeAlias = Bucket | RemoteAccounts
+type Accounts = Bucket | RemoteAccounts
 """The store of an account. A write raises `Conflict` if another write came first."""

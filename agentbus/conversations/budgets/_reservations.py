@@ -40,7 +40,7 @@ class Spending:
 @asynccontextmanager
 async def reserve(
     ctx: Context, budget: Budget | None, *, most: Usage, price: Price | None = None, session: str = "", turn: str = ""
-) -> AsyncGenerator[Spending, None]:
+) -> AsyncGenerator[Spending]:
     """Reserve the maximum cost of a model call for the duration of the block.
 
     The message's declared budget (`ctx.budget`, owned by `ctx.budget_owner`) pays too. Pass the call's usage to

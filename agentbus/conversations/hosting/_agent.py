@@ -169,8 +169,10 @@ class Hosted(Agent):
             "approve_interrupts": approve_interrupts,
         }
         self._adapter = _adapter(agent, {key: value for key, value in options.items() if value not in (None, False)})
-        if overflow not in get_args(Overflow):
-            raise DefinitionError(f"Hosted: overflow={shown(overflow)} is invalid. Use one of {get_args(Overflow)}")
+        if overflow not in get_args(Overflow.__value__):
+            raise DefinitionError(
+                f"Hosted: overflow={shown(overflow)} is invalid. Use one of {get_args(Overflow.__value__)}"
+            )
         if approve_interrupts and approval is None:
             raise DefinitionError('Hosted: approve_interrupts=True needs approvers. Add approval="NAME"')
         self._approval = "" if approval is None else check_name(approval, "approval")
@@ -206,7 +208,7 @@ class Hosted(Agent):
             async for part in parts:
                 yield part
 
-    async def talk(self, ask: Ask, ctx: Context) -> AsyncGenerator[Part, None]:
+    async def talk(self, ask: Ask, ctx: Context) -> AsyncGenerator[Part]:
         """Run one turn, and stream its answer. Other handlers of a subclass can call this method."""
         if bytes_of(ask.text) > self.session_limit:
             raise SessionFull(

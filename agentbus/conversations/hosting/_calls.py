@@ -164,7 +164,7 @@ class ModelCall(FrameworkCall):
         return False
 
     @asynccontextmanager
-    async def _charged(self, ctx: Context, session: str, costs: TurnCosts) -> AsyncGenerator[None, None]:
+    async def _charged(self, ctx: Context, session: str, costs: TurnCosts) -> AsyncGenerator[None]:
         meter = self._meter
         with record_activity(ctx, "asks its model") as facts:
             async with reserve(ctx, costs.budget, most=self._most, price=costs.price, session=session) as spending:
@@ -218,7 +218,7 @@ class ToolCall(FrameworkCall):
     @asynccontextmanager
     async def _recorded(
         self, ctx: Context, send: Callable[[Part], Awaitable[None]], name: str, arguments: str
-    ) -> AsyncGenerator[None, None]:
+    ) -> AsyncGenerator[None]:
         await send(Part(tool=name))
         with record_activity(ctx, f"calls {name}", arguments=SECRET if self._secret else cut(arguments)) as facts:
             with tool_call(ctx, name):

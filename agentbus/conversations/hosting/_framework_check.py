@@ -44,6 +44,6 @@ def check_framework(extra: str) -> None:
 def _exists(path: str, parameters: tuple[str, ...]) -> bool:
     try:
         found = resolve_name(path)
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return False
     return all(name in signature(found).parameters for name in parameters)

@@ -17,7 +17,7 @@ from collections.abc import Callable, Container, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cache
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from ..._lowlevel.storage import TurnContext, blob_size
 from ...errors import ContentFailed
@@ -29,8 +29,6 @@ from ..sessions._codec import encode
 from ..sessions._history_trimming import oldest, valid
 from ..sessions._supplied_history import with_transcript
 from ._large_values import images_in, resolved, with_references, without_image
-
-M = TypeVar("M")
 
 PROGRESS = "(the progress of the run)"
 VIEW_BYTES = 4096
@@ -56,7 +54,7 @@ class StoredMessage:
 
 
 @dataclass(frozen=True)
-class MessageFormat(Generic[M]):
+class MessageFormat[M]:
     """Converts the messages of one framework.
 
     Attributes:

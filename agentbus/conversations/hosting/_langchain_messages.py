@@ -90,7 +90,7 @@ def is_json(text: str, *, strict: bool = True) -> bool:
     """Return whether a text is valid JSON. Without `strict`, strings may contain control characters."""
     try:
         json.loads(text, strict=strict)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return True
 

@@ -135,7 +135,7 @@ class SessionCheckpointer(InMemorySaver):
                     break
                 history.progress["checkpoints"] = self._encode(records)
             shorter = _with_shorter_results(messages, limit // 2, history.large)
-            stored = list(map(self._stored, originals, messages, shorter))
+            stored = list(map(self._stored, originals, messages, shorter, strict=False))
             await history.store(stored, self._encode_state(values) if values else None, strict=True)
 
     def _stored(self, original: Any, message: BaseMessage, shorter: BaseMessage) -> StoredMessage:

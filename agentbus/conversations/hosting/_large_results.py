@@ -17,7 +17,7 @@ async def packed(ctx: TurnContext, result: Any) -> list[Any]:
     room = await step_room(ctx)
     try:
         data = json.dumps(result).encode()
-    except (TypeError, ValueError):  # The step reports this error.
+    except TypeError, ValueError:  # The step reports this error.
         return [result]
     if len(data) <= room:
         return [result]

@@ -98,7 +98,7 @@ class _Run:
         result = self._result = Runner.run_streamed(self._first, cast("Any", given), **options)
         try:
             try:
-                async with aclosing(cast("AsyncGenerator[Any, None]", result.stream_events())) as events:
+                async with aclosing(cast("AsyncGenerator[Any]", result.stream_events())) as events:
                     try:
                         await self._forward(result, events)
                     except BaseException:
@@ -113,7 +113,7 @@ class _Run:
         self._guardrails = 0
         return result
 
-    async def _forward(self, result: RunResultStreaming, events: AsyncGenerator[Any, None]) -> None:
+    async def _forward(self, result: RunResultStreaming, events: AsyncGenerator[Any]) -> None:
         """Send the text of the run, but only after the input guardrails have passed."""
         agent, held, paragraphs = result.current_agent, "", Paragraphs()
         async for event in events:

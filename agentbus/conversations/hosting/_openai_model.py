@@ -138,10 +138,10 @@ class ForwardingModel(Model):
         async with self._call(model, named) as call:
             fitter, answer = self._fitter(named, call), _Answer()
 
-            async def attempt(items: Sequence[Any]) -> tuple[AsyncGenerator[Any, None], list[Any]]:
+            async def attempt(items: Sequence[Any]) -> tuple[AsyncGenerator[Any], list[Any]]:
                 answer.finish = ""
                 _answer.set(answer)
-                stream = cast("AsyncGenerator[Any, None]", model.stream_response(**self._limited(named, call, items)))
+                stream = cast("AsyncGenerator[Any]", model.stream_response(**self._limited(named, call, items)))
                 first = [await anext(stream, None)]
                 while first[-1] is not None and first[-1].type in PREAMBLE:
                     first.append(await anext(stream, None))

@@ -11,7 +11,6 @@ from concurrent.futures import wait
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from threading import Event
-from typing import TypeVar
 
 from ..._lowlevel.attempts import RecordedAttempt
 from ..._lowlevel.storage import is_outage
@@ -19,8 +18,6 @@ from ..._support._repeatable_errors import never_began
 from .._outages import outlasting
 from ..tools._retried_calls import StartedCall, ToolRequest
 from ._turn import HostedTurn
-
-T = TypeVar("T")
 
 BLOCKED_S = 1.0
 """Seconds for which a thread waits for the event loop. The code that waits for the thread may be blocking that loop."""
@@ -83,7 +80,7 @@ def _store(turn: HostedTurn, call: StartedCall, work: Callable[[], Awaitable[Non
         stored.result()
 
 
-async def outlasting_in(
+async def outlasting_in[T](
     turn: HostedTurn, name: str, attempt: Callable[[], Awaitable[T]], excluded: tuple[type[Exception], ...] = ()
 ) -> T:
     """Repeat a model call, a tool call or a node of a durable turn during an outage, if that cannot repeat an effect.

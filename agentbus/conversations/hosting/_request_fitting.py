@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
-from typing import Generic, TypeVar
 
 from .._chat_types import Said, Scale, ToolDefinition, cut, request_size
 from .._context_window import ContextWindow, shortened, summary
@@ -18,9 +17,6 @@ from ..sessions import SessionFull
 from ._calls import ModelCall, TurnCosts
 from ._chat_streams import checked_streams
 from ._history import VIEW_BYTES, MessageFormat, NativeHistory
-
-M = TypeVar("M")
-T = TypeVar("T")
 
 
 class TurnFitting:
@@ -43,7 +39,7 @@ class TurnFitting:
 
     async def chat(
         self, messages: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
-    ) -> AsyncGenerator[str, None]:
+    ) -> AsyncGenerator[str]:
         """See `Provider`. The messages are sent as one text, because the framework's own tool calls are not at hand."""
         if self.ask is None:
             raise LookupError("the turn has called no model that could write the summary")
@@ -59,7 +55,7 @@ class TurnFitting:
         return self._summaries[questions]
 
 
-class RequestFitter(Generic[M]):
+class RequestFitter[M]:
     """Chooses the messages for each attempt at one model call.
 
     Args:
@@ -86,7 +82,7 @@ class RequestFitter(Generic[M]):
         if self._room:
             self._plan()
 
-    async def send(self, attempt: Callable[[Sequence[M]], Awaitable[T]]) -> T:
+    async def send[T](self, attempt: Callable[[Sequence[M]], Awaitable[T]]) -> T:
         """Return the result of the first attempt that the server accepts."""
         while True:
             await self.summarize()

@@ -38,7 +38,7 @@ def is_spawned() -> bool:
         return False
     try:
         _probe.reset(start.token)
-    except (ValueError, RuntimeError):  # The second means that the node is using the token in another thread.
+    except ValueError, RuntimeError:  # The second means that the node is using the token in another thread.
         return True
     start.token = _probe.set(None)
     return False

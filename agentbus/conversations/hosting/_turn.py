@@ -17,7 +17,7 @@ from contextlib import aclosing, suppress
 from contextvars import ContextVar
 from functools import partial
 from types import SimpleNamespace
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 
 from ..._concurrency._abandoned_tasks import let_go
 from ..._concurrency._tasks import cancel_and_wait, spawn
@@ -54,8 +54,6 @@ from ._history import MessageFormat, NativeHistory, StoredMessage, encodings
 from ._large_results import packed, unpacked
 from ._request_fitting import TurnFitting
 from ._work_scopes import SCOPE, WorkScope, next_scope
-
-T = TypeVar("T")
 
 STOP_S = 3.0
 """Seconds that a framework has to stop after its cancellation."""
@@ -131,7 +129,7 @@ class HostedTurn:
         self._begun = self._ended = self._has_called_tools = False
         self._answers_refusal: Callable[[ToolSpec], bool] = lambda _: False
 
-    def history(self, parse: Callable[[list[Any], Any], T]) -> T:
+    def history[T](self, parse: Callable[[list[Any], Any], T]) -> T:
         """Load the messages and the state that `save` has stored, and return ``parse(messages, state)``.
 
         Raises:
@@ -198,7 +196,7 @@ class HostedTurn:
             value = await outlasting(ctx, name, rewinding(ctx, work), self._costs.is_model_outage)
             results.extend(await packed(ctx, value))
 
-        async def recorded() -> AsyncGenerator[Any, None]:
+        async def recorded() -> AsyncGenerator[Any]:
             async with aclosing(streamed(run)) as parts:
                 async for part in parts:
                     yield part.text or {"tool": part.tool, "waits_for": part.waits_for, "question_id": part.question_id}
@@ -291,7 +289,7 @@ class HostedTurn:
         if self._ended:
             raise Refused(f"the turn of agent {self.ctx.me!r} has ended, so it cannot make further calls")
 
-    def _submit(self, work: Callable[[], Awaitable[T]]) -> Future[T]:
+    def _submit[T](self, work: Callable[[], Awaitable[T]]) -> Future[T]:
         """Run `work` in the node's event loop until the turn ends."""
 
         async def tracked() -> T:
@@ -305,7 +303,7 @@ class HostedTurn:
         self._check_running()
         return asyncio.run_coroutine_threadsafe(tracked(), self._loop)
 
-    async def _on_loop(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def _on_loop[T](self, work: Callable[[], Awaitable[T]]) -> T:
         """Await `work` in the node's event loop, from any event loop."""
         return await (work() if self._in_loop() else asyncio.wrap_future(self._submit(work)))
 
@@ -358,7 +356,7 @@ class HostedTurn:
         return passed
 
 
-async def streamed(work: Callable[[], Coroutine[Any, Any, None]]) -> AsyncGenerator[Part, None]:
+async def streamed(work: Callable[[], Coroutine[Any, Any, None]]) -> AsyncGenerator[Part]:
     """Run `work` in a task, and yield the chunks that it sends. Closing the generator cancels the task."""
     queue: asyncio.Queue[Part | None] = asyncio.Queue()
 

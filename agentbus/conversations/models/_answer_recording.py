@@ -19,15 +19,12 @@ from contextlib import aclosing
 from dataclasses import replace
 from hashlib import sha256
 from pathlib import Path
-from typing import TypeAlias
 
 from ...errors import AnswerBroken, ConfigurationError, ModelFailed
 from .._chat_types import DEFAULTS, AnswerPiece, AnswerProgress, Call, Extra, Options, Said, ToolDefinition, Usage
 from ._openai_chat_format import Form, messages_of, tools_of
 
-Answering: TypeAlias = Callable[
-    [Sequence[Said], Sequence[ToolDefinition], int, Options], AsyncGenerator[AnswerPiece, None]
-]
+type Answering = Callable[[Sequence[Said], Sequence[ToolDefinition], int, Options], AsyncGenerator[AnswerPiece]]
 """The `chat` method of a backend. The integer is the maximum tokens of the answer, or 0 for the model's own limit."""
 
 FORMAT = 2
@@ -60,7 +57,7 @@ class AnswerRecorder:
 
     async def chat(
         self, messages: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0, options: Options = DEFAULTS
-    ) -> AsyncGenerator[AnswerPiece, None]:
+    ) -> AsyncGenerator[AnswerPiece]:
         """Stream the answer, and record it when it ends or the reader stops."""
         now = asyncio.get_running_loop().time
         before = now()
@@ -83,7 +80,7 @@ class AnswerRecorder:
             note({"error": [type(error).__name__, str(error)]})
             self._write(json.dumps({**question, "answer": answer, "format": FORMAT}) + "\n")
             raise
-        except (GeneratorExit, asyncio.CancelledError):
+        except GeneratorExit, asyncio.CancelledError:
             note({"error": [AnswerBroken.__name__, "the reader left here when this was recorded"]}, LEAVING_S)
             self._write(json.dumps({**question, "answer": answer, "format": FORMAT}) + "\n")
             raise

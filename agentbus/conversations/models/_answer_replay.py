@@ -12,7 +12,7 @@ from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeAlias, cast
+from typing import Any, cast
 
 from ... import errors
 from ..._support._validation import shown
@@ -22,7 +22,7 @@ from .._history_repair import repaired
 from ._answer_recording import question_of
 from ._openai_chat_format import Form, call_of, messages_of
 
-Answer: TypeAlias = list[tuple[float, AnswerPiece | ModelFailed]]
+type Answer = list[tuple[float, AnswerPiece | ModelFailed]]
 """The pieces of an answer, each with the pause before it in seconds."""
 
 
@@ -72,7 +72,7 @@ class Replay:
 
     async def chat(
         self, messages: Sequence[Said], offers: Sequence[ToolDefinition], _: int = 0, options: Options = DEFAULTS
-    ) -> AsyncGenerator[AnswerPiece, None]:
+    ) -> AsyncGenerator[AnswerPiece]:
         """The recorded answer. Raises the error with which it ended, or `NotRecorded`."""
         question = question_of(self._name, messages, offers, options)
         key = _key(question)

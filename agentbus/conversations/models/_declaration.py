@@ -135,7 +135,7 @@ class OpenModel:
 
     async def chat(
         self, messages: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0, options: Options = DEFAULTS
-    ) -> AsyncGenerator[AnswerPiece, None]:
+    ) -> AsyncGenerator[AnswerPiece]:
         """Stream the answer as strings, tool calls and, if it is known, the usage.
 
         A reader that stops early must close the generator, for example with `contextlib.aclosing`.
@@ -185,7 +185,7 @@ class OpenModel:
                 await asyncio.sleep(bucket.retry_s())
 
 
-async def _next(pieces: AsyncGenerator[AnswerPiece, None], timeout_s: float, *, begun: bool) -> AnswerPiece | None:
+async def _next(pieces: AsyncGenerator[AnswerPiece], timeout_s: float, *, begun: bool) -> AnswerPiece | None:
     """The next piece of an answer, or None after the last. A timeout of 0 sets no limit."""
     limit = asyncio.timeout(timeout_s or None)
     try:

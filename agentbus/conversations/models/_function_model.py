@@ -22,14 +22,14 @@ from __future__ import annotations
 import inspect
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing, suppress
-from typing import Any, TypeAlias, cast
+from typing import Any, cast
 
 from ..._support._validation import shown, signature_of
 from ...errors import ConfigurationError, DefinitionError
 from .._chat_types import DEFAULTS, AnswerPiece, Call, Options, Said, ToolDefinition, Usage
 from ._openai_chat_format import Form, call_of, messages_of, tools_of
 
-Function: TypeAlias = Callable[[list[Form], list[Form]], Any]
+type Function = Callable[[list[Form], list[Form]], Any]
 """``function(messages, tools)``: see the module's description."""
 
 
@@ -42,7 +42,7 @@ class FunctionModel:
 
     async def chat(
         self, messages: Sequence[Said], offers: Sequence[ToolDefinition], _: int = 0, _options: Options = DEFAULTS
-    ) -> AsyncGenerator[AnswerPiece, None]:
+    ) -> AsyncGenerator[AnswerPiece]:
         """Stream the function's answer. Its errors propagate, and an invalid value raises `ConfigurationError`."""
         calls = 0
         async with aclosing(results(self._function, messages_of(messages), tools_of(offers))) as pieces:
@@ -72,7 +72,7 @@ def name_of(function: Function) -> str:
     return getattr(function, "__name__", type(function).__name__)
 
 
-async def results(function: Function, messages: list[Form], tools: list[Form]) -> AsyncGenerator[object, None]:
+async def results(function: Function, messages: list[Form], tools: list[Form]) -> AsyncGenerator[object]:
     """Yield everything that the function yields or returns. Closing this generator closes the function's generator."""
     given = function(messages, tools)
     if inspect.isawaitable(given):
@@ -84,7 +84,7 @@ async def results(function: Function, messages: list[Form], tools: list[Form]) -
                 yield piece
         finally:
             if isinstance(pieces, AsyncGenerator):
-                await cast("AsyncGenerator[object, None]", pieces).aclose()
+                await cast("AsyncGenerator[object]", pieces).aclose()
     elif isinstance(given, Iterable) and not isinstance(given, str | Mapping):
         for piece in cast("Iterable[object]", given):
             yield piece

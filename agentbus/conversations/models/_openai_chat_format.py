@@ -8,13 +8,13 @@ from __future__ import annotations
 import json
 from base64 import b64encode
 from collections.abc import Mapping, Sequence
-from typing import Any, TypeAlias, cast
+from typing import Any, cast
 
 from ..._support._validation import shown
 from ...errors import ConfigurationError
 from .._chat_types import Call, Image, Said, ToolDefinition
 
-Form: TypeAlias = dict[str, Any]
+type Form = dict[str, Any]
 DEEPEST = 64
 """Levels of JSON that are sent back to a server. Common parsers stop at 100 or 128."""
 
@@ -68,7 +68,7 @@ def _object(arguments: str) -> str:
         if isinstance(value, dict) and is_shallow(cast("Form", value)):
             json.dumps(value, allow_nan=False, ensure_ascii=False).encode()  # NaN and lone surrogates are not portable
             return arguments
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         pass
     return json.dumps({"not_an_object": arguments})
 

@@ -343,7 +343,7 @@ def _is_empty(content: Any) -> bool:
 def _is_object(arguments: str) -> bool:
     try:
         return isinstance(json.loads(arguments), dict)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
 
 

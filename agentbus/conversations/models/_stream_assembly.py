@@ -251,7 +251,7 @@ def _starts_another(call: _Pieces, call_id: str, name: str, arguments: str, *, i
 def _is_json(text: str) -> bool:
     try:
         json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return True
 

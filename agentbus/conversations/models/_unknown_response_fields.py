@@ -54,7 +54,7 @@ class Fields:
             if read is None or read["model"] != identity:
                 return None
             return cls(dict(read["message"]), [dict(fields) for fields in read["calls"]])
-        except (ValueError, TypeError, KeyError, RecursionError):
+        except ValueError, TypeError, KeyError, RecursionError:
             return None
 
     def added_to(self, message: Form, omitted: frozenset[str]) -> Form:
@@ -80,7 +80,7 @@ def without_reasoning(extra: str) -> str:
             for name, value in fields.items()
             if isinstance(value, str) or not _is_reasoning(name, value)
         }
-    except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
+    except ValueError, TypeError, KeyError, AttributeError, RecursionError:
         return ""
     return json.dumps(read, ensure_ascii=False)
 
@@ -119,7 +119,7 @@ def _is_portable(value: object) -> bool:
         return True
     try:
         return is_shallow(value) and bool(json.dumps(value, allow_nan=False))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return False
 
 

@@ -91,7 +91,7 @@ class Attachments:
                 with suppress(AgentBusError, OSError):
                     async with asyncio.timeout(FETCH_S):
                         self._data[cid] = each.data or await _fetched(self._ctx, each.cid)
-        return tuple(map(Image, kinds, cids))
+        return tuple(map(Image, kinds, cids, strict=False))
 
     async def adopt(self, messages: Sequence[Said]) -> list[Said]:
         """Store the images of a supplied history. A note replaces the oldest ones if all would exceed the limits."""

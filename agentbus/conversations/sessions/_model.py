@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from ...errors import AgentBusError, Conflict
 
-Overflow: TypeAlias = Literal["summarize", "drop_oldest", "refuse"]
+type Overflow = Literal["summarize", "drop_oldest", "refuse"]
 """What happens when a session reaches its size limit: ``"summarize"``, ``"drop_oldest"`` or ``"refuse"``."""
 FORGOTTEN_S = 60.0
 """TTL of the marker of a deleted value."""

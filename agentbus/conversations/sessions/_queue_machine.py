@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TypeAlias
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -29,7 +28,7 @@ class QueuedTurn:
         return self == lost or process != (observer.node, observer.epoch)
 
 
-TurnQueue: TypeAlias = tuple[QueuedTurn, ...]
+type TurnQueue = tuple[QueuedTurn, ...]
 
 
 def with_turn(queue: TurnQueue, turn: QueuedTurn) -> TurnQueue:

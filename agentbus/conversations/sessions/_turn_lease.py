@@ -39,7 +39,7 @@ class TurnLease:
 
 
 @asynccontextmanager
-async def turn(ctx: Context, bucket: Bucket, key: str, name: str) -> AsyncGenerator[TurnLease, None]:
+async def turn(ctx: Context, bucket: Bucket, key: str, name: str) -> AsyncGenerator[TurnLease]:
     """Hold the session's lease for the duration of the block.
 
     Raises:

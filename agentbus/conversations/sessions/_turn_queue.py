@@ -41,7 +41,7 @@ MAX_CHECK_S = 3600.0
 
 
 @asynccontextmanager
-async def queued_turn(ctx: Context, bucket: Bucket, key: str, name: str) -> AsyncGenerator[TurnLease, None]:
+async def queued_turn(ctx: Context, bucket: Bucket, key: str, name: str) -> AsyncGenerator[TurnLease]:
     """Wait for the earlier turns of the session with this key, and then continue as `turn`.
 
     Raises:
@@ -58,7 +58,7 @@ async def queued_turn(ctx: Context, bucket: Bucket, key: str, name: str) -> Asyn
                     await place.queue.remove(place.me.is_same)
                     must_leave = False
             yield lease
-    except (asyncio.CancelledError, GeneratorExit):
+    except asyncio.CancelledError, GeneratorExit:
         if place.me.durable:  # The turn is parked or handed over. Otherwise its end releases the session.
             must_leave = False
         raise

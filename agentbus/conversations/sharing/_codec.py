@@ -71,7 +71,7 @@ def decode_question(asked: AskModel) -> tuple[Sequence[Said], Sequence[ToolDefin
     for tool in asked.tools:
         try:
             schema: Any = json.loads(tool.schema)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             schema = None
         if not isinstance(schema, dict):
             raise SchemaMismatch(f"tool {tool.name!r}: its schema is not a JSON object")

@@ -60,7 +60,7 @@ class HostedModel(Agent):
             async for piece in pieces:
                 yield piece
 
-    async def _pieces(self, asked: AskModel, ctx: Context) -> AsyncGenerator[ModelPiece, None]:
+    async def _pieces(self, asked: AskModel, ctx: Context) -> AsyncGenerator[ModelPiece]:
         messages, offers = decode_question(asked)
         session, turn = (f"{ctx.sender}/{name}" for name in (asked.session, asked.turn))
         options, has_options = decode_options(asked), asked.HasField("options")

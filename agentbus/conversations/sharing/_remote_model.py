@@ -42,7 +42,7 @@ class SharedModel:
 
     async def chat(
         self, said: Sequence[Said], offers: Sequence[ToolDefinition], longest: int = 0
-    ) -> AsyncGenerator[AnswerPiece | None, None]:
+    ) -> AsyncGenerator[AnswerPiece | None]:
         """Stream the model's answer to the history `said`. The model may call the tools in `offers`.
 
         The host stores a durable turn's answer, so a resumed turn gets the same answer.
@@ -73,12 +73,12 @@ class SharedModel:
                 async for piece in pieces:
                     yield decode(piece)
 
-    async def _now(self, question: AskModel | AskModelOnce) -> AsyncGenerator[ModelPiece, None]:
+    async def _now(self, question: AskModel | AskModelOnce) -> AsyncGenerator[ModelPiece]:
         async with self.ctx.stream(question, ModelPiece, to=self.to) as answer:
             async for piece in answer:
                 yield piece
 
-    async def _once(self, question: AskModelOnce) -> AsyncGenerator[ModelPiece, None]:
+    async def _once(self, question: AskModelOnce) -> AsyncGenerator[ModelPiece]:
         """Stream the complete answer. If the host dies, another host of the model continues the answer."""
         got, alone_s = 0, self.ctx.now()
         while True:
@@ -92,7 +92,7 @@ class SharedModel:
                 return
             except TurnInterrupted:  # the stream has waited for another host already
                 raise
-            except (NoResponders, DeadlineExceeded, Busy, NotConnected):
+            except NoResponders, DeadlineExceeded, Busy, NotConnected:
                 now = self.ctx.now()
                 if number > got or now - begun_s > PATIENCE_S:
                     alone_s = now

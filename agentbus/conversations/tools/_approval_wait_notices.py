@@ -15,7 +15,6 @@ from collections import Counter
 from collections.abc import Callable, Generator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from contextvars import ContextVar
-from typing import TypeAlias
 
 from ..._lowlevel import report_wait
 from ..._lowlevel.frames import ON_WAIT, RequestCall
@@ -24,7 +23,7 @@ from ..._text._strings import clip
 from ...agents._handler_context import Context
 from ...approvals import AwaitedApproval, question_of
 
-Listener: TypeAlias = Callable[[str], AbstractContextManager[object]]
+type Listener = Callable[[str], AbstractContextManager[object]]
 """Takes an approval's name, and returns a context that lasts while the person is being asked."""
 
 _listeners: ContextVar[tuple[Listener, ...]] = ContextVar("agentbus_wait_listeners", default=())
@@ -41,7 +40,7 @@ def waiting(approval: str, ctx: Context) -> AbstractContextManager[None]:
 
 
 @contextmanager
-def _reported(approval: str, ctx: Context, listeners: tuple[Listener, ...]) -> Generator[None, None, None]:
+def _reported(approval: str, ctx: Context, listeners: tuple[Listener, ...]) -> Generator[None]:
     with turn_step(ctx, "approval", approval), ExitStack() as stack:
         for listener in listeners:
             stack.enter_context(listener(approval))
@@ -76,7 +75,7 @@ class ToolTimer:
         self.expired.cancel()
 
     @contextmanager
-    def _paused(self, _: str) -> Generator[None, None, None]:
+    def _paused(self, _: str) -> Generator[None]:
         if not self._pauses:
             self._left_s = self._ends_s - self._loop.time()
             self._timer.cancel()

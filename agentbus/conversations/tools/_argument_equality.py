@@ -20,7 +20,7 @@ def canonical_arguments(arguments: str, schema: Mapping[str, Any]) -> str:
                     del given[name]
                 case _:
                     pass
-    except (AttributeError, TypeError, ValueError, RecursionError):  # The arguments or the schema are malformed.
+    except AttributeError, TypeError, ValueError, RecursionError:  # The arguments or the schema are malformed.
         return arguments
     return json.dumps(given, sort_keys=True)
 

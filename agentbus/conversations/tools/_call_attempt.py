@@ -5,13 +5,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import TypeVar
 
 from ..._lowlevel import CallKey, attempt_at, current_call, hosted_work_key
 from ..._lowlevel.attempts import RecordedAttempt
 from ._result_formatting import FailureText
-
-T = TypeVar("T")
 
 CALL_ATTEMPT: ContextVar[RecordedAttempt | None] = ContextVar("agentbus_call_attempt", default=None)
 """The attempt at the call that is being made. It is None within the tool's own code, which may call other tools."""
@@ -53,7 +50,7 @@ def has_had_effect(attempt: RecordedAttempt, *, is_refused: bool) -> bool:
     return any(call.has_effect for call in record.calls) if is_refused else record.has_effect
 
 
-async def in_new_attempt(work: Callable[[], Awaitable[T]]) -> T:
+async def in_new_attempt[T](work: Callable[[], Awaitable[T]]) -> T:
     """Run a tool's function as a new attempt at the running call. An outage may cause several of these."""
     attempt = CALL_ATTEMPT.get()
     key = current_call()

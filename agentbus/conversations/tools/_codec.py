@@ -96,6 +96,6 @@ def _object(text: str) -> dict[str, Any] | None:
     """Parse a JSON object. JSON has no NaN and no infinities, so these become None."""
     try:
         value: Any = json.loads(text, parse_constant=lambda _: None) if text else None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return cast("dict[str, Any]", value) if isinstance(value, dict) else None

@@ -13,12 +13,12 @@ from concurrent.futures import Future
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import wraps
-from typing import Any, Protocol, TypeAlias
+from typing import Any, Protocol
 
 from ..._support._validation import signature_of
 from ._tool_spec import ToolSpec
 
-Gate: TypeAlias = Callable[[ToolSpec, Mapping[str, Any], bool], "Future[str | None]"]
+type Gate = Callable[[ToolSpec, Mapping[str, Any], bool], "Future[str | None]"]
 """Takes a tool, its arguments, and whether the caller blocks. The result is None, or a string to return instead."""
 
 GATE: ContextVar[Gate | None] = ContextVar("agentbus_approval_gate", default=None)
@@ -37,7 +37,7 @@ RECORD: ContextVar[Callable[[str, Any], RecordedCall | None] | None] = ContextVa
 
 
 @contextmanager
-def approved(tool: ToolSpec | None) -> Generator[None, None, None]:
+def approved(tool: ToolSpec | None) -> Generator[None]:
     """Let calls of this tool in the block pass, because the caller has obtained the approval."""
     before = _approved.set(tool)
     try:

@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from contextvars import ContextVar
-from typing import TypeVar
 
 from ..._lowlevel import current_call
 from ..._lowlevel.storage import TurnContext, TurnWaiter
@@ -21,8 +20,6 @@ from ...approvals import AwaitedApproval, KeyedDesk, Question, SubmittedCall, Tu
 from ...errors import Busy, NotConnected, StorageFailed, Unauthorized
 from ._approval_wait_notices import waiting
 from ._codec import CallTool
-
-T = TypeVar("T")
 
 RECHECK_S = 6 * 3600.0
 """Seconds after which a parked turn asks again without a wake-up, as it must if its desk has lost the call."""
@@ -123,7 +120,7 @@ async def approve_turn_call(ctx: Context, desk: KeyedDesk, question: Question, c
     await until_decided(ctx, attempt)
 
 
-async def until_decided(ctx: Context, attempt: Callable[[], Awaitable[T]]) -> T:
+async def until_decided[T](ctx: Context, attempt: Callable[[], Awaitable[T]]) -> T:
     """In a durable turn, repeat an attempt while it raises `ApprovalPending`, and report each question once."""
     if not isinstance(ctx, TurnContext):
         return await attempt()

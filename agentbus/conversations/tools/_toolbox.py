@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from hashlib import sha256
-from typing import Any, TypeAlias
+from typing import Any
 
 from ..._lowlevel import record_activity
 from ..._model_and_tool_metrics import tool_call
@@ -22,7 +22,7 @@ from ._remote_tools import AgentTool, ToolQuery, find
 from ._result_formatting import SECRET, FailureText, has_secrets
 from ._tool_call_approval import desk_for
 
-Given: TypeAlias = Tool | ToolQuery | Callable[..., Any]
+type Given = Tool | ToolQuery | Callable[..., Any]
 """The values that ``tools=`` accepts."""
 
 

@@ -100,7 +100,7 @@ def shuttle() -> Path:
 
 
 @contextmanager
-def _open(data: str, encoding: str | None) -> Generator[TextIO, None, None]:
+def _open(data: str, encoding: str | None) -> Generator[TextIO]:
     """Open the data so that it can be read several times. A pipe is read into memory for this."""
     with ExitStack() as stack:
         opened = gzip.open if data.endswith(".gz") else open

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import suppress
-from typing import Literal, Protocol, TypeAlias
+from typing import Literal, Protocol
 
 from pydantic import BaseModel, Field
 
@@ -17,7 +17,7 @@ from agentbus.bidding._awarded_jobs import Deal
 from agentbus.conversations import Ask, Model, Part, Session, tool
 from agentbus.errors import AnswerCutOff
 
-Skill: TypeAlias = Literal["research", "order", "write"]
+type Skill = Literal["research", "order", "write"]
 
 PLAN = "You lead a team of three. One member does research, one orders something, and one writes. Be brief."
 ANNOUNCE = "Say in one sentence how the team will do this task:"

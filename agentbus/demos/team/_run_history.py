@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Literal, NamedTuple, TypeAlias
+from typing import Any, Literal, NamedTuple
 
 from agentbus import AgentBusError, Context
 from agentbus.bidding._awarded_jobs import Deal
@@ -12,7 +12,7 @@ from agentbus.conversations import Part
 
 from ._agents import Subtask
 
-Kind: TypeAlias = Literal["worker", "words", "event", "trouble"]
+type Kind = Literal["worker", "words", "event", "trouble"]
 
 
 class Paragraph(NamedTuple):

@@ -33,7 +33,7 @@ class CrashingModel(Model):
 
     left = -1
 
-    async def talk(self, session: Session, text: str, **options: Any) -> AsyncGenerator[Part, None]:
+    async def talk(self, session: Session, text: str, **options: Any) -> AsyncGenerator[Part]:
         """See `Model.talk`."""
         async for part in super().talk(session, text, **options):
             if self.left == 0:

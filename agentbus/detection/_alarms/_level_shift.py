@@ -252,7 +252,7 @@ def _fit(places: Sequence[float], values: Sequence[float], place: float) -> Line
     count = len(values)
     centre, mean = fsum(places) / count, fsum(values) / count
     xs, ys = [x - centre for x in places], [y - mean for y in values]
-    spread, covariance = hypot(*xs) ** 2, sum(map(mul, xs, ys))
+    spread, covariance = hypot(*xs) ** 2, sum(map(mul, xs, ys, strict=False))
     slope = covariance / spread
     residuals = max(0.0, hypot(*ys) ** 2 - slope * covariance)
     return LineEnd(mean + slope * (place - centre), 1 / count + (place - centre) ** 2 / spread, residuals, slope)

@@ -49,7 +49,7 @@ def encode_profile(profile: StreamProfile, owner: bytes) -> bytes:
     repeats = min(profile.most_repeats, 0xFFFF_FFFF)
     head = _HEAD.pack(FORMAT, profile.slot, profile.half_hour, repeats, profile.rests_at_zero, profile.is_falling)
     series = ([*profile.lows, *profile.highs], profile.means, profile.variances)
-    return with_checksum(head + b"".join(map(_pack, _SERIES, series)), owner)
+    return with_checksum(head + b"".join(map(_pack, _SERIES, series, strict=False)), owner)
 
 
 def decode_profile(data: bytes, owner: bytes) -> StreamProfile | None:

@@ -13,15 +13,12 @@ import sys
 import zlib
 from array import array
 from collections.abc import Sequence
-from typing import TypeVar
 
 from ._interface import SnapshotInvalid
 
 MAGIC = b"ABDS"
 _REMEDY = "restore an earlier snapshot, or create a new detector and replay the records from the start"
 _HEAD = struct.Struct("<BII")
-
-N = TypeVar("N", int, float)
 
 
 class DetectorStateWriter:
@@ -146,7 +143,7 @@ def _little(values: array[int] | array[float]) -> bytes:
     return values.tobytes()
 
 
-def _read(into: array[N], data: bytes) -> list[N]:
+def _read[N: (int, float)](into: array[N], data: bytes) -> list[N]:
     into.frombytes(data)
     if sys.byteorder == "big":
         into.byteswap()

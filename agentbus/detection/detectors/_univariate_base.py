@@ -68,7 +68,7 @@ class UnivariateDetector(ABC):
         fresh = deepcopy(self)
         try:
             fresh.become(state)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             raise SnapshotInvalid(
                 f"the snapshot of {self.NAME!r} has the wrong size. Use an earlier snapshot"
             ) from None

@@ -40,7 +40,7 @@ def described_fields(files: bytes, state: str) -> list[EntityField]:
         for file in FileDescriptorSet.FromString(files).file:
             pool.Add(file)
         return fields_of(pool.FindMessageTypeByName(state))
-    except (DecodeError, KeyError, TypeError):
+    except DecodeError, KeyError, TypeError:
         return []
 
 

@@ -54,6 +54,6 @@ async def is_active(host: AgentView, agent: str) -> bool:
         with suppress(DeadlineExceeded, SchemaMismatch):  # The agent is frozen, or its description is invalid.
             description = await Context(host).describe(agent, timeout_s=DESCRIBE_S)
             return agent != host.name or description.behavior_for(RemoveEntityType) is None
-    except (NoResponders, Unauthorized):
+    except NoResponders, Unauthorized:
         return False
     return True

@@ -60,5 +60,5 @@ async def _is_pending(store: EntityStore, kind: type[Message]) -> bool:
 def _loses_values(kind: type[Message], payload: bytes) -> bool:
     try:
         return has_unknown_fields(kind.FromString(payload))
-    except (DecodeError, SchemaMismatch):
+    except DecodeError, SchemaMismatch:
         return True

@@ -168,7 +168,7 @@ class ReplacedAgents:
             return _at(handler, saved)._replace(running=running, begun=begun)
         try:
             at = await cast("Inspecting", self._store.transport).consumer_position(self._store.streams.log, consumer)
-        except (NoConsumer, Unauthorized):
+        except NoConsumer, Unauthorized:
             return None
         at = at if isinstance(at, DetailedPosition) else DetailedPosition(*at)
         is_busy = agent == self._host.name and at.unsettled + at.waiting > 0 and await is_active(self._host, agent)

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections.abc import AsyncIterator
-from typing import TypeVar
 
 from google.protobuf.message import Message
 
@@ -38,8 +37,6 @@ from ._runner import SingletonEntityRunner
 from ._service import SingletonService
 from ._snapshot_transactions import SnapshotTransaction, SnapshotTransactions
 from ._state_attributes import ACCESSOR, Redirected
-
-T = TypeVar("T")
 
 
 class CheckpointRunner(SingletonEntityRunner):
@@ -206,7 +203,7 @@ class CheckpointRunner(SingletonEntityRunner):
 
         return change
 
-    def replies(self, generator: AsyncIterator[T]) -> AsyncIterator[T]:
+    def replies[T](self, generator: AsyncIterator[T]) -> AsyncIterator[T]:
         return self._committed.replies(generator) if inspect.isasyncgen(generator) else generator
 
     @property

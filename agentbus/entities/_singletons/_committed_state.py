@@ -11,7 +11,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from google.protobuf.message import Message
 
@@ -21,8 +21,6 @@ from ...agents._middleware import Handler
 from ...errors import ConfigurationError
 from ._live_state import SMALL_BYTES, LiveState
 from ._state_attributes import ACCESSOR, IMMUTABLE, Redirected, StateCopy
-
-T = TypeVar("T")
 
 _REQUEST_REMEDY = "Remove the change, or remove read_only=True."
 _STREAM_REMEDY = (
@@ -101,7 +99,7 @@ class CommittedState:
 
         return read
 
-    async def replies(self, generator: AsyncGenerator[T]) -> AsyncIterator[T]:
+    async def replies[T](self, generator: AsyncGenerator[T]) -> AsyncIterator[T]:
         """Wrap a generator. Exceptions that are thrown in reach it at its own `yield`."""
         reader = _Reader(self, _STREAM_REMEDY)
         step: Callable[[], Awaitable[T]] = generator.__anext__
@@ -139,7 +137,7 @@ class _Reader:
         self._accessor = Redirected(self._attributes, self)
         self._lent: _View | None = None  # the view whose mutable objects the work has had
 
-    async def run(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def run[T](self, work: Callable[[], Awaitable[T]]) -> T:
         """Run a part of the work, and check that it has not changed the state."""
         try:
             with VariableBlock(ACCESSOR, self._accessor):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import inspect
 from dataclasses import replace
-from typing import TypeVar
 
 from ..._support._storage_defaults import is_default
 from ...agents._agent import Agent, has_checkpoints
@@ -19,8 +18,6 @@ from .._undoing import rolling_back
 from ._checkpoint_runner import CheckpointRunner
 from ._runner import SingletonEntityRunner
 
-SpecT = TypeVar("SpecT", OnSpec, RpcSpec)
-
 
 def give_one_key(cls: type[Agent]) -> None:
     """Adapt a new subclass of `CheckpointedAgent`, or of `Entity` if it is a singleton. Raises `DefinitionError`."""
@@ -34,7 +31,7 @@ def give_one_key(cls: type[Agent]) -> None:
     )
 
 
-def _adapted(cls: type[Agent], spec: SpecT) -> SpecT:
+def _adapted[SpecT: (OnSpec, RpcSpec)](cls: type[Agent], spec: SpecT) -> SpecT:
     """Give a transaction the middleware `rolling_back`. It gets the key too, unless it keeps its ordinary worker."""
     middleware = (*spec.middleware, rolling_back)
     if spec.key is reminder_key:

@@ -127,7 +127,7 @@ class Rollback:
             if event is not None and event.body.startswith(SEALED):
                 try:
                     self._bus.reading.open(event.subject, event.body, "", "", True)
-                except (SchemaMismatch, Unauthorized):
+                except SchemaMismatch, Unauthorized:
                     return "some of their signatures have expired, or rely on a key that the realm has withdrawn"
         return ""
 
@@ -194,7 +194,7 @@ class Rollback:
         try:
             frame, _ = self._bus.reading.open(letter.subject, letter.body, "", "", True)
             return ReturnedEvent.FromString(frame.payloads[0])
-        except (SchemaMismatch, Unauthorized, DecodeError):
+        except SchemaMismatch, Unauthorized, DecodeError:
             return ReturnedEvent()
 
     async def _skip(self, former: FormerProgress, sequence: int, consumers: Sequence[str]) -> None:

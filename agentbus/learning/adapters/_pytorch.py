@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 
@@ -13,7 +13,7 @@ from .._model import Plan, Update
 from .._weight_layout import ModelLayout, NamedWeights, arrange
 from .._weight_serialization import Array, Weights
 
-Function: TypeAlias = Callable[[Any, Plan], Mapping[str, float] | None]
+type Function = Callable[[Any, Plan], Mapping[str, float] | None]
 """Receives the module and the plan, and may return metrics by name."""
 
 

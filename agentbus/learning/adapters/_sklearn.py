@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from copy import deepcopy
 from inspect import signature
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 
@@ -18,7 +18,7 @@ from .._weight_serialization import Array, Weights
 from . import _logistic_regression
 from ._sklearn_data import are_positions, column_names, examples, labels
 
-Classes: TypeAlias = Sequence[Any] | Array
+type Classes = Sequence[Any] | Array
 
 WORKS = (
     *("SGDClassifier", "SGDRegressor", "Perceptron", "MLPClassifier", "MLPRegressor"),

@@ -64,5 +64,5 @@ async def _fetch(place: int, like: Array, name: str, run: int, ctx: Context) -> 
             query = LearnerStateQuery(run=run, chunk=ArrayChunk(place=place, offset=offset))
             data += (await ctx.request(query, LearnerState, to=name, timeout_s=CHUNK_S)).chunk
         return unpack(forms([like]), data)[0]
-    except (AgentBusError, ValueError):
+    except AgentBusError, ValueError:
         return None

@@ -92,7 +92,7 @@ def _canonical(value: object) -> str:
     """Return a string that is equal for equal values in every process."""
     try:
         return json.dumps(value, sort_keys=True, default=_plain)
-    except (TypeError, ValueError):  # a dictionary with unusual keys, or a cycle
+    except TypeError, ValueError:  # a dictionary with unusual keys, or a cycle
         return type(value).__qualname__
 
 

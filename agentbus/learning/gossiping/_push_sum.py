@@ -16,13 +16,13 @@ Because learners join, leave and are late, this module differs from the papers i
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import numpy as np
 
 from .._weight_serialization import Vector
 
-Extrapolate: TypeAlias = Callable[[Vector, Vector], Vector]
+type Extrapolate = Callable[[Vector, Vector], Vector]
 
 LEAST_MASS = 0.1
 """The lower bound for a mass. A learner's change is divided by its mass, so this bounds the change."""

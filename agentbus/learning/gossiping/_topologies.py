@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeAlias, cast
+from typing import Any, cast
 
 import numpy as np
 
 from ...errors import ConfigurationError
 
-Links: TypeAlias = Mapping[str, Collection[str]]
+type Links = Mapping[str, Collection[str]]
 """The learners that each learner sends to, by name."""
-Graph: TypeAlias = Callable[[Sequence[str]], Links]
+type Graph = Callable[[Sequence[str]], Links]
 """A function that returns the links for a sorted list of learner names."""
 
 STEPS = 1_000

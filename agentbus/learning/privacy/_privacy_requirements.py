@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import NamedTuple, TypeAlias, cast
+from typing import NamedTuple, cast
 
 from ...errors import ConfigurationError
 from . import Scheme
@@ -12,7 +12,7 @@ from ._epsilon_accounting import Release
 from ._gaussian_noise import Noise
 from .homomorphic import MOST
 
-Privacy: TypeAlias = Scheme | Noise | Sequence[Scheme | Noise]
+type Privacy = Scheme | Noise | Sequence[Scheme | Noise]
 """`masks`, `homomorphic` or `noise`, or a list with one of the first two and `noise`."""
 
 

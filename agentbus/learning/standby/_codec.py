@@ -34,7 +34,7 @@ def decode(value: bytes, what: str) -> Record:
     try:
         read = LearningState.FromString(value)
         identity = _to_identity(read.identity) if read.HasField("identity") else None
-    except (DecodeError, ValueError):
+    except DecodeError, ValueError:
         raise CheckpointInvalid(f"{what}: it is not the state of a federation") from None
     return Record(
         run=read.run,

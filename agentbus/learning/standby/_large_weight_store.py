@@ -105,5 +105,5 @@ class LargeWeightStore:
     async def _are_needed(self) -> bool:
         try:
             return bool(await self._bucket.keys(f"{self._under}.*"))
-        except (StorageFailed, NotConnected):
+        except StorageFailed, NotConnected:
             return True

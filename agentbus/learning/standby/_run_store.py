@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TypeVar
 
 from structlog.typing import FilteringBoundLogger
 
@@ -22,7 +21,6 @@ from ...storage._store_interface import Put, Store
 from ._codec import decode, encode
 from ._model import Record
 
-T = TypeVar("T")
 SLOTS = 2
 RETRY_S = 0.25
 """Seconds before a retry when the storage does not answer."""
@@ -88,7 +86,7 @@ class RunStore:
         former, self._contents[slot] = self._contents[slot], record.content
         return "" if former in self._contents else former
 
-    async def patiently(self, work: Callable[[], Awaitable[T]], *, writes: bool = False) -> T:
+    async def patiently[T](self, work: Callable[[], Awaitable[T]], *, writes: bool = False) -> T:
         """Repeat `work` until the storage answers. If `work` `writes`, a refusal is an answer too."""
         errors, final = (StorageFailed, NotConnected), (OutcomeUnknown, *REFUSALS) if writes else ()
         return await retry(work, errors, RETRY_S, only_if=lambda each: not isinstance(each, final), outage=self._outage)

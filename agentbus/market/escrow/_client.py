@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
-from typing import TypeVar
 
 from google.protobuf.message import Message
 
@@ -52,8 +51,6 @@ from ._model import (
     malformed,
     wrong_name,
 )
-
-R = TypeVar("R", bound=Message)
 
 PAUSE_S = 0.02
 """The first pause before a retry. It doubles up to `LONGEST_PAUSE_S`."""
@@ -187,7 +184,7 @@ class EscrowClient:
     async def _query(self, query: EscrowQuery) -> Account | Held | Receipt | None:
         return from_answer(await self._asked(query, EscrowAnswer, "a query"))
 
-    async def _asked(self, question: Message, kind: type[R], what: str) -> R:
+    async def _asked[R: Message](self, question: Message, kind: type[R], what: str) -> R:
         """Send a request to the writer, and retry until it answers or the timeout ends."""
         time = asyncio.get_running_loop().time
         deadline, why = time() + self.timeout_s, "the timeout expired"

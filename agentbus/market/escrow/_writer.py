@@ -186,7 +186,7 @@ class EscrowWriter:
                 answer = Fetched(await self._fetch(effect))
             else:
                 answer = Committed(await self._commit(effect))
-        except (Conflict, OutcomeUnknown):  # neither can be stored later, and the machine looks up the transactions
+        except Conflict, OutcomeUnknown:  # neither can be stored later, and the machine looks up the transactions
             await asyncio.sleep(CONFLICT_S)
             return Conflicted()
         except Closed:

@@ -22,7 +22,7 @@ def checked_return(decoder: FrameDecoder, number: int, event: ReturnedEvent, *, 
         return event
     try:
         decoder.open(event.subject, event.body, "", "", True, event.stored_s or inf)
-    except (NotYetTrusted, SchemaMismatch):  # The receiver may know newer keys or formats.
+    except NotYetTrusted, SchemaMismatch:  # The receiver may know newer keys or formats.
         return event
     except Unauthorized as error:
         reason = error

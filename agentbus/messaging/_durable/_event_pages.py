@@ -14,7 +14,6 @@ from dataclasses import dataclass
 from hashlib import blake2b
 from itertools import count
 from math import inf
-from typing import Generic, TypeVar
 
 from ..._support._storage_defaults import REPLICAS
 from ...errors import AgentBusError, Conflict, StorageFailed, StorageFull
@@ -24,8 +23,6 @@ from .._bus import Bus
 from ._durable_streams import seen_spec
 from ._record_growth import grow_if_half_full
 from ._retry_policy import Event
-
-V = TypeVar("V")
 
 PAGES = 64
 ENTRIES = 128
@@ -37,7 +34,7 @@ TRIES = 64
 
 
 @dataclass(frozen=True)
-class PageFormat(Generic[V]):
+class PageFormat[V]:
     """One kind of page. `name` is a token of its subjects. Only a page with one event may exceed `max_bytes`."""
 
     name: str
@@ -46,7 +43,7 @@ class PageFormat(Generic[V]):
     max_bytes: float = inf
 
 
-class _Page(Generic[V]):
+class _Page[V]:
     """This node's copy of one page.
 
     Attributes:
@@ -71,7 +68,7 @@ class _Page(Generic[V]):
         self.entries = {event: known for event, known in entries.items() if event not in self.settled}
 
 
-class EventPages(Generic[V]):
+class EventPages[V]:
     """Reads and writes the pages of one consumer. Both can raise `StorageFailed` and `NotConnected`.
 
     Args:

@@ -111,7 +111,7 @@ def read_entry(message: StoredMessage) -> HistoryEntry | None:
     tokens = message.subject.split(".")
     try:
         body: object = json.loads(message.body, parse_constant=lambda _: 0)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if len(tokens) != 4 or not isinstance(body, dict):
         return None

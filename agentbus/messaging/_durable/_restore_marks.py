@@ -26,5 +26,5 @@ def restore_marks(metadata: Mapping[str, str]) -> list[tuple[int, float]]:
     """Return the log's end and the time of the backup for each restore, oldest first."""
     try:
         return [(int(end), float(backup_s)) for end, backup_s in json.loads(metadata.get(KEY, "[]"))]
-    except (TypeError, ValueError):  # Somebody has edited the metadata.
+    except TypeError, ValueError:  # Somebody has edited the metadata.
         return []

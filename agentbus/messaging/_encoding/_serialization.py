@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from typing import TypeVar, cast
+from typing import cast
 
 from google.protobuf import json_format
 from google.protobuf.descriptor import Descriptor
@@ -103,9 +103,6 @@ LARGE_TYPE: str = LargeMessage.DESCRIPTOR.full_name
 _WRAPPERS = {str: "StringValue", bytes: "BytesValue", bool: "BoolValue", int: "Int64Value", float: "DoubleValue"}
 """The google.protobuf wrapper message for each Python scalar type."""
 
-M = TypeVar("M", bound=Message)
-E = TypeVar("E", bound=AgentBusError)
-
 
 def is_message_type(kind: object) -> bool:
     """Whether `kind` is a generated protobuf message class."""
@@ -164,7 +161,7 @@ def is_not_started(failure: bytes) -> bool:
 _INTERRUPTED = "__agentbus_interrupted__"
 
 
-def as_interruption(error: E) -> E:
+def as_interruption[E: AgentBusError](error: E) -> E:
     """Mark an error with which agentbus, and not the handler, ends a request. Callers do not pass the mark on."""
     setattr(error, _INTERRUPTED, True)
     return error
@@ -267,7 +264,7 @@ def as_error(payload: bytes) -> AgentBusError:
     return error
 
 
-def parse_json(kind: type[M], body: bytes) -> M:
+def parse_json[M: Message](kind: type[M], body: bytes) -> M:
     """Parse protobuf's JSON mapping. Unknown fields are ignored unless they look misspelt. Raises `SchemaMismatch`."""
     if body.lstrip()[:1] != b"{" and not full_name(kind).startswith("google.protobuf."):
         raise SchemaMismatch(f"not {full_name(kind)} in protobuf's JSON mapping: it does not start with a brace")
@@ -299,5 +296,5 @@ def serialize(message: Message, deterministic: bool = False) -> bytes:
         return message.SerializeToString(deterministic=True) if deterministic else message.SerializeToString()
     except EncodeError as error:
         raise SchemaMismatch(f"{full_name(message)} can't be serialized: {error}") from None
-    except (AttributeError, TypeError):
+    except AttributeError, TypeError:
         raise DefinitionError(f"{message!r} is not a protobuf message: {instead(message)}") from None

@@ -151,7 +151,7 @@ class FrameDecoder:
                 inner, opened = open_stored(guard, body[2:], subject, stored_s)
             try:
                 frame = self._believed(decode_frame(inner), opened, subject)
-            except (SchemaMismatch, Unauthorized):
+            except SchemaMismatch, Unauthorized:
                 # The signature is genuine, so the mistake is the signer's own.
                 if self.watcher is not None:
                     self.watcher.saw(opened.key, INVALID)

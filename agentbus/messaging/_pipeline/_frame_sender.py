@@ -14,7 +14,6 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from threading import get_ident
-from typing import TypeVar
 
 from ...errors import AgentBusError, NotConnected, SchemaMismatch, Unauthorized
 from ...transports._interface import FlushNotifying, FrameGuard, Transport
@@ -27,8 +26,6 @@ from ._batching import MessageBatch, joined
 from ._causality_log import CauseHistory
 from ._offline_reply_buffer import BufferedReplies
 from ._steady_traffic import SteadyTraffic
-
-T = TypeVar("T")
 
 CROWDED_S = 0.02
 """Seconds of silence after which a burst of requests or replies has ended."""
@@ -123,7 +120,7 @@ class FrameSender:
             lost=self._count_lost,
         )
 
-    async def track_write(self, write: Awaitable[T]) -> T:
+    async def track_write[T](self, write: Awaitable[T]) -> T:
         """Await a write, and list it in `storing` meanwhile."""
         self.storing[write] = self.loop.time()
         try:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from types import MappingProxyType
-from typing import Any, Protocol, TypeVar, runtime_checkable
+from typing import Any, Protocol, runtime_checkable
 
 from google.protobuf.message import Message
 
@@ -34,9 +34,6 @@ from .._encoding._serialization import (
 from .._pipeline._batching import MessageBatch
 from .._requests._deadline_queue import DeadlineQueue
 
-K = TypeVar("K")
-V = TypeVar("V")
-
 MAX_LANES = 1024
 """The size of each of a port's caches. A full cache is cleared."""
 EMPTY_CACHE: Any = MappingProxyType[Any, Any]({})
@@ -55,7 +52,7 @@ class RefusableTransport(Protocol):
         ...
 
 
-def with_room(lanes: dict[K, V]) -> dict[K, V]:
+def with_room[K, V](lanes: dict[K, V]) -> dict[K, V]:
     """Return a writable cache that has room for one more entry. A full cache is cleared."""
     if lanes is EMPTY_CACHE:
         return {}

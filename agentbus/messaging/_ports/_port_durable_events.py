@@ -265,7 +265,7 @@ def _is_same_event(bus: Bus, kept: StoredMessage, subject: str, body: bytes, any
         first, own = (bus.reading.open(subject, each, "", "", True)[0] for each in (kept.body, body))
         if (first.type, content_of(first)) != (own.type, content_of(own)):
             return False
-    except (SchemaMismatch, Unauthorized, PayloadTooLarge):
+    except SchemaMismatch, Unauthorized, PayloadTooLarge:
         return False
     if first.message_id(0) == own.message_id(0):
         return True

@@ -44,7 +44,7 @@ class EventPort(PortBase):
         try:
             encode = lane.encode
             payload = encode(message)
-        except (EncodeError, TypeError):
+        except EncodeError, TypeError:
             payload = serialize(message)  # raises a clearer error
         return not lane.add(payload, cause) and self._begin(lane, payload, cause)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeVar
 
 from google.protobuf.message import Message
 
@@ -18,15 +17,13 @@ from .._requests._pending_calls import GatherCall, Replies, parse_reply
 from ._port_requests import RequestPort
 from ._request_route import RequestRoute
 
-R = TypeVar("R", bound=Message)
-
 
 class GatherPort(RequestPort):
     """Adds `gather` to the requests of a port."""
 
     __slots__ = ()
 
-    async def gather(
+    async def gather[R: Message](
         self,
         routes: Sequence[RequestRoute[R]] | RequestRoute[R],
         message: Message,
@@ -95,7 +92,9 @@ class GatherPort(RequestPort):
             raise error
         return call.replies
 
-    def _count_gathered(self, routes: Sequence[RequestRoute[R]], replies: Replies[R], at_least: int) -> None:
+    def _count_gathered[R: Message](
+        self, routes: Sequence[RequestRoute[R]], replies: Replies[R], at_least: int
+    ) -> None:
         """Count one outcome for each named agent, or one for a request to all agents."""
         if not routes[0].to:
             error = next(iter(replies.failures.values()), TooFewReplies("too few agents replied") if at_least else None)

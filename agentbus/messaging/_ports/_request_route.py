@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Generic, TypeVar
-
 from google.protobuf.message import Message
 
 from .._pipeline._batching import MessageBatch
@@ -11,10 +9,8 @@ from .._requests._call_outcomes import TargetOutcomes
 from .._requests._resending_call import ResendProbe
 from .._requests._responder_sample import ResponderSampler
 
-R = TypeVar("R", bound=Message)
 
-
-class RequestRoute(Generic[R]):
+class RequestRoute[R: Message]:
     """The reusable part of a port's requests of one type to one receiver.
 
     Attributes:

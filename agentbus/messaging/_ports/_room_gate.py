@@ -15,14 +15,13 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from contextvars import Context
 from math import inf
-from typing import NamedTuple, Protocol, TypeVar, cast
+from typing import NamedTuple, Protocol, cast
 
 from ..._concurrency._tasks import cancel, spawn
 from ...errors import AgentBusError, StorageFull
 from ...transports._interface import Inspecting, StreamState
 from .._bus import Bus
 
-T = TypeVar("T")
 WARN_AT = 1 / 2
 """A reader is reported when its unfinished events use this share of a stream."""
 RESERVE = 1 / 8
@@ -173,7 +172,7 @@ class RoomGate:
             raise await self._full_error()
         return max(timeout_s / 2, timeout_s - (self._loop.time() - began_s))
 
-    async def repeat(
+    async def repeat[T](
         self, write: Callable[[float], Awaitable[T]], size: int, hops: int, timeout_s: float, count: int = 1
     ) -> T:
         """Repeat a write that the full stream has refused, once there is room. `write` receives its timeout.

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 from google.protobuf.message import Message
 
@@ -26,7 +26,7 @@ GRACE_S = 0.5
 
 
 @dataclass(frozen=True, slots=True)
-class Reply(Generic[R]):
+class Reply[R: Message]:
     """One agent's reply to a `gather`.
 
     Attributes:
@@ -51,7 +51,7 @@ class Replies(list[Reply[R]]):
         self.failures: dict[str, AgentBusError] = {}
 
 
-class GatherCall(RequestCall, Generic[R]):
+class GatherCall[R: Message](RequestCall):
     """A request that collects replies until its deadline, or until it has `at_most` of them.
 
     Args:
@@ -183,7 +183,7 @@ class NamedCall(RequestCall):
 
     __slots__ = ("_all",)
 
-    def __init__(self, gathering: GatherCall[R], what: str, name: str) -> None:
+    def __init__[R: Message](self, gathering: GatherCall[R], what: str, name: str) -> None:
         super().__init__(gathering.future, what, gathering.timeout_s)
         self._all: GatherCall[Message] = gathering  # pyright: ignore[reportAttributeAccessIssue]
         self.of = name

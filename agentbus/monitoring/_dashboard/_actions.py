@@ -7,7 +7,7 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from ..._inspection._problem_tracking import Problem
 from ..._lowlevel.telemetry import HistoryWriter
@@ -18,7 +18,6 @@ from ._pending import TIMEOUT_S
 if TYPE_CHECKING:
     from ...security import KeyPair
 
-V = TypeVar("V", str, int, bool)
 Body = Mapping[str, Any]
 
 
@@ -26,7 +25,7 @@ class InvalidAction(ConfigurationError):
     """The body of an action is malformed."""
 
 
-def _field(body: Body, name: str, kind: type[V], *, required: bool = False) -> V:
+def _field[V: (str, int, bool)](body: Body, name: str, kind: type[V], *, required: bool = False) -> V:
     value = body.get(name, kind())
     if type(value) is not kind or (required and not value):
         raise InvalidAction(f"this action needs the field {name!r}, of type {kind.__name__}")

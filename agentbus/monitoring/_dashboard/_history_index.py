@@ -9,13 +9,10 @@ import math
 from collections import Counter, deque
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
-from typing import Any, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from ..._lowlevel.telemetry import HistoryEntry, NodeProblem
 from ..._support._storage_defaults import HISTORY_S
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 QUIET_S = 300.0
 """A series of failures ends when none has occurred for this long."""
@@ -29,7 +26,7 @@ REPORTS = ("calls", "stuck", "blocked")
 """The kinds of entries with the details of a problem that a node reports in its discovery replies."""
 
 
-def put_newest(mapping: dict[K, V], key: K, value: V, limit: int) -> None:
+def put_newest[K, V](mapping: dict[K, V], key: K, value: V, limit: int) -> None:
     """Store a value as the newest of a mapping, and drop the oldest value if there are more than `limit`."""
     mapping.pop(key, None)
     mapping[key] = value

@@ -6,13 +6,10 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from traceback import walk_tb
-from typing import TypeVar
 
 from ..._concurrency._await_chains import module_of
 from ...errors import error_text
 from ...observability._log_fields import HANDLED, HandledMessage
-
-C = TypeVar("C", bound=HandledMessage)
 
 
 def is_cancelling() -> bool:
@@ -70,7 +67,7 @@ async def settle(tasks: Iterable[asyncio.Task[None]], timeout_s: float) -> set[a
     return going_on
 
 
-async def call(act: Callable[[C], Awaitable[None]], ctx: C) -> None:
+async def call[C: HandledMessage](act: Callable[[C], Awaitable[None]], ctx: C) -> None:
     """Runs a tick or a hook. A stray `BaseException`, such as another task's `CancelledError`, is raised as an
     `Exception`.
     """

@@ -77,7 +77,7 @@ class EventFieldRecord:
                     await self._compare_and_store()
             except Unauthorized:  # Only the role `agent` may write records.
                 pause_s = inf
-            except (AgentBusError, TimeoutError):
+            except AgentBusError, TimeoutError:
                 pause_s = RETRY_S
             self._due_s[self._consumer] = now() + pause_s
             self._attempted.set()

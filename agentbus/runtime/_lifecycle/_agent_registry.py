@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import cache
-from typing import TYPE_CHECKING, TypeGuard, TypeVar, cast
+from typing import TYPE_CHECKING, TypeGuard, cast
 
 from ..._concurrency._tasks import OwnedTasks
 from ..._support._subjects import check_name, node_of
@@ -96,10 +96,7 @@ def _written(given: object) -> list[str]:
     return [f"{kind.__name__}()"] if issubclass(kind, Agent) else []
 
 
-T = TypeVar("T")
-
-
-def implements(agent: object, role: type[T]) -> TypeGuard[T]:
+def implements[T](agent: object, role: type[T]) -> TypeGuard[T]:
     """Whether an agent implements a protocol through which it serves its node, such as `PeerProvider`.
 
     `isinstance` alone takes 20 us. Most agents lack even the first method, so that is checked first.

@@ -70,7 +70,7 @@ async def warn_of_duplicates(node: Node) -> None:
             answer: dict[str, Any] = json.loads(body)
             name, metadata = answer["name"], answer["metadata"]
             other, realm, source = metadata["node"], metadata["realm"], metadata.get("source")
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             return  # not a reply from an agentbus agent
         if other == node.name or realm != node.subjects.realm or (name, other) in known:
             return

@@ -19,7 +19,7 @@ import contextvars
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from ..._concurrency._abandoned_tasks import let_go
 from ..._concurrency._tasks import cancel, spawn
@@ -40,7 +40,6 @@ LAST_SAVE_S = 15.0
 """The least time, in seconds, for a stop hook that stores an agent's state. A leader election takes up to 10 s."""
 
 FailureCallback = Callable[[str, Exception], None]
-Hook = TypeVar("Hook", bound=Callable[..., object])
 
 _saving: set[LifecycleHooks] = set()
 """The agents of this process whose last save is running."""
@@ -51,7 +50,7 @@ def time_for_last_saves_s() -> float:
     return LAST_SAVE_S if _saving else 0.0
 
 
-def last_save(hook: Hook) -> Hook:
+def last_save[Hook: Callable[..., object]](hook: Hook) -> Hook:
     """Gives a stop hook, and the methods that override it, at least `LAST_SAVE_S`."""
     vars(hook)["__agentbus_last_save__"] = True
     return hook
@@ -188,7 +187,7 @@ class LifecycleHooks:
     async def _live(self, limit_s: float, ready: asyncio.Future[None]) -> None:
         try:
             await self._start(limit_s)
-        except (Exception, asyncio.CancelledError):
+        except Exception, asyncio.CancelledError:
             if not self._crashed:
                 self._uncancel()
                 self._start_failed = True

@@ -10,12 +10,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
-from typing import Any, Generic, Self, TypeVar, cast
-
-T = TypeVar("T")
+from typing import Any, Self, cast
 
 
-async def drive(items: AsyncIterator[T], consume: Callable[[AsyncIterator[T]], Awaitable[None]]) -> None:
+async def drive[T](items: AsyncIterator[T], consume: Callable[[AsyncIterator[T]], Awaitable[None]]) -> None:
     """Runs `consume` over the items of a generator, and closes the generator.
 
     Args:
@@ -40,7 +38,7 @@ async def drive(items: AsyncIterator[T], consume: Callable[[AsyncIterator[T]], A
         await _close(items)
 
 
-async def _cancel(generator: AsyncGenerator[T], cancelled: asyncio.CancelledError) -> AsyncIterator[T] | None:
+async def _cancel[T](generator: AsyncGenerator[T], cancelled: asyncio.CancelledError) -> AsyncIterator[T] | None:
     """Raises the cancellation at the `yield`. Returns the remaining items, or None if the generator has ended."""
     remaining: AsyncIterator[T] | None = None
     try:
@@ -70,7 +68,7 @@ def _only_exits(group: BaseExceptionGroup[BaseException]) -> bool:
     return group.split((GeneratorExit, asyncio.CancelledError))[1] is None
 
 
-class _Prepended(Generic[T]):
+class _Prepended[T]:
     """An iterator over one item and then the items of another iterator."""
 
     def __init__(self, first: T, rest: AsyncIterator[T]) -> None:

@@ -23,7 +23,7 @@ from functools import partial
 from math import isclose
 from queue import SimpleQueue
 from types import TracebackType
-from typing import Any, TypeAlias
+from typing import Any
 
 from ..._concurrency._platform import after_fork, require_unix
 from ...agents._agent_and_node_views import Handled
@@ -34,7 +34,7 @@ from ._work_subprocess_main import Result, result_of
 MAX_IDLE_THREADS = 16
 """The largest number of idle threads that are kept for reuse."""
 
-_Jobs: TypeAlias = SimpleQueue[tuple[str, Callable[[], None]]]
+type _Jobs = SimpleQueue[tuple[str, Callable[[], None]]]
 _idle: deque[_Jobs] = deque()
 after_fork(_idle.clear)  # a forked child has no such threads
 

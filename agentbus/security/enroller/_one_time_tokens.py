@@ -66,7 +66,7 @@ def read_token(path: Path) -> tuple[KeyPair, Token]:
             until_s=0.0,
         )
         return KeyPair.from_seed(str(data["token"])), token
-    except (ConfigurationError, ValueError, KeyError, TypeError):
+    except ConfigurationError, ValueError, KeyError, TypeError:
         raise ConfigurationError(f"{path} holds no token. Create one with agentbus realm token") from None
 
 
@@ -103,7 +103,7 @@ def read_application(path: Path) -> ApplicationFile:
         wanted, realm = decode_application(body)
     except OSError as error:
         raise ConfigurationError(f"can't read {path}: {error.strerror}") from None
-    except (Unauthorized, ConfigurationError, ValueError, KeyError, TypeError):
+    except Unauthorized, ConfigurationError, ValueError, KeyError, TypeError:
         raise ConfigurationError(wrong) from None
     if not verified(wanted.key, APPLYING + body, signature):
         raise ConfigurationError(f"{path}: it is not signed by the key that it asks for")
@@ -125,7 +125,7 @@ def read_voucher(path: Path) -> Voucher:
         )
     except OSError as error:
         raise ConfigurationError(f"can't read {path}: {error.strerror}") from None
-    except (ConfigurationError, ValueError, KeyError, TypeError):
+    except ConfigurationError, ValueError, KeyError, TypeError:
         found = Voucher(b"", b"", 0)
     if len(found.key) != KEY_BYTES or len(found.signature) != SIGNATURE_BYTES or not 0 <= found.until_s < 1 << 63:
         raise ConfigurationError(f"{path} holds no voucher. Create one with agentbus identity vouch")

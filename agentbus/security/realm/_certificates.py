@@ -68,7 +68,7 @@ def server_certificate(
         issuer = x509.load_pem_x509_certificate(ca.encode())
         signing = load_pem_private_key(ca_key.encode(), None)
         own = load_pem_private_key(key.encode(), None) if key else ec.generate_private_key(ec.SECP256R1())
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise ConfigurationError(
             "the realm's authority can't be read. It needs a certificate and a key in PEM format."
         ) from None

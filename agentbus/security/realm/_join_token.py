@@ -121,7 +121,7 @@ class JoinToken:
                 pair=KeyPair.from_seed(seed), jwt=jwt, enrolment=b64decode(enrolment), realm=RealmFile.of_json(realm)
             )
             return cls(joiner, b64decode(grant))
-        except (ValueError, TypeError, AttributeError, zlib.error, ConfigurationError):
+        except ValueError, TypeError, AttributeError, zlib.error, ConfigurationError:
             raise ConfigurationError(f"the join token is incomplete or mistyped. {NEW_TOKEN}") from None
 
     def proof(self, application: bytes) -> bytes:

@@ -40,7 +40,7 @@ def read_token_records(realm: RealmFolder) -> list[JoinTokenRecord]:
     path, remedy = realm.folder / TOKENS, "restore it from a backup, or delete it, which invalidates no token"
     try:
         return [JoinTokenRecord(**each) for each in json.loads(read_secret(path, remedy))] if path.exists() else []
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise ConfigurationError(f"{path} is damaged. {remedy.capitalize()}.") from None
 
 

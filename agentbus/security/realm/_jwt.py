@@ -58,7 +58,7 @@ def decode(jwt: str) -> dict[str, Any]:
         sound = verified(key, f"{head}.{body}".encode(), _bytes(signature))
         if not isinstance(payload["iat"], int) or not isinstance(payload["nats"], dict):
             raise ValueError("claims without a time")
-    except (ValueError, KeyError, TypeError, RecursionError, ConfigurationError):
+    except ValueError, KeyError, TypeError, RecursionError, ConfigurationError:
         raise Unauthorized("not a NATS JWT, or an incomplete one") from None
     if not sound:
         raise Unauthorized(f"the JWT names {issuer} as its issuer, but that key has not signed it")
@@ -198,7 +198,7 @@ def former_issuers(claims: Mapping[str, Any]) -> tuple[FormerIssuer, ...]:
     """The replaced signing keys in an account's claims. Raises `Unauthorized`."""
     try:
         return former_of(claims.get(FORMER, ()))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise Unauthorized("the account's former signing keys can't be read") from None
 
 

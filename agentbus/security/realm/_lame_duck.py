@@ -81,7 +81,7 @@ def _may_have_clients(machine: MachineFile) -> bool:
     try:
         _, port = listens(machine.settings)
         tables = [table.read_text() for table in _SOCKET_TABLES.glob("tcp*")]
-    except (OSError, ValueError, KeyError):  # An administrator may have rewritten the file in another syntax.
+    except OSError, ValueError, KeyError:  # An administrator may have rewritten the file in another syntax.
         return True
     sockets = (line.split() for table in tables for line in table.splitlines())
     return not tables or any(

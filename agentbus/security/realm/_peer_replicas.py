@@ -64,7 +64,7 @@ def stored_settings(folder: Path) -> Json:
     """Return the settings in the folder of a stream or a consumer. They are empty if they cannot be read."""
     try:
         return dict(json.loads((folder / "meta.inf").read_bytes()))
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return {}
 
 

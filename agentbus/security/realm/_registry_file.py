@@ -110,7 +110,7 @@ def read_register_file(path: Path) -> RegistryFile:
     """Read a registry file that must exist. Raises `ConfigurationError`."""
     try:
         return registry_of_json(json.loads(read_secret(path, "check the path, or restore it from a backup")))
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         raise ConfigurationError(
             f"{path} is damaged. Restore it from a backup, because it holds the names of all members."
         ) from None

@@ -153,7 +153,7 @@ def _server_files(realm: RealmFolder, name: str, site: SiteRecord, pair: KeyPair
     try:
         template = with_ping_max(hub, PING_MAX)  # The hub may allow for another site's slow uplink.
         settings = server_files.as_site(template, name, site.listen, site.port, remotes)
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         raise ConfigurationError(_INCOMPLETE) from None
     if (previous := realm.folder / "sites" / name / "server.conf").exists():
         settings = with_ping_max(settings, ping_max_of(parse_config(previous.read_text("utf-8"), previous)))

@@ -254,7 +254,7 @@ class StoreRepair:
         own = own_name(self._machine())
         try:
             comparison = await compare_replicas(transport, stream.name, timeout_s=COMPARISON_S)
-        except (StorageFailed, NotConnected):
+        except StorageFailed, NotConnected:
             return False
         if own not in comparison.damaged:
             return own in comparison.complete

@@ -9,7 +9,6 @@ from __future__ import annotations
 import hashlib
 import os
 from collections.abc import Sequence
-from typing import TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
@@ -20,7 +19,6 @@ from ._codec import EpochKey, GroupEpoch, Sealed, bound, epoch_bytes, header
 from ._model import Epoch
 from ._recipient_encryption import NONCE_BYTES, decrypted, encrypted, seal, unseal
 
-M = TypeVar("M", bound=Message)
 SIGNED = b"agentbus sealed for a group v1\0"
 
 
@@ -44,7 +42,7 @@ def seal_for_group(message: Message, *, epoch: Epoch, sender: KeyPair, context: 
     return sealed
 
 
-def unseal_in_group(sealed: Sealed, kind: type[M], epoch: Epoch, *, context: str = "") -> M:
+def unseal_in_group[M: Message](sealed: Sealed, kind: type[M], epoch: Epoch, *, context: str = "") -> M:
     """Decrypt a member's message with the group key in `epoch`. If this succeeds, you can trust ``sealed.sender``.
 
     Raises:

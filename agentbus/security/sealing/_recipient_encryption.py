@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import os
 from hashlib import blake2b
-from typing import TypeVar
 
 from google.protobuf.message import DecodeError, Message
 from nacl.bindings import crypto_aead_xchacha20poly1305_ietf_decrypt, crypto_aead_xchacha20poly1305_ietf_encrypt
@@ -23,8 +22,6 @@ from ...errors import SchemaMismatch, Unauthorized
 from ...messaging._encoding._serialization import full_name
 from .._nkeys import KeyPair, public_nkey
 from ._codec import Sealed, header
-
-M = TypeVar("M", bound=Message)
 
 NONCE_BYTES = 24
 _PERSON = b"agentbus seal v1"
@@ -52,7 +49,9 @@ def seal(message: Message, *, to: bytes, sender: KeyPair, context: str = "") -> 
     return sealed
 
 
-def unseal(sealed: Sealed, kind: type[M], pair: KeyPair, *, sender: bytes | None = None, context: str = "") -> M:
+def unseal[M: Message](
+    sealed: Sealed, kind: type[M], pair: KeyPair, *, sender: bytes | None = None, context: str = ""
+) -> M:
     """Decrypt a message of the type `kind` for `pair`. If this succeeds, you can trust ``sealed.sender``.
 
     Args:
@@ -78,13 +77,13 @@ def encrypted(message: Message, sealed: Sealed, context: str, key: bytes) -> byt
     )
 
 
-def decrypted(sealed: Sealed, kind: type[M], context: str, key: bytes) -> M:
+def decrypted[M: Message](sealed: Sealed, kind: type[M], context: str, key: bytes) -> M:
     """Decrypts the message in the body. Raises `Unauthorized`, `SchemaMismatch`."""
     if sealed.type != full_name(kind):
         raise Unauthorized(f"a sealed {sealed.type}, not a {full_name(kind)}")
     try:
         payload = crypto_aead_xchacha20poly1305_ietf_decrypt(sealed.body, header(sealed, context), sealed.nonce, key)
-    except (CryptoError, ValueError, TypeError):
+    except CryptoError, ValueError, TypeError:
         raise Unauthorized(
             f"a sealed {sealed.type} can't be opened: it was altered, or has a different sender or context"
         ) from None

@@ -6,7 +6,7 @@ import asyncio
 import os
 from collections.abc import Collection, Sequence
 from contextlib import suppress
-from typing import ClassVar, TypeVar
+from typing import ClassVar
 
 from google.protobuf.message import Message
 
@@ -31,7 +31,6 @@ from ._group_encryption import (
 from ._machine import GroupConfig, GroupKeys, KeyRing
 from ._model import Asked, Effect, Epoch, Hand, Learned, LeftOut, Members, Refusal, Tick
 
-M = TypeVar("M", bound=Message)
 NONCE_BYTES = 16
 AT_ONCE = 16
 """The number of keys that are encrypted in one loop iteration."""
@@ -202,7 +201,7 @@ class GroupMember(Agent):
             raise Unauthorized(f"{self._pair.public} can't seal for group {self.group!r}: {why}")
         return epoch
 
-    def unseal(self, sealed: Sealed, kind: type[M], *, context: str = "") -> M:
+    def unseal[M: Message](self, sealed: Sealed, kind: type[M], *, context: str = "") -> M:
         """Like `unseal_in_group`, with the key of the message's epoch.
 
         Raises:

@@ -26,7 +26,7 @@ import secrets
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, suppress
 from datetime import datetime
-from typing import Any, BinaryIO, TypeAlias
+from typing import Any, BinaryIO
 
 from ..._support._storage_defaults import ENTITY_PREFIX, ONE_KEY_PREFIX
 from ...errors import ConfigurationError, NotConnected, StorageFailed, Unauthorized
@@ -60,7 +60,7 @@ ATTEMPTS, PATIENCE_S, PAUSE_S = 5, 180.0, 0.5
 """A failed copy is repeated at least this often and for this long."""
 CATCH_UP_S = 20.0
 """Seconds for which the backup looks for a moment at which it has the exact contents of a stream."""
-Progress: TypeAlias = Callable[[str, int], AbstractContextManager[Callable[[int], None]]]
+type Progress = Callable[[str, int], AbstractContextManager[Callable[[int], None]]]
 """Takes a stream's name and size, and yields a function that receives the size of each transferred part."""
 
 

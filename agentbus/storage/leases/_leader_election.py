@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Literal, TypeVar
+from typing import TYPE_CHECKING, Literal
 
 from ..._concurrency._tasks import race, wait_for_event
 from ..._support._storage_defaults import default
@@ -33,7 +33,6 @@ BUCKET = "checkpoints"
 BUCKET_BYTES = default(256 << 20)
 POLL_S = 0.25
 """Seconds between two checks of a lease."""
-T = TypeVar("T")
 CONFIG = LeaseConfig(renew_s=1.0, poll_s=0.5, stale_s=12.0)
 MISSED_POLLS = 3
 """A leader counts as dead after this many polls in a row find no subscriber on its node. A node that has only
@@ -156,7 +155,7 @@ class LeaderElection(Leases):
         await self.elected()
         return self.token
 
-    async def watch(self, changed: Callable[[Entry], Awaitable[T | None]]) -> T:
+    async def watch[T](self, changed: Callable[[Entry], Awaitable[T | None]]) -> T:
         """Call `changed` with each change of the lease until it has a result. A released lease is tried at once."""
         while True:
             with suppress(StorageFailed, NotConnected):
@@ -168,7 +167,7 @@ class LeaderElection(Leases):
                             return result
             await asyncio.sleep(POLL_S)
 
-    async def stand_by(self, look: Callable[[], Awaitable[T | None]]) -> T | None:
+    async def stand_by[T](self, look: Callable[[], Awaitable[T | None]]) -> T | None:
         """Wait for the lease and return None, or return the first result of `look` that is not None.
 
         `look` is called whenever the leader renews or releases the lease.

@@ -382,7 +382,7 @@ class Leases:
         except StorageFull:
             self.full = True
             return Unknown()
-        except (AgentBusError, TimeoutError):
+        except AgentBusError, TimeoutError:
             return Unknown()
 
     async def _ask(self, key: str, effect: Effect, held_at: int) -> Event:

@@ -241,7 +241,7 @@ def decode_outcome(outcome: bytes, what: str) -> Any:
             try:
                 found: Any = descriptor_pool.Default().FindMessageTypeByName(read.message.type)
                 return message_factory.GetMessageClass(found).FromString(read.message.message)
-            except (KeyError, DecodeError):
+            except KeyError, DecodeError:
                 text = f"{what} has returned a {read.message.type}, which can't be read here"
                 raise CheckpointInvalid(f"{text}. Import its module where the agent is defined") from None
         case "failure":

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import inspect
 import sys
+from annotationlib import Format, get_annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import is_dataclass
@@ -107,7 +108,7 @@ class DeclaredClasses:
         if isinstance(hint, Enum):  # an argument of `Literal`
             return [type(hint)]
         if is_typeddict(hint):
-            return [_annotation(hint, name, self._names) for name in _annotations(hint)]
+            return [_annotation(hint, name, self._names) for name in get_annotations(hint, format=Format.FORWARDREF)]
         if generic := getattr(hint, "__pydantic_generic_metadata__", None):
             return [generic["origin"], *generic["args"]]
         aliased = (getattr(hint, name, None) for name in ("__value__", "__supertype__"))  # `type X = Y` and `NewType`
@@ -119,7 +120,7 @@ def _field_hints(kind: type[Any], name: str, names: Mapping[str, Any]) -> Iterat
     if is_model(kind) and name in kind.model_fields:
         yield kind.model_fields[name].annotation
     for base in kind.__mro__:
-        if name in _annotations(base):
+        if name in get_annotations(base, format=Format.FORWARDREF):
             parameters = {each.__name__: each for each in getattr(base, "__parameters__", ())}
             yield _annotation(base, name, {**names, **_nested_classes(base), **parameters, base.__name__: base})
             return
@@ -130,19 +131,11 @@ def _nested_classes(kind: Any) -> dict[str, Any]:
     return {name: each for name, each in kind.__dict__.items() if isinstance(each, type)}
 
 
-def _annotations(owner: Any) -> Mapping[str, Any]:
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format
-
-        return inspect.get_annotations(owner, format=Format.FORWARDREF)
-    return inspect.get_annotations(owner)
-
-
 def _annotation(owner: Any, name: str, names: Mapping[str, Any]) -> Any:
     """Evaluate one annotation of a function or a class. Return None if that is impossible."""
     module = sys.modules.get(getattr(owner, "__module__", ""))
     scope: dict[str, Any] = getattr(owner, "__globals__", None) or getattr(module, "__dict__", {})
-    hint = _annotations(owner).get(name)
+    hint = get_annotations(owner, format=Format.FORWARDREF).get(name)
     holder = SimpleNamespace(__annotations__={name: hint})
     known = dict(names)
     while True:
@@ -152,7 +145,7 @@ def _annotation(owner: Any, name: str, names: Mapping[str, Any]) -> Any:
             if not error.name or error.name in known:
                 return None
             known[error.name] = tuple  # It replaces a name such as `Sequence` that only type checkers import.
-        except (AttributeError, SyntaxError, TypeError):
+        except AttributeError, SyntaxError, TypeError:
             return None
 
 

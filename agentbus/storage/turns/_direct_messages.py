@@ -16,7 +16,7 @@ from dataclasses import fields, replace
 from functools import cached_property, partial
 from hashlib import blake2b
 from itertools import count
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from google.protobuf.message import Message
 
@@ -36,8 +36,6 @@ from ._model import TurnLost
 from ._step_attempts import StepAttempt
 from ._step_matching import Match
 from ._step_runner import StepRunner
-
-T = TypeVar("T")
 
 _numbered: ContextVar[tuple[bytes, int] | None] = ContextVar("agentbus_direct_message", default=None)
 """The payload and the ordinal of the message that is being sent."""
@@ -77,7 +75,7 @@ class DirectMessages:
         """See `CallRecorder`."""
         self._facts.record_effect()
 
-    def send(self, call: OutgoingCall[T]) -> Coroutine[Any, Any, T]:
+    def send[T](self, call: OutgoingCall[T]) -> Coroutine[Any, Any, T]:
         """See `CallRecorder`."""
         scope = self._steps.scope
         if scope is not self._steps.root or current_call() is not None:  # The work of a framework has its own ids.
@@ -86,7 +84,7 @@ class DirectMessages:
             return cast("Any", self._open_stream(cast("Any", call)))
         return in_loop(self._facts.port, partial(self._run_step, call, self._steps.note_reaction()))
 
-    async def _run_step(self, outgoing: OutgoingCall[T], handled: BaseException | None) -> T:
+    async def _run_step[T](self, outgoing: OutgoingCall[T], handled: BaseException | None) -> T:
         route = outgoing.route
         payload = serialize(outgoing.message, True)
         message = type(outgoing.message).FromString(payload)  # The sender may change its message meanwhile.
@@ -163,7 +161,7 @@ class DirectMessages:
         return await self._streams.send(replace(outgoing, send=send))
 
 
-async def _send(outgoing: OutgoingCall[T], content: Message, ordinal: int) -> T:
+async def _send[T](outgoing: OutgoingCall[T], content: Message, ordinal: int) -> T:
     with VariableBlock(_numbered, (serialize(content, True), ordinal)):
         return await outgoing.send(content)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TypeVar
 
 from google.protobuf.message import Message
 
@@ -21,10 +20,8 @@ from ._model import TurnState
 
 __all__ = ["DurableRpc", "cancel", "follow", "turn_state"]
 
-R = TypeVar("R", bound=Message)
 
-
-def follow(port: Port, turn: str, kind: type[R], after: int, scope: CallerScope = NO_SCOPE) -> Answer[R]:
+def follow[R: Message](port: Port, turn: str, kind: type[R], after: int, scope: CallerScope = NO_SCOPE) -> Answer[R]:
     """See `Node.follow`."""
     return FollowedAnswer(port, _checked(turn), kind, after, scope)
 
@@ -34,7 +31,7 @@ async def cancel(speaker: Speaker, port: Port, turn: str) -> None:
     await _cancelling.cancel(speaker, port, _checked(turn))
 
 
-async def turn_state(port: Port, turn: str, kind: type[R], scope: CallerScope = NO_SCOPE) -> TurnState[R]:
+async def turn_state[R: Message](port: Port, turn: str, kind: type[R], scope: CallerScope = NO_SCOPE) -> TurnState[R]:
     """See `Node.turn_state`."""
     return await in_loop(port, partial(read_state, port, _checked(turn), kind, scope))
 

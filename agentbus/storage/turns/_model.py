@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Generic, Literal, TypeVar, cast
+from typing import Literal, cast
 
 from ..._support._failure_classification import FATAL
 from ...errors import AgentBusError, Conflict, DeadlineExceeded, HandlerFailed, StorageFailed, TurnCancelled
-
-R = TypeVar("R")
 
 SILENT_S = 10.0
 """Seconds without a heartbeat from a turn's process after which another process takes over."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class TurnState(Generic[R]):
+class TurnState[R]:
     """A durable turn at one moment. See `Node.turn_state`.
 
     Attributes:

@@ -155,7 +155,7 @@ def read_address(folder: Path) -> ServerAddress | None:
     try:
         written: dict[str, Any] = json.loads((folder / ADDRESS).read_text("utf-8"))
         return ServerAddress(**written)
-    except (FileNotFoundError, PermissionError, ValueError, TypeError):  # Windows refuses a file that is being deleted.
+    except FileNotFoundError, PermissionError, ValueError, TypeError:  # Windows refuses a file that is being deleted.
         return None
 
 
@@ -172,7 +172,7 @@ async def answers(address: ServerAddress) -> bool:
         login = {"user": address.user, "pass": address.password, "verbose": False, "pedantic": False, "name": "probe"}
         writer.write(b"CONNECT " + json.dumps(login).encode() + b"\r\nPING\r\n")
         return (await reader.readline()).startswith(b"PONG")
-    except (OSError, ValueError):  # ValueError: the line is too long, or is not JSON
+    except OSError, ValueError:  # ValueError: the line is too long, or is not JSON
         return False
     finally:
         writer.close()

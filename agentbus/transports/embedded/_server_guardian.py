@@ -326,7 +326,7 @@ def last_port() -> int:
         with open(ADDRESS, encoding="utf-8") as file:
             port = int(json.load(file)["port"])
         when_closed(os.unlink, ADDRESS)
-    except (OSError, ValueError, KeyError):
+    except OSError, ValueError, KeyError:
         return 0
     return port
 

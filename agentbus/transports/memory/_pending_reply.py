@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Generic, TypeVar
-
-ResultT = TypeVar("ResultT")
 
 
-class PendingReply(Generic[ResultT]):
+class PendingReply[ResultT]:
     """Completes the current attempt with any attempt's reply, so that a slow round trip succeeds, as on NATS."""
 
     __slots__ = ("_attempt", "_late")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from ..._support._storage_defaults import STORAGE_S
 from ..._support._subjects import check_sent, check_subject
@@ -37,8 +37,6 @@ from ._pending_reply import PendingReply
 from ._storage_faults import Undecided
 from ._subscription_trie import MemorySubscription
 
-ResultT = TypeVar("ResultT")
-ReaderT = TypeVar("ReaderT", PullSubscription, MemoryOrderedConsumer)
 HIGH_WATER = 1 << 20
 """A transport is congested if more than this many sent bytes have not reached the broker yet."""
 STORE_TRY_S = 1.0
@@ -273,7 +271,7 @@ class MemoryTransport:
         try:
             if self._link.up:
                 await self._ask(_nothing, timeout_s, "close", closing=True)
-        except (NotConnected, Closed):
+        except NotConnected, Closed:
             self._link.count_drop("closed before it was written")
         finally:
             self._end("closed")
@@ -308,7 +306,9 @@ class MemoryTransport:
 
     # Internals.
 
-    async def _open_reader(self, create: Callable[[], ReaderT], timeout_s: float, what: str) -> ReaderT:
+    async def _open_reader[ReaderT: (PullSubscription, MemoryOrderedConsumer)](
+        self, create: Callable[[], ReaderT], timeout_s: float, what: str
+    ) -> ReaderT:
         """Create a consumer or follower. If the reply is lost, stop it, because the caller could never do that."""
         reader: ReaderT | None = None
         abandoned = False
@@ -345,7 +345,9 @@ class MemoryTransport:
             )
         return stored
 
-    async def _tried(self, operate: Callable[[], ResultT], what: str, timeout_s: float, size: int = 0) -> ResultT:
+    async def _tried[ResultT](
+        self, operate: Callable[[], ResultT], what: str, timeout_s: float, size: int = 0
+    ) -> ResultT:
         """Run a stream operation, and retry it if the request or the reply is lost. Raises `StorageFailed`."""
         self._not_closed()
         loop = asyncio.get_running_loop()
@@ -380,7 +382,7 @@ class MemoryTransport:
         self._interests.pop(interest, None)
         self._exchange.routes.remove(interest)
 
-    async def _ask(
+    async def _ask[ResultT](
         self,
         operate: Callable[[], ResultT],
         timeout_s: float,
@@ -422,7 +424,7 @@ class MemoryTransport:
         if arrival_s is not None and not attempt.done():
             timer.reschedule(min(deadline, arrival_s + timeout_s))
 
-    def _operate(self, operate: Callable[[], ResultT], reply: PendingReply[ResultT], loss: bool) -> None:
+    def _operate[ResultT](self, operate: Callable[[], ResultT], reply: PendingReply[ResultT], loss: bool) -> None:
         try:
             resolve = partial(_resolve, result=operate())
         except AgentBusError as error:
@@ -483,7 +485,7 @@ def _nothing() -> None:
     """The empty broker operation of a plain round trip."""
 
 
-def _resolve(future: asyncio.Future[ResultT], result: ResultT) -> None:
+def _resolve[ResultT](future: asyncio.Future[ResultT], result: ResultT) -> None:
     if not future.done():
         future.set_result(result)
 

@@ -59,7 +59,7 @@ async def call_jetstream(
                 return reply
             await asyncio.sleep(RETRY_DELAY_S)
         return await _call_once(link, call, request, timeout_s)
-    except (NoResponders, DeadlineExceeded):
+    except NoResponders, DeadlineExceeded:
         raise StorageFailed(
             f"JetStream did not answer {call}. Check that JetStream is enabled, that most servers are running and have "
             "free disk space, and that this user may make the call."

@@ -10,15 +10,12 @@ import asyncio
 import random
 import ssl
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from ...errors import AgentBusError, NotConnected, Unauthorized
 from ._broker_url import Endpoint, EndpointServer, servers
 from ._connection import ConnectionOwner, NatsConnection
 from ._handshake import HandshakeTimeout, TlsRefused, open_link
 from ._protocol_parser import SubscriptionLookup
-
-T = TypeVar("T")
 
 HANDSHAKE_S = 1.0
 """The duration of a handshake, which takes four round trips, at the longest supported round trip of 250 ms."""
@@ -66,7 +63,7 @@ class Dialer:
         except TimeoutError:
             raise NotConnected(f"resolve() did not return an endpoint within {timeout_s:g} s") from None
 
-    async def open(
+    async def open[T](
         self,
         timeout_s: float,
         prepare: Callable[[NatsConnection, float], Awaitable[T]],

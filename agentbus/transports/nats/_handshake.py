@@ -253,7 +253,7 @@ async def open_link(
         link = client.take_over(interests, owner)
         done = True
         return link
-    except (NotConnected, Unauthorized, asyncio.CancelledError):
+    except NotConnected, Unauthorized, asyncio.CancelledError:
         raise
     except ImportError:
         raise ConfigurationError("NKEY credentials need the package nkeys: pip install nkeys") from None

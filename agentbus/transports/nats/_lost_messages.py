@@ -103,7 +103,7 @@ class LostMessageFinder:
                     async with asyncio.timeout(min(COUNT_S, (deadline - asyncio.get_running_loop().time()) / 2)):
                         placed = await probes.place(followers, 1, patience_s=PATIENCE_S)
                         later = (await probes.stream_info())["state"]
-            except (TimeoutError, StorageFailed, Unauthorized):  # Reads must work while no consumer can be created.
+            except TimeoutError, StorageFailed, Unauthorized:  # Reads must work while no consumer can be created.
                 self._trusted[stream] = term, monotonic() + 2 * COUNT_S
                 return True
             most = max(each["num_pending"] for each in placed.values())

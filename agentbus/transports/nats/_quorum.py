@@ -22,12 +22,11 @@ from dataclasses import dataclass
 from hashlib import sha256
 from math import inf
 from string import ascii_lowercase, ascii_uppercase, digits
-from typing import Any, TypeVar
+from typing import Any
 
 from ...errors import StorageFailed, Unauthorized
 from ._jetstream import NO_LEADER, ApiError, JetStream
 
-T = TypeVar("T")
 POLL_S = 0.05
 """Seconds between two checks of whether the followers have responded."""
 LEASE_S = 2.0
@@ -65,7 +64,7 @@ class Leadership:
         return cls(term, True, asked_s - silences_s[needed - 1] if term[0] else -inf)
 
 
-async def confirmed(
+async def confirmed[T](
     jetstream: JetStream,
     stream: str,
     ask: Callable[[], Awaitable[T]],

@@ -13,7 +13,7 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 from math import inf
 from time import monotonic
-from typing import Any, TypeAlias
+from typing import Any
 
 from ..._concurrency._tasks import cancel, spawn, wait_for_event
 from ...errors import AgentBusError, StorageFailed, Unauthorized
@@ -23,8 +23,8 @@ from ._jetstream import JetStream
 from ._quorum import from_leader
 from ._stream_configuration import nanoseconds
 
-Json: TypeAlias = dict[str, Any]
-Delivery: TypeAlias = tuple[str, bytes, str, Headers | None]
+type Json = dict[str, Any]
+type Delivery = tuple[str, bytes, str, Headers | None]
 """The subject, the body, the acknowledgement subject and the headers of a message."""
 INFO_ATTEMPTS = 4
 ANSWER_S = 5.0

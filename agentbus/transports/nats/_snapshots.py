@@ -14,7 +14,7 @@ from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaita
 from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 from functools import partial
 from itertools import count
-from typing import Any, TypeAlias
+from typing import Any
 
 from ..._concurrency._retry import retry
 from ...errors import NotConnected, StorageFailed, Unauthorized
@@ -35,8 +35,8 @@ AGAIN_S = 0.05
 """Seconds after which a request without responders is sent again."""
 TRY_S = 5.0
 """The timeout of a request that can be repeated. It exceeds the 4 s for which a cluster collects a list."""
-Json: TypeAlias = dict[str, Any]
-Receive: TypeAlias = Callable[[], Awaitable[tuple[str, bytes, str, Headers]]]
+type Json = dict[str, Any]
+type Receive = Callable[[], Awaitable[tuple[str, bytes, str, Headers]]]
 
 
 @contextmanager

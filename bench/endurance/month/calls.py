@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable
-from typing import TypeVar
 
 from agentbus import AgentBusError
 
 from ...machines.figures import Figure
 from . import records
-
-T = TypeVar("T")
 
 
 class Calls:
@@ -20,7 +17,7 @@ class Calls:
     def __init__(self) -> None:
         self._count = 0
 
-    async def once(self, name: str, call: Awaitable[T]) -> T | None:
+    async def once[T](self, name: str, call: Awaitable[T]) -> T | None:
         """Return the call's result, or None if the call fails."""
         self._count += 1
         start_s = time.time()

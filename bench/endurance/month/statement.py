@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-from typing import TypeVar
 
 from agentbus import Node
 from agentbus.security import Identity
@@ -13,12 +12,13 @@ from . import records
 from .audit import Statement
 from .first_release import Balance, Lookup, Order, account_of
 
-Reply = TypeVar("Reply", Order, Balance)
 AT_ONCE = 32
 TIMEOUT_S = 60.0
 
 
-async def read_all(node: Node, agent: str, keys: list[str], reply: type[Reply]) -> dict[str, Reply]:
+async def read_all[Reply: (Order, Balance)](
+    node: Node, agent: str, keys: list[str], reply: type[Reply]
+) -> dict[str, Reply]:
     replies: list[Reply] = []
     for start in range(0, len(keys), AT_ONCE):
         lookups = [Lookup(key=key) for key in keys[start : start + AT_ONCE]]

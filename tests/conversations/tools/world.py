@@ -5,13 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
-from typing import TypeVar
 
 from agentbus import Agent, Context, Message, on_start
 from agentbus.conversations.tools import tool
 from agentbus.testing import Simulation
-
-T = TypeVar("T")
 
 
 class Title(Message, package="tests.tools"):
@@ -70,6 +67,6 @@ class Library(Agent):
         raise ValueError("no matches")
 
 
-def simulated(scenario: Callable[[Simulation], Coroutine[None, None, T]]) -> T:
+def simulated[T](scenario: Callable[[Simulation], Coroutine[None, None, T]]) -> T:
     """Runs a scenario in virtual time."""
     return Simulation(seed=1).run(scenario)

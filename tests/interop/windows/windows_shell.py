@@ -13,13 +13,11 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
 from agentbus.cli import main
 
-T = TypeVar("T")
 DEADLINE_S = 180
 SYNCHRONIZE = 0x100000
 CTRL_C = """
@@ -32,7 +30,7 @@ assert kernel.GenerateConsoleCtrlEvent(0, 0)
 """
 
 
-def wait_for(condition: Callable[[], T]) -> T:
+def wait_for[T](condition: Callable[[], T]) -> T:
     deadline = time.monotonic() + DEADLINE_S
     while not (result := condition()):
         assert time.monotonic() < deadline

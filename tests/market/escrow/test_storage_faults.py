@@ -7,7 +7,6 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 import pytest
 
@@ -27,8 +26,6 @@ from agentbus.storage.leases import LeaseConfig
 from agentbus.testing import Simulation
 from tests.storage.fault_seeds import SEEDS
 
-T = TypeVar("T")
-
 
 async def host(sim: Simulation, name: str, config: EscrowConfig | None = None) -> EscrowLedger:
     ledger = EscrowLedger(issuer="bank", config=config, clock=sim.now)
@@ -42,7 +39,7 @@ async def clients(sim: Simulation) -> tuple[EscrowClient, EscrowClient]:
     return bank, bob
 
 
-async def answered(call: Callable[[], Awaitable[T]]) -> T:
+async def answered[T](call: Callable[[], Awaitable[T]]) -> T:
     while True:
         with suppress(DeadlineExceeded):
             return await call()

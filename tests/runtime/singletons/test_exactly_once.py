@@ -9,7 +9,7 @@ from agentbus import AgentBusError, Context, Supervision, on, on_start, rpc
 from agentbus.entities import _machine
 from agentbus.testing import Simulation
 
-from .till import Fare, PlainTill, Till, booked, logged, pay, state_of
+from .till import Fare, PlainTill, Till, booked, logged, pay
 
 
 class SlowToStart(Till):

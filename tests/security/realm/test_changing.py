@@ -127,7 +127,7 @@ async def started(world: World, worker: Worker, stack: AsyncExitStack) -> Node:
     while True:
         try:
             return await stack.enter_async_context(world.node("work", {"worker": worker}))
-        except (AgentStopped, StorageFailed):
+        except AgentStopped, StorageFailed:
             continue  # an attempt takes seconds
 
 

@@ -113,7 +113,11 @@ def test_changes_of_clients_and_captured_collections_only_break_ties():
     for changed in client.calls, OFFICE.first.calls, items:
         changed.append(1)
     assert all(now.equals(then.stored()) for now, then in zip(forms(), before, strict=True))
-    assert list(map(CallArguments.likeness, forms(), before)) == [Likeness.SAME, Likeness.SAME, Likeness.UNKNOWN]
+    assert list(map(CallArguments.likeness, forms(), before, strict=False)) == [
+        Likeness.SAME,
+        Likeness.SAME,
+        Likeness.UNKNOWN,
+    ]
     assert described(OFFICE.first.pay).likeness(described(OFFICE.second.pay)) is Likeness.DIFFERENT
 
 

@@ -9,7 +9,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import cached_property, partial
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Generic, NamedTuple, TypedDict, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, TypedDict
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -29,7 +29,6 @@ from .banking import Bank, Payout, office, run
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Sequence
 
-T = TypeVar("T")
 DAY = date(2027, 1, 2)
 
 
@@ -56,7 +55,7 @@ class Booking:
 
 
 @dataclass
-class Page(Generic[T]):
+class Page[T]:
     items: list[T]
 
 
@@ -93,7 +92,7 @@ class Invoice(BaseModel):
         return 100 * euros
 
 
-class Batch(BaseModel, Generic[T]):
+class Batch[T](BaseModel):
     items: list[T]
 
 

@@ -38,7 +38,7 @@ def execute(arguments: Namespace) -> int:
     require_unix("agentbus content")
     try:
         return ACTS[arguments.act].execute(arguments)
-    except (BrokenPipeError, AgentBusError):  # Some agentbus errors are also an OSError.
+    except BrokenPipeError, AgentBusError:  # Some agentbus errors are also an OSError.
         raise
     except FileNotFoundError as error:
         raise ContentFailed(f"there is no {error.filename!r}. Give the path of an existing file or folder") from error

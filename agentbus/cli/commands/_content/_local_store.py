@@ -8,7 +8,7 @@ from collections.abc import Callable, Coroutine, Generator, Mapping
 from contextlib import contextmanager, suppress
 from itertools import chain, islice
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from agentbus._concurrency._interrupts import run_async
 from agentbus._support._state_folders import content_folder
@@ -33,7 +33,6 @@ AT_ONCE = 1024
 """The number of blocks in one lookup."""
 Get = Callable[[Cid], bytes]
 """Returns a block."""
-T = TypeVar("T")
 
 
 class Missing(ContentNotFound):
@@ -165,7 +164,7 @@ def writing(path: Path) -> Generator[Callable[[int], None]]:
         raise ContentFailed(f"can't write {path} ({error.strerror}): name another path with -o") from error
 
 
-def with_node(
+def with_node[T](
     arguments: Namespace, work: Callable[[Content], Coroutine[Any, Any, T]], agents: Mapping[str, Agent] | None = None
 ) -> T:
     """Start a temporary node, and run `work` with its content service."""

@@ -115,7 +115,7 @@ class MessageReader(Iterator[MessageText]):
         try:
             # An array may be as large as the file, so only its start is decoded.
             self._take(_DECODER.raw_decode(self._masked, self._at)[1] if is_array else self._value_end())
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return MessageReader._entry if is_array else MessageReader._next_line
         if self._peek():
             return MessageReader._next_line

@@ -10,12 +10,11 @@ import json
 import re
 from collections.abc import Callable, Sequence
 from copy import copy
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ..._error_output import UsageError
 from ._message_file import FORMATS, NUMBER, MessageReader, MessageText
 
-M = TypeVar("M")
 PRELOADED = 100_000
 PRELOADED_CHARACTERS = 8 << 20
 """The messages that are built before the test are limited by their number and by their total length."""
@@ -60,7 +59,7 @@ def placeholder_warning(texts: Sequence[MessageText]) -> str:
     return f"{first}{others} is sent as text. For the message's number, write {{{{number}}}} or {{{{number%100}}}}"
 
 
-class MessageTemplates(Generic[M]):
+class MessageTemplates[M]:
     """Builds the message for each message number. A preloaded message without a placeholder is built only once.
 
     Args:

@@ -10,7 +10,6 @@ from argparse import Namespace
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import TypeVar
 
 from rich.console import Console
 
@@ -33,10 +32,9 @@ from ._target_selection import Make, TargetResolver
 
 NAME = "agentbus-load"
 INTERRUPTED = 130
-T = TypeVar("T")
 
 
-def _read(read: Callable[[str], T], text: str) -> T:
+def _read[T](read: Callable[[str], T], text: str) -> T:
     try:
         return read(text)
     except ValueError as error:

@@ -258,7 +258,7 @@ async def _tried(make: Make) -> Make:
     now = time.monotonic()
     try:
         await make().act(ScheduledMessage(0, now, now))
-    except (DeadlineExceeded, NoResponders, NotConnected, SchemaMismatch, Unauthorized):
+    except DeadlineExceeded, NoResponders, NotConnected, SchemaMismatch, Unauthorized:
         raise
     except AgentBusError:
         pass  # An error reply is still a reply, and the test counts it.

@@ -91,7 +91,7 @@ def _stored_state(folder: Path) -> RealmState:
     try:
         stored = json.loads(read_secret(path, "restore it from a backup"))
         return replace(state, machines=tuple(stored["machines"]), machine_roles=tuple(stored["machine_roles"]))
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         raise ConfigurationError(f"{path} is damaged. Restore it from a backup.") from None
 
 

@@ -59,7 +59,7 @@ async def known_members(realm: RealmFolder, *, connect: bool = True) -> KnownMem
                 gap = f"the register on the servers cannot be read, so some nodes may be missing: {error}"
             try:
                 connected = [] if gap else await listing
-            except (ConnectionFailed, Unauthorized):
+            except ConnectionFailed, Unauthorized:
                 gap = (
                     "the servers did not list their connections, so unregistered nodes are not shown. Check that the "
                     "servers are running."

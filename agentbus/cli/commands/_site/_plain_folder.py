@@ -76,7 +76,7 @@ class PlainSiteFolder:
             raise ConfigurationError(
                 f"can't read {folder / STATE}: {error.strerror}. Create a hub with agentbus site init."
             ) from None
-        except (ValueError, KeyError, TypeError, AttributeError):
+        except ValueError, KeyError, TypeError, AttributeError:
             raise ConfigurationError(f"{folder / STATE} is damaged. Restore it from a backup.") from None
 
     @classmethod

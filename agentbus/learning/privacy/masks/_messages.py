@@ -21,7 +21,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from math import frexp, isfinite
 from struct import Struct
-from typing import TypeAlias
 
 import numpy as np
 from cryptography.hazmat.primitives.ciphers import CipherContext
@@ -64,7 +63,7 @@ def left(data: bytes, threshold: int, of: Collection[int]) -> list[int]:
     return found
 
 
-Words: TypeAlias = NDArray[np.uint32]
+type Words = NDArray[np.uint32]
 WORD = np.dtype("<u4")
 LIMBS = 3
 """The words after the weights that hold the number of samples. Each has 16 bits, so 65,536 learners can be summed."""

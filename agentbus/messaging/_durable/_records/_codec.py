@@ -47,7 +47,7 @@ def decode_former_sent(encoded: bytes) -> FormerSent:
     """Parse a `SentMessages`. An unreadable one counts as empty, so that it cannot block its event."""
     try:
         wire = SentMessages.FromString(encoded)
-    except (DecodeError, UnicodeDecodeError):
+    except DecodeError, UnicodeDecodeError:
         wire = SentMessages()
     events = {
         each.id: Stored(stream=wire.stream, sequence=each.sequence, duplicate=True)

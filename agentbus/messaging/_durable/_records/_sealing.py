@@ -78,7 +78,7 @@ class RecordSeal:
         try:
             sealed = SealedCalls.FromString(body)
             head = CallsHead.FromString(self.decrypt(sealed.head))
-        except (DecodeError, UnicodeDecodeError, Unauthorized):
+        except DecodeError, UnicodeDecodeError, Unauthorized:
             return None
         return OpenedHead(head, self._stranger(sealed)) if head.version else None
 

@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Sequence
 from contextlib import suppress
 from contextvars import Context
 from dataclasses import replace
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ...._concurrency._tasks import OwnedTasks, cancel
 from ...._support._storage_defaults import REPLICAS
@@ -24,8 +24,6 @@ from ....transports._stream_specs import StreamLimits, WriteAmong, WriteRefused,
 from ..._bus import Bus
 from .._durable_streams import DurableStreams, seen_spec
 from .._record_growth import grow_if_half_full
-
-T = TypeVar("T")
 
 FEWEST = 10
 """The number of waiting writes from which a batch is faster than single messages."""
@@ -135,7 +133,7 @@ class RecordStream:
         try:
             writes = [each.write for each in group]
             stored = await self._bus.transport.store_all(writes, message_id=secrets.token_hex(12))
-        except (ConfigurationError, Conflict, PayloadTooLarge, StorageFull, WriteRefused):
+        except ConfigurationError, Conflict, PayloadTooLarge, StorageFull, WriteRefused:
             return False
         for each, acknowledgement in zip(group, stored, strict=True):
             if not each.result.done():
@@ -192,7 +190,7 @@ def _fail(group: Sequence[_QueuedWrite], error: AgentBusError) -> None:
             each.result.exception()  # Its handler may have been abandoned, which must not be logged as a lost error.
 
 
-async def _unless_missing(read: Awaitable[T]) -> T | None:
+async def _unless_missing[T](read: Awaitable[T]) -> T | None:
     """Only a write creates the stream, so that a realm whose handlers send nothing reserves no storage for it."""
     try:
         return await read

@@ -9,19 +9,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from typing import TypeVar, cast
+from typing import cast
 
 from ...._support._subjects import ALL, overlap
 from ....transports._interface import Inspecting, StoredMessage, StreamState, Transport
 from ._holds import Hold
 
-T = TypeVar("T")
-R = TypeVar("R")
 AT_ONCE = 32
 """The number of concurrent requests to the broker."""
 
 
-async def for_each(call: Callable[[T], Awaitable[R]], items: Sequence[T]) -> list[R]:
+async def for_each[T, R](call: Callable[[T], Awaitable[R]], items: Sequence[T]) -> list[R]:
     """Return the result of `call` for each item, with at most `AT_ONCE` concurrent calls."""
     results: list[R] = []
     for start in range(0, len(items), AT_ONCE):
