@@ -69,7 +69,7 @@ Tick = Callable[[A, "upward.Context"], Coroutine[Any, Any, None]]
 
 
 @usage_example("@on(MessageType)")
-def on[T: Message](
+def on[T: Message, A, C: upward.Context](
     kind: type[T],
     *,
     topic: str = ALL,
@@ -164,7 +164,7 @@ def on[T: Message](
     if key is not None and durable is None:
         durable = "{agent}"
 
-    def mark[A, C: upward.Context](function: _EventMethod[A, T, C]) -> _EventMethod[A, T, C]:
+    def mark(function: _EventMethod[A, T, C]) -> _EventMethod[A, T, C]:
         where = check_method(function, "on", 2, "async def name(self, message, ctx) -> None")
         check_type(kind, f"@on at {where}")
         policy: Overflow = overflow or ("reject" if durable is None else "block")
@@ -219,7 +219,7 @@ def on[T: Message](
 
 
 @usage_example("@rpc(RequestType, ReplyType)")
-def rpc[Q: Message, R: Message](
+def rpc[Q: Message, R: Message, A, C: upward.Context](
     request: type[Q],
     reply: type[R],
     *,
@@ -298,7 +298,7 @@ def rpc[Q: Message, R: Message](
     # Locking a free key takes three JetStream operations: one read and one write before the handler runs, and one write
     # afterwards.
 
-    def mark[A](function: _RequestMethod[A, Q, Any, R]) -> Rpc[Q, R]:
+    def mark(function: _RequestMethod[A, Q, Any, R]) -> Rpc[Q, R]:
         where = check_method(function, "rpc", 2, "async def name(self, request, ctx) -> Reply")
         parts = inspect.isasyncgenfunction(function)
         if hasattr(function, MARK):

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import wraps
-from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, cast, overload
+from typing import Any, Concatenate, Protocol, cast, overload
 
 from ..errors import ConfigurationError
 from ..transports._interface import Transport
 from ._handler_context import bus_of
 from ._request_and_gather import Speaker
-
-P = ParamSpec("P")
-R_co = TypeVar("R_co", covariant=True)
 
 
 class FallbackRealm(str):
@@ -38,13 +35,13 @@ def transport_and_realm(source: Speaker | Transport, realm: str = DEFAULT_REALM)
     return source, str(realm) if isinstance(realm, FallbackRealm) else realm
 
 
-class RealmFunction(Protocol[P, R_co]):
+class RealmFunction[**P, R_co](Protocol):
     """A function that takes either a node or a context, or a transport and a realm."""
 
     @overload
-    def __call__[**P, R_co](self, node: Speaker, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, R_co]: ...
+    def __call__(self, node: Speaker, /, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, R_co]: ...
     @overload
-    def __call__[**P, R_co](
+    def __call__(
         self, transport: Transport, realm: str, *args: P.args, **kwargs: P.kwargs
     ) -> Coroutine[Any, Any, R_co]: ...
 

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from threading import get_ident
-from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, Self, cast
 
 from google.protobuf.message import Message
 
@@ -22,8 +22,6 @@ from ..messaging._ports._sending_port import Port
 from ..messaging._requests._request_call import parse_reply
 from ._cross_thread_calls import in_loop, is_elsewhere
 from ._send_methods_base import explain_deadline
-
-R = TypeVar("R", bound=Message)
 
 
 class OpenStream(NamedTuple):
@@ -222,7 +220,7 @@ class _ReplyStream[R: Message]:
         return error
 
 
-class Answer(_ReplyStream[R]):
+class Answer[R: Message](_ReplyStream[R]):
     """The streaming reply of one agent, returned by `stream`. Read it with ``async for part in answer``.
 
     Attributes:
@@ -230,11 +228,11 @@ class Answer(_ReplyStream[R]):
     """
 
     @property
-    def deal[R: Message](self) -> Deal[R] | None:
+    def deal(self) -> Deal[R] | None:
         """The `Deal` if `stream` was called with ``award=``, or else None. Its `result` is the first chunk."""
         return self._deal
 
-    async def __anext__[R: Message](self) -> R:
+    async def __anext__(self) -> R:
         if get_ident() != self._port.bus.thread:
             _, part = await self._next()
         elif (self._reading is not None and self._reading.items) or await self._more():
@@ -254,7 +252,7 @@ class Answer(_ReplyStream[R]):
         raise StopAsyncIteration
 
 
-class Answers(_ReplyStream[R]):
+class Answers[R: Message](_ReplyStream[R]):
     """The streaming replies of several agents, returned by `stream_all`. Read them with ``async for sender, part in
     answers``.
 
@@ -264,7 +262,7 @@ class Answers(_ReplyStream[R]):
 
     _written = "async with node.stream_all(...) as answers:"
 
-    def __init__[R: Message](self, port: Port, kind: type[R], left_s: Callable[[], float | None], send: Send) -> None:
+    def __init__(self, port: Port, kind: type[R], left_s: Callable[[], float | None], send: Send) -> None:
         super().__init__(port, kind, left_s, send)
         self._failures: dict[str, AgentBusError] = {}
 
@@ -273,7 +271,7 @@ class Answers(_ReplyStream[R]):
         """The error of each agent whose reply has failed, by the agent's name."""
         return self._failures
 
-    async def __anext__[R: Message](self) -> tuple[str, R]:
+    async def __anext__(self) -> tuple[str, R]:
         while True:
             flow, part = await self._next()
             if flow is not None and isinstance(part, Message):

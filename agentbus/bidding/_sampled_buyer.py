@@ -15,7 +15,7 @@ from .._support._subjects import check_length
 from ..errors import AgentBusError, NoResponders
 from ..messaging._encoding._serialization import FAILURE_TYPE, as_error
 from ..messaging._requests._pending_calls import RequestCall
-from ._buyer import Delegation, R
+from ._buyer import Delegation
 from ._codec import Award, CallForProposals, Rejection
 from ._job_moves import LaterCall
 from ._offer_window import MAX_BYTES

@@ -307,8 +307,6 @@ class AnnotationResolver:
 
 def unknown_name(name: str, message: str) -> str:
     """The error for an annotation that names something undefined, in the declaration of `message`."""
-    if name == message:
-        return f"{name!r} does not exist yet inside its own declaration. Write the annotation in quotes."
     return (
         f"{name!r} is not known where the class is declared, and a message cannot have a forward reference. "
         f"Declare {name} before {message}, or import it outside of `if TYPE_CHECKING:`."

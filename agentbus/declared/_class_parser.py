@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from annotationlib import Format, call_annotate_function, get_annotate_from_class_namespace
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 from hashlib import sha256
@@ -21,7 +22,6 @@ from ._annotation_to_protobuf import (
     FieldOptions,
     FieldType,
     ValueType,
-    unknown_name,
 )
 
 FIRST, LAST = 2_048, 262_143
@@ -66,7 +66,7 @@ def drafted(name: str, package: str, body: Mapping[str, Any], frame: FrameType) 
         DefinitionError: The class is not a valid message.
     """
     _check_names(name, package)
-    annotations = _annotations(name, body)
+    annotations = _annotations(body)
     _check_rest(name, annotations, body)
     full_name = f"{package}.{name}" if package else name
     file = FileDescriptorProto(name=f"{FOLDER}{full_name}.proto", package=package, syntax="proto3")
@@ -91,14 +91,9 @@ def drafted(name: str, package: str, body: Mapping[str, Any], frame: FrameType) 
     return ParsedDeclaration(file, shapes)
 
 
-def _annotations(name: str, body: Mapping[str, Any]) -> Mapping[str, object]:
-    evaluate: Callable[[int], Mapping[str, object]] | None = body.get("__annotate_func__") or body.get("__annotate__")
-    if "__annotations__" in body or evaluate is None:
-        return body.get("__annotations__", {})
-    try:
-        return evaluate(1)  # Python 3.14 evaluates annotations on demand
-    except NameError as error:
-        raise DefinitionError(f"{name}: {unknown_name(error.name or str(error), name)}") from None
+def _annotations(body: Mapping[str, Any]) -> Mapping[str, object]:
+    evaluate = get_annotate_from_class_namespace(body)
+    return body.get("__annotations__", {}) if evaluate is None else call_annotate_function(evaluate, Format.FORWARDREF)
 
 
 def _is_name(text: str) -> bool:

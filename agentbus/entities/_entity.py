@@ -208,7 +208,7 @@ class Entity(Agent):
 
 
 @usage_example("@reminder(MessageType)")
-def reminder[T: Message](
+def reminder[T: Message, A, S: Message](
     kind: type[T],
     *,
     concurrency: int = CONCURRENCY,
@@ -237,7 +237,7 @@ def reminder[T: Message](
     """
     check_brackets(kind, "reminder", "@reminder(MessageType)")
 
-    def mark[A, S: Message](function: _ReminderMethod[A, T, S]) -> _ReminderMethod[A, T, S]:
+    def mark(function: _ReminderMethod[A, T, S]) -> _ReminderMethod[A, T, S]:
         check_method(function, "reminder", 2, "async def name(self, message, ctx) -> None")
         return on(
             kind,

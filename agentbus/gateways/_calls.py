@@ -6,7 +6,7 @@ import json
 from collections.abc import AsyncIterator, Sequence
 from hashlib import sha256
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, Self
 
 from google.protobuf.message import Message
 
@@ -27,7 +27,6 @@ from ._quota import ENTRY_BYTES, Quotas, SessionUse
 if TYPE_CHECKING:
     from .. import BehaviorDescription
 
-R = TypeVar("R", bound=Message)
 
 LOGGED_S = 7 * 86_400
 """Seconds for which a durable request counts, because the realm's log holds it for that long by default."""
@@ -170,7 +169,7 @@ class Call[R: Message]:
             self._reserved.pop().settle(self)
 
 
-class _RepeatableCall(Call[R]):
+class _RepeatableCall[R: Message](Call[R]):
     """A call whose `answer` has a required id, which proves that the agent will recognize a retry.
 
     An idempotency key must not cause a refusal. So if the first attempt is refused because of its id, the call is sent
@@ -178,7 +177,7 @@ class _RepeatableCall(Call[R]):
     id, while a release of the application replaces the copies.
     """
 
-    def __init__[R: Message](
+    def __init__(
         self,
         answer: Answer[R],
         fallback: Answer[R],
@@ -200,7 +199,7 @@ class _RepeatableCall(Call[R]):
     def __aiter__(self) -> Self:
         return self
 
-    async def __anext__[R: Message](self) -> R:
+    async def __anext__(self) -> R:
         try:
             chunk = await anext(self._answer)
         except AgentBusError as error:

@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from structlog.typing import FilteringBoundLogger
 
@@ -32,25 +32,23 @@ from ._job_streams import Journal
 from ._model import Claim, Finding, Segment, ShardConfig, digest_of
 from ._result_log import ShardLog
 
-S = TypeVar("S")
 
-
-class Work(Protocol[S]):
+class Work[S](Protocol):
     """The user's work on a shard. Its results must depend only on the shard's inputs and their order."""
 
-    def begin[S](self, shard: int) -> S:
+    def begin(self, shard: int) -> S:
         """The state before the first input."""
         ...
 
-    def step[S](self, state: S, batch: bytes) -> bytes:
+    def step(self, state: S, batch: bytes) -> bytes:
         """Processes one input: changes the state, and returns the result."""
         ...
 
-    def snapshot[S](self, state: S) -> bytes:
+    def snapshot(self, state: S) -> bytes:
         """The state as bytes: the same bytes for the same state."""
         ...
 
-    def restore[S](self, data: bytes) -> S:
+    def restore(self, data: bytes) -> S:
         """The state from a snapshot. Continuing from it must give exactly the results of continuing without it."""
         ...
 

@@ -23,7 +23,7 @@ from heapq import heappush
 from math import inf, nextafter
 from pathlib import Path
 from types import CodeType, FrameType
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from .._concurrency._tasks import cancel
 from .._lowlevel.workers import RunningHandlers
@@ -37,7 +37,6 @@ MOST = 20
 _LIBRARIES = (str(Path(asyncio.__file__).parent), str(Path(__file__).parent.parent))
 EPOCH_S = 946_684_800.0
 """The time at which the clocks of the nodes and the broker start, which is 2000-01-01T00:00:00Z."""
-T = TypeVar("T")
 MAX_TURNS = 1_000_000
 """The number of loop iterations at one instant after which the simulation counts as stalled."""
 COLLECT_EVERY = 20_000
@@ -61,7 +60,7 @@ _OUTSIDE = {
 }
 
 
-class NumberedFuture(asyncio.Future[T]):
+class NumberedFuture[T](asyncio.Future[T]):
     """A future whose hash is its creation number instead of its address."""
 
     __slots__ = ("number",)
@@ -74,7 +73,7 @@ class NumberedFuture(asyncio.Future[T]):
         return self.number
 
 
-class NumberedTask(asyncio.Task[T]):
+class NumberedTask[T](asyncio.Task[T]):
     """A task whose hash is its creation number instead of its address.
 
     Attributes:
@@ -86,7 +85,7 @@ class NumberedTask(asyncio.Task[T]):
 
     __slots__ = ("creator", "is_detached", "number", "process", "trace")
 
-    def __init__[T](
+    def __init__(
         self,
         number: int,
         process: Process | None,

@@ -69,7 +69,7 @@ _close_gate = partial(close_gate, activity="has not enacted its log of decisions
 _MARKS = "__agentbus_votes__"
 
 
-def votes[T: Message | Charter](kind: type[T]) -> Callable[[Opinion[A, T]], Opinion[A, T]]:
+def votes[T: Message | Charter, A](kind: type[T]) -> Callable[[Opinion[A, T]], Opinion[A, T]]:
     """Marks the method of a `Voter` that votes on one type of proposal.
 
     The method has the form ``async def name(self, proposal, ctx) -> bool | None``.
@@ -89,7 +89,7 @@ def votes[T: Message | Charter](kind: type[T]) -> Callable[[Opinion[A, T]], Opin
     return _marker("votes", kind, "async def name(self, proposal, ctx) -> bool | None")
 
 
-def enacts[T: Message | Charter](kind: type[T]) -> Callable[[Enactment[A, T]], Enactment[A, T]]:
+def enacts[T: Message | Charter, A](kind: type[T]) -> Callable[[Enactment[A, T]], Enactment[A, T]]:
     """Marks the method of a `Voter` that applies (*enacts*) accepted decisions of one type.
 
     The method has the form ``async def name(self, decision, ctx)``.

@@ -17,7 +17,6 @@ from ...agents._agent_and_node_views import AgentView
 from ...errors import CheckpointInvalid, SchemaMismatch, StorageFailed, StorageFull, Unauthorized
 from ...messaging._bus import Bus
 from ...messaging._durable._burial import RETURNED
-from ...messaging._durable._durable_streams import SEEN_S
 from ...messaging._durable._log_witness import LogWitness
 from ...messaging._durable._rewinds import LogHistory
 from ...messaging._encoding._serialization import SEALED, ReturnedEvent
@@ -152,7 +151,7 @@ class Rollback:
             await self._skip_originals(former, settled_position([record]))
             types.former = former.SerializeToString()
             changes += [Delete(self._state.page_key(name)) for name in pages.keys() - kept.pages.keys()]
-            changes += [Put(self._state.page_key(name), page, ttl_s=SEEN_S) for name, page in kept.pages.items()]
+            changes += [Put(self._state.page_key(name), page) for name, page in kept.pages.items()]
         record.holder = ""
         await self._state.replace(self._records, KeyEntry(kept.state, (), kept.head.version), record, types, changes)
         return label

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
 from google.protobuf.message import Message
 
@@ -18,8 +17,6 @@ from ..._support._failure_classification import FailureKind, classify
 from ...errors import AgentBusError, DeadlineExceeded, SchemaMismatch
 from .._encoding._serialization import FAILURE_TYPE, as_error
 from ._request_call import RequestCall, Responder
-
-R = TypeVar("R", bound=Message)
 
 GRACE_S = 0.5
 """Seconds to wait for further replies after replies and errors together have reached `at_most`."""
@@ -39,7 +36,7 @@ class Reply[R: Message]:
     key: bytes = b""
 
 
-class Replies(list[Reply[R]]):
+class Replies[R: Message](list[Reply[R]]):
     """The result of a `gather`: a list of `Reply` in order of arrival.
 
     Attributes:

@@ -16,9 +16,9 @@ from .._encoding._serialization import MAX_FRAME_MESSAGES, Frame
 from ._call_outcomes import CallOutcomes
 from ._deadline_queue import DeadlineQueue
 from ._gather_call import GatherCall, Replies, Reply
-from ._request_call import WITHOUT_FRAMES, ControlPort, R, RequestCall, parse_reply
+from ._request_call import WITHOUT_FRAMES, ControlPort, RequestCall, parse_reply
 
-__all__ = ["WITHOUT_FRAMES", "CallRegistry", "GatherCall", "R", "Replies", "Reply", "RequestCall", "parse_reply"]
+__all__ = ["WITHOUT_FRAMES", "CallRegistry", "GatherCall", "Replies", "Reply", "RequestCall", "parse_reply"]
 
 LOOK_S = 1.0
 """Seconds between two checks of the open calls."""
