@@ -31,7 +31,7 @@ from .._store import EntityStore
 from .._workers import KeyedRequestWorker, event_workers
 from ._checkpoint_release import checkpoint_release, converted_state, trial_refusal, version_refusal
 from ._committed_state import CommittedState
-from ._live_state import LiveState
+from ._live_state import HandlerCall, LiveState
 from ._restoring import keep_state
 from ._runner import SingletonEntityRunner
 from ._service import SingletonService
@@ -47,6 +47,7 @@ class CheckpointRunner(SingletonEntityRunner):
     _lane: Lane
     _is_restored = False
     _is_converted = False  # whether the object has a converted state that may not be committed yet
+    _suspects_until = 0  # the last event that a damaged instance has begun
     _conversion_gate: StartGate | None = None
     _gate_watch: asyncio.Task[None] | None = None
 
@@ -103,6 +104,7 @@ class CheckpointRunner(SingletonEntityRunner):
         self._transactions.attach(
             self._lane, self.service.scheduler.step, self._committed, self._live, self._agent.checkpoint_version
         )
+        self._transactions.suspects_until = self._suspects_until
         self._is_converted = entry.version not in (0, self._agent.checkpoint_version) and not self._has_started
         self._is_restored = True
         if entry.version not in (0, self._agent.checkpoint_version):
@@ -123,8 +125,7 @@ class CheckpointRunner(SingletonEntityRunner):
         assert self._live is not None
         if not self._is_restored:  # The class has replaced the hook.
             self.restore_checkpoint()
-        self._live.attributes.hooks_ended()
-        self._live.accept(self._live.snapshot())
+        self._live.start()
         self._committed.start(self._live.saved)
         if self._is_converted and self.gate is None:  # An agent with a gate of its own holds its work back already.
             self._conversion_gate = self.close_gate("waits for the other agents of its node", exempt="")
@@ -132,10 +133,8 @@ class CheckpointRunner(SingletonEntityRunner):
 
     def _damaged(self, cause: str, remedy: str) -> None:
         self.log.error("the agent restarts from its last commit", cause=cause, remedy=remedy)
-        self.port.bus.loop.call_soon(self._restart_if_damaged)
-
-    def _restart_if_damaged(self) -> None:
-        if self._live is not None and self._live.is_damaged:
+        self._suspects_until = self._transactions.last_event
+        with VariableBlock(ACCESSOR, None):
             self.restart((), lambda: False)
 
     async def _end_work(self) -> None:
@@ -198,8 +197,7 @@ class CheckpointRunner(SingletonEntityRunner):
             return self._committed.reading(reader, handler)
 
         async def change(message: Message, ctx: Context) -> Message | None:
-            with VariableBlock(ACCESSOR, self._transactions.live.transaction):
-                return await handler(message, ctx)
+            return await self._transactions.live.run_handler(message, handler(message, ctx))
 
         return change
 
@@ -229,7 +227,9 @@ class CheckpointRunner(SingletonEntityRunner):
                 "to save. Remove save_checkpoint, and change the state in the handler of a request."
             )
         transactions = self._transactions
-        if isinstance(accessor, SnapshotTransaction) and accessor is transactions.live.transaction:
-            await transactions.save_transaction(accessor)
+        running = transactions.live.transaction
+        if isinstance(accessor, HandlerCall) and accessor.transaction is running and not accessor.is_rolled_back:
+            assert isinstance(running, SnapshotTransaction)
+            await transactions.save_transaction(running)
         else:
             await transactions.save_outside()

@@ -20,7 +20,8 @@ from ...agents._handler_context import Context
 from ...agents._middleware import Handler
 from ...errors import ConfigurationError
 from ._live_state import SMALL_BYTES, LiveState
-from ._state_attributes import ACCESSOR, IMMUTABLE, Redirected, StateCopy
+from ._object_graph import IMMUTABLE
+from ._state_attributes import ACCESSOR, Redirected, StateCopy
 
 _REQUEST_REMEDY = "Remove the change, or remove read_only=True."
 _STREAM_REMEDY = (
@@ -66,10 +67,10 @@ class CommittedState:
     def view(self) -> _View:
         """Return the current copy. Raises `ConfigurationError`, and the errors of `restore`."""
         if self._first_state is not None and (current := self._live.snapshot()) != self._first_state:
-            self._build(current)  # An attribute that `restore` derives may be unused in an empty state.
+            self.build(current)  # An attribute that `restore` derives may be unused in an empty state.
             self._first_state = None
         if self._view is None or self._view.state is not self.state:
-            self._view = _View(self.state, self._build(self.state))
+            self._view = _View(self.state, self.build(self.state))
         return self._view
 
     def discard(self, view: _View) -> None:
@@ -77,7 +78,8 @@ class CommittedState:
         if self._view is view:
             self._view = None
 
-    def _build(self, state: bytes) -> StateCopy:
+    def build(self, state: bytes) -> StateCopy:
+        """Return a new copy. Raises as `view` does."""
         before: list[bytes] = []
         copy = self.attributes.build(state, lambda: before.append(self._live.snapshot()))
         if before and before[0] != (after := self._live.snapshot()) and after == self._live.snapshot():
@@ -180,20 +182,28 @@ class _Reader:
             self.check()
             self._lent = view
         if view.reference is None:
-            view.reference = self._snapshot_of(view)
+            view.reference = self._snapshot_of(view.copy)
 
-    def _snapshot_of(self, view: _View) -> bytes:
-        return self._attributes.run(
-            _ViewOnly(self._attributes.agent, self._attributes.names, view.copy), self._attributes.serialize
-        )
+    def _snapshot_of(self, copy: StateCopy) -> bytes:
+        attributes = self._attributes
+        return attributes.run(_ViewOnly(attributes.agent, attributes.names, copy), attributes.serialize)
+
+    def _differs_from_new_copy(self, view: _View) -> bool:
+        """A snapshot may contain the current time, or a setting that is no part of the state."""
+        if self._snapshot_of(view.copy) != self._snapshot_of(view.copy):
+            return False
+        with VariableBlock(ACCESSOR, None):
+            new = self._committed.build(view.state)
+        before, view.reference, after = map(self._snapshot_of, (new, view.copy, new))
+        return before == after != view.reference
 
     def check(self) -> None:
         """Raise `ConfigurationError` if the work has changed an object of the copy."""
         view = self._lent
         if view is None or self._method in view.checked:
             return
-        state = self._snapshot_of(view)
-        if state != view.reference and state == self._snapshot_of(view):  # A snapshot may contain the current time.
+        state = self._snapshot_of(view.copy)
+        if state != view.reference and self._differs_from_new_copy(view):
             self._committed.discard(view)
             self._lent = None
             raise self._error("the state")
@@ -219,4 +229,7 @@ class _ViewOnly:
         return self.copy.read(name) if name in self.names else object.__getattribute__(self.agent, name)
 
     def write(self, name: str, value: object) -> None:
-        object.__setattr__(self.agent, name, value)
+        if name in self.names:
+            self.copy.write(name, value)
+        else:
+            object.__setattr__(self.agent, name, value)

@@ -8,21 +8,39 @@ change, although a snapshot is opaque. This module therefore notices when other 
   changed nothing by then, the later snapshot becomes the target of a rollback.
 * Otherwise both changes are mixed. A rollback separates them if they are in different attributes, and cannot share an
   object. If it cannot, the agent restarts from its last commit, as after a crash, and logs an error.
+* Code that refers to an object of the state can change it unnoticed. While such references exist, snapshots around each
+  wait of the handler show these changes, and a rollback treats them as inseparable.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection
+import types
+from collections.abc import Awaitable, Callable, Collection, Generator
 from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
 from threading import get_ident
+from typing import Any
 
+from ..._support._variable_block import VariableBlock
 from ...errors import error_text
 from ...storage.checkpoints._checkpointed_agent import CheckpointedAgent
-from ._state_attributes import ACCESSOR, IMMUTABLE, StateAttributes
+from ._object_graph import IMMUTABLE
+from ._replacement import NeedsNewInstance, Replacement
+from ._state_attributes import ACCESSOR, StateAttributes
 
 SMALL_BYTES = 4096
 """Up to this size, a snapshot costs less than the rest of a transaction."""
+
+
+@dataclass(slots=True, eq=False)
+class HandlerCall:
+    """The value of `ACCESSOR` in a handler, and in the tasks that it starts."""
+
+    live: LiveState
+    transaction: object
+    is_rolled_back: bool = False
 
 
 class LiveState:
@@ -45,6 +63,12 @@ class LiveState:
         self._thread = get_ident()
         self.saved = b""
         self.transaction: object | None = None
+        self._call: HandlerCall | None = None
+        self._needs_rollback = False  # whether a method has been called since the last rollback
+        self._message: object = None  # The handler may put it into the state, while its worker still refers to it.
+        self._replacement: Replacement | None = None
+        self._while_waiting: bytes | None = None  # the known state, while the handler waits and the state has aliases
+        self._has_unnoticed_change = False
         self.is_stale = True
         self.is_damaged = False
         self._savepoint: bytes | None = None  # the state after an earlier call within the transaction
@@ -61,11 +85,18 @@ class LiveState:
         """Return the current state. Raises the errors of the agent's `snapshot`."""
         return self.attributes.snapshot()
 
+    def start(self) -> None:
+        """Note that the start hooks have ended."""
+        self.attributes.hooks_ended()
+        self.accept(self.snapshot())
+        self._replacement = Replacement(self.attributes, self.saved)
+
     def accept(self, state: bytes, *, is_current: bool = True) -> None:
         """Make a snapshot the target of later rollbacks. Unless it `is_current`, other code may have run since."""
         self.saved = state
         self.is_stale = not is_current and bool(self._outside or self._mixed)
         self._savepoint = None
+        self._has_unnoticed_change = False
         self._own.clear()
         self._outside.clear()
         self._mixed.clear()
@@ -74,12 +105,48 @@ class LiveState:
         """Note that the transaction has ended. Its changes are accepted, rolled back, or wait for a later snapshot."""
         self.is_stale = self.is_stale or bool(self._outside or self._mixed)
         self.transaction = None
+        self._call = self._message = None
         self._savepoint = None
 
-    def set_savepoint(self) -> None:
-        """Let `roll_back` return to the present state, within the transaction."""
-        self._compare()
-        self._savepoint = self.snapshot()
+    @types.coroutine
+    def run_handler[T](self, message: object, handler: Awaitable[T]) -> Generator[Any, Any, T]:
+        """Await a handler of the transaction, and watch the state while it waits."""
+        self._message = message
+        self._call = self._call or HandlerCall(self, self.transaction)
+        steps = handler.__await__()
+        step: Callable[[Any], Any] = steps.send
+        value: Any = None
+        with VariableBlock(ACCESSOR, self._call):
+            while True:
+                try:
+                    awaited = step(value)
+                except StopIteration as end:
+                    return end.value
+                self._while_waiting = self._try_snapshot() if self.attributes.has_aliases() else None
+                try:
+                    step, value = steps.send, (yield awaited)
+                except BaseException as thrown:
+                    step, value = steps.throw, thrown
+                self._end_wait()
+
+    def _end_wait(self) -> None:
+        if self._while_waiting is not None:
+            self._compare(True)
+            self._has_unnoticed_change |= self._try_snapshot() != self._while_waiting
+            self._while_waiting = None
+
+    def begin_attempt(self, *, is_first: bool) -> None:
+        """Note that a method is called. After the first, `roll_back` can return to the present state."""
+        self._needs_rollback = True
+        if not is_first:
+            self._compare()
+            self._savepoint = self.snapshot()
+
+    def includes_other_changes(self) -> bool:
+        """Return whether `saved` has all changes of the code outside the handlers, although a handler is waiting."""
+        self._compare(True)
+        is_known = self._while_waiting is None or self._while_waiting == self._try_snapshot()
+        return is_known and not (self._mixed or self._has_unnoticed_change)
 
     def damage(self, cause: str, remedy: str) -> None:
         """Give up this instance."""
@@ -90,9 +157,15 @@ class LiveState:
     # -- other code ------------------------------------------------------------------------------------------------
 
     def _accessed(self, name: str) -> None:
+        call = ACCESSOR.get()
+        if type(call) is HandlerCall and call.is_rolled_back and call.live is self and not self.is_damaged:
+            raise RuntimeError(
+                f"this task cannot use self.{name}, because the handler that started it was rolled back. "
+                "Use asyncio.TaskGroup in a handler, and @lifespan for a task that outlives it."
+            )
         if self.transaction is None:
             self.is_stale = True
-        elif ACCESSOR.get() is self.transaction:
+        elif call is not None and call is self._call:
             if self._outside and get_ident() == self._thread:
                 self._compare()
             self._own.add(name)
@@ -119,6 +192,8 @@ class LiveState:
         state = self._try_snapshot()
         if state is not None and state == self._before_outside:
             return
+        if self._while_waiting is not None and self._while_waiting == self._before_outside:
+            self._while_waiting = state
         is_separate = self._before_outside == self.saved and (is_handler_waiting or not self._own)
         if state is not None and is_separate and self._savepoint is None:
             self.saved = state
@@ -132,37 +207,73 @@ class LiveState:
         self._compare()
         is_partial = to_savepoint and self._savepoint is not None
         target = self._savepoint if is_partial and self._savepoint is not None else self.saved
+        failed_call = self._abandon_call()
         current = self._try_snapshot()
-        if current != target and not self.is_damaged:
+        # Even an equal snapshot can hide a change to something that `restore` derives.
+        if (current != target or self._needs_rollback) and not self.is_damaged:
             try:
-                target = self._restore(target, current)
+                target = self._restore(target, current, failed_call)
+            except NeedsNewInstance as need:
+                self.damage(*need.args)
             except Exception as error:
                 cause = f"a rollback has failed with {type(error).__name__}: {error_text(error)}"
                 self.damage(cause, "make sure that restore accepts every result of snapshot")
+        self._needs_rollback = False
         if not is_partial:
             self.accept(target)
 
-    def _restore(self, target: bytes, current: bytes | None) -> bytes:
-        if current is not None:  # An attribute that `restore` derives may be unused in the earlier, smaller state.
-            with suppress(Exception):
-                self.attributes.build(current)
+    def _abandon_call(self) -> HandlerCall | None:
+        """Keep the tasks of the failed handler away from the state. Middleware may call the handler again."""
+        failed = self._call
+        if failed is not None:
+            failed.is_rolled_back = True
+            self._call = HandlerCall(self, failed.transaction)
+            if ACCESSOR.get() is failed:
+                ACCESSOR.set(self._call)
+        return failed
+
+    def _restore(self, target: bytes, current: bytes | None, failed_call: HandlerCall | None) -> bytes:
+        """Return the new snapshot. Raises `NeedsNewInstance`, and the errors of `restore`."""
+        assert self._replacement is not None
+        if current != target:
+            self._learn_names(current)
         kept = self._kept_attributes()
-        if kept is None:
-            self.damage(
-                f"a handler has failed after code outside the handlers had changed {', '.join(sorted(self._mixed))}. "
+        if kept is None or self._has_unnoticed_change:
+            raise NeedsNewInstance(
+                f"a handler has failed after another task had changed {', '.join(sorted(self._mixed)) or 'the state'}. "
                 "Both changes are lost, because a rollback cannot separate them",
                 "let the background task send a request to its agent, and change the state in the handler",
             )
-            return target
-        copy = self.attributes.build(target)
-        self.attributes.replace(copy, kept)
+        replace = partial(
+            self._replacement.replace,
+            target,
+            kept,
+            has_changed=current != target,
+            ignored=self._message,
+            has_tasks=partial(_has_tasks, failed_call),
+        )
+        copy = replace()
         state = self.snapshot()
+        if state != target and not kept and self.attributes.include(self._own):
+            copy = replace()
+            state = self.snapshot()
         if copy.is_shared and not kept and len(state) != len(target):
-            self.damage(
+            raise NeedsNewInstance(
                 "a rollback has not produced the earlier state, because restore adds to an object that is not reset",
                 "let restore replace the content of that object",
             )
         return state
+
+    def _learn_names(self, current: bytes | None) -> None:
+        """An attribute that `restore` derives may be unused in the earlier state. Raises `NeedsNewInstance`."""
+        with suppress(Exception):
+            if current is not None:
+                self.attributes.build(current)
+                return
+        raise NeedsNewInstance(
+            "a failed handler has left a state that cannot be saved and restored, so its attributes are not known",
+            "correct the handler that has failed",
+        )
 
     def _kept_attributes(self) -> Collection[str] | None:
         """Return the attributes that have the changes of other code and none of the handler's, or else None."""
@@ -178,3 +289,8 @@ class LiveState:
     def _are_immutable(self, names: Collection[str]) -> bool:
         agent = self.attributes.agent
         return all(type(object.__getattribute__(agent, name)) in IMMUTABLE for name in names)
+
+
+def _has_tasks(call: HandlerCall | None) -> bool:
+    """Return whether a task that the handler has started is still running."""
+    return call is not None and any(task.get_context().get(ACCESSOR) is call for task in asyncio.all_tasks())

@@ -31,6 +31,7 @@ from ._live_state import LiveState
 
 MAX_UNSAVED_BYTES = 256 << 10
 """The limit of the outgoing events and the receipts of the unsaved events, which share one outcome."""
+MIXED_SAVE_S = 60.0
 
 Then = Callable[[Exception | None], None]
 
@@ -67,11 +68,12 @@ class SnapshotTransaction(Transaction):
 
     def savepoint(self) -> KeyEntry:
         if self.is_void or self.owner.live.is_damaged:  # Middleware must not call the handler again.
+            self.is_void = True
             raise asyncio.CancelledError
         self._calls_begun += 1
+        self.owner.live.begin_attempt(is_first=self._calls_begun == 1)
         if self._calls_begun == 1:
             return self.entry
-        self.owner.live.set_savepoint()
         self._savepoint = KeyEntry()
         return self._savepoint
 
@@ -115,7 +117,12 @@ class SnapshotTransaction(Transaction):
 
 
 class SnapshotTransactions(Transactions):
-    """The transactions of one term. `attach` must be called before the first handler starts."""
+    """The transactions of one term. `attach` must be called before the first handler starts.
+
+    Attributes:
+        suspects_until: Up to this sequence number, each event takes its own snapshot, so that a failure has one cause.
+        last_event: The highest sequence number of an event that has begun.
+    """
 
     context_type = CheckpointContext
     live: LiveState
@@ -136,7 +143,8 @@ class SnapshotTransactions(Transactions):
         self._store = store
         self._unsaved = _UnsavedEvents()
         self._failed_at = 0  # the sequence number of the last event whose failure has undone unsaved events
-        self._suspects_until = 0  # the last of the events after which a shared snapshot has failed
+        self.suspects_until = 0
+        self.last_event = 0
         self._is_commit_waiting = False  # whether a commit has found a running handler, and could take no snapshot
         self._is_idle = asyncio.Event()
         self._is_idle.set()
@@ -188,6 +196,8 @@ class SnapshotTransactions(Transactions):
         assert isinstance(transaction, SnapshotTransaction)
         transaction.owner = self
         transaction.event = event
+        if event is not None:
+            self.last_event = max(self.last_event, event.sequence)
         transaction.is_void = lane.first != first
         self.live.transaction = transaction
         self._is_idle.clear()
@@ -203,7 +213,7 @@ class SnapshotTransactions(Transactions):
             return False
         size = self._unsaved.size + sum(each.size for each in transaction.events)
         has_failed = self._lane.history.begun or event.sequence == self._failed_at
-        return not has_failed and event.sequence > self._suspects_until and size < MAX_UNSAVED_BYTES
+        return not has_failed and event.sequence > self.suspects_until and size < MAX_UNSAVED_BYTES
 
     async def settle(self, lane: Lane, transaction: Transaction) -> bool:
         if not isinstance(transaction, SnapshotTransaction) or not transaction.shares_snapshot:
@@ -267,6 +277,9 @@ class SnapshotTransactions(Transactions):
         if self.live.transaction is not transaction:
             return
         self.live.roll_back(to_savepoint=to_savepoint)
+        if self.live.is_damaged and (entry := self.entry_of(self.live.saved)) != self._lane.entry:
+            self._lane.add_outcome(entry=entry)  # The next instance gets the earlier changes of other code.
+            self.request_commit()
         if self._unsaved.handled and not to_savepoint:
             assert transaction.event is not None
             transaction.is_void = True
@@ -313,9 +326,9 @@ class SnapshotTransactions(Transactions):
             cause = f"snapshot fails with {type(error).__name__}: {error_text(error)}"
             self.live.damage(cause, "check the changes that code outside the handlers makes")
             return
-        self._suspects_until = self._unsaved.handled[-1].sequence
+        self.suspects_until = self._unsaved.handled[-1].sequence
         self.live.roll_back()
-        self._repeat_unsaved(self._suspects_until)
+        self._repeat_unsaved(self.suspects_until)
         self._bus.loop.call_soon(self._step, self._lane)
 
     def prepare_commit(self) -> None:
@@ -352,23 +365,30 @@ class SnapshotTransactions(Transactions):
         await self._commit_or_raise()
 
     async def save_outside(self) -> None:
-        """Commit the changes of code outside the handlers, once no handler runs."""
+        """Commit the changes of code outside the handlers. Raises `TimeoutError`, `StorageFull` and `Conflict`."""
         lane = self._lane
-        while True:
-            await self._is_idle.wait()
-            if self.live.transaction is not None:
-                continue
+        await self._separate_from_handler()
+        if self.live.transaction is None:
             self._catch_up_with_object()
-            entry = self.entry_of(self.live.saved)
-            if entry == lane.entry or self.live.is_damaged:
-                break
+        entry = self.entry_of(self.live.saved)
+        if entry != lane.entry and not self.live.is_damaged:
             if not await self.bucket_room.take(lane, entry, (), self._bus.loop.time()):
                 raise self._store.full_error()
-            if self.live.transaction is None and not self._unsaved.handled:
-                lane.add_outcome(entry=self.entry_of(self.live.saved))
-                break
+            lane.add_outcome(entry=self.entry_of(self.live.saved))
         if lane.uncommitted or self.live.is_damaged or not lane.partition.held:
             await self._commit_or_raise()
+
+    async def _separate_from_handler(self) -> None:
+        """Wait only if the changes are mixed with a handler's, because the handler may be waiting for the caller."""
+        try:
+            async with asyncio.timeout(MIXED_SAVE_S):
+                while self.live.transaction is not None and not self.live.includes_other_changes():
+                    await self._is_idle.wait()
+        except TimeoutError:
+            raise TimeoutError(
+                f"save_checkpoint has waited {MIXED_SAVE_S:g} s for a handler of {self._host.name!r} whose changes it "
+                "must not save. If that handler waits for a lock that this task holds, save after releasing the lock."
+            ) from None
 
     async def _commit_or_raise(self) -> None:
         partition = self._lane.partition

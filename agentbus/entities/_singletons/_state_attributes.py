@@ -1,8 +1,9 @@
 """Finds the attributes that hold a checkpointed agent's state, and builds their values for any snapshot.
 
 `restore` expects a new instance: it may append to a list that the constructor has created. But a rollback must keep the
-user's object, with its connections, locks and caches. The state is therefore defined as *the attributes that `snapshot`
-and `restore` use*, and this module observes those two methods to learn the names.
+user's object, with its connections, locks and caches. The state is therefore defined as *the attributes that `restore`
+uses*, together with those that the constructor has built around the same objects. This module observes `restore` to
+learn the names, and `snapshot` to learn which other accesses may change what is stored.
 
 To build a state, `restore` runs on the agent itself, while its attributes are redirected to a `StateCopy`. An attribute
 that `restore` reads before it has set it comes from a new instance. A rollback assigns the values of the copy to the
@@ -12,23 +13,22 @@ agent. A reader keeps the redirection, so that it sees the committed state toget
 from __future__ import annotations
 
 import pickle
+import sys
+import weakref
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from contextvars import ContextVar
 from copy import deepcopy
-from decimal import Decimal
 from types import MemberDescriptorType
 from typing import Any, Protocol
 
 from ..._support._variable_block import VariableBlock
 from ...agents._agent import new_instance
 from ...storage.checkpoints._checkpointed_agent import OBSERVERS, CheckpointedAgent, serialize_snapshot
+from ._object_graph import IMMUTABLE, ObjectGraph, is_data, is_infrastructure
 
 ACCESSOR: ContextVar[object] = ContextVar("accessor", default=None)
-"""For whom the current code uses an agent's attributes: a transaction, a `Redirection`, or None."""
-IMMUTABLE = frozenset({type(None), bool, int, float, complex, str, bytes, Decimal})
-_SYNCHRONIZING = ("asyncio", "threading", "queue", "_asyncio", "_thread", "_queue")
-"""An object from one of these modules is never replaced, because a task may be waiting for it."""
+"""For whom the current code uses an agent's attributes: a `HandlerCall`, a `Redirected`, or None."""
 UNOBSERVED_SNAPSHOTS = 63
 _get = object.__getattribute__
 
@@ -67,7 +67,13 @@ class StateAttributes:
         self.names: set[str] = set()
         self._watched: set[str] = set()  # `names`, and the attributes that may turn out to belong to them
         self._in_snapshot: set[str] = set()
+        self._set_by_snapshot: set[str] = set()  # caches
         self._read_by_restore: set[str] = set()
+        self._linked: set[str] = set()  # those that belong to the state although `restore` has not used them
+        self._checked_for_links: set[str] = set()
+        self._constructed = {name: value for name, value in vars(agent).items() if type(value) in IMMUTABLE}
+        self._first_names = set(vars(agent))
+        self._used_by_hooks: set[str] = set()
         self._set_by_restore: set[str] = set()
         self._set_by_hooks: set[str] | None = set()  # None once the agent runs
         self._set_by_lifespans: set[str] = set()  # those that were set before the first `restore`
@@ -75,12 +81,25 @@ class StateAttributes:
         self._prepared: dict[str, object] = {}  # copies of the former, as `restore` expects them
         self._is_data: dict[str, bool] = {}
         self._unobserved = 0  # how many more snapshots may skip the observation
+        self._observed = {id(agent)}  # the agent, and the new instances that stand for it
         OBSERVERS[id(agent)] = self
 
     def close(self) -> None:
         """Stop observing."""
-        if OBSERVERS.get(id(self.agent)) is self:
-            del OBSERVERS[id(self.agent)]
+        for key in list(self._observed):
+            self.stop_observing(key)
+
+    def stop_observing(self, key: int) -> None:
+        """Stop observing the instance with this id."""
+        self._observed.discard(key)
+        if OBSERVERS.get(key) is self:
+            del OBSERVERS[key]
+
+    def live_value(self, name: str) -> object:
+        """Return the agent's own attribute without an observation, or None if it is missing."""
+        with suppress(AttributeError):
+            return _get(self.agent, name)
+        return None
 
     # -- the agent's accesses --------------------------------------------------------------------------------------
 
@@ -91,6 +110,8 @@ class StateAttributes:
             assert accessor.target is not None
             return accessor.target.read(name)
         value = _get(self.agent, name)
+        if self._set_by_hooks is not None:
+            self._used_by_hooks.add(name)
         if name in self._watched and type(value) not in IMMUTABLE:
             self._accessed(name)
         return value
@@ -148,9 +169,9 @@ class StateAttributes:
     def snapshot(self) -> bytes:
         """Return the current state."""
         self._unobserved = UNOBSERVED_SNAPSHOTS
-        known = len(self._in_snapshot)
-        state = self.run(_Recording(self, self._in_snapshot, set()), self.serialize)
-        if len(self._in_snapshot) > known:
+        known = len(self._in_snapshot) + len(self._set_by_snapshot)
+        state = self.run(_Recording(self, self._in_snapshot, self._set_by_snapshot), self.serialize)
+        if len(self._in_snapshot) + len(self._set_by_snapshot) > known:
             self._update_names()
         return state
 
@@ -173,6 +194,25 @@ class StateAttributes:
         self._set_by_hooks = None
         self._update_names()
 
+    def include(self, names: Collection[str]) -> bool:
+        """Add attributes that only `snapshot` has used so far to the state. Return whether any of them is new."""
+        known = len(self.names)
+        self._linked.update(self._in_snapshot.intersection(names))
+        self._update_names()
+        return len(self.names) > known
+
+    def used_by_hooks(self) -> set[str]:
+        """Return the attributes whose objects a hook may have changed, if they may belong to the state."""
+        used = (self._used_by_hooks | self._set_by_start) & self._watched
+        return {name for name in used if type(self.live_value(name)) not in IMMUTABLE}
+
+    def has_aliases(self) -> bool:
+        """Return whether something other than the agent refers to the value of an attribute that may be stored."""
+        values = {name: self.live_value(name) for name in self._watched}
+        probe = {"": object()}
+        alone = sys.getrefcount(probe[""]) + 1
+        return any(sys.getrefcount(values[name]) > alone for name in values if is_data(type(values[name])))
+
     def keep_prepared(self, name: str) -> None:
         """Copy what a lifespan has set, before `restore` or a handler changes it. A connection cannot be copied."""
         if self._set_by_hooks is not None and name in self._set_by_lifespans and name not in self._prepared:
@@ -183,10 +223,11 @@ class StateAttributes:
 
     def _update_names(self) -> None:
         """What a start hook has set is a setting or a resource, unless both methods treat it as a part of the state."""
-        self._watched = self._in_snapshot | self._read_by_restore | self._set_by_restore
-        self._watched.discard("__dict__")
+        caches = self._in_snapshot & self._set_by_snapshot
+        used = self._read_by_restore | self._set_by_restore | self._linked | caches
+        self._watched = (used | self._in_snapshot) - {"__dict__"}
         in_both = self._in_snapshot & self._read_by_restore
-        self.names = (self._watched - self._set_by_start) | self._set_by_restore | (in_both & self._watched)
+        self.names = ((used - self._set_by_start) | self._set_by_restore | in_both) - {"__dict__"}
 
     # -- other states ----------------------------------------------------------------------------------------------
 
@@ -196,30 +237,51 @@ class StateAttributes:
         self.run(copy, lambda: self.agent.restore(state))
         self._set_by_restore |= copy.assigned()
         self._read_by_restore |= copy.values.keys()
+        if not copy.taken <= self._checked_for_links:
+            self._checked_for_links |= copy.taken
+            self._linked |= self._linked_attributes(copy)
         self._update_names()
         return copy
 
-    def replace(self, copy: StateCopy, kept: Collection[str]) -> None:
-        """Give the agent the state of a copy, except for the `kept` attributes."""
-        values: dict[str, object] = {}
-        for name in self.names.difference(kept):
-            with suppress(AttributeError):
-                values[name] = copy.read(name)
-        for name, value in values.items():
-            object.__setattr__(self.agent, name, value)
-        if copy.instance is not None:  # Its constructor may have passed on bound methods.
-            object.__setattr__(copy.instance, "__dict__", _get(self.agent, "__dict__"))
+    def _linked_attributes(self, copy: StateCopy) -> set[str]:
+        """Return the attributes of the new instance that share an object with those that `restore` has filled."""
+        shared = ObjectGraph(map(self.live_value, copy.taken)).objects
+        filled = ObjectGraph((_get(copy.instance, name) for name in copy.taken), shared).mutable()
+        others: dict[str, object] = _get(copy.instance, "__dict__")
+        return {
+            name
+            for name, value in others.items()
+            if not name.startswith("__") and not filled.isdisjoint(ObjectGraph([value], shared).objects)
+        }
 
-    def initial_value(self, name: str, instance: Callable[[], object]) -> object:
+    def new_instance(self) -> object:
+        """Call the constructor again. An object that it gives a reference to `self` reaches the agent through it."""
+        instance = new_instance(self.agent)
+        self._observed.add(id(instance))
+        OBSERVERS[id(instance)] = self
+        weakref.finalize(instance, _forget_instance, weakref.ref(self), id(instance))
+        return instance
+
+    def initial_value(self, name: str, constructed: Callable[[str], object]) -> object:
         """Return what `restore` finds in an attribute at a start. It is the live object if there can be no other."""
         if name in self._prepared:
             return deepcopy(self._prepared[name])
-        if name not in self._set_by_lifespans:
-            with suppress(AttributeError):
-                value = _get(instance(), name)
-                if type(value).__module__.partition(".")[0] not in _SYNCHRONIZING:
-                    return value
-        return _get(self.agent, name)
+        if name in self._set_by_lifespans:
+            return _get(self.agent, name)
+        if name in self._constructed:
+            return self._constructed[name]
+        try:
+            value = constructed(name)
+        except AttributeError:
+            if name in self._set_by_restore and name not in self._first_names | self._set_by_start:
+                raise  # A handler has created it, and this state does not have it yet.
+            return _get(self.agent, name)
+        return _get(self.agent, name) if is_infrastructure(type(value)) else value
+
+
+def _forget_instance(reference: weakref.ref[StateAttributes], key: int) -> None:
+    if (attributes := reference()) is not None:
+        attributes.stop_observing(key)
 
 
 class _Recording:
@@ -249,6 +311,7 @@ class StateCopy:
 
     Attributes:
         instance: The new instance that has supplied initial values, if any were needed.
+        taken: The attributes with mutable values from that instance.
         is_shared: Whether the copy has used such an object, which `restore` may therefore have changed in place.
     """
 
@@ -259,6 +322,7 @@ class StateCopy:
         self._written: set[str] = set()
         self._dictionary: tuple[dict[str, Any], dict[str, Any]] | None = None  # `vars(agent)`, and its first content
         self.instance: object | None = None
+        self.taken: set[str] = set()
         self.is_shared = False
 
     def read(self, name: str) -> Any:
@@ -266,8 +330,8 @@ class StateCopy:
             return self._vars()
         if name not in self.values:
             with VariableBlock(ACCESSOR, None):
-                value = self._attributes.initial_value(name, self._new_instance)
-                if not self.is_shared and type(value) not in IMMUTABLE and value is self._live(name):
+                value = self._attributes.initial_value(name, self._constructed)
+                if not self.is_shared and type(value) not in IMMUTABLE and value is self._attributes.live_value(name):
                     self.is_shared = True
                     self._before_sharing()
             self.values[name] = value
@@ -276,6 +340,19 @@ class StateCopy:
     def write(self, name: str, value: object) -> None:
         self._written.add(name)
         self.values[name] = value
+
+    def values_of(self, names: Collection[str]) -> dict[str, object]:
+        """Return those of the attributes that exist in this state."""
+        values: dict[str, object] = {}
+        for name in names:
+            with suppress(AttributeError):
+                values[name] = self.read(name)
+        return values
+
+    def release_instance(self) -> None:
+        """Drop the new instance's own references to the values, which now belong to the agent."""
+        if self.instance is not None:
+            object.__setattr__(self.instance, "__dict__", _get(self._attributes.agent, "__dict__"))
 
     def assigned(self) -> set[str]:
         """Return the attributes that `restore` has set, even through ``vars(self)``."""
@@ -293,12 +370,10 @@ class StateCopy:
             self._dictionary = content, dict(content)
         return self._dictionary[0]
 
-    def _live(self, name: str) -> object:
-        with suppress(AttributeError):
-            return _get(self._attributes.agent, name)
-        return None
-
-    def _new_instance(self) -> object:
+    def _constructed(self, name: str) -> object:
         if self.instance is None:
-            self.instance = new_instance(self._attributes.agent)
-        return self.instance
+            self.instance = self._attributes.new_instance()
+        value: object = _get(self.instance, name)
+        if is_data(type(value)):
+            self.taken.add(name)
+        return value

@@ -57,9 +57,10 @@ class CheckpointedAgent(Agent):
     position in the log commit together, before its reply is sent. An exception or a cancellation rolls the state back.
     Transactions run one at a time, in the order of the log, whatever their durable names are.
 
-    The state consists of the attributes that `snapshot` and `restore` use. A rollback calls `restore` after resetting
-    those attributes, and may call the constructor again to get their initial values. All other attributes keep their
-    values. Reach the state through ``self``, because a rollback replaces its objects.
+    The state consists of the attributes that `restore` uses. After each failed handler, a rollback resets them and
+    calls `restore`. It may call the constructor again to get their initial values. All other attributes keep their
+    values. If other code refers to an object within the state, or a start hook has set something there that `restore`
+    does not, the agent logs an error and restarts instead.
 
     A ``read_only=True`` method, a streaming reply and a durable turn run beside the transactions, and see the committed
     state. They fail with `ConfigurationError` if they change it. If the snapshot exceeds 4 KiB, a read-only method is
@@ -175,12 +176,13 @@ class CheckpointedAgent(Agent):
         and is not retried even if the handler fails afterwards. If several methods handle one event, only the call in
         the last method commits.
 
-        In a hook or a background task, the call first waits for the running handler. It returns at once while a
-        converted state waits for the start of the node.
+        In a hook or a background task, the call first waits for the running handler if that handler has changed the
+        state. It returns at once while a converted state waits for the start of the node.
 
         Raises:
             Conflict: Another copy has taken over. The error is retryable for a caller.
             StorageFull: The bucket has no room for the state.
+            TimeoutError: That handler has not ended within 60 s.
             ConfigurationError: The caller is a read-only method, a streaming reply or a durable turn.
         """
         await _runner(ctx).save_checkpoint()
