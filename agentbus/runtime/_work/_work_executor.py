@@ -46,7 +46,7 @@ def in_thread(name: str, job: Callable[[], None]) -> None:
     try:
         jobs = _idle.pop()
     except IndexError:
-        jobs = _Jobs()
+        jobs: _Jobs = SimpleQueue()
         threading.Thread(target=_serve, args=(jobs,), name=name, daemon=True).start()
     jobs.put((name, job))
 
