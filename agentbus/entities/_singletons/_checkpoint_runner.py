@@ -35,8 +35,10 @@ from ._live_state import HandlerCall, LiveState
 from ._restoring import keep_state
 from ._runner import SingletonEntityRunner
 from ._service import SingletonService
-from ._snapshot_transactions import SnapshotTransaction, SnapshotTransactions
-from ._state_attributes import ACCESSOR, Redirected
+from ._snapshot_transaction import SnapshotTransaction
+from ._snapshot_transactions import SnapshotTransactions
+from ._state_attributes import Redirected
+from ._state_copy import ACCESSOR
 
 
 class CheckpointRunner(SingletonEntityRunner):

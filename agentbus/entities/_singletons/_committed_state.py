@@ -21,7 +21,8 @@ from ...agents._middleware import Handler
 from ...errors import ConfigurationError
 from ._live_state import SMALL_BYTES, LiveState
 from ._object_graph import IMMUTABLE
-from ._state_attributes import ACCESSOR, Redirected, StateCopy
+from ._state_attributes import Redirected
+from ._state_copy import ACCESSOR, StateCopy, set_live
 
 _REQUEST_REMEDY = "Remove the change, or remove read_only=True."
 _STREAM_REMEDY = (
@@ -81,7 +82,8 @@ class CommittedState:
     def build(self, state: bytes) -> StateCopy:
         """Return a new copy. Raises as `view` does."""
         before: list[bytes] = []
-        copy = self.attributes.build(state, lambda: before.append(self._live.snapshot()))
+        builder = self._live.replacement or self.attributes
+        copy = builder.build(state, lambda: before.append(self._live.snapshot()))
         if before and before[0] != (after := self._live.snapshot()) and after == self._live.snapshot():
             cause = "restore changes an object that the agent's constructor does not create"
             remedy = "create the objects of the state in the constructor or in restore"
@@ -162,7 +164,7 @@ class _Reader:
         with VariableBlock(ACCESSOR, None):
             view = self._committed.view()
             if name == "__dict__":
-                return {**vars(agent), **{each: view.copy.read(each) for each in self._attributes.names}}
+                return {**vars(agent), **view.copy.values_of(self._attributes.names)}
             if name not in self._attributes.names:
                 return object.__getattribute__(agent, name)
             value = view.copy.read(name)
@@ -172,10 +174,14 @@ class _Reader:
 
     def write(self, name: str, value: object) -> None:
         with VariableBlock(ACCESSOR, None):
-            self._committed.view()  # This completes the names.
-        if name in self._attributes.names:
-            raise self._error(f"self.{name}")
-        object.__setattr__(self._attributes.agent, name, value)
+            view = self._committed.view()  # This completes the names.
+            if name not in self._attributes.names:
+                set_live(self._attributes.agent, name, value)
+            elif self._attributes.is_stored(name):
+                raise self._error(f"self.{name}")
+            else:  # a cache, which `restore` clears
+                self._lend(view)
+                view.copy.write(name, value)
 
     def _lend(self, view: _View) -> None:
         if self._lent is not view:
@@ -225,11 +231,11 @@ class _ViewOnly:
 
     def read(self, name: str) -> Any:
         if name == "__dict__":
-            return {**object.__getattribute__(self.agent, name), **{each: self.copy.read(each) for each in self.names}}
+            return {**object.__getattribute__(self.agent, name), **self.copy.values_of(self.names)}
         return self.copy.read(name) if name in self.names else object.__getattribute__(self.agent, name)
 
     def write(self, name: str, value: object) -> None:
         if name in self.names:
             self.copy.write(name, value)
         else:
-            object.__setattr__(self.agent, name, value)
+            set_live(self.agent, name, value)

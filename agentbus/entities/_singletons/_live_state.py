@@ -27,8 +27,9 @@ from ..._support._variable_block import VariableBlock
 from ...errors import error_text
 from ...storage.checkpoints._checkpointed_agent import CheckpointedAgent
 from ._object_graph import IMMUTABLE
-from ._replacement import NeedsNewInstance, Replacement
-from ._state_attributes import ACCESSOR, StateAttributes
+from ._replacement import Failure, NeedsNewInstance, Replacement
+from ._state_attributes import StateAttributes
+from ._state_copy import ACCESSOR
 
 SMALL_BYTES = 4096
 """Up to this size, a snapshot costs less than the rest of a transaction."""
@@ -65,8 +66,8 @@ class LiveState:
         self.transaction: object | None = None
         self._call: HandlerCall | None = None
         self._needs_rollback = False  # whether a method has been called since the last rollback
-        self._message: object = None  # The handler may put it into the state, while its worker still refers to it.
-        self._replacement: Replacement | None = None
+        self._message: object = None
+        self.replacement: Replacement | None = None
         self._while_waiting: bytes | None = None  # the known state, while the handler waits and the state has aliases
         self._has_unnoticed_change = False
         self.is_stale = True
@@ -89,7 +90,7 @@ class LiveState:
         """Note that the start hooks have ended."""
         self.attributes.hooks_ended()
         self.accept(self.snapshot())
-        self._replacement = Replacement(self.attributes, self.saved)
+        self.replacement = Replacement(self.attributes, self.saved)
 
     def accept(self, state: bytes, *, is_current: bool = True) -> None:
         """Make a snapshot the target of later rollbacks. Unless it `is_current`, other code may have run since."""
@@ -234,9 +235,14 @@ class LiveState:
 
     def _restore(self, target: bytes, current: bytes | None, failed_call: HandlerCall | None) -> bytes:
         """Return the new snapshot. Raises `NeedsNewInstance`, and the errors of `restore`."""
-        assert self._replacement is not None
-        if current != target:
-            self._learn_names(current)
+        assert self.replacement is not None
+        unrestored = self._unrestored(current)
+        if derived := self._own & self.attributes.derived_by_hooks():
+            raise NeedsNewInstance(
+                f"a failed handler has used {', '.join(sorted(derived))}, which a start hook may have derived from the "
+                "state",
+                "derive such values in restore, or use a start hook that does not read the state",
+            )
         kept = self._kept_attributes()
         if kept is None or self._has_unnoticed_change:
             raise NeedsNewInstance(
@@ -244,18 +250,11 @@ class LiveState:
                 "Both changes are lost, because a rollback cannot separate them",
                 "let the background task send a request to its agent, and change the state in the handler",
             )
-        replace = partial(
-            self._replacement.replace,
-            target,
-            kept,
-            has_changed=current != target,
-            ignored=self._message,
-            has_tasks=partial(_has_tasks, failed_call),
-        )
-        copy = replace()
+        failure = Failure(current != target, unrestored, self._message, partial(_has_tasks, failed_call))
+        copy = self.replacement.replace(target, kept, failure)
         state = self.snapshot()
         if state != target and not kept and self.attributes.include(self._own):
-            copy = replace()
+            copy = self.replacement.replace(target, kept, failure)
             state = self.snapshot()
         if copy.is_shared and not kept and len(state) != len(target):
             raise NeedsNewInstance(
@@ -264,12 +263,12 @@ class LiveState:
             )
         return state
 
-    def _learn_names(self, current: bytes | None) -> None:
-        """An attribute that `restore` derives may be unused in the earlier state. Raises `NeedsNewInstance`."""
+    def _unrestored(self, current: bytes | None) -> Collection[str]:
+        """See `Replacement.find_unrestored`. Raises `NeedsNewInstance`."""
+        assert self.replacement is not None
         with suppress(Exception):
             if current is not None:
-                self.attributes.build(current)
-                return
+                return self.replacement.find_unrestored(current)
         raise NeedsNewInstance(
             "a failed handler has left a state that cannot be saved and restored, so its attributes are not known",
             "correct the handler that has failed",

@@ -2,7 +2,7 @@
 
 The new objects are not the old ones, so a replacement is exact only in two cases: no other code refers to an old
 object, or that object is the value of an attribute and can be refilled. And `restore` does not repeat what the start
-hooks have done within the objects. Otherwise the agent needs a new instance.
+hooks have derived from the state. Otherwise the agent needs a new instance.
 """
 
 from __future__ import annotations
@@ -12,18 +12,36 @@ import traceback
 from collections import deque
 from collections.abc import Callable, Collection
 from contextlib import suppress
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 from google.protobuf.message import Message
 
-from ._object_graph import ObjectGraph
-from ._state_attributes import StateAttributes, StateCopy
+from ._nested_settings import is_at, plain_values, put
+from ._object_graph import ObjectGraph, has_only_attributes
+from ._state_attributes import StateAttributes
+from ._state_copy import StateCopy
 
 _CONTAINERS = (list, deque, dict, set, bytearray, Message)
 
 
 class NeedsNewInstance(Exception):
     """The arguments are the cause and the remedy."""
+
+
+class Failure(NamedTuple):
+    """What a failed handler has left.
+
+    Attributes:
+        has_changed: Whether the present snapshot differs from the earlier one.
+        unrestored: The result of `Replacement.find_unrestored`.
+        message: The handler's message, which it may have put into the state while its worker still refers to it.
+        has_tasks: Returns whether a task of the handler is still running.
+    """
+
+    has_changed: bool
+    unrestored: Collection[str]
+    message: object
+    has_tasks: Callable[[], bool]
 
 
 class Replacement:
@@ -36,34 +54,56 @@ class Replacement:
     def __init__(self, attributes: StateAttributes, start: bytes) -> None:
         self._attributes = attributes
         self._after_hooks = {name: self._fingerprint(name) for name in attributes.used_by_hooks()}
-        self._start = start if self._after_hooks else None
+        self._settings = dict(plain_values(self._live_values()))
+        self._start = start if self._after_hooks or self._settings else None
         self._added_by_hooks: dict[str, int] = {}  # differences of fingerprints
 
-    def replace(
-        self,
-        target: bytes,
-        kept: Collection[str],
-        *,
-        has_changed: bool,
-        ignored: object,
-        has_tasks: Callable[[], bool],
-    ) -> StateCopy:
-        """Give the agent the state `target`. Raises `NeedsNewInstance`, and the errors of `restore`.
+    def build(self, state: bytes, before_sharing: Callable[[], None] = lambda: None) -> StateCopy:
+        """Like `StateAttributes.build`, but the objects get the settings that they had at the start."""
+        if self._start is not None:
+            self._compare_with_start(self._attributes.build(self._start, before_sharing))
+        copy = self._attributes.build(state, before_sharing)
+        self._put_settings(copy)
+        return copy
 
-        Args:
-            kept: Attributes that keep their values.
-            has_changed: Whether the present snapshot differs from `target`.
-            ignored: An object that agentbus itself refers to.
-            has_tasks: Returns whether a task of the failed handler is still running.
+    def _compare_with_start(self, copy: StateCopy) -> None:
+        """Find what `restore` does not reproduce. Many agents never need this."""
+        self._start = None
+        values = copy.values_of(self._attributes.names)
+        self._settings = {path: value for path, value in self._settings.items() if not is_at(values, path, value)}
+        self._put_settings(copy)
+        for name in self._after_hooks.keys() & values:
+            self._added_by_hooks[name] = self._after_hooks[name] - ObjectGraph([values[name]]).fingerprint
+
+    def _put_settings(self, copy: StateCopy) -> None:
+        live = self._live_values()
+        values = copy.values_of(self._attributes.names.intersection(path[0] for path in self._settings))
+        for path, value in self._settings.items():
+            if path[0] in values and is_at(live, path, value):
+                put(values, path, value)
+
+    def find_unrestored(self, current: bytes) -> set[str]:
+        """Return the attributes in which a hook has begun something that `restore` does not reproduce.
+
+        This also learns the attributes that `restore` does not use for a smaller state. Raises its errors.
         """
-        self._compare_with_start()
-        copy = self._attributes.build(target)
+        copy = self.build(current)
+        live = self._live_values()
+        names = self._attributes.names
+        values = copy.values_of(names.intersection(self._after_hooks))
+        changed = {path[0] for path, value in self._settings.items() if not is_at(live, path, value)}
+        changed.update(name for name in values if self._fingerprint(name) != ObjectGraph([values[name]]).fingerprint)
+        return changed.intersection(self._after_hooks, names)
+
+    def replace(self, target: bytes, kept: Collection[str], failure: Failure) -> StateCopy:
+        """Give the agent the state `target`, except in `kept`. Raises `NeedsNewInstance`, and as `build` does."""
+        copy = self.build(target)
         names = self._attributes.names.difference(kept)
         values = copy.values_of(names)
         try:
-            refilled = self._check(names, values, ignored, has_tasks)
+            refilled = self._check(names, values, failure)
         except NeedsNewInstance:
-            if has_changed or has_tasks() or any(self._differs(name, value) for name, value in values.items()):
+            if failure.has_changed or failure.has_tasks() or any(self._differs(*each) for each in values.items()):
                 raise
             return copy
         agent = self._attributes.agent
@@ -78,27 +118,21 @@ class Replacement:
         copy.release_instance()
         return copy
 
-    def _check(
-        self,
-        names: Collection[str],
-        values: dict[str, object],
-        ignored: object,
-        has_tasks: Callable[[], bool],
-    ) -> set[str]:
+    def _check(self, names: Collection[str], values: dict[str, object], failure: Failure) -> set[str]:
         """Return the attributes whose objects must be refilled. Raises `NeedsNewInstance`."""
-        if changed := self._added_by_hooks.keys() & names:
+        if failure.unrestored:
             raise NeedsNewInstance(
-                f"a rollback would erase what a start hook has set within {', '.join(sorted(changed))}",
-                "keep connections and settings in attributes that snapshot and restore do not use",
+                f"restore does not reproduce what a start hook has set within {', '.join(sorted(failure.unrestored))}",
+                "derive values from the state in restore, and keep connections in attributes that restore does not use",
             )
         _release_locals(sys.exception())
         new = ObjectGraph(values.values())
         roots = {name: id(self._live(name)) for name in names}
         old = ObjectGraph(map(self._live, names), new.objects)
-        held = old.referred_from_outside() - {id(ignored)}
+        held = old.referred_from_outside() - {id(failure.message)}
         refilled = {name for name in values if roots[name] in held and self._can_refill(name, values[name], old, new)}
-        if held and (held.difference(roots[name] for name in refilled) or has_tasks()):
-            kinds = sorted({type(old.objects[key]).__name__ for key in held})
+        if held.difference(roots[name] for name in refilled) or (held and failure.has_tasks()) or old.has_lent_fields():
+            kinds = sorted({type(old.objects[key]).__name__ for key in held}) or ["a field of a message"]
             raise NeedsNewInstance(
                 f"other code refers to objects of the state ({', '.join(kinds)}), which a rollback would replace",
                 "reach the state through self each time, and let a handler wait for the tasks that it starts",
@@ -110,17 +144,7 @@ class Replacement:
         if type(live) is not type(value):
             return False
         is_only_reference = old.references[id(live)] == new.references[id(value)] == 1
-        return _has_only_attributes(live) or (isinstance(live, _CONTAINERS) and is_only_reference)
-
-    def _compare_with_start(self) -> None:
-        """Find what the hooks have changed beyond the snapshot. Most agents never need this call of `restore`."""
-        if self._start is not None:
-            values = self._attributes.build(self._start).values_of(self._after_hooks)
-            for name, value in values.items():
-                difference = self._after_hooks[name] - ObjectGraph([value]).fingerprint
-                if difference and value is not self._live(name):
-                    self._added_by_hooks[name] = difference
-            self._start = None
+        return has_only_attributes(live) or (isinstance(live, _CONTAINERS) and is_only_reference)
 
     def _differs(self, name: str, value: object) -> bool:
         return self._fingerprint(name) - ObjectGraph([value]).fingerprint != self._added_by_hooks.get(name, 0)
@@ -131,16 +155,12 @@ class Replacement:
     def _live(self, name: str) -> object:
         return self._attributes.live_value(name)
 
-
-def _has_only_attributes(value: object) -> bool:
-    """Return whether two objects of this class become one if they share their `__dict__`."""
-    bases = type(value).__mro__[:-1]
-    is_python = type(value).__new__ is object.__new__ and not any(vars(base).get("__slots__") for base in bases)
-    return is_python and hasattr(value, "__dict__")
+    def _live_values(self) -> dict[str, object]:
+        return {name: self._live(name) for name in self._attributes.watched}
 
 
 def _refill(old: Any, new: Any) -> None:
-    if _has_only_attributes(old):
+    if has_only_attributes(old):
         object.__setattr__(old, "__dict__", vars(new))
     elif isinstance(new, Message):
         old.CopyFrom(new)

@@ -15,20 +15,20 @@ from __future__ import annotations
 import pickle
 import sys
 import weakref
+from collections import deque
 from collections.abc import Callable, Collection
 from contextlib import suppress
-from contextvars import ContextVar
 from copy import deepcopy
+from functools import cached_property
 from types import MemberDescriptorType
-from typing import Any, Protocol
+from typing import Any, Protocol, cast
 
 from ..._support._variable_block import VariableBlock
 from ...agents._agent import new_instance
 from ...storage.checkpoints._checkpointed_agent import OBSERVERS, CheckpointedAgent, serialize_snapshot
 from ._object_graph import IMMUTABLE, ObjectGraph, is_data, is_infrastructure
+from ._state_copy import ABSENT, ACCESSOR, StateCopy, set_live
 
-ACCESSOR: ContextVar[object] = ContextVar("accessor", default=None)
-"""For whom the current code uses an agent's attributes: a `HandlerCall`, a `Redirected`, or None."""
 UNOBSERVED_SNAPSHOTS = 63
 _get = object.__getattribute__
 
@@ -59,13 +59,14 @@ class StateAttributes:
 
     Attributes:
         names: The attributes of the state, as far as they are known.
+        watched: `names`, and the other attributes whose use matters for a rollback.
     """
 
     def __init__(self, agent: CheckpointedAgent, accessed: Callable[[str], None]) -> None:
         self.agent = agent
         self._accessed = accessed
         self.names: set[str] = set()
-        self._watched: set[str] = set()  # `names`, and the attributes that may turn out to belong to them
+        self.watched: set[str] = set()
         self._in_snapshot: set[str] = set()
         self._set_by_snapshot: set[str] = set()  # caches
         self._read_by_restore: set[str] = set()
@@ -74,6 +75,7 @@ class StateAttributes:
         self._constructed = {name: value for name, value in vars(agent).items() if type(value) in IMMUTABLE}
         self._first_names = set(vars(agent))
         self._used_by_hooks: set[str] = set()
+        self._from_hooks: set[str] = set()
         self._set_by_restore: set[str] = set()
         self._set_by_hooks: set[str] | None = set()  # None once the agent runs
         self._set_by_lifespans: set[str] = set()  # those that were set before the first `restore`
@@ -108,11 +110,16 @@ class StateAttributes:
         accessor = ACCESSOR.get()
         if type(accessor) is Redirected and self._redirects(accessor, name):
             assert accessor.target is not None
-            return accessor.target.read(name)
+            try:
+                return accessor.target.read(name)
+            except AttributeError:
+                if not isinstance(member := getattr(type(self.agent), name, None), cached_property):
+                    raise
+            return cast("cached_property[object]", member).func(self.agent)
         value = _get(self.agent, name)
         if self._set_by_hooks is not None:
             self._used_by_hooks.add(name)
-        if name in self._watched and type(value) not in IMMUTABLE:
+        if name in self.watched and type(value) not in IMMUTABLE:
             self._accessed(name)
         return value
 
@@ -123,11 +130,22 @@ class StateAttributes:
             assert accessor.target is not None
             accessor.target.write(name, value)
             return
-        if name in self._watched:
+        if name in self.watched:
             self._accessed(name)
         if self._set_by_hooks is not None:
             self._set_by_hooks.add(name)
         object.__setattr__(self.agent, name, value)
+
+    def delete(self, name: str) -> None:
+        """Delete an attribute of the agent."""
+        accessor = ACCESSOR.get()
+        if type(accessor) is Redirected and self._redirects(accessor, name):
+            assert accessor.target is not None
+            accessor.target.write(name, ABSENT)
+            return
+        if name in self.watched:
+            self._accessed(name)
+        object.__delattr__(self.agent, name)
 
     def _redirects(self, accessor: Redirected, name: str) -> bool:
         """Methods and properties run as usual. Only the data that they use is redirected."""
@@ -141,7 +159,7 @@ class StateAttributes:
         if name.startswith("__"):
             return name == "__dict__"
         member: object = next((vars(base)[name] for base in type(self.agent).__mro__ if name in vars(base)), None)
-        return not hasattr(member, "__get__") or isinstance(member, MemberDescriptorType)
+        return not hasattr(member, "__get__") or isinstance(member, MemberDescriptorType | cached_property)
 
     def run(self, target: Redirection, function: Callable[[], Any]) -> Any:
         """Call a function whose accesses go to `target`."""
@@ -183,8 +201,11 @@ class StateAttributes:
         """Give the new instance its stored state, if there is one. The lifespans have started."""
         self._set_by_lifespans = self._set_by_hooks or set()
         self._set_by_hooks = self._set_by_start
+        before = dict(_get(self.agent, "__dict__"))
         with suppress(Exception):  # It may need an attribute that only `restore` or a start hook sets.
             self.snapshot()
+        _get(self.agent, "__dict__").clear()  # The snapshot may have cached the empty state.
+        _get(self.agent, "__dict__").update(before)
         if state is not None:
             self.run(_Recording(self, self._read_by_restore, self._set_by_restore), lambda: self.agent.restore(state))
             self._update_names()
@@ -192,6 +213,10 @@ class StateAttributes:
     def hooks_ended(self) -> None:
         """Note that the start hooks have run."""
         self._set_by_hooks = None
+        if not self._used_by_hooks.isdisjoint(self.watched):
+            used = (self._used_by_hooks | self._set_by_start) & _get(self.agent, "__dict__").keys()
+            self._from_hooks = {name for name in used if isinstance(self.live_value(name), list | set | dict | deque)}
+            self._from_hooks |= {name for name in self._set_by_start if type(self.live_value(name)) in IMMUTABLE}
         self._update_names()
 
     def include(self, names: Collection[str]) -> bool:
@@ -203,12 +228,20 @@ class StateAttributes:
 
     def used_by_hooks(self) -> set[str]:
         """Return the attributes whose objects a hook may have changed, if they may belong to the state."""
-        used = (self._used_by_hooks | self._set_by_start) & self._watched
+        used = (self._used_by_hooks | self._set_by_start) & self.watched
         return {name for name in used if type(self.live_value(name)) not in IMMUTABLE}
+
+    def derived_by_hooks(self) -> set[str]:
+        """Return the other attributes with plain data that the hooks have used, if the hooks have read the state."""
+        return self._from_hooks - self.names if not self._used_by_hooks.isdisjoint(self.names) else set()
+
+    def is_stored(self, name: str) -> bool:
+        """Return whether `snapshot` uses an attribute."""
+        return not self._in_snapshot.isdisjoint((name, "__dict__"))
 
     def has_aliases(self) -> bool:
         """Return whether something other than the agent refers to the value of an attribute that may be stored."""
-        values = {name: self.live_value(name) for name in self._watched}
+        values = {name: self.live_value(name) for name in self.watched}
         probe = {"": object()}
         alone = sys.getrefcount(probe[""]) + 1
         return any(sys.getrefcount(values[name]) > alone for name in values if is_data(type(values[name])))
@@ -225,9 +258,10 @@ class StateAttributes:
         """What a start hook has set is a setting or a resource, unless both methods treat it as a part of the state."""
         caches = self._in_snapshot & self._set_by_snapshot
         used = self._read_by_restore | self._set_by_restore | self._linked | caches
-        self._watched = (used | self._in_snapshot) - {"__dict__"}
+        self.watched = (used | self._in_snapshot | self._from_hooks) - {"__dict__"}
         in_both = self._in_snapshot & self._read_by_restore
-        self.names = ((used - self._set_by_start) | self._set_by_restore | in_both) - {"__dict__"}
+        settings = (self._constructed.keys() - self._set_by_restore - caches - self._linked) | {"__dict__"}
+        self.names = ((used - self._set_by_start) | self._set_by_restore | in_both) - settings
 
     # -- other states ----------------------------------------------------------------------------------------------
 
@@ -235,7 +269,10 @@ class StateAttributes:
         """Return the attributes for a snapshot. Raises the errors of `restore` and of the constructor."""
         copy = StateCopy(self, before_sharing)
         self.run(copy, lambda: self.agent.restore(state))
-        self._set_by_restore |= copy.assigned()
+        is_new = not copy.written <= self._set_by_restore
+        self._set_by_restore |= copy.written
+        if is_new and not copy.written.isdisjoint(copy.settings):  # `restore` adds to what looked like a setting.
+            return self.build(state, before_sharing)
         self._read_by_restore |= copy.values.keys()
         if not copy.taken <= self._checked_for_links:
             self._checked_for_links |= copy.taken
@@ -262,11 +299,15 @@ class StateAttributes:
         weakref.finalize(instance, _forget_instance, weakref.ref(self), id(instance))
         return instance
 
+    def is_setting(self, name: str) -> bool:
+        """Return whether an attribute is a number or a string that `restore` does not set."""
+        return name in self._constructed and name not in self.names and name not in self._set_by_restore
+
     def initial_value(self, name: str, constructed: Callable[[str], object]) -> object:
         """Return what `restore` finds in an attribute at a start. It is the live object if there can be no other."""
         if name in self._prepared:
             return deepcopy(self._prepared[name])
-        if name in self._set_by_lifespans:
+        if name in self._set_by_lifespans or self.is_setting(name):
             return _get(self.agent, name)
         if name in self._constructed:
             return self._constructed[name]
@@ -300,80 +341,4 @@ class _Recording:
 
     def write(self, name: str, value: object) -> None:
         self._written.add(name)
-        object.__setattr__(self._attributes.agent, name, value)
-
-
-class StateCopy:
-    """The attributes of one state, apart from the agent's own.
-
-    Args:
-        before_sharing: Called before the copy first uses a mutable object that the agent has too.
-
-    Attributes:
-        instance: The new instance that has supplied initial values, if any were needed.
-        taken: The attributes with mutable values from that instance.
-        is_shared: Whether the copy has used such an object, which `restore` may therefore have changed in place.
-    """
-
-    def __init__(self, attributes: StateAttributes, before_sharing: Callable[[], None]) -> None:
-        self._attributes = attributes
-        self._before_sharing = before_sharing
-        self.values: dict[str, Any] = {}
-        self._written: set[str] = set()
-        self._dictionary: tuple[dict[str, Any], dict[str, Any]] | None = None  # `vars(agent)`, and its first content
-        self.instance: object | None = None
-        self.taken: set[str] = set()
-        self.is_shared = False
-
-    def read(self, name: str) -> Any:
-        if name == "__dict__":
-            return self._vars()
-        if name not in self.values:
-            with VariableBlock(ACCESSOR, None):
-                value = self._attributes.initial_value(name, self._constructed)
-                if not self.is_shared and type(value) not in IMMUTABLE and value is self._attributes.live_value(name):
-                    self.is_shared = True
-                    self._before_sharing()
-            self.values[name] = value
-        return self.values[name]
-
-    def write(self, name: str, value: object) -> None:
-        self._written.add(name)
-        self.values[name] = value
-
-    def values_of(self, names: Collection[str]) -> dict[str, object]:
-        """Return those of the attributes that exist in this state."""
-        values: dict[str, object] = {}
-        for name in names:
-            with suppress(AttributeError):
-                values[name] = self.read(name)
-        return values
-
-    def release_instance(self) -> None:
-        """Drop the new instance's own references to the values, which now belong to the agent."""
-        if self.instance is not None:
-            object.__setattr__(self.instance, "__dict__", _get(self._attributes.agent, "__dict__"))
-
-    def assigned(self) -> set[str]:
-        """Return the attributes that `restore` has set, even through ``vars(self)``."""
-        if self._dictionary is not None:
-            now, before = self._dictionary
-            for name, value in now.items():
-                if not name.startswith("__") and (name not in before or before[name] is not value):
-                    self.write(name, value)
-            self._dictionary = None
-        return self._written
-
-    def _vars(self) -> dict[str, Any]:
-        if self._dictionary is None:
-            content = {**_get(self._attributes.agent, "__dict__"), **self.values}
-            self._dictionary = content, dict(content)
-        return self._dictionary[0]
-
-    def _constructed(self, name: str) -> object:
-        if self.instance is None:
-            self.instance = self._attributes.new_instance()
-        value: object = _get(self.instance, name)
-        if is_data(type(value)):
-            self.taken.add(name)
-        return value
+        set_live(self._attributes.agent, name, value)

@@ -29,6 +29,8 @@ class AttributeObserver(Protocol):
 
     def write(self, name: str, value: object) -> None: ...
 
+    def delete(self, name: str) -> None: ...
+
 
 OBSERVERS: dict[int, AttributeObserver] = {}
 """The observer of each hosted agent, by the agent's `id`. A snapshot may contain all attributes of the agent itself."""
@@ -112,6 +114,12 @@ class CheckpointedAgent(Agent):
                 super().__setattr__(name, value)
             else:
                 observer.write(name, value)
+
+        def __delattr__(self, name):
+            if (observer := OBSERVERS.get(id(self))) is None:
+                super().__delattr__(name)
+            else:
+                observer.delete(name)
 
     def snapshot(self) -> bytes | Message:
         """See `Checkpointed.snapshot`."""
