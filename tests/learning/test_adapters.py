@@ -105,11 +105,20 @@ def test_one_learner_alone_learns_as_the_model_does(model, kind):
 )
 def test_logistic_regression_alone_reaches_the_optimum_of_scikit_learn(kind, labels, settings):
     x, y = places(20, [0, *labels])
-    model = LogisticRegression(tol=1e-7, C=0.1, **settings)
+    model = LogisticRegression(tol=1e-7, alpha=10.0, **settings)
     learner = SklearnLearner(model, kind(x), y, classes=LABELS[labels])
     _, weights = federated([learner], get_weights(prepared(model, 2, LABELS[labels])), 3, epochs=4, mu=0.0)
     for found, optimum in zip(weights, get_weights(model.fit(x, y)), strict=True):
         assert found == pytest.approx(optimum, abs=0.005)
+
+
+def test_logistic_regression_takes_its_penalty_from_alpha_or_its_inverse():
+    def trained(**settings):
+        learner = SklearnLearner(LogisticRegression(**settings), *places(20, [0, 1]), classes=LABELS[:2])
+        return learner.fit(get_weights(learner.model), Plan({})).weights[0]
+
+    assert trained(C=0.1) == pytest.approx(trained(alpha=10.0))
+    assert np.linalg.norm(trained(alpha=10.0)) < np.linalg.norm(trained()) < np.linalg.norm(trained(alpha=0.0))
 
 
 def test_learner_takes_a_fitted_model_and_data_of_another_type():
@@ -137,7 +146,7 @@ def test_learner_stops_when_its_result_is_not_wanted():
     ("wrong", "said"),
     [
         (lambda: prepared(GaussianNB(), 2, [0, 1]), r"GaussianNB can't be averaged: use one of SGDClassifier, .*MLPC"),
-        (lambda: prepared(LogisticRegressionCV(), 2, [0, 1]), "Use LogisticRegression with a fixed C"),
+        (lambda: prepared(LogisticRegressionCV(), 2, [0, 1]), "Use LogisticRegression with a fixed alpha"),
         (lambda: prepared(LogisticRegression(), 2), r"name all labels.*classes="),
         (lambda: prepared(SGDClassifier(average=True), 2, [0, 1]), "Leave out average="),
         (lambda: get_weights(SGDClassifier()), r"no weights yet: use prepared"),

@@ -85,9 +85,15 @@ def _importance(model: Any, labels: Array) -> Array:
 
 
 def _penalties(model: Any) -> tuple[float, float]:
-    """Return the strengths of the L1 and L2 penalties. Older versions of scikit-learn select them by `penalty`."""
+    """Return the strengths of the L1 and L2 penalties.
+
+    scikit-learn 1.10 has replaced `C` with its inverse, `alpha`, and leaves a string in an unused `C`. Older versions
+    select the penalties by `penalty`.
+    """
     penalty = getattr(model, "penalty", "elasticnet")
     if penalty is None:
         return 0.0, 0.0
     ratio = {"l1": 1.0, "l2": 0.0}.get(penalty, model.l1_ratio or 0.0)
-    return ratio / model.C, (1.0 - ratio) / model.C
+    inverse = getattr(model, "C", "")
+    strength = model.alpha if isinstance(inverse, str) else 1.0 / inverse
+    return ratio * strength, (1.0 - ratio) * strength

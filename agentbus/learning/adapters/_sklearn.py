@@ -33,7 +33,7 @@ class SklearnLearner(Learner):
     An epoch is one call of `partial_fit`. For a `LogisticRegression`, whatever its `solver`, it is 20 iterations of
     L-BFGS, up to `max_iter` per round. A proximal term of strength ``plan["mu"]`` (default 0.1) keeps its result close
     to the received weights, so that a learner does not forget the classes that it lacks. Each learner applies the
-    model's `C`, penalty, `class_weight` and `fit_intercept` to its own data.
+    model's `alpha` or `C`, `l1_ratio`, `class_weight` and `fit_intercept` to its own data.
 
     A classifier reports ``accuracy``, and a regressor its mean squared error as ``loss``. State other than the weights
     stays with the learner. Scale the features in the same way at all learners.
@@ -180,7 +180,7 @@ def _check(model: Any) -> None:
         raise ConfigurationError(f"the weights of {name} can't be averaged: use one of {', '.join(WORKS)}")
     if hasattr(model, "Cs"):
         raise ConfigurationError(
-            f"{name} would choose another C at each learner. Use LogisticRegression with a fixed C."
+            f"{name} would choose another penalty at each learner. Use LogisticRegression with a fixed alpha."
         )
     if getattr(model, "average", False):
         raise ConfigurationError(f"{name}(average=...) trains weights that it does not expose. Leave out average=.")
