@@ -124,11 +124,13 @@ def _parse(kind: type[Message], body: bytes) -> Message:
     """Protobuf's parser alone would guess: it reads ``true`` as 1.0, and skips characters that are not base64."""
     try:
         data = json.loads(body or b"{}")
-        message = json_format.ParseDict(data, kind(), descriptor_pool=kind.DESCRIPTOR.file.pool)  # pyright: ignore[reportArgumentType]
-        wrong = next(_validator(kind).iter_errors(data), None)
-        if wrong is None and message.IsInitialized():
-            return message
-        problem = f"{wrong.json_path}: {wrong.message}" if wrong else "a required field is missing"
+        if wrong := next(_validator(kind).iter_errors(data), None):
+            problem = f"{wrong.json_path}: {wrong.message}"
+        else:
+            message = json_format.ParseDict(data, kind(), descriptor_pool=kind.DESCRIPTOR.file.pool)  # pyright: ignore[reportArgumentType]
+            if message.IsInitialized():
+                return message
+            problem = "a required field is missing"
     except (json_format.Error, ValueError, TypeError, OverflowError, RecursionError) as error:
         problem = " ".join(str(error).split())
     raise SchemaMismatch(f"the body is not a {kind.DESCRIPTOR.full_name} in JSON ({problem[:500]}). See /openapi.json")
