@@ -59,7 +59,7 @@ def test_an_empty_folder_will_do_and_json_is_spoken(here: Path, capsys: pytest.C
         ("full/mine", "full/mine is a file: name a new folder"),
         ("full/mine/deeper", "can't write full/mine/deeper: "),
         ("x" * 300, "File name too long"),
-        ("a\0b", "null byte"),
+        ("a\0b", "embedded null character"),
     ],
 )
 def test_what_is_there_stays_as_it_is(name: str, says: str, here: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -1,7 +1,6 @@
 """A model's equal call after an unknown outcome has the key and the request ids of the first call."""
 
 import asyncio
-from urllib.error import HTTPError
 
 import pytest
 
@@ -9,6 +8,7 @@ from agentbus import Agent, AgentBusError, Context, Refused, rpc
 from agentbus.conversations import Ask, Model, Part, tool
 from agentbus.testing import Simulation
 from tests.storage.turns.banking import Bank, Wallets, credit
+from tests.support.failure_kinds import http_error
 
 
 class Cashier(Agent):
@@ -120,7 +120,7 @@ FORMS = ["local", "remote", "live", "live remote"]
 
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.parametrize(
-    ("error", "paid"), [(TimeoutError, "a"), (KeyError, "a"), (Refused, "aa"), (HTTPError("", 402, "", {}, None), "aa")]
+    ("error", "paid"), [(TimeoutError, "a"), (KeyError, "a"), (Refused, "aa"), (http_error(402), "aa")]
 )
 def test_only_a_refusal_or_a_4xx_status_makes_the_next_call_new_work(form, error, paid):
     bank = Bank(a=[error])
@@ -130,7 +130,7 @@ def test_only_a_refusal_or_a_4xx_status_makes_the_next_call_new_work(form, error
 
 @pytest.mark.parametrize("form", ["local", "remote"])
 def test_conflict_in_a_retry_leaves_the_outcome_unknown(form):
-    bank = Bank(a=[TimeoutError, HTTPError("", 409, "", {}, None)])
+    bank = Bank(a=[TimeoutError, http_error(409)])
     refund(bank, "aaa", form=form)
     assert bank.paid == ["a"]
 

@@ -6,7 +6,6 @@ import sys
 import traceback
 from dataclasses import dataclass
 from datetime import date
-from urllib.error import HTTPError
 
 import pytest
 
@@ -18,6 +17,7 @@ from agentbus.storage.turns import TurnNotFound
 from agentbus.storage.turns._codec import decode_outcome, encode_outcome
 from agentbus.storage.turns._error_classes import restore_error
 from agentbus.storage.turns._step_outcomes import decode_typed, encode_typed
+from tests.support.failure_kinds import http_error
 
 from .banking import Bank, run
 
@@ -76,7 +76,7 @@ def raised(request):
         (FileNotFoundError(2, "missing", "a.txt"), ["errno", "filename"]),
         (json.JSONDecodeError("bad", "{", 1), ["pos"]),
         (UnicodeDecodeError("utf-8", b"\xff", 0, 1, "bad"), ["object", "end"]),
-        (HTTPError("url", 503, "busy", {"Retry-After": "7"}, None), ["code"]),
+        (http_error(503, "7"), ["code"]),
         (errors.ModelUnavailable("overloaded"), []),
         (errors.ConfigurationError("wrong"), []),
         (TurnNotFound("gone"), []),

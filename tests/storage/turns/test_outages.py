@@ -2,7 +2,6 @@
 
 import asyncio
 from contextlib import suppress
-from urllib.error import HTTPError
 
 import pytest
 
@@ -10,6 +9,7 @@ from agentbus import Agent, AgentBusError, DeadlineExceeded, HandlerFailed, Node
 from agentbus.errors import ConfigurationError
 from agentbus.storage.turns import _outage_waits, step_in_pieces
 from agentbus.testing import Cluster, Simulation
+from tests.support.failure_kinds import http_error
 
 from .banking import Bank, Credit, Payout, Teller, Wallets, by_job, by_request, by_step, credit, run
 
@@ -51,16 +51,12 @@ async def pay_both(ctx, pay):
     await by_step(ctx, pay, "b")
 
 
-def http(status):
-    return HTTPError("", status, "", {}, None)
-
-
 @pytest.mark.parametrize(
     ("errors", "calls"),
     [
         ([TimeoutError] * 6, 7),
-        ([http(500), http(409)], 3),
-        ([http(409)], 1),
+        ([http_error(500), http_error(409)], 3),
+        ([http_error(409)], 1),
         ([TimeoutError, KeyError], 2),
         ([Refused("closed")], 1),
     ],
@@ -90,7 +86,13 @@ def wrapped_timeout():
 
 @pytest.mark.parametrize(
     ("error", "attempts"),
-    [(TimeoutError(), 5), (http(502), 5), (wrapped_timeout(), 5), (ConnectionRefusedError(), 8), (http(503), 8)],
+    [
+        (TimeoutError(), 5),
+        (http_error(502), 5),
+        (wrapped_timeout(), 5),
+        (ConnectionRefusedError(), 8),
+        (http_error(503), 8),
+    ],
 )
 def test_step_without_a_key_gets_five_attempts_if_each_may_have_had_an_effect(error, attempts):
     mails = []
@@ -239,7 +241,7 @@ def test_timeout_around_a_waiting_step_expires():
                 await ctx.step("a", pay, ctx, "a")
         return await by_step(ctx, pay, "b")
 
-    bank = Bank(takes_s=0, a=[HTTPError("", 429, "", {"Retry-After": "70"}, None)] * 9)
+    bank = Bank(takes_s=0, a=[http_error(429, "70")] * 9)
     assert (run(work, bank), bank.calls) == (("b", []), ["a", "a", "b"])
 
 
@@ -260,7 +262,7 @@ def test_timeout_of_a_waiting_caller_names_the_step_and_its_error(retry_after, s
             with pytest.raises(DeadlineExceeded, match=r"step 'b' waits out an outage, after HTTPError: .* 503"):
                 await web.request(Payout(), Payout, to="office", id="may", timeout_s=10)
 
-    bank = Bank(takes_s=0, b=[HTTPError("", 503, "", {"Retry-After": retry_after}, None)] * 99)
+    bank = Bank(takes_s=0, b=[http_error(503, retry_after)] * 99)
     Simulation(seed=1, signed=signed).run(scenario)
 
 
@@ -297,7 +299,7 @@ def test_streaming_step_restarts_after_an_outage(again, expected, concurrency):
         async with node.stream(Payout(), Payout, to="office") as parts:
             return [part.text async for part in parts]
 
-    bank = Bank(b=[HTTPError("", 503, "", {"Retry-After": "5"}, None)])
+    bank = Bank(b=[http_error(503, "5")])
     assert Simulation(seed=1).run(scenario) == expected
 
 

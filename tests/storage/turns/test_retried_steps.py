@@ -3,11 +3,11 @@
 import asyncio
 from contextlib import suppress
 from functools import partial
-from urllib.error import HTTPError
 
 import pytest
 
 from agentbus import AgentBusError, Refused
+from tests.support.failure_kinds import http_error
 
 from .banking import Bank, Payout, at_once, by_job, by_request, credit, has_stopped, run
 
@@ -26,7 +26,7 @@ async def pay_twice(ctx, pay):
 
 @pytest.mark.parametrize("crash_at_call", [0, 2, 3, 4])
 def test_retries_share_a_key_and_a_call_after_a_success_has_a_new_key(crash_at_call):
-    bank = Bank(ann=[TimeoutError, HTTPError("", 500, "", {}, None)])
+    bank = Bank(ann=[TimeoutError, http_error(500)])
     run(pay_twice, bank, crash_at_call=crash_at_call)
     assert bank.paid == ["ann", "ann"]
 
@@ -41,10 +41,6 @@ class SoldOut(Exception):
     pass
 
 
-def http(status):
-    return HTTPError("", status, "", {}, None)
-
-
 @pytest.mark.parametrize(
     ("errors", "crash_at_call", "keys"),
     [
@@ -53,10 +49,10 @@ def http(status):
         ([ValueError], 0, 1),
         ([SoldOut], 0, 1),
         ([Refused], 0, 2),
-        ([TimeoutError, http(401)], 0, 1),
-        ([TimeoutError, http(402)], 0, 2),
-        ([http(409)], 0, 2),
-        ([http(409)], 1, 1),
+        ([TimeoutError, http_error(401)], 0, 1),
+        ([TimeoutError, http_error(402)], 0, 2),
+        ([http_error(409)], 0, 2),
+        ([http_error(409)], 1, 1),
     ],
 )
 def test_key_is_kept_until_the_outcome_is_known(errors, crash_at_call, keys):
@@ -67,7 +63,7 @@ def test_key_is_kept_until_the_outcome_is_known(errors, crash_at_call, keys):
 
 @pytest.mark.parametrize("send", [by_request, by_job, at_once])
 def test_unknown_outcome_is_passed_on_to_the_calling_step(send):
-    bank = Bank(ann=[http(500), http(409)])
+    bank = Bank(ann=[http_error(500), http_error(409)])
     assert run(lambda ctx, pay: insist(ctx, send, ctx, pay, "ann"), bank, teller=True) == ("ann", [])
     assert bank.paid == ["ann"]
 

@@ -2,7 +2,6 @@
 
 import asyncio
 from contextlib import suppress
-from urllib.error import HTTPError
 
 import pytest
 
@@ -11,6 +10,7 @@ from agentbus._inspection._turns import TurnFinder
 from agentbus.agents._repetition._model import Resolution
 from agentbus.storage.turns._manual_retry import request_retry
 from agentbus.testing import Simulation
+from tests.support.failure_kinds import http_error
 
 from .banking import Bank, Payout, Wallets, by_request, by_step, credit, has_stopped, office, run
 
@@ -101,7 +101,7 @@ def test_step_stops_before_it_repeats_a_request_whose_receipt_has_expired(monkey
         await pay(ctx, "a")
 
     monkeypatch.setattr(Wallets, "keep_receipts_s", 60)
-    bank = Bank(a=[HTTPError("", 503, "", {"Retry-After": "100"}, None)])
+    bank = Bank(a=[http_error(503, "100")])
     reply, listed = run(lambda ctx, pay: ctx.step("sell", sell, ctx, pay), bank, retries=retries)
     assert (getattr(reply, "error_type", reply), len(bank.calls)) == (outcome, 1 + len(retries))
     assert ["--force" in each for each in listed] == [True] * (1 - len(retries))
