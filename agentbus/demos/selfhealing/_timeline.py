@@ -205,7 +205,7 @@ NOT_DONE = ("(waits", "(refused:", "(failed", "(dry run", "(given up")
 
 
 @dataclass(frozen=True, slots=True)
-class Span:
+class StateSpan:
     """A period that an agent spent in one state, in seconds since the start of the run."""
 
     state: State
@@ -213,9 +213,9 @@ class Span:
     until_s: float
 
 
-def spans(timeline: RunTimeline, node: str, now_s: float) -> list[Span]:
+def spans(timeline: RunTimeline, node: str, now_s: float) -> list[StateSpan]:
     """The states of a node from its first start until `now_s`."""
-    found: list[Span] = []
+    found: list[StateSpan] = []
     state: State | None = None
     since_s = 0.0
     for event in timeline.events:
@@ -223,10 +223,10 @@ def spans(timeline: RunTimeline, node: str, now_s: float) -> list[Span]:
         if turned is None or turned is state:
             continue
         if state is not None:
-            found.append(Span(state, since_s, event.at_s))
+            found.append(StateSpan(state, since_s, event.at_s))
         state, since_s = turned, event.at_s
     if state is not None:
-        found.append(Span(state, since_s, now_s))
+        found.append(StateSpan(state, since_s, now_s))
     return found
 
 

@@ -66,7 +66,7 @@ class RoomMaker(Protocol):
     async def full_error(self, stream: str, state: StreamState) -> StorageFull: ...
 
 
-class _Waiter(NamedTuple):
+class _RoomWaiter(NamedTuple):
     size: int
     events: int
     admitted: asyncio.Future[bool]
@@ -101,7 +101,7 @@ class RoomGate:
         self._expected = 0  # the sequence number that the stream reaches with the events from before that check
         self._moved_s = -inf  # the loop time at which a check last found new events
         self._blocked_s: dict[int, float] = {}  # since when the events with each number of hops have lacked room
-        self._queues: dict[int, deque[_Waiter]] = {}  # by hops. No later event may overtake these.
+        self._queues: dict[int, deque[_RoomWaiter]] = {}  # by hops. No later event may overtake these.
         self._task: asyncio.Task[None] | None = None  # It runs while events wait.
 
     def begin(self, stream: Callable[[], str], maker: RoomMaker) -> None:
@@ -159,7 +159,7 @@ class RoomGate:
         if not self._is_on:
             return timeout_s
         began_s, self.is_used = self._loop.time(), True
-        waiter = _Waiter(size, count, self._loop.create_future())
+        waiter = _RoomWaiter(size, count, self._loop.create_future())
         self._queues.setdefault(hops, deque()).append(waiter)
         if self._task is None or self._task.done():
             self._task = spawn(self._serve(), "streams: wait for room", context=Context())

@@ -38,7 +38,7 @@ def new_location(bus: Bus, type_name: str) -> str:
 
 
 @dataclass(slots=True)
-class Payload:
+class StoredPayload:
     """A stored payload.
 
     Attributes:
@@ -70,7 +70,7 @@ class PayloadIndex:
         self._log = log_spec(realm, StreamLimits()).name
         self._content = content_spec(realm, StreamLimits()).name
         self._letters = self._subjects.durables(RETURNED)
-        self._payloads: dict[str, Payload] = {}  # by the subject of the pieces, without its last token
+        self._payloads: dict[str, StoredPayload] = {}  # by the subject of the pieces, without its last token
         self._heads: dict[str, list[str]] = {}  # those keys, by their own last token
         self._early: dict[str, StoredMessage] = {}  # the events that were found before their payloads
         self._searched: dict[tuple[Sequence[str], int], int] = {}  # how far each search has come
@@ -99,12 +99,12 @@ class PayloadIndex:
         self._searched = {key: at for key, at in self._searched.items() if key in wanted or key[0] == self._letters}
         self._early = {key: each for key, each in self._early.items() if log.time_s - each.time_s < CONTENT_MARGIN_S}
 
-    def _payload_at(self, head: str) -> Payload:
+    def _payload_at(self, head: str) -> StoredPayload:
         location = _LOCATION.fullmatch(head.rpartition(".")[2])
         if location is None:
-            return Payload(f"{head}.*", (f"{self._subjects.realm}.log.>",), 0)
+            return StoredPayload(f"{head}.*", (f"{self._subjects.realm}.log.>",), 0)
         subject = f"{self._subjects.realm}.log.{location[1]}"
-        payload = Payload(f"{head}.*", (subject, f"{subject}.>"), 0 if self._is_copy else int(location[2]))
+        payload = StoredPayload(f"{head}.*", (subject, f"{subject}.>"), 0 if self._is_copy else int(location[2]))
         if (event := self._early.pop(location[0], None)) is not None:
             payload.events[event.sequence] = event
         return payload
@@ -127,7 +127,7 @@ class PayloadIndex:
         for head in self._heads.get(location, ()):
             self._payloads[head].events[event.sequence] = event
 
-    async def _stored_s(self, payload: Payload) -> float:
+    async def _stored_s(self, payload: StoredPayload) -> float:
         if not payload.stored_s:
             piece = await self._transport.after(self._content, payload.pattern, 0)
             payload.stored_s = piece.time_s if piece else inf
@@ -160,12 +160,12 @@ class PayloadIndex:
                     shares[reader] = shares.get(reader, 0.0) + share
         return shares
 
-    async def unused(self, now_s: float) -> list[Payload]:
+    async def unused(self, now_s: float) -> list[StoredPayload]:
         """Return the payloads of the last `update` whose events are gone, and forget them."""
         layout = await layout_of(self._transport, self._log) if self._is_copy else None
         has_all = not self._is_copy or bool(layout and all(s.active and not s.lag for s in layout.sources.values()))
 
-        async def is_unused(payload: Payload) -> bool:
+        async def is_unused(payload: StoredPayload) -> bool:
             if payload.events:
                 return not any([await self._is_in_log(event) for event in payload.events.values()])
             if not has_all or now_s - await self._stored_s(payload) < CONTENT_MARGIN_S:

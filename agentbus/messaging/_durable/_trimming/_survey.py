@@ -28,7 +28,7 @@ RECORD_BYTES = 80
 """An estimate of the bytes that the broker stores in addition to a message's subject and body."""
 
 
-class _Page(NamedTuple):
+class _StoredPage(NamedTuple):
     stored: StoredMessage
     consumer: str
     content: FinishedPage
@@ -56,7 +56,7 @@ class LogSurvey:
         self._removed = removed
         self._log = log_spec(realm, StreamLimits()).name
         self._seen = seen_spec(realm, REPLICAS).name
-        self._pages: list[_Page] = []
+        self._pages: list[_StoredPage] = []
         self._consumers: Mapping[str, DetailedPosition] = {}
         self.in_outbox: list[Hold] = []
 
@@ -112,14 +112,14 @@ class LogSurvey:
 
     # -- the pages of finished events ----------------------------------------------------------------------------------
 
-    async def _read_pages(self) -> list[_Page]:
-        pages: list[_Page] = []
+    async def _read_pages(self) -> list[_StoredPage]:
+        pages: list[_StoredPage] = []
         pattern = page_subject(self._subjects.realm)
         while stored := await self._transport.after(self._seen, pattern, pages[-1].stored.sequence if pages else 0):
-            pages.append(_Page(stored, stored.subject.split(".")[-2], FinishedPage.decode(stored.body)))
+            pages.append(_StoredPage(stored, stored.subject.split(".")[-2], FinishedPage.decode(stored.body)))
         return pages
 
-    def _is_current(self, page: _Page) -> bool:
+    def _is_current(self, page: _StoredPage) -> bool:
         """A consumer that was removed and created again has not finished the events of the old pages."""
         position = self._consumers.get(page.consumer)
         if position is None or not page.content.sequences or page.content.created != position.created:
@@ -132,7 +132,7 @@ class LogSurvey:
             if not self._is_current(page) or (page.content.sequences[-1] <= cut and not await self._has_events(page)):
                 await self._transport.purge(self._seen, page.stored.subject, before=page.stored.sequence + 1)
 
-    async def _has_events(self, page: _Page) -> bool:
+    async def _has_events(self, page: _StoredPage) -> bool:
         filters = self._consumers[page.consumer].filters
         found = 0
         for sequence in page.content.sequences:
