@@ -1,7 +1,5 @@
 """Immutable descriptions of behaviors, which the decorators create, and the `Endpoint` of an `@rpc`. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal, Protocol, cast

@@ -1,7 +1,5 @@
 """The caller's side of streaming replies: `Answer` reads one agent's reply, and `Answers` reads several."""
 
-from __future__ import annotations
-
 import asyncio
 from asyncio import CancelledError
 from collections import deque

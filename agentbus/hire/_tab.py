@@ -4,8 +4,6 @@ A `Tab` has one `BuyerTab` for each process of the seller that it has met, and o
 counted against the limit before the caller gets it, and only counted parts are paid.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager, suppress

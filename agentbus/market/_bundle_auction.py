@@ -17,8 +17,6 @@ Source: H.-L. Choi, L. Brunet, J. P. How, Consensus-based decentralized auctions
 Transactions on Robotics 25(4), 2009.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from math import inf, isfinite

@@ -6,8 +6,6 @@ twice or in any order. A lifetime is numbered by the node's epoch, or by a highe
 `Word.life`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum, IntEnum

@@ -8,8 +8,6 @@ the bytes that the log has fixed. A bad proof or a missing attachment makes a re
 reason, readers do not skip a repeated chosen id. The clerk never logs one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from hashlib import sha256

@@ -5,8 +5,6 @@ outcome is reported as unknown if no clerk does. Within one call, the repetition
 calls, the chosen id connects them, and the clerk answers each repetition with the first proposal under that id.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable

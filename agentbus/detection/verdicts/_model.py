@@ -1,7 +1,5 @@
 """Immutable values for accusations, votes and verdicts. An accusation also counts as its author's vote."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 from typing import NamedTuple

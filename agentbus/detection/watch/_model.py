@@ -1,7 +1,5 @@
 """Immutable values for measurements and suspicions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple, Protocol
 

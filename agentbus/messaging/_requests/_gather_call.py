@@ -5,8 +5,6 @@ but a good reply may arrive just after a quick error. So the call waits for anot
 together reach `at_most`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The errors and the state of durable turns."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Literal, cast
 
