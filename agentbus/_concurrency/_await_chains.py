@@ -11,7 +11,7 @@ import asyncio
 import gc
 from collections.abc import Callable, Iterator
 from itertools import islice
-from types import FrameType, MethodType
+from types import FrameType
 from typing import Any
 
 MAX_TASKS = 64
@@ -40,11 +40,8 @@ def waits_for_lock(task: asyncio.Task[Any]) -> bool:
 
 def timeout_of(task: asyncio.Task[Any]) -> float | None:
     """Return the loop time at which the last ``asyncio.timeout`` or ``wait_for`` around a task's wait expires."""
-    timers: list[Any] = [each for each in _held(task) if type(each) is asyncio.Timeout]
-    for _, frame in _calls(task):
-        if frame.f_code is asyncio.wait_for.__code__:  # Before Python 3.12, it does not use `asyncio.timeout`.
-            timers.append(frame.f_locals.get("timeout_handle"))
-    return max((each.when() for each in timers if each is not None and each.when() is not None), default=None)
+    deadlines = (each.when() for each in _held(task) if type(each) is asyncio.Timeout)
+    return max((each for each in deadlines if each is not None), default=None)
 
 
 def has_timeout(task: asyncio.Task[Any], is_relevant: Callable[[FrameType], bool]) -> bool:
@@ -55,7 +52,8 @@ def has_timeout(task: asyncio.Task[Any], is_relevant: Callable[[FrameType], bool
         if module_of(frame) == "asyncio.tasks" and frame.f_locals.get("timeout") is not None:
             return True
         # A variable can still hold a timeout whose block has ended. That timeout has no timer.
-        if any(type(each) is asyncio.Timeout and getattr(each, "_timeout_handler", True) for each in _held_by(call)):
+        timeouts = (each for each in gc.get_referents(call) if type(each) is asyncio.Timeout)
+        if any(getattr(each, "_timeout_handler", True) for each in timeouts):
             return True
     return False
 
@@ -63,13 +61,7 @@ def has_timeout(task: asyncio.Task[Any], is_relevant: Callable[[FrameType], bool
 def _held(task: asyncio.Task[Any]) -> Iterator[Any]:
     """Yield the local values of a task's calls, including their open context managers and iterators."""
     for call, _ in _calls(task):
-        yield from _held_by(call)
-
-
-def _held_by(call: object) -> Iterator[Any]:
-    """Yield the local values of one call. Before Python 3.14, a ``with`` block holds only a method of its manager."""
-    for each in gc.get_referents(call):
-        yield each.__self__ if type(each) is MethodType else each
+        yield from gc.get_referents(call)
 
 
 def _chains(task: asyncio.Task[Any], seen: set[asyncio.Task[Any]]) -> Iterator[list[FrameType]]:
@@ -101,7 +93,8 @@ def _calls(task: asyncio.Task[Any]) -> Iterator[tuple[object, FrameType]]:
 def awaited_tasks(task: asyncio.Task[Any], frames: list[FrameType]) -> Iterator[asyncio.Task[Any]]:
     """Return the unfinished tasks for which a task with these suspended frames waits.
 
-    asyncio has no public call graph before Python 3.14. If one of these names changes, a chain only ends early.
+    asyncio's public call graph leads only from a task to those that await it, so this reads private names. If one of
+    these names changes, a chain only ends early.
     """
     future = getattr(task, "_fut_waiter", None)
     found: list[Any] = [future, *getattr(future, "_children", ())]
@@ -114,8 +107,6 @@ def awaited_tasks(task: asyncio.Task[Any], frames: list[FrameType]) -> Iterator[
             found += [cell.cell_contents for cell in callback.__closure__]
     if any(frame.f_code.co_name == "_wait_for_one" for frame in frames):
         for each in _held(task):
-            if type(each).__name__ == "_AsCompletedIterator":  # since Python 3.13
+            if type(each).__name__ == "_AsCompletedIterator":
                 found += getattr(each, "_todo", ())
-            elif type(each).__name__ == "generator" and each.__name__ == "as_completed" and each.gi_frame:
-                found += each.gi_frame.f_locals.get("todo", ())
     return (each for each in found if hasattr(each, "get_coro") and not each.done())

@@ -90,8 +90,8 @@ async def cancel_and_wait(*tasks: asyncio.Future[Any] | None, repeat_s: float | 
 
     Args:
         tasks: None and the current task are skipped.
-        repeat_s: Cancel again at this interval. A task that connects to NATS needs this, because nats-py uses
-            `asyncio.wait_for`, which can swallow a cancellation on Python 3.11.
+        repeat_s: Cancel again at this interval. This interrupts a slow cleanup, and ends a task that runs the user's
+            code, which may swallow a cancellation.
     """
     while pending := [task for task in tasks if task and task is not asyncio.current_task() and task.cancel()]:
         await asyncio.wait(pending, timeout=repeat_s)

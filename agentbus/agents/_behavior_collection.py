@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import suppress
 from copy import copy
 from dataclasses import replace
-from typing import Any, TypeVar, cast, overload
+from typing import Any, cast, overload
 
 from google.protobuf.message import Message
 
@@ -31,11 +31,7 @@ from ._behavior_specs import (
     RpcSpec,
 )
 
-A = TypeVar("A")
-Q = TypeVar("Q", bound=Message)
-R = TypeVar("R", bound=Message)
-
-Answer = Callable[[A, Q, "upward.Context"], Coroutine[Any, Any, R] | AsyncIterator[R]]
+type Answer[A, Q: Message, R: Message] = Callable[[A, Q, upward.Context], Coroutine[Any, Any, R] | AsyncIterator[R]]
 
 MARK = "__agentbus__"
 """The method attribute that holds the method's specs."""

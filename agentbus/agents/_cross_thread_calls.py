@@ -16,20 +16,14 @@ class OtherLoop(Closed, RuntimeError):
 
 
 def is_elsewhere(port: Port) -> bool:
-    """Whether the caller runs in a different thread or event loop than the node.
-
-    The usual case avoids `asyncio.get_running_loop`, which makes a system call before Python 3.12. That call would be a
-    quarter of the cost of an event.
-    """
-    bus, thread = port.bus, get_ident()
-    if thread == bus.thread and bus.loop.is_running():
-        return False
+    """Whether the caller runs in a different thread or event loop than the node."""
+    bus = port.bus
     try:
         if asyncio.get_running_loop() is not bus.loop:
             return True
     except RuntimeError:  # this thread has no event loop
         return True
-    bus.thread = thread  # the loop was stopped and now continues in this thread
+    bus.thread = get_ident()  # A loop that was stopped may continue in another thread.
     return False
 
 

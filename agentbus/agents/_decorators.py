@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import AsyncIterator, Callable, Coroutine, Hashable, Sequence
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from google.protobuf.message import Message
 
@@ -54,18 +54,14 @@ from ._decorator_validation import (
     usage_example,
 )
 
-__all__ = ["Answer", "Hear", "Rpc", "Tick", "every", "lifespan", "on", "on_start", "on_stop", "rpc", "specs_of"]
+__all__ = ["Answer", "Rpc", "Tick", "every", "lifespan", "on", "on_start", "on_stop", "rpc", "specs_of"]
 
-A = TypeVar("A")
-T = TypeVar("T", bound=Message)
-Q = TypeVar("Q", bound=Message)
-R = TypeVar("R", bound=Message)
-C = TypeVar("C", bound="upward.Context")
 
-Hear = Callable[[A, T, "upward.Context"], Coroutine[Any, Any, None]]
-_EventMethod = Callable[[A, T, C], Coroutine[Any, Any, None]]
-_RequestMethod = Callable[[A, Q, C], Coroutine[Any, Any, R] | AsyncIterator[R]]
-Tick = Callable[[A, "upward.Context"], Coroutine[Any, Any, None]]
+type _EventMethod[A, T: Message, C: upward.Context] = Callable[[A, T, C], Coroutine[Any, Any, None]]
+type _RequestMethod[A, Q: Message, C: upward.Context, R: Message] = Callable[
+    [A, Q, C], Coroutine[Any, Any, R] | AsyncIterator[R]
+]
+type Tick[A] = Callable[[A, upward.Context], Coroutine[Any, Any, None]]
 
 
 @usage_example("@on(MessageType)")
@@ -429,8 +425,8 @@ def lifespan[S: Callable[[Any, "upward.Context"], AsyncIterator[None] | Coroutin
     returns, the node stops and logs a warning, because the usual cause is a forgotten `yield`.
 
     Start an asyncio server before a `yield`. Afterwards, close it and await its response tasks yourself, because
-    `server.wait_closed()` does not wait for them in Python 3.11 or with uvloop. `serve_forever()` in a method without
-    `yield` also works, but cuts off open responses when the node stops.
+    `server.wait_closed()` does not wait for them with uvloop. `serve_forever()` in a method without `yield` also
+    works, but cuts off open responses when the node stops.
     """
     where = check_method(function, "lifespan", 1, "async def name(self, ctx): open(); yield; close()")
     if hasattr(function, MARK):

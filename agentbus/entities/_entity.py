@@ -7,7 +7,7 @@ import inspect
 from collections.abc import Callable, Collection, Coroutine, Mapping
 from dataclasses import replace
 from textwrap import dedent
-from typing import Any, ClassVar, TypeVar, cast
+from typing import Any, ClassVar, cast
 
 from google.protobuf.message import Message
 
@@ -29,10 +29,7 @@ from ._runner import EntityRunner
 from ._singletons._definition import give_one_key
 from ._undoing import rolling_back
 
-A = TypeVar("A")
-T = TypeVar("T", bound=Message)
-S = TypeVar("S", bound=Message)
-_ReminderMethod = Callable[[A, T, EntityContext[S]], Coroutine[Any, Any, None]]
+type _ReminderMethod[A, T: Message, S: Message] = Callable[[A, T, EntityContext[S]], Coroutine[Any, Any, None]]
 
 CONCURRENCY = 1024
 MAX_RECEIPTS_S = 366 * 86400.0

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterable
-from typing import Any, ClassVar, TypeVar, cast
+from typing import Any, ClassVar, cast
 
 from .._support._validation import signature_of
 from ..errors import ConfigurationError, DefinitionError
@@ -24,8 +24,7 @@ ANY = "*"
 MAX_ACTIONS = 16
 """The maximum number of actions that one rule may return."""
 
-P = TypeVar("P", bound="Policy")
-Rule = Callable[[P, Trouble, Known], Iterable[Action]]
+type Rule[P: Policy] = Callable[[P, Trouble, Known], Iterable[Action]]
 
 
 def on_fault[P: Policy](*kinds: str) -> Callable[[Rule[P]], Rule[P]]:

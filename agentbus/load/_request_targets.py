@@ -11,7 +11,7 @@ from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
 from types import TracebackType
-from typing import TYPE_CHECKING, Self, TypeVar
+from typing import TYPE_CHECKING, Self
 
 from google.protobuf.message import Message
 
@@ -67,10 +67,9 @@ class ResponderCounter:
         del self._calls.answered  # This restores the method of the class.
 
 
-M = TypeVar("M")
 LONGEST_S = 86400.0
 """The time limit for a complete streaming reply. In practice, only the wait for the next chunk is limited."""
-Messages = Callable[[int], M]
+type Messages[M] = Callable[[int], M]
 """Returns the message for a message number."""
 
 

@@ -49,19 +49,12 @@ def default_provider() -> TracerProvider:
 
 def _shut_down_at_exit(provider: TracerProvider) -> None:
     """Limit the shutdown to `EXIT_S`. The SDK's own would delay the exit by up to 30 s if the collector is down."""
-    exiting = threading.Event()
-
-    def shut_down() -> None:
-        exiting.wait()
-        provider.shutdown()
 
     def at_exit() -> None:
-        exiting.set()
+        thread = threading.Thread(target=provider.shutdown, name="agentbus: shutdown of traces", daemon=True)
+        thread.start()
         thread.join(EXIT_S)
 
-    # Python 3.12 cannot start a thread during the exit.
-    thread = threading.Thread(target=shut_down, name="agentbus: shutdown of traces", daemon=True)
-    thread.start()
     atexit.register(at_exit)
 
 

@@ -72,7 +72,7 @@ class NameReservations:
             self._task = spawn(restarting(lambda: self._repeat(speaker)), f"{enrolled.node}: name reservations")
 
     async def end(self) -> None:
-        await cancel_and_wait(self._task, repeat_s=0.05)
+        await cancel_and_wait(self._task)
         self._task = None
         self._names.clear()
         self._failures = 0

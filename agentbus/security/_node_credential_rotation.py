@@ -355,7 +355,7 @@ class Identity:
 
     async def end(self) -> None:
         """Stop everything that `begin` has started."""
-        await cancel_and_wait(*self._warnings, repeat_s=0.05)
+        await cancel_and_wait(*self._warnings)
         await self._following.end()
         await self._reservations.end()
         for transport in list(self._key_followers):

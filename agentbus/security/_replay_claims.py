@@ -51,7 +51,7 @@ class ClaimVerdict(Enum):
 
 
 FIRST = ClaimVerdict.FIRST
-"""The usual verdict. Looking up a member of an enum costs as much as a function call in Python 3.11."""
+"""The usual verdict."""
 
 
 class Claims:

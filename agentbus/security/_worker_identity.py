@@ -51,7 +51,7 @@ class WorkerIdentity(Identity):
         self._polling = spawn(self._poll(), f"{self.node}: identity file", on_failure=partial(fail_node, speaker))
 
     async def end(self) -> None:
-        await cancel_and_wait(self._polling, repeat_s=0.05)
+        await cancel_and_wait(self._polling)
         await super().end()
 
     def _keep(self, credentials: Credentials) -> None:

@@ -144,7 +144,7 @@ class TracedTimer(asyncio.TimerHandle):
             return JumpRule.ON_TIME
         if self._is_internal:
             return JumpRule.LATE
-        in_scenario = process_of(getattr(self, "_context")) is None  # noqa: B009 - it has no getter before Python 3.12
+        in_scenario = process_of(self.get_context()) is None
         return fast_rule if self.is_fast and not in_scenario else JumpRule.ON_TIME
 
     def work_due(self) -> float:

@@ -20,7 +20,7 @@ import re
 from collections.abc import Callable, Collection, Coroutine
 from contextlib import aclosing
 from functools import partial
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 
 from google.protobuf.message import DecodeError, Message
 
@@ -50,10 +50,8 @@ from ._codec import ClerkChanged, DecisionProof, ProposalWithVotes, is_understoo
 from ._decisions import AcceptedProposal, Decision, DecisionSequence, LogForked, successor_in, value_of
 from ._proposing import AWAITED, LOG_IS_READ, VERIFIED_LOG
 
-A = TypeVar("A")
-T = TypeVar("T", bound=Message | Charter)
-Opinion = Callable[[A, T, Context], Coroutine[Any, Any, bool | None]]
-Enactment = Callable[[A, Decision[T], Context], Coroutine[Any, Any, None]]
+type Opinion[A, T: Message | Charter] = Callable[[A, T, Context], Coroutine[Any, Any, bool | None]]
+type Enactment[A, T: Message | Charter] = Callable[[A, Decision[T], Context], Coroutine[Any, Any, None]]
 _Handlers = dict[str, tuple[type[Any], str]]
 """Maps a full type name to its class and to the name of its method."""
 

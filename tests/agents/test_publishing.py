@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import sys
 from unittest import mock
 
 import pytest
@@ -78,7 +77,6 @@ async def test_an_event_is_sent_as_it_is_when_publish_is_called(url: str) -> Non
 async def test_publish_is_a_coroutine_function_to_those_who_ask() -> None:
     for publish in (Node.publish, Context.publish, Node("memory://").publish):
         assert inspect.iscoroutinefunction(publish)
-        assert sys.version_info >= (3, 14) or asyncio.iscoroutinefunction(publish)  # 3.14 deprecates this function.
 
 
 def test_a_mock_of_a_context_takes_publish_for_a_coroutine_function() -> None:

@@ -183,8 +183,6 @@ async def own_timeout():
 
 
 async def own_task_group():
-    """On Python 3.11, this leaves `Task.cancelling` above zero."""
-
     async def fail():
         await asyncio.sleep(0.1)
         raise OSError

@@ -74,7 +74,7 @@ def test_reported_problems_explain_their_effects():
     "files",
     [
         ("/srv/shop.py", "/srv/db.py", "/src/agentbus/runtime/_work.py"),
-        ("/srv/shop.py", "/srv/db.py", "/v/site-packages/driver.py", "/usr/lib/python3.11/ssl.py"),
+        ("/srv/shop.py", "/srv/db.py", "/v/site-packages/driver.py", "/usr/lib/python3.14/ssl.py"),
         ("/v/site-packages/agentbus/_worker.py", "/v/site-packages/shop.py", "/v/site-packages/driver.py"),
     ],
 )

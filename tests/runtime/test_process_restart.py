@@ -114,7 +114,7 @@ async def test_signal_during_the_pause_makes_run_return(folder, number, out):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("method", ["fork", "spawn"])
+@pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
 async def test_child_of_multiprocessing_does_not_run_the_command_line_of_its_parent(folder, method):
     (folder / "launcher.py").write_text(f"""
 import multiprocessing, runpy

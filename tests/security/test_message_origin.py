@@ -94,7 +94,7 @@ def test_fault_of_a_node_with_a_copied_epoch_does_not_count_against_the_original
 
 @pytest.mark.parametrize("genuine", [True, False])
 def test_farewell_counts_only_from_the_node_that_leaves(genuine, monkeypatch):
-    # Python 3.12 deprecates copies of itertools.count, which the machine uses.
+    # Python cannot copy an itertools.count, which the machine uses.
     monkeypatch.setitem(copyreg.dispatch_table, count, lambda numbers: (count, (next(numbers),)))
 
     async def scenario(sim):

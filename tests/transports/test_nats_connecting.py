@@ -102,7 +102,6 @@ async def test_a_failed_connect_leaves_nothing_and_can_be_tried_again(nats_serve
 
 
 async def test_a_cancellation_ends_connecting_whenever_it_comes(nats_server: NatsServer) -> None:
-    """On Python 3.11 one that comes together with a result gets lost in `asyncio.wait_for`, which nats-py uses."""
     for moment in range(30):
         transport = NatsTransport(nats_server.url)
         connecting = asyncio.create_task(transport.connect())
@@ -126,7 +125,6 @@ async def test_close_while_connecting(nats_server: NatsServer) -> None:
 
 
 async def test_close_ends_a_reconnect_that_swallows_its_cancellation(nats_server: NatsServer) -> None:
-    """As wait_for can on Python 3.11, when what it waits for comes at that moment."""
     before = asyncio.all_tasks()
     asked = 0
 

@@ -81,11 +81,11 @@ class ProgramExit:
         self.raised = self.propagating()
         if self.raised is None or self.raised is self.counted:
             return
-        # asyncio does not list finished tasks, and Python 3.11 has no `Task.get_context`.
+        # asyncio does not list finished tasks.
         gc.unfreeze()  # The search skips frozen objects.
         for found in gc.get_objects():
             if issubclass(type(found), asyncio.Task) and _has_reached(self.raised, found):
-                self._causes += [part.get(HANDLED) for part in gc.get_referents(found) if isinstance(part, Context)]
+                self._causes.append(found.get_context().get(HANDLED))
 
 
 def _has_reached(raised: SystemExit, task: asyncio.Task[object]) -> bool:

@@ -54,7 +54,7 @@ class VoterSetFollower:
 
     async def end(self) -> None:
         task, self._task = self._task, None
-        await cancel_and_wait(task, repeat_s=0.05)
+        await cancel_and_wait(task)
         running, self._running = self._running, None
         if running is not None:
             running.stop()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 from collections.abc import Callable, Collection
 from contextvars import Context
 from types import FrameType
@@ -28,9 +27,7 @@ def handler_tasks(root: Task, is_inherited: Callable[[Context], bool]) -> dict[T
     """
     pending = [root]
     for task in asyncio.all_tasks():
-        # `Task.get_context` needs Python 3.12.
-        context = next((each for each in gc.get_referents(task) if type(each) is Context), None)
-        if context is not None and is_inherited(context) and any(map(is_application, suspended_frames(task)[:1])):
+        if is_inherited(task.get_context()) and any(map(is_application, suspended_frames(task)[:1])):
             pending.append(task)
     found: dict[Task, list[Task]] = {}
     while pending:

@@ -82,7 +82,6 @@ class MessageRouter:
         self._senders: list[MemoryConnection] = []
         self._scheduled = False
         self._jobs_due = False
-        self._loop: Callable[[], asyncio.AbstractEventLoop | None] = lambda: None
         self._timer: tuple[float, ref[asyncio.TimerHandle]] | None = None
 
     @property
@@ -310,11 +309,7 @@ class MessageRouter:
 
     def _schedule(self) -> None:
         self._scheduled = True
-        loop = self._loop()
-        if loop is None or not loop.is_running():  # `get_running_loop` makes a system call before Python 3.12
-            loop = asyncio.get_running_loop()
-            self._loop = ref(loop)
-        loop.call_soon(self._drain, context=self._context)
+        asyncio.get_running_loop().call_soon(self._drain, context=self._context)
 
     def _drain(self) -> None:
         queue, self._queue = self._queue, []

@@ -20,8 +20,7 @@ import re
 import socket
 import ssl
 from base64 import b64encode
-from collections.abc import AsyncGenerator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Callable
 from typing import Any
 
 from nats import errors as nats_errors
@@ -208,23 +207,6 @@ class _ClientConnection(NatsConnection):
         self._streams = streams
 
 
-@asynccontextmanager
-async def cancellations_kept() -> AsyncGenerator[None]:
-    """Raise `CancelledError` on exit if the task was cancelled inside the block and the cancellation was swallowed.
-
-    nats-py connects with `asyncio.wait_for`, which on Python 3.11 swallows a cancellation that coincides with its
-    result. The caller's timeout would be lost, and a caller that retries would retry forever.
-    """
-    task = asyncio.current_task()
-    assert task is not None
-    before = task.cancelling()
-    try:
-        yield
-    finally:
-        if task.cancelling() > before:
-            raise asyncio.CancelledError
-
-
 async def open_link(
     server: EndpointServer,
     endpoint: Endpoint,
@@ -246,7 +228,7 @@ async def open_link(
     client = _Handshake(server)
     done = False
     try:
-        async with asyncio.timeout(timeout_s), cancellations_kept():
+        async with asyncio.timeout(timeout_s):
             await client.open(endpoint, name, context, timeout_s)
         if not client.is_connected:
             raise _closed(server.where)
