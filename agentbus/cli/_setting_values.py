@@ -14,9 +14,10 @@ from dataclasses import InitVar
 from decimal import Decimal
 from enum import Enum
 from pathlib import PurePath
-from types import NoneType, UnionType
-from typing import Annotated, Any, Final, Literal, Union, cast, get_args, get_origin, get_type_hints
+from types import NoneType
+from typing import Annotated, Any, Final, Literal, NewType, Union, cast, get_args, get_origin, get_type_hints
 
+from agentbus._support._type_aliases import unalias
 from agentbus._support._validation import signature_of
 
 _TRUE = ("true", "yes", "on", "1")
@@ -98,16 +99,19 @@ def _resolve(annotation: object, constructor: Any) -> object:
 
 def _alternatives(annotation: Any) -> list[Any]:
     """Return the members of a union, without aliases and without the element types of collections."""
+    try:
+        annotation = unalias(annotation, lambda name: getattr(abc, name, object))
+    except TypeError, AttributeError:  # The alias subscripts an unknown type, or reads its attribute.
+        return [object]
     origin = get_origin(annotation)
-    if origin in (Union, UnionType):
+    if origin is Union:
         return [kind for member in get_args(annotation) for kind in _alternatives(member)]
     if type(annotation) is InitVar:
         return _alternatives(cast("Any", annotation).type)
     if origin in (Annotated, Final):
         return _alternatives(get_args(annotation)[0])
-    with suppress(NameError):  # A `type` statement is evaluated on first use.
-        if aliased := getattr(annotation, "__supertype__", None) or getattr(annotation, "__value__", None):
-            return _alternatives(aliased)
+    if isinstance(annotation, NewType):
+        return _alternatives(annotation.__supertype__)
     return [annotation if origin in (None, Literal) else origin]
 
 
@@ -118,7 +122,10 @@ def _takes_any_text(kind: object) -> bool:
 def _choices(kind: Any) -> dict[str, object]:
     """Return the values of an enum or a `Literal` by their spellings, or nothing for another type."""
     if get_origin(kind) is Literal:
-        return {str(each.value if isinstance(each, Enum) else each): each for each in get_args(kind)}
+        choices: dict[str, object] = {}
+        for each in get_args(kind):  # A `Literal` can include the alias of another one.
+            choices |= _choices(unalias(each)) or {str(each.value if isinstance(each, Enum) else each): each}
+        return choices
     if isinstance(kind, type) and issubclass(kind, Enum):
         return {**kind.__members__, **{str(each.value): each for each in kind}}
     return {}

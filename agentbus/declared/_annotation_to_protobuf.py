@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import enum
-import types
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
@@ -29,6 +28,7 @@ from google.protobuf.internal.enum_type_wrapper import EnumTypeWrapper
 from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from .._support._type_aliases import unalias
 from ..errors import DefinitionError
 
 MISSING: Any = object()
@@ -46,6 +46,7 @@ INSTEAD: Mapping[str, str] = {
     "Any": "write `Struct`, from google.protobuf.struct_pb2, for any JSON object",
     "dict": "write `dict[str, str]` or similar, or `Struct` from google.protobuf.struct_pb2, for any JSON object",
     "list": "write `list[str]` or another typed list",
+    "Literal": "write `str`, or an IntEnum",
     "tuple": "write `list[...]`",
     "set": "write `list[...]`",
     "Sequence": "write `list[...]`",
@@ -201,7 +202,7 @@ class AnnotationResolver:
             annotation, origin = origin, None
         if annotation is ClassVar or origin is ClassVar:
             raise DefinitionError("a message can contain only fields. Define the constant outside the class.")
-        if origin is Union or origin is types.UnionType:
+        if origin is Union:
             inner = [one for one in get_args(annotation) if one is not type(None)]
             if len(inner) > 1 or len(inner) == len(get_args(annotation)):
                 raise DefinitionError(
@@ -221,23 +222,41 @@ class AnnotationResolver:
         return FieldType(self._kind(annotation))
 
     def _meant(self, annotation: object) -> object:
-        if isinstance(annotation, ForwardRef):
-            annotation = annotation.__forward_arg__
-        if not isinstance(annotation, str):
-            return _plain(annotation)
+        """Return the type behind any number of strings, forward references and aliases."""
+        while (meant := self._unwrap(annotation)) is not annotation:
+            annotation = meant
+        return annotation
+
+    def _unwrap(self, annotation: object) -> object:
+        if isinstance(annotation, NewType):
+            return annotation.__supertype__
+        if get_origin(annotation) is Annotated:
+            return get_args(annotation)[0]
+        if not isinstance(annotation, str | ForwardRef):
+            return unalias(annotation, self._undefined)
         frame = self._frame
         if self._names is None:
             there = {} if frame.f_locals is frame.f_globals else frame.f_locals
             self._names = {**there, self._message.name: _ITSELF}
         try:
+            if isinstance(annotation, ForwardRef):
+                return annotation.evaluate(globals=frame.f_globals, locals=self._names)
             # The string comes from the program's source code, never from a received message.
             return eval(_compiled(annotation), frame.f_globals, self._names)
         except NameError as error:
-            raise DefinitionError(unknown_name(error.name or annotation, self._message.name)) from None
+            return self._undefined(error.name or str(annotation))
+
+    def _undefined(self, name: str) -> object:
+        """Resolve a name that is not defined yet. Only the message's own name is allowed."""
+        if name == self._message.name:
+            return _ITSELF
+        raise DefinitionError(
+            f"{name!r} is not known where the class is declared, and a message cannot have a forward reference. "
+            f"Declare {name} before {self._message.name}, or import it outside of `if TYPE_CHECKING:`."
+        ) from None
 
     def _kind(self, annotation: object) -> ValueType:
-        while (meant := self._meant(annotation)) is not annotation:
-            annotation = meant
+        annotation = self._meant(annotation)
         if isinstance(annotation, type) and annotation in _known:
             return _known[annotation].kind
         if annotation is _ITSELF:
@@ -248,6 +267,8 @@ class AnnotationResolver:
         if isinstance(annotation, type) and issubclass(annotation, Message):
             if getattr(annotation, "DESCRIPTOR", None) is not None:
                 described = annotation.DESCRIPTOR
+                if described.full_name == self._full_name:  # The class statement runs again, as in a notebook.
+                    return self._kind(_ITSELF)
                 return ValueType(MESSAGE, f".{described.full_name}", described.file.name)
         elif isinstance(annotation, type) and issubclass(annotation, enum.Enum):
             return self._enum(annotation)
@@ -303,23 +324,6 @@ class AnnotationResolver:
             own += "_"
         self._taken.add(own)
         return self._message.nested_type.add(name=own), f"{self._full_name}.{own}"
-
-
-def unknown_name(name: str, message: str) -> str:
-    """The error for an annotation that names something undefined, in the declaration of `message`."""
-    return (
-        f"{name!r} is not known where the class is declared, and a message cannot have a forward reference. "
-        f"Declare {name} before {message}, or import it outside of `if TYPE_CHECKING:`."
-    )
-
-
-def _plain(annotation: Any) -> object:
-    """The type behind a `NewType`, an `Annotated` or a ``type`` statement, which are the same in protobuf."""
-    if isinstance(annotation, NewType):
-        return annotation.__supertype__
-    if get_origin(annotation) is Annotated:
-        return get_args(annotation)[0]
-    return getattr(annotation, "__value__", annotation)
 
 
 def _called(annotation: object) -> str:

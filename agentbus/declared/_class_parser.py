@@ -93,7 +93,12 @@ def drafted(name: str, package: str, body: Mapping[str, Any], frame: FrameType) 
 
 def _annotations(body: Mapping[str, Any]) -> Mapping[str, object]:
     evaluate = get_annotate_from_class_namespace(body)
-    return body.get("__annotations__", {}) if evaluate is None else call_annotate_function(evaluate, Format.FORWARDREF)
+    if evaluate is None:
+        return body.get("__annotations__", {})
+    # Annotations look up names in this cell first, where the default of a field such as `bytes` would hide that type.
+    if cell := body.get("__classdictcell__"):
+        cell.cell_contents = {}
+    return call_annotate_function(evaluate, Format.FORWARDREF)
 
 
 def _is_name(text: str) -> bool:

@@ -12,6 +12,7 @@ from typing import Any, ClassVar, cast
 from google.protobuf.message import Message
 
 from .._support._storage_defaults import ENTITY_BYTES, is_default
+from .._support._validation import signature_of
 from ..agents._agent import Agent, is_singleton
 from ..agents._behavior_specs import Backoff, OnSpec, RpcSpec
 from ..agents._decorator_validation import check_brackets, check_method, usage_example
@@ -283,8 +284,8 @@ def _problem(cls: type[Entity], spec: OnSpec | RpcSpec) -> str:
 
 def _needs_key(method: Callable[..., object]) -> bool:
     """Return whether a method's annotations or code show that it expects an `EntityContext`."""
-    hints: dict[str, object] = getattr(method, "__annotations__", {})
-    if any(EntityContext.__name__ in str(hint) for hint in hints.values()):  # A hint may be a string.
+    hints = (each.annotation for each in signature_of(method).parameters.values())
+    if any(EntityContext.__name__ in str(hint) for hint in hints):  # A hint may be a string.
         return True
     try:
         nodes = ast.walk(ast.parse(dedent(inspect.getsource(method))))

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 from functools import partial
 from typing import ClassVar
 
 from .._support._message_limits import STREAMING_CONCURRENCY
-from .._support._validation import number
+from .._support._validation import number, signature_of
 from ..agents._agent import Agent
 from ..agents._decorators import rpc
 from ..agents._handler_context import Context
@@ -81,7 +80,7 @@ class Provider(Agent):
         return await ctx.work(partial(run_wasm, **features), program, chunk, fuel, memory, process=True)
 
     def _features(self) -> tuple[str, ...]:
-        parameters = inspect.signature(self.execute).parameters
+        parameters = signature_of(self.execute).parameters
         any_keyword = any(each.kind is each.VAR_KEYWORD for each in parameters.values())
         return tuple(name for name in FEATURES if any_keyword or name in parameters)
 

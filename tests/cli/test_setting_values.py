@@ -15,6 +15,12 @@ from agentbus.cli.commands._run import make_agents
 
 Mode = Enum("Mode", {"FAST": "quick", "SAFE": 2})
 
+type AnyMode = Mode
+type Size = Literal["small", 2]
+type Maybe[T] = T | None
+type Partly = bool | NotImported  # noqa: F821
+type Unknown = not_imported.Kind  # noqa: F821
+
 
 def converted(annotation, text):
     class Target:
@@ -27,6 +33,13 @@ def converted(annotation, text):
     ("annotation", "text", "expected"),
     [
         (bool, "False", False),
+        (AnyMode, "quick", Mode.FAST),
+        (Size, "2", 2),
+        (Literal[Size, "large"], "small", "small"),
+        (Maybe[bool], "False", False),
+        (Maybe[str], "1.10", "1.10"),
+        (Partly, "False", False),
+        (Unknown, "[1]", [1]),
         (InitVar[bool], "False", False),
         ("InitVar[bool]", "False", False),
         (Final[bool], "False", False),
@@ -74,6 +87,7 @@ def test_value_follows_the_annotation(annotation, text, expected):
     ("annotation", "text"),
     [
         (bool, "flase"),
+        (Size, "large"),
         (bool, "2"),
         (int, "true"),
         (float, "1,5"),

@@ -17,6 +17,7 @@ from langgraph.checkpoint.base import BaseCheckpointSaver
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.prebuilt import ToolNode
 
+from ..._support._type_aliases import unalias
 from ..._support._validation import shown
 from ...errors import ConfigurationError, DefinitionError
 from .._wire_messages import Ask
@@ -118,9 +119,8 @@ def _classes(annotations: Iterable[Any]) -> list[Any]:
         if (each := waiting.pop()) not in seen:
             seen.append(each)
             waiting += get_args(each)
-            if isinstance(each, type):
-                with suppress(NameError, TypeError):
-                    waiting += get_type_hints(each).values()
+            with suppress(NameError, TypeError):
+                waiting += get_type_hints(each).values() if isinstance(each, type) else [unalias(each)]
     return [each for each in seen if isinstance(each, type) and each.__module__ not in ("builtins", "typing")]
 
 

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import inspect
 import json
+import operator
 from collections.abc import Callable, Mapping
-from types import SimpleNamespace, UnionType
-from typing import Annotated, Any, ForwardRef, Union, cast, get_args, get_origin, get_type_hints
+from types import SimpleNamespace
+from typing import Annotated, Any, ForwardRef, cast, get_args, get_origin, get_type_hints
 
 from google.protobuf import json_format
 from google.protobuf.descriptor import FieldDescriptor
@@ -30,6 +31,7 @@ from pydantic.json_schema import GenerateJsonSchema
 from pydantic_core import CoreSchema, core_schema
 
 from ..._lowlevel import is_message_type
+from ..._support._type_aliases import unalias
 from ..._support._validation import signature_of
 from ..._text._strings import clip
 from ...agents._handler_context import Context
@@ -72,7 +74,7 @@ def output_schema(function: Callable[..., Any], names: Mapping[str, Any]) -> dic
     holder = SimpleNamespace(__annotations__={"result": signature_of(function).return_annotation})
     try:
         scope = getattr(inspect.unwrap(function), "__globals__", {})
-        kind = get_type_hints(holder, scope, dict(names), include_extras=True)["result"]
+        kind = unalias(get_type_hints(holder, scope, dict(names), include_extras=True)["result"])
         if kind in (str, type(None), inspect.Signature.empty) or is_message_type(kind):
             return None  # The JSON of a message has strings in place of large integers.
         schema = TypeAdapter[Any](kind).json_schema(mode="serialization", schema_generator=_Schema)
@@ -122,7 +124,7 @@ class Arguments:
             words: dict[str, Any] = {"alias": parameter.name}
             if text := (described or {}).get(parameter.name):
                 words["description"] = text
-            kind, default = readable(kind), parameter.default
+            default = parameter.default
             if isinstance(default, FieldInfo):
                 kind = Annotated[kind, default]
             elif default is not inspect.Parameter.empty and default is not ...:
@@ -132,7 +134,7 @@ class Arguments:
         self._model, self.schema = self._made(fields)
 
     def _kind(self, function: Callable[..., Any], parameter: inspect.Parameter, names: Mapping[str, Any]) -> Any:
-        """The annotation of a parameter, resolved."""
+        """Return the annotation of a parameter, resolved and prepared for pydantic."""
         name, given = parameter.name, parameter.annotation
         given = given.__forward_arg__ if isinstance(given, ForwardRef) else given
         if parameter.kind not in (parameter.POSITIONAL_OR_KEYWORD, parameter.KEYWORD_ONLY):
@@ -149,7 +151,8 @@ class Arguments:
         inner = inspect.unwrap(function)
         holder = SimpleNamespace(__annotations__={name: given})
         try:
-            return get_type_hints(holder, getattr(inner, "__globals__", {}), dict(names), include_extras=True)[name]
+            hints = get_type_hints(holder, getattr(inner, "__globals__", {}), dict(names), include_extras=True)
+            return readable(hints[name])
         except Exception as error:
             raise self._wrong(
                 f"{name}: {given}: {error}. Define or import it above, outside of TYPE_CHECKING"
@@ -195,8 +198,9 @@ class Arguments:
         if not kinds:
             return "Write {}: it takes no arguments."
         needed: list[str] = self.schema.get("required", [])
+        named: dict[str, Any] = self.schema.get("$defs", {})
         descriptions = [
-            f'"{name}": {_brief(kind)}{"" if name in needed else " (optional)"}' for name, kind in kinds.items()
+            f'"{name}": {_brief(kind, named)}{"" if name in needed else " (optional)"}' for name, kind in kinds.items()
         ]
         return f"Write one JSON object: {{{', '.join(descriptions)}}}."
 
@@ -215,17 +219,14 @@ class Arguments:
                 return f"{where!r}: {clip(error['msg'], 300)}, not {clip(repr(error['input']), 80)}"
 
 
-def _brief(kind: dict[str, Any]) -> str:
-    """Describe a type in a few words."""
+def _brief(kind: dict[str, Any], definitions: Mapping[str, Any]) -> str:
+    """Describe a type in a few words. `definitions` contains the named types, such as enums."""
+    kind = definitions.get(kind.get("$ref", "").rpartition("/")[2], kind)
     if "enum" in kind:
         return " or ".join(map(json.dumps, kind["enum"]))
-    return kind["type"] if kind.get("type") in ("string", "integer", "number", "boolean", "array") else _rest(kind)
-
-
-def _rest(kind: dict[str, Any]) -> str:
     if "anyOf" in kind:
-        return " or ".join(map(_brief, kind["anyOf"]))
-    return "null" if kind.get("type") == "null" else "object"
+        return " or ".join(_brief(each, definitions) for each in kind["anyOf"])
+    return kind["type"] if kind.get("type") in ("string", "integer", "number", "boolean", "array", "null") else "object"
 
 
 class _Shape:
@@ -247,20 +248,18 @@ class _Shape:
             raise ValueError(str(error)) from None
 
 
-def readable(annotation: Any) -> Any:
-    """The annotation, with the message types in it marked so that pydantic can read them."""
+def readable(annotation: Any, above: tuple[Any, ...] = ()) -> Any:
+    """Return the annotation without aliases, and with its message types marked so that pydantic can read them.
+
+    `above` lists the enclosing aliases. A recursive alias is expanded once, and pydantic handles the rest.
+    """
+    if (meant := unalias(annotation)) is not annotation:
+        return annotation if annotation in above else readable(meant, (*above, annotation))
     if is_message_type(annotation):
         return Annotated[annotation, _Shape(annotation)]
     parts = get_args(annotation)
-    origin = get_origin(annotation)
-    if not any(map(_has_message, parts)):
-        return annotation
-    inner = tuple(map(readable, parts))
-    return Union[inner] if origin in (Union, UnionType) else origin[inner]  # noqa: UP007 - made of a tuple
-
-
-def _has_message(annotation: Any) -> bool:
-    return is_message_type(annotation) or any(map(_has_message, get_args(annotation)))
+    inner = tuple(readable(part, above) for part in parts)
+    return annotation if all(map(operator.is_, parts, inner, strict=True)) else get_origin(annotation)[inner]
 
 
 def schema_of(descriptor: Any, above: tuple[str, ...] = ()) -> dict[str, Any]:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from copy import deepcopy
-from inspect import signature
 from typing import Any
 
 import numpy as np
 
+from ..._support._validation import signature_of
 from ...errors import ConfigurationError
 from .._data_schema import DataSchema, make_schema, schema_difference
 from .._learner import Learner
@@ -187,7 +187,7 @@ def _check(model: Any) -> None:
 
 
 def _is_classifier(model: Any) -> bool:
-    return not hasattr(model, "partial_fit") or "classes" in signature(model.partial_fit).parameters
+    return not hasattr(model, "partial_fit") or "classes" in signature_of(model.partial_fit).parameters
 
 
 def _is_mlp(model: Any) -> bool:

@@ -17,6 +17,8 @@ from functools import cached_property, partial
 from types import SimpleNamespace
 from typing import Any, Self, TypeVar, get_args, get_origin, get_type_hints, is_typeddict
 
+from ..._support._type_aliases import unalias
+
 _ATTRIBUTE_DEPTH = 3
 """A lambda's function is found behind this many attributes, as in ``self.client.orders.create``."""
 
@@ -111,8 +113,10 @@ class DeclaredClasses:
             return [_annotation(hint, name, self._names) for name in get_annotations(hint, format=Format.FORWARDREF)]
         if generic := getattr(hint, "__pydantic_generic_metadata__", None):
             return [generic["origin"], *generic["args"]]
-        aliased = (getattr(hint, name, None) for name in ("__value__", "__supertype__"))  # `type X = Y` and `NewType`
-        return [get_origin(hint), *get_args(hint), *aliased]
+        parts = [get_origin(hint), *get_args(hint), getattr(hint, "__supertype__", None)]  # The last is for `NewType`.
+        with suppress(AttributeError, TypeError):
+            parts.append(unalias(hint, lambda _: tuple))  # `_annotation` explains the tuple.
+        return parts
 
 
 def _field_hints(kind: type[Any], name: str, names: Mapping[str, Any]) -> Iterator[Any]:

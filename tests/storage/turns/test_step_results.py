@@ -9,7 +9,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import cached_property, partial
 from http import HTTPStatus
-from typing import TYPE_CHECKING, NamedTuple, TypedDict
+from typing import TYPE_CHECKING, Literal, NamedTuple, TypedDict
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -96,6 +96,12 @@ class Batch[T](BaseModel):
     items: list[T]
 
 
+type AnyCabin = Cabin
+type Best = Literal[Cabin.FIRST]
+type Many[T] = list[T]
+type Seats = Sequence[Seat | Seats]
+
+
 def returning(hint):
     def function(): ...
 
@@ -117,6 +123,10 @@ def stored(value, source, later_source=None):
         (Page[Seat]([Seat(1)]), "Page[Seat]"),
         (Batch(items=[Seat(1)]), Batch[Seat]),
         (Fare(100, 19), Fare),
+        (Cabin.FIRST, AnyCabin),
+        (Cabin.FIRST, Best),
+        ([Seat(1)], Many[Seat]),
+        ([Seat(1), [Berth(2)]], Seats),
         ({"out": Leg(DAY, Seat(1))}, "dict[str, Leg]"),
         ({"seat": Seat(1)}, Plan),
         (Invoice(euros=2, note="n", link="https://example.org/a", seat=Berth(1), more=[DAY]), "Invoice | Fare"),
