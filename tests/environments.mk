@@ -37,7 +37,7 @@ $(NATS_CLIENTS).options := --editable .
 $(TASK_QUEUES).group := task-queues
 $(TASK_QUEUES).python := $(BIN)/python
 $(OPEN_WEBUI).group := open-webui
-$(OPEN_WEBUI).python := $(BIN)/python
+$(OPEN_WEBUI).python := $(OPEN_WEBUI)/conda/bin/python
 
 # Programs import only a small part of most packages, so pip skips compilation, and Python compiles modules on demand.
 PIP_INSTALL := -m pip install --quiet --no-user --no-compile
@@ -84,12 +84,18 @@ $(VENVS:%=%/.ready): %/.ready: constraints.txt pyproject.toml
 	$(if $(filter $*,$(PINNED_VENVS)),$(install_pinned),$(install_unpinned))
 	@pwd -P > $@
 
-$(TASK_QUEUES)/.ready $(OPEN_WEBUI)/.ready: | $(READY)
+$(TASK_QUEUES)/.ready: | $(READY)
+$(OPEN_WEBUI)/.ready: | $($(OPEN_WEBUI).python)
 $(NEWEST)/.ready: | $($(NEWEST).python)
 
 $($(NEWEST).python):
 	@$(call require_micromamba,Python 3.15)
 	micromamba create --quiet --yes --prefix $(CURDIR)/$(NEWEST)/conda --channel conda-forge python=3.15
+
+# Open WebUI does not support a newer Python. It runs as a program of its own, and does not import agentbus.
+$($(OPEN_WEBUI).python):
+	@$(call require_micromamba,Python 3.12)
+	micromamba create --quiet --yes --prefix $(CURDIR)/$(OPEN_WEBUI)/conda --channel conda-forge python=3.12
 
 $(TASK_QUEUES)/.redis: | $(TASK_QUEUES)/.ready
 	@command -v redis-server >/dev/null || $(call require_micromamba,redis-server)

@@ -1,7 +1,7 @@
 """agentbus against the fastest of nats-py, nats-core and natsio, with the same protobuf work on every side.
 
-nats-core and natsio need Python 3.13. Without it, only nats-py is compared. On a slow machine, nats-py cannot sustain
-the rate of ``latency``, and falls ever further behind.
+``make bench`` installs nats-core and natsio. Without them, only nats-py is compared. On a slow machine, nats-py cannot
+sustain the rate of ``latency``, and falls ever further behind.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 # One image for the servers and the agents. Build it in the root of the repository:
 #   docker build --file examples/deployment/Dockerfile --tag agentbus-app:1 .
-FROM python:3.13-slim
+FROM python:3.14-slim
 
 COPY pyproject.toml README.md LICENSE /src/
 COPY agentbus /src/agentbus

@@ -25,8 +25,7 @@ FOLDER = Path(__file__).parents[2] / "build" / "gateway"
 PACKAGES = {
     "private": True,
     "type": "module",
-    "dependencies": {"@helia/verified-fetch": "8.0.4", "@ipld/car": "5.4.7"},
-    "overrides": {"undici": "7.30.4"},  # a newer one needs Node.js 22
+    "dependencies": {"@helia/verified-fetch": "8.0.4", "@ipld/car": "5.5.0"},
 }
 PROGRAM = """
 import { fallbackRouter } from "@helia/fallback-router";

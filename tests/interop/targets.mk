@@ -87,7 +87,7 @@ gateways: $(GATEWAY_SUITES)/.ready  ## the gateway with nginx, an OIDC provider,
 	$(BIN)/python -m pytest tests/interop/check_gateways.py $(ARGS)
 
 .PHONY: open-webui
-open-webui: $(READY) $(OPEN_WEBUI)/.ready  ## the gateway with Open WebUI (3 GB, so `make interop` leaves it out)
+open-webui: $(READY) $(OPEN_WEBUI)/.ready  ## the gateway with Open WebUI (3 GB, so `make interop` leaves it out; needs micromamba)
 	PATH="$$PATH:$(CURDIR)/$(OPEN_WEBUI)/bin" $(BIN)/python -m pytest tests/interop/check_open_webui.py $(ARGS)
 
 wasi: $(READY) wasi-compiler  ## a C program in the WebAssembly sandbox (needs clang and wasi-libc; root installs them with apt-get)
@@ -162,7 +162,7 @@ $(PROGRAMS)/.ready:
 $(BROWSER_TOOLS)/.ready: | $(READY)
 	@command -v npm >/dev/null || { echo "npm is missing. Install Node.js 26 or newer."; exit 1; }
 	$(call install_into,$(BROWSER_TOOLS),browser)
-	npm install --silent --no-audit --no-fund --no-update-notifier --prefix $(BROWSER_TOOLS) axe-core@4.14.0
+	npm install --silent --no-audit --no-fund --no-update-notifier --prefix $(BROWSER_TOOLS) axe-core@4.14.2
 	@touch $@
 
 $(GATEWAY_SUITES)/.ready: | $(READY)
@@ -171,7 +171,7 @@ $(GATEWAY_SUITES)/.ready: | $(READY)
 	micromamba create --quiet --yes --prefix $(CURDIR)/$(GATEWAY_SUITES)/nginx --channel conda-forge nginx=1.31.1
 	PATH="$(CURDIR)/$(GATEWAY_SUITES)/node/bin:$$PATH" npm install --silent --no-audit --no-fund --no-update-notifier \
 	    --ignore-scripts --prefix $(GATEWAY_SUITES) @modelcontextprotocol/conformance@0.2.0-alpha.12 \
-	    ai@6.0.347 @ai-sdk/openai@3.0.141 zod@4.6.7
+	    ai@7.1.27 @ai-sdk/openai@4.0.145 zod@4.7.4
 	$(call install_into,$(GATEWAY_SUITES)/python,schemathesis)
 	$(call install_into,$(GATEWAY_SUITES)/oidc,oidc)
 	@touch $@
@@ -200,12 +200,17 @@ $(KUBERNETES)/.ready:
 	@$(call require_micromamba,Kubernetes)
 	apt-get update -qq && apt-get install -y -qq --no-install-recommends $(CONTAINER_PACKAGES)
 	micromamba create --quiet --yes --prefix $(CURDIR)/$(KUBERNETES)/programs --channel conda-forge \
-	    kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16 python=$(PYTHON_VERSION) pip
-	debootstrap --variant=minbase --include=python3,python3-pip trixie $(KUBERNETES)/debian
+	    kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16
+	debootstrap --variant=minbase trixie $(KUBERNETES)/debian
 	@touch $@
 
-$(KUBERNETES)/.wheels: $(KUBERNETES)/.ready pyproject.toml
-	$(KUBERNETES)/programs/bin/python -m pip wheel --quiet --wheel-dir $(KUBERNETES)/wheels hatchling '.[security,monitoring]'
+# The image gets this Python in /usr/local, because Debian's is too old.
+$(KUBERNETES)/python/bin/python: | $(KUBERNETES)/.ready
+	micromamba create --quiet --yes --prefix $(CURDIR)/$(KUBERNETES)/python --relocate-prefix /usr/local \
+	    --channel conda-forge python=$(PYTHON_VERSION) pip
+
+$(KUBERNETES)/.wheels: pyproject.toml | $(KUBERNETES)/python/bin/python $(READY)
+	$(BIN)/python -m pip wheel --quiet --wheel-dir $(KUBERNETES)/wheels hatchling '.[security,monitoring]'
 	@touch $@
 
 $(DATABASES)/.ready: | $(READY)
