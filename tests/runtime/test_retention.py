@@ -367,6 +367,16 @@ async def test_burst_leaves_the_reserve_to_the_handlers(sim):
 
 
 @simulated
+async def test_event_does_not_overtake_those_that_have_waited_for_a_check_of_the_room(sim):
+    shop = await sim.node("shop", agents=[billing([])])
+    publishing = []
+    for number in range(20):
+        publishing.append(asyncio.create_task(shop.publish(Order(number=number), durable=True)))
+        await asyncio.sleep(0)
+    assert [stored.sequence for stored in await asyncio.gather(*publishing)] == list(range(1, 21))
+
+
+@simulated
 async def test_entity_does_not_publish_again_after_the_log_has_turned_over(sim):
     """The record still lists the events of a commit if its holder dies after it has sent them."""
     sent = []

@@ -71,6 +71,10 @@ class _RoomWaiter(NamedTuple):
     events: int
     admitted: asyncio.Future[bool]
 
+    @property
+    def is_admitted(self) -> bool:
+        return self.admitted.done() and not self.admitted.cancelled() and self.admitted.result()
+
 
 class RoomGate:
     """The gate of the stream that captures a node's events: ``bus.shared(RoomGate)``. It is open until `begin`.
@@ -102,6 +106,7 @@ class RoomGate:
         self._moved_s = -inf  # the loop time at which a check last found new events
         self._blocked_s: dict[int, float] = {}  # since when the events with each number of hops have lacked room
         self._queues: dict[int, deque[_RoomWaiter]] = {}  # by hops. No later event may overtake these.
+        self._resuming = 0  # admitted calls of `wait` that have not returned yet. No event may overtake these either.
         self._task: asyncio.Task[None] | None = None  # It runs while events wait.
 
     def begin(self, stream: Callable[[], str], maker: RoomMaker) -> None:
@@ -127,7 +132,7 @@ class RoomGate:
 
     def admits(self, size: int, hops: int = 0, count: int = 1) -> bool:
         """Count events with `size` bytes in all, or return False if they must `wait`."""
-        return hops not in self._queues and self._take(size, hops, count)
+        return not self._resuming and hops not in self._queues and self._take(size, hops, count)
 
     @property
     def is_blocking(self) -> bool:
@@ -158,6 +163,9 @@ class RoomGate:
         """
         if not self._is_on:
             return timeout_s
+        if self._resuming and hops not in self._queues and self._take(size, hops, count):
+            await self._follow_resuming()
+            return timeout_s
         began_s, self.is_used = self._loop.time(), True
         waiter = _RoomWaiter(size, count, self._loop.create_future())
         self._queues.setdefault(hops, deque()).append(waiter)
@@ -168,9 +176,20 @@ class RoomGate:
                 has_room = await waiter.admitted
         except TimeoutError:  # Without a known lack of room, the broker's own limit decides.
             has_room = hops not in self._blocked_s
+        finally:
+            if waiter.is_admitted:
+                self._resuming -= 1
         if not has_room:
             raise await self._full_error()
         return max(timeout_s / 2, timeout_s - (self._loop.time() - began_s))
+
+    async def _follow_resuming(self) -> None:
+        """Let the events that have just been admitted continue first. They do so within one loop iteration."""
+        self._resuming += 1
+        try:
+            await asyncio.sleep(0)
+        finally:
+            self._resuming -= 1
 
     async def repeat[T](
         self, write: Callable[[float], Awaitable[T]], size: int, hops: int, timeout_s: float, count: int = 1
@@ -227,6 +246,7 @@ class RoomGate:
                 if not self._take(size, hops, count):
                     return 0.0 if self._fits(cost := self._cost(size, count), hops) else cost
                 admitted.set_result(True)
+                self._resuming += 1
                 self._blocked_s.pop(hops, None)
             queue.popleft()
         del self._queues[hops]
