@@ -347,6 +347,24 @@ def test_overlapping_faults_end_and_replay(seed: int) -> None:
     assert bytes(first.log) == bytes(second.log)
 
 
+def test_burst_of_a_durable_handler_that_publishes_replays() -> None:
+    class Forwarder(Agent):
+        @on(Reading, topic="raw", durable="forward")
+        async def forward(self, reading: Reading, ctx: Context) -> None:
+            await ctx.publish(reading, topic="checked", durable=True)
+
+    async def scenario(sim: Simulation) -> bytes:
+        node = await sim.node("a", agents=[Forwarder()])
+        for _ in range(5):
+            await node.publish(Reading(), topic="raw", durable=True)
+        await sim.sleep(1)
+        return bytes(sim.log)
+
+    first = Simulation().run(scenario)
+    assert b".ahead-0." in first
+    assert first == Simulation().run(scenario)
+
+
 @pytest.mark.slow
 def test_finished_simulation_is_freed_by_a_later_run(monkeypatch: pytest.MonkeyPatch) -> None:
     sim = Simulation()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import secrets
 from collections import deque
 from contextlib import suppress
+from hashlib import blake2s
 from typing import cast
 
 from ...errors import AgentBusError
@@ -75,7 +76,8 @@ class FinishedEvents:
         bus = self._bus
         while self._unlisted:
             await self._streams.ensure_seen()
-            page, name = FinishedPage.of(self._created or "", self._unlisted[:PAGE_EVENTS]), secrets.token_hex(8)
+            page = FinishedPage.of(self._created or "", self._unlisted[:PAGE_EVENTS]).encode()
+            name = blake2s(page, digest_size=8).hexdigest()  # A random name would differ in a simulation's replay.
             subject = page_subject(bus.subjects.realm, bus.node, self._consumer, name)
-            await bus.transport.store(subject, page.encode(), message_id=name, timeout_s=TIMEOUT_S)
+            await bus.transport.store(subject, page, message_id=secrets.token_hex(8), timeout_s=TIMEOUT_S)
             del self._unlisted[:PAGE_EVENTS]

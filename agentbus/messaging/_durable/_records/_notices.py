@@ -15,9 +15,9 @@ of the log.
 from __future__ import annotations
 
 import asyncio
-import secrets
 from contextlib import suppress
 from dataclasses import dataclass, field
+from hashlib import blake2s
 from math import inf
 from typing import NamedTuple
 
@@ -115,14 +115,14 @@ class PublishingNotices:
         return self._bus.loop.time() - now < BUSY_S
 
     def _store_notice(self, sequence: int, type_name: str, last: Stored, now: float) -> _Notice:
-        subject = self._stream.subject(
-            self._bus.node, "calls", self._consumer, block_token(sequence), secrets.token_hex(8)
-        )
         block = sequence // BLOCK
         notice = PublishingNotice(
             type=type_name, after=last.sequence, is_in_outbox=last.stream != self._stream.streams.log
-        )
-        stored = self._stream.write(subject, notice.SerializeToString())
+        ).SerializeToString()
+        # A random name would differ in a simulation's replay. If a notice replaces an equal one, it covers more.
+        name = blake2s(notice, digest_size=8).hexdigest()
+        subject = self._stream.subject(self._bus.node, "calls", self._consumer, block_token(sequence), name)
+        stored = self._stream.write(subject, notice)
         leftovers = Leftovers(subject, pieces={subject})
         sweeper = self._bus.shared(RecordSweeper)
         sweeper.remove_once_settled(leftovers, self._consumer, (block + 1) * BLOCK, is_acknowledged=False)
