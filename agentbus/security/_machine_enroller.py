@@ -13,7 +13,7 @@ from pathlib import Path
 
 from .._concurrency._backoff import backoff_s
 from .._concurrency._tasks import background
-from ..errors import AgentBusError
+from ..errors import AgentBusError, Unauthorized
 from ..observability._grace_period import GracePeriod
 from ..observability._loggers import get_logger, traced
 from ..runtime._node import Node
@@ -49,6 +49,9 @@ async def run_enroller(folder: Path, number: int, valid_s: int) -> None:
             remedy = "stop agentbus server on this machine, and delete its machine file and data folder"
             log.error("this server was retired, so its enroller has stopped", remedy=remedy)
             return
+        except Unauthorized as error:
+            remedy = "after an upgrade, run `agentbus realm push DIR` to update the permissions"
+            log.warning("the enroller failed and will be restarted", why=str(error), remedy=remedy)
         except AgentBusError as error:
             write = log.info if error.retryable and not started.is_set() and forming.tolerates() else log.warning
             write("the enroller failed and will be restarted", why=str(error))

@@ -22,6 +22,7 @@ from tests.runtime.durable_conformance.kinds import (
     HANDLERS,
     REMINDER,
     REQUEST,
+    SINGLETON_EVENT,
     STEP,
     TOOL,
     Kind,
@@ -103,7 +104,7 @@ def all_orders():
 
 
 class Run:
-    def __init__(self, url, options):
+    def __init__(self, phase, url, options):
         self.url = url
         self.options = options
         self.orders = {order.name: order for order in all_orders()}
@@ -112,7 +113,10 @@ class Run:
         self.program.after_effect = self.note_receiver
         self.client = self.node("client", role="operator")
         self.receivers = self.node("receivers", agents=self.program.receivers(RECEIVERS), drain_s=60)
-        senders = {sender_name(kind): self.program.sender(kind) for kind in SENDERS}
+        senders = {sender_name(kind): self.program.sender(kind) for kind in SENDERS if kind is not SINGLETON_EVENT}
+        # The releases run many hanging events of a singleton at once, whereas this version runs one event at a time.
+        serial = {} if phase == "begin" else {"concurrency": 1}
+        senders[sender_name(SINGLETON_EVENT)] = self.program.sender(SINGLETON_EVENT, **serial)
         self.senders = self.node("senders", agents=senders, drain_s=0.1)
         self.timed_out = set()
         self.hanging = set()
@@ -218,7 +222,7 @@ class Run:
 
 
 async def main(phase, url, *options):
-    await getattr(Run(url, options), phase)()
+    await getattr(Run(phase, url, options), phase)()
 
 
 if __name__ == "__main__":

@@ -39,12 +39,12 @@ async def test_first_node_migrates_only_after_the_old_node_has_stopped(server, r
 
 
 @asynccontextmanager
-async def machine(source, file):
-    """Run ``agentbus server`` until its enroller has started."""
+async def machine(source, file, line="node started"):
+    """Run ``agentbus server``, and wait until its enroller has logged this line."""
     words = ("-m", "agentbus", "server", file, "--data", "data")
     async with python(*words, cwd=Path.cwd(), env=environment_of(source)) as process:
-        await line_with(process.stderr, "node started")
-        yield
+        await line_with(process.stderr, line)
+        yield process
         process.terminate()
         await process.communicate()
 
@@ -67,9 +67,10 @@ async def test_realm_with_identities_is_migrated_only_by_a_push_after_all_old_no
         async with serving(LAST, "-m", old_shop.__name__, f"tls://127.0.0.1:{port}", "till.id"):
             assert "enroller-1 (0.5.0), till (0.5.0). Stop them" in await refused_push()
         assert "enroller-1 (0.5.0). Stop them" in await refused_push()
-    async with machine(ROOT, file):
+    async with machine(ROOT, file, "agentbus realm push DIR") as server:
         with pytest.raises(ConfigurationError, match="run `agentbus realm push DIR`"):
             await Node(identity=Identity.load("till.id")).start()
         await command("realm push realm")
         assert is_folder_migrated()
+        await line_with(server.stderr, "node started")
         await handle_the_order(Node(identity=Identity.load("till.id")))

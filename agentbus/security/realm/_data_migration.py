@@ -25,5 +25,11 @@ async def check_before_push(realm: RealmFolder, now_s: int) -> None:
 
 async def migrate_data(realm: RealmFolder) -> bool:
     """Migrate the hub's data after a push, and return whether that was necessary. The enrollers migrate the sites."""
+    with suppress(NotConnected):  # A server closes the connections whose permissions the push has changed.
+        return await _migrate(realm)
+    return await _migrate(realm)
+
+
+async def _migrate(realm: RealmFolder) -> bool:
     async with operator_connection(realm) as transport:
         return await migrate(transport, realm.public.realm, OPERATOR_NODE)

@@ -52,9 +52,14 @@ class Keyed(Entity):
     state = Tally
 
 
-class SingletonEntity(Entity):
-    singleton = True
-    state = Tally
+def with_singleton_entity(define, *args, **options):
+    """The class is defined late, because earlier releases import this module too."""
+
+    class SingletonEntity(Entity):
+        singleton = True
+        state = Tally
+
+    return define(*args, base=SingletonEntity, **options)
 
 
 def tally_of(agent, ctx):
@@ -290,9 +295,9 @@ SINGLETON_REQUEST = transaction_kind("singleton_request", partial(responder, bas
 SINGLETON_JOB = job_kind("singleton_job", partial(bidder, base=Singleton), delegate)
 CHECKPOINTED_EVENT = Kind("checkpointed_event", partial(subscriber, base=Checkpointed), publish)
 CHECKPOINTED_REQUEST = transaction_kind("checkpointed_request", partial(responder, base=Checkpointed))
-SINGLETON_ENTITY_EVENT = Kind("singleton_entity_event", partial(subscriber, base=SingletonEntity), publish)
-SINGLETON_ENTITY_REQUEST = transaction_kind("singleton_entity_request", partial(responder, base=SingletonEntity))
-SINGLETON_REMINDER = Kind("singleton_reminder", partial(reminded_entity, base=SingletonEntity), publish)
+SINGLETON_ENTITY_EVENT = Kind("singleton_entity_event", partial(with_singleton_entity, subscriber), publish)
+SINGLETON_ENTITY_REQUEST = transaction_kind("singleton_entity_request", partial(with_singleton_entity, responder))
+SINGLETON_REMINDER = Kind("singleton_reminder", partial(with_singleton_entity, reminded_entity), publish)
 
 REQUESTS = (REQUEST, STREAM, ENTITY_REQUEST)
 JOBS = (JOB, STREAMING_JOB)

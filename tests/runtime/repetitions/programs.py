@@ -160,7 +160,7 @@ class Program:
                     getattr(ctx, each)
             await handle(message.key, ctx)
 
-        base = kind.define(message_type(name), read_and_handle, concurrency=CONCURRENCY, **options)
+        base = kind.define(message_type(name), read_and_handle, **{"concurrency": CONCURRENCY} | options)
         return type(base.__name__, (base,), dict(self._attributes))
 
     async def _receive(self, kind, order, ctx):
