@@ -10,7 +10,7 @@ from pkgutil import resolve_name
 
 from ...errors import ConfigurationError
 
-TESTED = {"pydantic-ai": "pydantic-ai-slim==2.82.*", "openai-agents": "openai-agents==0.28.*"}
+TESTED = {"pydantic-ai": "pydantic-ai-slim==2.85.*", "openai-agents": "openai-agents==0.30.*"}
 """A requirement that is known to work, by extra."""
 
 # The patched, overridden or private attributes of each framework, with the parameters that we refer to by name.
