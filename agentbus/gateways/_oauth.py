@@ -180,7 +180,7 @@ class TokenVerifier:
     def _claims(self, token: str, key: Any, header: Mapping[str, Any]) -> dict[str, Any]:
         claims = jwt.decode(
             token,
-            key,
+            jwt.Key.load(key, header["alg"]),
             algorithms=[header["alg"]],
             issuer=[self.settings.issuer],
             audience=self.settings.audience,

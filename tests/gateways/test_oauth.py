@@ -61,7 +61,8 @@ class Issuer:
     def token(self, sub="anna", *, key=None, algorithm="ES256", headers=None, **claims):
         usual = {"iss": self.url, "aud": AUDIENCE, "exp": time.time() + 600, "groups": ["staff"], "scope": "a agents"}
         claims = {name: value for name, value in (usual | {"sub": sub} | claims).items() if value is not None}
-        return jwt.encode(claims, None if algorithm == "none" else key or self.key, algorithm, headers)
+        signing_key = None if algorithm == "none" else jwt.Key.load(key or self.key, algorithm)
+        return jwt.encode(claims, signing_key, algorithm, headers)
 
 
 @asynccontextmanager
