@@ -56,6 +56,18 @@ def test_a_method_that_uses_the_state_needs_a_key():
                 ctx.state.lines.append(ring.text)
 
 
+def test_a_method_without_a_key_may_have_an_annotation_that_is_not_imported():
+    class Lazy(Journal):
+        @on(Ring)
+        async def ring(self, ring, ctx: NotImported): ...  # noqa: F821
+
+    with pytest.raises(DefinitionError, match="Add key="):
+
+        class Wrong(Lazy):
+            @on(Ring)
+            async def forgot(self, ring: NotImported, ctx: EntityContext[Lines]): ...  # noqa: F821
+
+
 async def test_an_entity_without_keys_does_not_start(url):
     with pytest.raises(DefinitionError, match="has no keys"):
         await Node(url, agents=[type("Wrong", (Entity,), {"state": Lines})()]).start()

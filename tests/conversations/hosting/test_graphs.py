@@ -177,6 +177,23 @@ async def test_a_class_that_the_state_does_not_name_is_not_created_from_storage(
     assert [await say(node, "") for _ in range(2)] == ["NoneType", "dict"]
 
 
+type MaybeUnlisted = Unlisted | None
+
+
+class AliasedTopic(TypedDict):
+    topic: MaybeUnlisted
+    result: str
+
+
+async def test_a_class_behind_an_alias_is_created_from_storage(node):
+    def look(state):
+        return {"result": type(state.get("topic")).__name__, "topic": Unlisted(1)}
+
+    graph = chain(look, state=AliasedTopic)
+    await host(node, graph, to_input=lambda ask: {"result": ""}, to_answer=lambda state: state["result"])
+    assert [await say(node, "") for _ in range(2)] == ["NoneType", "Unlisted"]
+
+
 async def test_the_graphs_own_checkpointer_can_be_kept(node):
     graph = chain(count, checkpointer=InMemorySaver())
     await graph.ainvoke({"messages": ["earlier"]}, {"configurable": {"thread_id": "anna"}})
