@@ -16,7 +16,7 @@ import linecache
 import selectors
 import sys
 import threading
-from collections.abc import Callable, Coroutine, Generator, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from contextvars import Context
 from functools import partial
 from heapq import heappush
@@ -89,7 +89,7 @@ class NumberedTask[T](asyncio.Task[T]):
         self,
         number: int,
         process: Process | None,
-        coro: Generator[Any, None, T] | Coroutine[Any, Any, T],
+        coro: Coroutine[Any, Any, T],
         **options: Any,
     ) -> None:
         # Set these first, because an eager task runs and is hashed during its construction.
@@ -256,7 +256,7 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
 
     def create_task[T](
         self,
-        coro: Generator[Any, None, T] | Coroutine[Any, Any, T],
+        coro: Coroutine[Any, Any, T],
         *,
         name: object = None,
         context: Context | None = None,

@@ -8,15 +8,16 @@ import time
 
 import flask
 import oidc_provider_mock
-from authlib.jose import jwt
+from joserfc import jwt
 from werkzeug.serving import make_server
 
 
 def access_token(user, scope, **_):
-    key = flask.g.oidc_provider_mock_storage.jwk.as_dict(is_private=True)
+    key = flask.g.oidc_provider_mock_storage.jwk
+    key.ensure_kid()
     issuer, audience = flask.request.host_url.rstrip("/"), flask.request.form["resource"]
     claims = {"iss": issuer, "aud": audience, "sub": user.sub, "scope": scope, "exp": int(time.time()) + 600}
-    return jwt.encode({"alg": "RS256", "kid": key["kid"], "typ": "at+jwt"}, claims, key).decode()
+    return jwt.encode({"alg": "RS256", "kid": key.kid, "typ": "at+jwt"}, claims, key)
 
 
 def announce_pkce(response):

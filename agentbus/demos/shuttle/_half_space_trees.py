@@ -115,7 +115,7 @@ class HalfSpaceForest:
             mass = masses[self._tree, node]
             total += np.where(going_on, mass * 2**depth, 0)
             going_on &= mass >= SIZE_LIMIT * WINDOW
-        return 1.0 - total.sum(axis=1) / MOST
+        return np.asarray(1.0 - total.sum(axis=1) / MOST)
 
 
 def masses(leaves: Counts) -> Counts:
