@@ -17,7 +17,7 @@ from ...messaging._durable._log_witness import LogWitness
 from ...messaging._durable._restore_marks import restore_marks
 from ...messaging._durable._rewinds import LogHistory
 from ...storage.checkpoints._positions import StreamPosition
-from ...transports._current_reads import read_current
+from ...transports._current_reads import lost_by_leader, read_current
 from ...transports._domains import DomainTransport
 from ...transports._interface import ConsumerSpec, Inspecting, Job, Transport
 from ...transports._stream_specs import DetailedPosition, NoConsumer
@@ -98,6 +98,8 @@ async def first_position(
         for pattern in position.filters:
             if event := await transport.after(log, pattern, settled):
                 start = min(start, event.sequence - 1)
+        if hidden := await lost_by_leader(transport, log, position.filters, settled):
+            start = min(start, hidden.sequence - 1)
     layout = await transport.stream_layout(log) if isinstance(transport, DomainTransport) else None
     restores = [backup_s for _, backup_s in restore_marks(layout.metadata)] if layout else []
     return EntityPartition(is_only=True, position=start, restores=restores)
