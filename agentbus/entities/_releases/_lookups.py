@@ -11,7 +11,7 @@ from ...errors import DeadlineExceeded, NoResponders, SchemaMismatch, Unauthoriz
 from ...messaging._durable._realm_event_history import HistoryWriter
 from ...storage._pending_write import REFUSALS
 from ...transports._stream_specs import NoStream
-from .._codec import RemoveEntityType
+from .._codec import DeleteEntityKey
 from .._store import EntityStore
 
 DESCRIBE_S = 2.0
@@ -53,7 +53,8 @@ async def is_active(host: AgentView, agent: str) -> bool:
     try:
         with suppress(DeadlineExceeded, SchemaMismatch):  # The agent is frozen, or its description is invalid.
             description = await Context(host).describe(agent, timeout_s=DESCRIBE_S)
-            return agent != host.name or description.behavior_for(RemoveEntityType) is None
+            is_entity = description.behavior_for(DeleteEntityKey) is not None  # A checkpointed agent lacks it.
+            return agent != host.name or not is_entity
     except NoResponders, Unauthorized:
         return False
     return True

@@ -47,8 +47,12 @@ class Single(CheckpointedAgent):
         pass
 
 
+class Checkpointed(Single):
+    singleton = False
+
+
 @pytest.mark.parametrize(("choice", "expected"), [("shop", [1, 2]), ("new", [2]), ("oldest", [0, 1, 2])])
-@pytest.mark.parametrize("earlier", [Ordinary, Single])
+@pytest.mark.parametrize("earlier", [Ordinary, Checkpointed, Single])
 @simulated
 async def test_an_entity_that_replaces_an_agent_must_choose_its_start(sim, earlier, choice, expected):
     async def publish(number):
@@ -125,10 +129,6 @@ async def test_a_singleton_with_another_durable_name_is_found(sim):
     with pytest.raises(ConfigurationError, match='start_from = "shop"'):
         await sim.node("new", agents=release())
     await sim.node("chosen", agents=release(start_from="shipping"))
-
-
-class Checkpointed(Single):
-    singleton = False
 
 
 class SlowStart(Agent):
