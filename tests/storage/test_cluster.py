@@ -75,6 +75,19 @@ async def test_the_default_is_refused_unless_three_servers_have_room(tmp_path):
 
 
 @pytest.mark.slow
+async def test_a_single_server_needs_room_for_only_one_replica(tmp_path):
+    accounts = "accounts { A { jetstream { max_file: 1GB }, users: [{user: a, password: x}] } }"
+    server = NatsServer(tmp_path, extra=accounts).start()
+    try:
+        async with Node(f"nats://a:x@{server.where}") as node:
+            assert await replicas_of(node, (await Bucket.open(node, "large", max_bytes=600 << 20)).stream) == 1
+            with pytest.raises(StorageFailed, match=r"could not be created.*lower max_bytes"):
+                await Bucket.open(node, "second", max_bytes=600 << 20)
+    finally:
+        server.kill()
+
+
+@pytest.mark.slow
 async def test_a_deposed_leader_confirms_nothing_and_reports_no_conflict():
     async with Cluster(3, partitions=True) as cluster, Node(cluster.url_of(1)) as far:
         there = await Bucket.open(far.transport, "seats", realm="agentbus", max_bytes=4000, timeout_s=60)
