@@ -92,7 +92,8 @@ async def migrate(transport: NatsTransport, realm: str, node: str) -> bool:
         node: The name under which the connection may receive replies.
 
     Raises:
-        ConfigurationError: A node of another version runs, the data has a newer format, or a permission is missing.
+        ConfigurationError: A node of another version runs, the data has a newer format, the log has message schedules,
+            or a permission is missing.
         StorageFailed, NotConnected: The migration was interrupted, and can be repeated.
     """
     outdated = await outdated_streams(transport, realm)
@@ -164,6 +165,12 @@ async def _versions_of_nodes(transport: NatsTransport, realm: str, node: str) ->
 async def _migrate_data(transport: NatsTransport, realm: str) -> None:
     log = log_spec(realm, StreamLimits()).name
     log_config = (await read_configs(transport, [log], STORAGE_S)).get(log, {})
+    if log_config.get("allow_msg_schedules"):
+        raise ConfigurationError(
+            f"realm {realm!r} cannot be migrated, because the stream {log} has the setting allow_msg_schedules, with "
+            "which the broker drops unfinished events from a full log. The setting cannot be switched off. To remove "
+            "it, stop all nodes, run `agentbus backup`, and run `agentbus restore` on empty servers."
+        )
     if log_config and format_of(log_config) < FORMAT_VERSION:
         now_s = (await transport.stream_state(log, timeout_s=STORAGE_S)).time_s
         await jetstream_of(transport).change(log, partial(with_migration_time, now_s), STORAGE_S)

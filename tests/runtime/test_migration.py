@@ -151,6 +151,21 @@ async def test_migration_keeps_waiting_events_and_their_payloads_from_being_drop
     await handle_the_order(broker.url)
 
 
+@pytest.mark.slow
+async def test_log_with_message_schedules_is_migrated_only_by_a_restore(broker, no_ping_wait, tmp_path):
+    await broker.forget_versions()
+    await broker.change(LOG, allow_msg_schedules=True, allow_rollup_hdrs=True)
+    with pytest.raises(ConfigurationError, match=r"allow_msg_schedules.*agentbus backup"):
+        await Node(broker.url).start()
+    file = str(tmp_path / "realm.backup")
+    assert (await agentbus("backup", file, "--url", broker.url)).status == 0
+    for stream in (await broker.call("STREAM.NAMES"))["streams"]:
+        await broker.call(f"STREAM.DELETE.{stream}")
+    assert (await agentbus("restore", file, "--url", broker.url)).status == 0
+    assert (await broker.config(LOG))["discard"] == "new"
+    await handle_the_order(broker.url)
+
+
 @pytest.mark.parametrize(("days", "days_afterwards"), [(7, 0), (1, 0), (30, 30)], ids=["default", "log's", "chosen"])
 async def test_migration_keeps_dead_letters_from_being_dropped(broker, no_ping_wait, days, days_afterwards):
     await broker.forget_versions()

@@ -228,8 +228,9 @@ async def _stage(
     realm, prefix = backup.origin.realm, _staging(backup, stream.name)
     metadata = {**stream.config.get("metadata", {}), RESTORING: backup.id}
     config: Json = {**stream.config, "num_replicas": replicas or stream.config["num_replicas"], "metadata": metadata}
+    config["allow_msg_schedules"] = False  # A stream with schedules cannot refuse new messages when it is full.
     if backup.origin.account:  # The realm has identities.
-        config = without_rollups(config | {"allow_msg_schedules": False})
+        config = without_rollups(config)
     staging = {"subjects": [prefix + ">"], "subject_transform": {"src": prefix + ">", "dest": ">"}, "sources": None}
     if is_outbox(realm, stream.name):
         config["first_seq"] = first_outbox_sequence()

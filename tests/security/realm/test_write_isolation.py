@@ -113,19 +113,19 @@ async def test_doctor_reports_rollups_until_an_enroller_starts(world, tmp_path):
             each["problem"].split()[1]: each["remedy"] for each in await doctor(*words) if "rollups" in each["problem"]
         }
 
-    gateway = "KV_plant_agentbus-gateway"
+    gateway, history = "KV_plant_agentbus-gateway", "agentbus_plant_history"
     world.credentials("admin", "operator").save(tmp_path / "admin.id")
     async with connected(world.identity("desk", "operator")) as desk:
         async with world.enroller():
             assert await with_rollups(desk) == set()
         await allow_rollups(desk, gateway)
         await allow_rollups(desk, CHECKPOINTS, subject_delete_marker_ttl=10**9)
-        await allow_rollups(desk, LOG, allow_msg_schedules=True)
-        assert (await reported(world.realm.folder)).keys() == {gateway, CHECKPOINTS, LOG}
+        await allow_rollups(desk, history, allow_msg_schedules=True)
+        assert (await reported(world.realm.folder)).keys() == {gateway, CHECKPOINTS, history}
         async with world.enroller():
             remedies = await reported("--identity", tmp_path / "admin.id")
-        assert remedies.keys() == {LOG}
-        assert "allow_msg_schedules" in remedies[LOG]
+        assert remedies.keys() == {history}
+        assert "allow_msg_schedules" in remedies[history]
 
 
 @pytest.mark.slow

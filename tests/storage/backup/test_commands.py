@@ -168,7 +168,7 @@ async def test_a_secure_realm_is_restored_after_a_kill_with_its_revocations_and_
         async with operator_connection(realm) as operator:
             await allow_rollups(operator, "KV_plant_checkpoints", subject_delete_marker_ttl=10**9)
             await allow_rollups(operator, "agentbus_plant_seen")
-            await allow_rollups(operator, "agentbus_plant_log", allow_msg_schedules=True)
+            await allow_rollups(operator, "agentbus_plant_history", allow_msg_schedules=True)
         ended = await agentbus("backup", str(file), "--identity", thief)
         assert (ended.status, "use the role operator" in ended.err) == (1, True), ended.err
         for option in (("--realm-dir", folder), ("--identity", admin)):
