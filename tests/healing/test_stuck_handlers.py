@@ -54,6 +54,9 @@ class Depot:
             async def sort(self, parcel: Parcel, ctx: Context) -> None:
                 await work(parcel, ctx)
 
+        if kind not in ("singleton", "entity"):
+            return Sorter
+
         class OnlySorter(Sorter, CheckpointedAgent):
             singleton = True
 
@@ -74,7 +77,7 @@ class Depot:
             async def find(self, parcel: Parcel, ctx: EntityContext[Parcel]) -> Parcel:
                 return parcel
 
-        return {"singleton": OnlySorter, "entity": Shelf}.get(kind, Sorter)
+        return OnlySorter if kind == "singleton" else Shelf
 
     async def start(self, agent: Callable[[], Agent], names: str = "ab") -> None:
         for name in names:

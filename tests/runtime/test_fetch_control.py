@@ -39,8 +39,8 @@ class Only(Agent):
     singleton = True
 
 
-def encoder(done, **options):
-    class Encoder(Agent):
+def encoder(done, base=Agent, **options):
+    class Encoder(base):
         @on(Clip, durable="encode", **options)
         async def encode(self, clip, ctx):
             await asyncio.sleep(clip.work_s)

@@ -17,6 +17,7 @@ from agentbus.errors import StorageFailed
 from agentbus.messaging._durable._durable_streams import DurableStreams
 from agentbus.storage import Bucket
 from agentbus.transports._interface import ConsumerSpec, Job, StreamSpec
+from agentbus.transports.nats._stream_configuration import age_limit_s
 from agentbus.transports.nats._transport import NatsTransport
 from bench._harness.nats_server import NatsServer
 
@@ -46,7 +47,8 @@ async def test_defaults_change_no_stream_and_what_is_said_changes_it(nats_server
     await DurableStreams(transport, Subjects("default"), StreamLimits()).ensure()
     after = await config(transport, "agentbus_default_log")
     assert after.pop("allow_batched"), "events may come in bursts; that is a permission, and no limit"
-    assert {**after, "metadata": before["metadata"]} == before  # the server notes there what the permission needs
+    assert (after["max_age"], age_limit_s(after)) == (0, DAY_S), "the age applies only to finished events"
+    assert {**after, "metadata": before["metadata"], "max_age": before["max_age"]} == before
     dead = await config(transport, "agentbus_default_dead")
     assert (dead["max_age"], dead["max_bytes"], dead["max_msgs"]) == (0, 5 * MIB, 700), "dead letters do not expire"
 
@@ -56,7 +58,7 @@ async def test_defaults_change_no_stream_and_what_is_said_changes_it(nats_server
     limits = StreamLimits(max_bytes=MIB, max_age_s=60.0, shrink=True)
     await DurableStreams(transport, Subjects("default"), limits).ensure()
     log = await config(transport, "agentbus_default_log")
-    assert (log["max_bytes"], log["max_age"]) == (MIB, 60 * 10**9)
+    assert (log["max_bytes"], log["max_age"], age_limit_s(log)) == (MIB, 0, 60)
 
 
 async def test_an_age_that_an_administrator_gives_to_the_dead_letters_stays(

@@ -135,5 +135,7 @@ def test_manual_lists_exactly_these_differences():
 @simulated
 async def test_difference_is_as_documented(sim, kind, title):
     is_about_two_keys = ROWS[title] in (concurrent_keys, chosen_id)
-    column = "ordinary" if kind == "ordinary" or (kind in ONE_KEY_KINDS and is_about_two_keys) else "entity"
+    counts_stops = ROWS[title] is attempt_after_stop and kind in ("singleton", "checkpointed")
+    is_ordinary = kind == "ordinary" or counts_stops or (kind in ONE_KEY_KINDS and is_about_two_keys)
+    column = "ordinary" if is_ordinary else "entity"
     assert await ROWS[title](sim, kind) == documented()[title][column]

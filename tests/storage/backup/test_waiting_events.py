@@ -10,6 +10,7 @@ from agentbus import Node
 from agentbus.storage import Bucket
 from agentbus.storage._backup import _restoring, _saving
 from agentbus.transports.nats._snapshots import call, private_inbox, request
+from agentbus.transports.nats._stream_configuration import age_limit_s
 from bench._harness.nats_server import NatsServer
 from bench._harness.waiting import until
 from tests.runtime.singletons.till import Fare, PlainTill, Till, pay
@@ -77,17 +78,34 @@ async def test_consumer_keeps_an_open_event_between_acknowledged_ones(
     assert (info["num_ack_pending"], info["num_pending"]) == expected
 
 
-@pytest.mark.parametrize(("days", "added"), [(1, 0), (6, 6), (8, 8)])
-async def test_restore_adds_the_age_of_an_old_backup_to_the_age_limits(old, new, realm, file, monkeypatch, days, added):
-    async with Node(old.url, realm=realm) as node:
-        await node.publish(Fare(number=1, padding=os.urandom(1_500_000)), durable=True)
+async def restore_later(old, new, realm, file, monkeypatch, days):
     await back_up(old.url, realm, file)
     monkeypatch.setattr(_restoring, "time", SimpleNamespace(time=lambda: time.time() + days * DAY_S))
-    assert ["do not expire" in each for each in await restore(new.url, file)] == ([True, True] if added else [])
-    async with Node(new.url, realm=realm) as node:
-        await node.streams.ensure_content()
-        for stream in (node.streams.log, node.streams.content):
-            assert (await node.transport.stream_state(stream)).limits.max_age_s // DAY_S == 7 + added
+    return await restore(new.url, file)
+
+
+async def test_old_backup_gives_the_broker_no_age_limit_for_events(old, new, realm, file, monkeypatch):
+    async with Node(old.url, realm=realm) as node:
+        await node.publish(Fare(number=1, padding=os.urandom(1_500_000)), durable=True)
+    assert await restore_later(old, new, realm, file, monkeypatch, 8) == []
+    streams = await streams_of(new.url, realm)
+    assert [streams[name]["config"]["max_age"] for name in (node.streams.log, node.streams.content)] == [0, 0]
+    assert age_limit_s(streams[node.streams.log]["config"]) == 7 * DAY_S
+
+
+@pytest.mark.parametrize(("days", "added"), [(1, 0), (6, 6), (8, 8)])
+async def test_restore_adds_the_age_of_an_old_backup_to_the_age_limits(old, new, realm, file, monkeypatch, days, added):
+    """In an earlier format, the broker applied the age limit to all events."""
+    async with Node(old.url, realm=realm) as node:
+        await node.publish(Fare(number=1, padding=os.urandom(1_500_000)), durable=True)
+        names = node.streams.log, node.streams.content
+        for name in names:
+            config = (await call(node.transport, f"STREAM.INFO.{name}"))["config"]
+            await call(node.transport, f"STREAM.UPDATE.{name}", config | {"max_age": 7 * DAY_S * 10**9, "metadata": {}})
+    warnings = await restore_later(old, new, realm, file, monkeypatch, days)
+    assert ["do not expire" in each for each in warnings] == ([True, True] if added else [])
+    streams = await streams_of(new.url, realm)
+    assert [age_limit_s(streams[name]["config"]) // DAY_S for name in names] == [7 + added] * 2
 
 
 @pytest.mark.parametrize(("storage", "limits_mib"), [("5GB", [2048, 2048]), ("1GB", [512, 256])])
