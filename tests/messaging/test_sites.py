@@ -219,7 +219,7 @@ async def test_checkpointed_singleton_refuses_a_candidate_at_another_site(networ
     async with network.node("north", "first", agents=[Till()]) as first, network.node("hub", "office") as office:
         await pay(office, [1])
         async with network.node("north", "second", agents=[standby := Till()]):
-            with pytest.raises(ConfigurationError, match="are at the site 'north', but this node is at 'hub'"):
+            with pytest.raises(ConfigurationError, match="is at the site 'north', but this node is at 'hub'"):
                 await office.add(Till())
             await first.stop()
             await poll_until(lambda: standby.numbers == [1])

@@ -13,6 +13,7 @@ from agentbus.entities import Entity, EntityContext, reminder
 from agentbus.errors import ConfigurationError
 from agentbus.faults import PeerEvent, PeerEventKind
 from agentbus.membership import Membership
+from agentbus.messaging._durable._durable_stream_monitor import LOOK_S
 from agentbus.storage import Bucket, CheckpointedAgent
 from agentbus.storage.leases import Holder, LeaseConfig, Leases
 from agentbus.testing import Simulation, explore
@@ -426,6 +427,7 @@ def test_stored_data_expires():
         await node.publish(Rang(key="k"), durable=True, id="once")
         await sim.skip(6.5 * DAY_S)
         assert sorted(await bucket.keys()) == ["forever", "year"]
+        await sim.sleep(LOOK_S + 1)  # The node removes the old event at its next check.
         stored = []
 
         async def act(ctx):
@@ -433,7 +435,7 @@ def test_stored_data_expires():
 
         await node.add(receiver("agent", act)())
         await sim.sleep(1)
-        assert stored == pytest.approx([6.5 * DAY_S], abs=1)  # The first event has expired, and so had its id.
+        assert stored == pytest.approx([6.5 * DAY_S + LOOK_S + 1], abs=1)  # The first event's id had expired too.
 
     Simulation().run(scenario)
 
