@@ -160,7 +160,8 @@ class Program:
                     getattr(ctx, each)
             await handle(message.key, ctx)
 
-        base = kind.define(message_type(name), read_and_handle, **{"concurrency": CONCURRENCY} | options)
+        options.setdefault("concurrency", 1 if kind is SINGLETON_EVENT else CONCURRENCY)
+        base = kind.define(message_type(name), read_and_handle, **options)
         return type(base.__name__, (base,), dict(self._attributes))
 
     async def _receive(self, kind, order, ctx):
