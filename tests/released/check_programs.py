@@ -53,6 +53,16 @@ BROKEN_PROGRAMS = [
         "the broker has denied the award",
         "`REALM.in.>`",
     ),
+    Break(
+        "tests/docs/test_nats_permissions.py::test_an_entity_works_with_its_permissions",
+        "'KV_city_checkpoints' could not be read",
+        "`$JS.API.STREAM.MSG.GET.KV_REALM_checkpoints`",
+    ),
+    Break(
+        "tests/docs/test_nats_permissions.py::test_a_feature_needs_its_permissions_and_no_others[receive durable",
+        "Left contains one more item: '$JS.API.STREAM.MSG.GET.agentbus_city_log'",
+        "no longer needs `$JS.API.STREAM.MSG.GET`",
+    ),
 ]
 BROKEN_IMPORTS = [
     Break("examples/_moved.py", "agentbus._moved", "`examples/_moved.py`"),
@@ -62,6 +72,10 @@ BROKEN_ENTRIES = [
     Break("commands.md: agentbus realm change", "batch-signatures", "`--no-batch-signatures`"),
     Break("decorators.md: Agent", "stable_request_ids", "`stable_request_ids`"),
     Break("decorators.md: Agent", "strict_idempotency", "`strict_idempotency = False`"),
+    Break("monitoring.md: Monitor", "entity_dropped_events_total", "`EntityStatistics.dropped_events`, its metric"),
+    Break("problems.md: Alerts", "AgentbusEntityMissedEvents", "`AgentbusEntityMissedEvents`"),
+    Break("problems.md: Problems", "checkpoint", "The problem `checkpoint`"),
+    Break("problems.md: Problems", "entity_dropped", "the problem `entity_dropped`"),
     Break("realm.md: RealmFolder", "batch_signatures", "`batch_signatures`"),
     Break("realm.md: create", "machines", "`machines=`"),
     Break("security.md: Guard", "batch_signatures", "`batch_signatures`"),
@@ -73,7 +87,7 @@ SPAN = re.compile(r"`([^`]+)`")
 CELL = re.compile(r"(?<!\\)\|")
 DECLARATIONS = ("`", "* `", "Argument", "As for", "As in", "Field", "Other ", "Shared options", "Values")
 """The starts of the reference's lines that list names outside a table."""
-DECLARED = re.compile(r"(?:^(?:await )?|[(,] ?)\**(-{0,2}[A-Za-z][\w-]*)(?=[=,(): ]|$)")
+DECLARED = re.compile(r"(?:^(?:await |\[)?|[(,] ?)\**(-{0,2}[A-Za-z][\w-]*)(?=[=,():\] ]|$)")
 LIST_ENTRIES = """
 import json
 from docs._reference.pages import PAGES

@@ -25,7 +25,11 @@ def source_of(commit):
 
 def environment_of(source):
     """Return the environment of a process that imports agentbus from `source`, and the tests from this checkout."""
-    return environment(PYTHONPATH=f"{source}{os.pathsep}{ROOT}", AGENTBUS_HOME=os.environ["AGENTBUS_HOME"])
+    return environment(
+        PYTHONPATH=os.pathsep.join(map(str, (source, ROOT, Path(__file__).with_name("stand_ins")))),
+        AGENTBUS_HOME=os.environ["AGENTBUS_HOME"],
+        ECC_BACKEND_CLASS="eth_keys.backends.NativeECCBackend",  # Otherwise, eth-keys would use the stand-in.
+    )
 
 
 def run(source, *arguments):
