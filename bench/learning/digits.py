@@ -88,7 +88,7 @@ def plain_gossip(rounds: int, iid: bool) -> list[Model]:
     for number in range(1, rounds + 1):
         new = [digits.train(model, part, seed=number)[0] for model, part in zip(models, parts, strict=True)]
         groups = ([new[(at + hop) % CLIENTS] for hop in (0, *HOPS)] for at in range(CLIENTS))
-        models = [[np.asarray(np.mean(arrays, axis=0)) for arrays in zip(*group, strict=True)] for group in groups]
+        models = [[np.stack(arrays).mean(axis=0) for arrays in zip(*group, strict=True)] for group in groups]
     return models
 
 
