@@ -157,7 +157,8 @@ class Program:
         async def read_and_handle(message, ctx):
             if self._reads_context:
                 for each in property_names(type(ctx)):
-                    getattr(ctx, each)
+                    if each != "state" or kind is not SINGLETON_EVENT:  # Its state is in the agent.
+                        getattr(ctx, each)
             await handle(message.key, ctx)
 
         options.setdefault("concurrency", 1 if kind is SINGLETON_EVENT else CONCURRENCY)
