@@ -3,6 +3,8 @@
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator
+from functools import partial
+from unittest.mock import AsyncMock
 
 import pytest
 from structlog.testing import capture_logs
@@ -13,6 +15,7 @@ from agentbus.market import EscrowClient, EscrowLedger, audit
 from agentbus.messaging._durable import _site_monitor
 from agentbus.messaging._durable._realm_event_history import follow_history
 from agentbus.messaging._durable._site_setup import set_up_streams
+from agentbus.messaging._durable._trimming import _copies
 from agentbus.messaging._sites._site_placement import Placement
 from agentbus.sharding import Journal, ShardJob
 from agentbus.storage import Bucket, Put
@@ -167,17 +170,26 @@ async def test_an_update_extends_the_retention_of_a_running_site(network):
             assert (await north.stream_state(f"agentbus_default_{kind}")).limits.max_age_s >= 60 * 86400
 
 
-async def test_the_hub_counts_the_events_that_it_drops_on_request_while_a_site_is_offline(network):
+@pytest.mark.parametrize("readers", [{"north"}, {"north", "hub"}], ids=["only the site", "its own log too"])
+async def test_the_hub_counts_the_events_that_it_drops_on_request_while_a_site_is_offline(
+    network, monkeypatch, readers
+):
+    async def is_copied(number):
+        return (await office.transport.stream_state(office.streams.log)).last >= number + 1
+
+    if "hub" in readers:
+        monkeypatch.setattr(_copies, "layout_of", AsyncMock(return_value=None))
     network.uplinks["north"].cut()
     limits = StreamLimits(max_messages=20, shrink=True, drop_unfinished=True)
     with capture_logs() as logs:
         async with network.node("hub", "office", durable=limits) as office:
-            for _ in range(20):
+            for number in range(20):
                 await office.publish(Note(text="waiting"), durable=True)
+                await poll_until(partial(is_copied, number))
             lost = office.statistics().lost
     drops = [line for line in logs if "were dropped" in line["event"]]
     assert lost >= 3
-    assert {line["reader"] for line in drops} == {"north"}
+    assert {line["reader"] for line in drops} == readers
 
 
 async def test_a_node_probes_after_a_reconnect_and_then_periodically(tmp_path, monkeypatch):

@@ -9,7 +9,7 @@ from typing import cast
 from ...._support._subjects import ALL
 from ....errors import StorageFailed
 from ....transports._domains import DomainTransport, StreamLayout
-from ....transports._interface import StreamState, Transport
+from ....transports._interface import Inspecting, StreamState, Transport
 from ..._sites._site_placement import Placement
 from .._retention import Reader
 from ._holds import Hold, Span
@@ -26,10 +26,13 @@ def cutoff_prefix(domain: str) -> str:
     return f"agentbus-cutoff.{domain}."
 
 
-async def copy_holds(transport: Transport, place: Placement, copy: str, shared: str, outbox: StreamState) -> list[Hold]:
+async def copy_holds(
+    transport: Transport, place: Placement, stream: str, copy: str, shared: str, outbox: StreamState
+) -> list[Hold]:
     """Return the holds on an outbox. A place that does not answer holds all messages.
 
     Args:
+        stream: The name of the outbox, whose state is `outbox`.
         copy: The name of the stream that copies the outbox at each place.
         shared: The pattern of the messages that other places copy.
     """
@@ -38,8 +41,10 @@ async def copy_holds(transport: Transport, place: Placement, copy: str, shared: 
         # The transport may itself be the view of another place, so even its server's own domain needs a lookup.
         layout = await layout_of(cast("DomainTransport", transport).in_domain(domain), copy)
         source = None if layout is None else layout.sources.get("" if domain == place.domain else place.domain)
-        # A position beyond the end belongs to an outbox that has been replaced by an earlier copy.
-        settled = source.copied if source is not None and source.copied <= outbox.last else 0
+        settled = 0 if source is None else source.copied
+        if settled > outbox.last:  # The outbox has grown meanwhile, or has been replaced by an earlier copy.
+            current = await cast("Inspecting", transport).stream_state(stream)
+            settled = outbox.last if settled <= current.last else 0
         if layout is not None and any(key.startswith(cutoff_prefix(place.domain)) for key in layout.metadata):
             settled = 0  # See `_skipped_copies`.
         return Hold(

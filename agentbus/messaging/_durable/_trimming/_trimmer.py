@@ -148,7 +148,7 @@ class Trimmer:
         pairs = (outbox, self._log, f"{realm}.log.>"), (content_outbox_name(realm), self._content, ALL)
         for stream, copy, shared in pairs:
             if place is not None and (state := states.get(stream)) is not None:
-                found = await copy_holds(self._transport, place, copy, shared, state) if state.messages else []
+                found = await copy_holds(self._transport, place, stream, copy, shared, state) if state.messages else []
                 found += self._survey.in_outbox if stream == outbox else []
                 holds[stream] = await find_oldest(self._transport, stream, found, state.last)
         return holds
@@ -195,12 +195,15 @@ class Trimmer:
         assert self._drop is not None
         counts: dict[str, int] = {}  # by pattern, because several readers can lose the same events
         kept = [hold for hold in holds if hold.reader is None]
-        for hold in sorted(holds, key=lambda each: each.oldest):
+        everything = f"{self._realm}.log.>" if kept else ALL
+        # A reader of all subjects comes last, because its purge would leave nothing to count for the others.
+        for hold in sorted(holds, key=lambda each: (ALL in each.filters, each.oldest)):
             if hold.reader is not None and hold.oldest <= cut:
-                patterns = [f"{self._realm}.log.>" if each == ALL and kept else each for each in hold.filters]
-                for pattern in set(patterns) - counts.keys():
+                patterns = {everything if each == ALL else each for each in hold.filters}
+                for pattern in sorted(patterns - counts.keys()):
                     counts[pattern] = await self._transport.purge(stream, pattern, before=cut + 1)
-                if lost := min(sum(counts[pattern] for pattern in patterns), cut + 1 - hold.oldest):
+                purged = sum(counts[pattern] for pattern in (counts if ALL in hold.filters else patterns))
+                if lost := min(purged, cut + 1 - hold.oldest):
                     self._drop(hold.reader, lost)
 
     async def _trim_content(
