@@ -211,7 +211,8 @@ PAGES: Mapping[str, Page] = {
                 for name in ("Transport", "Subscription", "Consumption", "Job", "LinkState")
             ),
             *(f"agentbus.transport:{name}" for name in ("StreamSpec", "ConsumerSpec", "Stored", "StoredMessage")),
-            *(f"agentbus.transport:{name}" for name in ("StreamState", "Position", "Write", "FrameGuard", "Opened")),
+            *(f"agentbus.transport:{name}" for name in ("Inspecting", "Listing", "StreamState", "Position")),
+            *(f"agentbus.transport:{name}" for name in ("DetailedPosition", "Write", "FrameGuard", "Opened")),
         ),
         "A transport connects agentbus to a broker. Test your own with `agentbus.testing.check_transport`.",
     ),
