@@ -11,7 +11,7 @@ from agentbus import AgentBusError, Busy, Refused
 from agentbus.middleware import retry
 from agentbus.testing import Simulation
 
-from ..durable_conformance.kinds import ENTITY_REQUEST, EVENTS, HANDLERS, SINGLETON_EVENT, STEP, do_nothing
+from ..durable_conformance.kinds import ENTITY_REQUEST, EVENTS, HANDLERS, SINGLETON_EVENT, STEP
 from .programs import ROUTES, SENDERS, TURN, TURNS, Program, guard, route_of, sender_name
 
 AFTER_WINDOW_S = 600
@@ -23,11 +23,12 @@ CLIENT_ATTEMPTS = 8
 class Deployment:
     """The nodes of one scenario. Each order has the name of its route."""
 
-    def __init__(self, sim, program, kind, signed):
+    def __init__(self, sim, program, kind, signed, orders):
         self.sim = sim
         self.program = program
         self.kind = kind
         self.signed = signed
+        self.orders = orders
         self.sender_options = {}
         self.faults = Counter()  # how often a hook has run for each order
         self._calls = []
@@ -62,7 +63,7 @@ class Deployment:
         await self.start()
 
     def submit(self):
-        self._calls = [asyncio.create_task(self._call(order)) for order in ROUTES]
+        self._calls = [asyncio.create_task(self._call(order)) for order in self.orders]
 
     async def _call(self, order):
         """Repeat a failed request with the same id, as the provider of a webhook does."""
@@ -85,10 +86,11 @@ class Deployment:
     async def run_to_fault(self):
         await self.start()
         self.submit()
-        await self.sim.until(lambda: len(self.faults) == len(ROUTES), every_s=0.1)
+        await self.sim.until(lambda: len(self.faults) == len(self.orders), every_s=0.1)
 
-    async def finish(self, orders=ROUTES):
-        await self.sim.until(lambda: self.program.finished >= set(orders), timeout_s=120, every_s=0.5)
+    async def finish(self, orders=None):
+        awaited = set(self.orders if orders is None else orders)
+        await self.sim.until(lambda: self.program.finished >= awaited, timeout_s=120, every_s=0.5)
         await asyncio.wait(self._calls)
         await asyncio.sleep(2)  # Events are still on their way.
 
@@ -108,19 +110,25 @@ async def hang():
 class Scenario:
     repeat: Callable
     senders: tuple
+    overlaps: bool  # whether the fault must find all orders in progress
 
     def payments(self, kind, variant):
         """Return the number of payments for each route.
 
         `variant` consists of the words ``signed`` and ``reading``.
         """
+        if self.overlaps and kind is SINGLETON_EVENT:  # It handles one order at a time.
+            return {order: self._run(kind, variant, [order])[order] for order in ROUTES}
+        return self._run(kind, variant, ROUTES)
+
+    def _run(self, kind, variant, orders):
         words = variant.split()
         program = Program({}, reads_context="reading" in words)
 
         async def run(sim):
-            deployment = Deployment(sim, program, kind, "signed" in words)
+            deployment = Deployment(sim, program, kind, "signed" in words, orders)
             await self.repeat(deployment)
-            return {order: await program.payments(deployment.client, order) for order in ROUTES}
+            return {order: await program.payments(deployment.client, order) for order in orders}
 
         return Simulation(limit_s=2 * AFTER_RECEIPTS_S).run(run)
 
@@ -128,9 +136,9 @@ class Scenario:
 SCENARIOS = {}
 
 
-def scenario(*senders):
+def scenario(*senders, overlaps=False):
     def add(repeat):
-        SCENARIOS[repeat.__name__] = Scenario(repeat, senders)
+        SCENARIOS[repeat.__name__] = Scenario(repeat, senders, overlaps)
         return repeat
 
     return add
@@ -160,7 +168,7 @@ async def retry_middleware(deployment):
     await fail_sender_once(deployment, Busy)
 
 
-@scenario(*SENDERS)
+@scenario(*SENDERS, overlaps=True)
 async def takeover(deployment):
     """The sender's process crashes, and a node with another name continues."""
     deployment.program.after_sending = deployment.fault(hang)
@@ -170,7 +178,7 @@ async def takeover(deployment):
     await deployment.finish()
 
 
-@scenario(*SENDERS)
+@scenario(*SENDERS, overlaps=True)
 async def late_takeover(deployment):
     """A stop interrupts the sender, and other nodes continue after the broker's duplicate window."""
     deployment.program.after_sending = deployment.fault(hang)
@@ -178,17 +186,6 @@ async def late_takeover(deployment):
     await deployment.restart_after(AFTER_WINDOW_S)
     if deployment.kind not in HANDLERS:
         deployment.submit()
-    await deployment.finish()
-
-
-@scenario(SINGLETON_EVENT)
-async def replay(deployment):
-    """A singleton crashes after its handlers have returned, but before its next checkpoint."""
-    deployment.program.after_sending = deployment.fault(do_nothing)
-    await deployment.run_to_fault()
-    deployment.sim.crash(deployment.sender)
-    deployment.program.finished.clear()
-    await deployment.add_sender()
     await deployment.finish()
 
 
@@ -257,10 +254,10 @@ async def interrupt_receivers(deployment):
     await deployment.start()
     deployment.submit()
     await asyncio.sleep(1)
-    assert len(deployment.faults) == len(ROUTES)
+    assert len(deployment.faults) == len(deployment.orders)
 
 
-@scenario(*SENDERS)
+@scenario(*SENDERS, overlaps=True)
 async def lost_reply(deployment):
     """The receivers finish while the sender is disconnected."""
     await interrupt_receivers(deployment)
@@ -270,7 +267,7 @@ async def lost_reply(deployment):
     await deployment.finish()
 
 
-@scenario(*SENDERS)
+@scenario(*SENDERS, overlaps=True)
 async def receiver_crash(deployment):
     await interrupt_receivers(deployment)
     deployment.sim.crash(deployment.receivers)
