@@ -79,6 +79,17 @@ async def finish_despite_cancellation(wait: Callable[[], Awaitable[None]]) -> No
         raise
 
 
+async def shielded[T](future: asyncio.Future[T]) -> T:
+    """Await a future that continues if the caller is cancelled.
+
+    After such a cancellation, `asyncio.shield` in Python 3.14 logs the future's error, even if the error is expected or
+    another caller receives it.
+    """
+    if not future.done():
+        await asyncio.wait([future])
+    return future.result()
+
+
 def cancel(*tasks: asyncio.Future[Any] | asyncio.Handle | None) -> None:
     """Cancel tasks and timers without waiting. None is skipped."""
     for task in filter(None, tasks):

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import asynccontextmanager
 
-from .._concurrency._tasks import spawn
+from .._concurrency._tasks import shielded, spawn
 from .._lowlevel import Port
 from ..errors import AgentBusError
 from ._cid import RAW, Cid
@@ -141,7 +141,7 @@ async def leased(station: ContentBackend, root: Cid) -> AsyncGenerator[None]:
     """Protect content from garbage collection during the block."""
     leasing = spawn(asyncio.to_thread(lambda: station.store().lease(root)), "lease content", expected=AgentBusError)
     try:
-        await asyncio.shield(leasing)
+        await shielded(leasing)
         yield
     finally:
         if leasing.done():

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-from .._concurrency._tasks import cancel, spawn
+from .._concurrency._tasks import cancel, shielded, spawn
 from .._lowlevel import Port
 from .._lowlevel.frames import LargeMessage
 from .._lowlevel.storage import DurableStreams
@@ -147,7 +147,7 @@ class LargeMessageStore:
             shared = self._fetches[key] = _SharedFetch(spawn(work, name, expected=Exception))
         shared.users += 1
         try:
-            return await asyncio.shield(shared.task)
+            return await shielded(shared.task)
         finally:
             shared.users -= 1
             if not shared.users:

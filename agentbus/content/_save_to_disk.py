@@ -19,7 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from .._concurrency._tasks import spawn
+from .._concurrency._tasks import shielded, spawn
 from .._support._state_folders import content_folder
 from ..errors import Closed, ContentFailed, ContentInvalid
 from ._add import in_own_thread
@@ -169,7 +169,7 @@ async def save_in_thread(
             else asyncio.get_running_loop().run_in_executor(None, work)
         )
         try:
-            await asyncio.shield(saving)
+            await shielded(saving)
         except asyncio.CancelledError:
             stop.set()
             if in_place:

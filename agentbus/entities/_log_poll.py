@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from contextvars import Context
 from dataclasses import dataclass
 
-from .._concurrency._tasks import cancel, spawn
+from .._concurrency._tasks import cancel, shielded, spawn
 from ..errors import AgentBusError
 from ..messaging._bus import Bus
 from ..transports._current_reads import CurrentRead, read_current
@@ -64,7 +64,7 @@ class LogPoll:
         indexes = [shared.filters.setdefault(each, len(shared.filters)) for each in filters]
         shared.readers += 1
         try:
-            state, messages = await asyncio.shield(shared.task)
+            state, messages = await shielded(shared.task)
         finally:
             shared.readers -= 1
             if not shared.readers:

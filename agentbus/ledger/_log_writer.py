@@ -14,7 +14,7 @@ from collections import OrderedDict
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 
-from .._concurrency._tasks import spawn
+from .._concurrency._tasks import shielded, spawn
 from ..errors import AgentBusError, LedgerInvalid
 from ._log_store import CHECKPOINT, LogStore, begin_writing
 from ._merkle import EMPTY, Range, consistency_ranges, inclusion_ranges, perfect, range_hash, root_of
@@ -161,7 +161,7 @@ class Log:
         if len(self._tail.filled) + len(self._unsealed) >= MAX_FILLED:
             await self.seal()
         adding = spawn(self._add(entries), f"{self.origin}: append", expected=AgentBusError)
-        return await asyncio.shield(adding)  # A cancellation must not leave the journal and the tree different.
+        return await shielded(adding)  # A cancellation must not leave the journal and the tree different.
 
     async def _add(self, entries: Sequence[bytes]) -> int:
         async with self._turning:

@@ -18,7 +18,7 @@ from typing import ClassVar, cast
 from google.protobuf.message import Message
 
 from .._concurrency._retry import OutageLog, retry
-from .._concurrency._tasks import cancel_and_wait, spawn, wait_for_event
+from .._concurrency._tasks import cancel_and_wait, shielded, spawn, wait_for_event
 from .._lowlevel import Handling, bus_of, current_instance, full_name, is_from_own_node, last_save, node_local
 from .._lowlevel.frames import Cause, Frame
 from .._lowlevel.telemetry import ProblemReporter
@@ -238,7 +238,7 @@ class Ledger(Agent):
                     if ledger.broken or ledger._closing or ledger._ctx is None:
                         raise ledger.broken or Closed("the ledger is not running. Host it on a node.")
                     # A caller's cancellation must not interrupt the write.
-                    await asyncio.shield(spawn(ledger.log.seal(), f"{ledger._name}: seal", expected=AgentBusError))
+                    await shielded(spawn(ledger.log.seal(), f"{ledger._name}: seal", expected=AgentBusError))
                     await collector.collect(ledger._ctx)
                     if collector.covering(number) is None:
                         await asyncio.sleep(self.config.retry_s)

@@ -6,7 +6,16 @@ from contextvars import Context, ContextVar
 
 import pytest
 
-from agentbus._concurrency._tasks import OwnedTasks, background, cancel, cancel_and_wait, race, spawn, wait_for_event
+from agentbus._concurrency._tasks import (
+    OwnedTasks,
+    background,
+    cancel,
+    cancel_and_wait,
+    race,
+    shielded,
+    spawn,
+    wait_for_event,
+)
 from agentbus.testing import BackgroundFailed, Simulation
 
 
@@ -33,6 +42,17 @@ async def test_spawn_fails_waiting_calls_and_logs_only_unexpected_errors(caplog,
     with pytest.raises(KeyError):
         await call
     assert len(caplog.records) == lines
+
+
+async def test_shielded_gives_an_error_to_the_remaining_caller_and_does_not_log_it(caplog):
+    shared = asyncio.Future()
+    leaving, staying = (asyncio.create_task(shielded(shared)) for _ in range(2))
+    await asyncio.sleep(0)
+    await cancel_and_wait(leaving)
+    shared.set_exception(KeyError("broken"))
+    with pytest.raises(KeyError):
+        await staying
+    assert caplog.records == []
 
 
 def test_spawn_fails_a_simulation():
