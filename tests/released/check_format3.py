@@ -26,6 +26,7 @@ from bench._harness.nats_server import NatsServer, binary, free_port
 
 from . import format3
 from .format3 import Text, command, eventually
+from .releases import release_variables
 
 pytestmark = pytest.mark.timeout(600)  # The first test also waits until the data is written.
 
@@ -42,7 +43,7 @@ def written(tmp_path_factory):
             for name in ("buyer", "seller", "absent", "office"):
                 evm.client(folder / f"{name}.key")
             program = [sys.executable, format3.__file__, server.url, evm.url, binary()]
-            subprocess.run(program, env={**os.environ, "PYTHONPATH": str(release)}, check=True)
+            subprocess.run(program, env=os.environ | release_variables(release), check=True)
             stored = json.loads(Path("stored.json").read_text())
             assert stored.pop("package") == str(release / "agentbus")
             server.restart(kill=False)

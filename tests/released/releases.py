@@ -23,13 +23,17 @@ def source_of(commit):
     return Path(os.environ["AGENTBUS_RELEASED"], commit)
 
 
+def release_variables(source):
+    """Return the variables of a process that imports agentbus from `source`, and the tests from this checkout."""
+    return {
+        "PYTHONPATH": os.pathsep.join(map(str, (source, ROOT, Path(__file__).with_name("stand_ins")))),
+        "ECC_BACKEND_CLASS": "eth_keys.backends.NativeECCBackend",  # Otherwise, eth-keys would use the stand-in.
+    }
+
+
 def environment_of(source):
-    """Return the environment of a process that imports agentbus from `source`, and the tests from this checkout."""
-    return environment(
-        PYTHONPATH=os.pathsep.join(map(str, (source, ROOT, Path(__file__).with_name("stand_ins")))),
-        AGENTBUS_HOME=os.environ["AGENTBUS_HOME"],
-        ECC_BACKEND_CLASS="eth_keys.backends.NativeECCBackend",  # Otherwise, eth-keys would use the stand-in.
-    )
+    """Return the whole environment of such a process."""
+    return environment(**release_variables(source), AGENTBUS_HOME=os.environ["AGENTBUS_HOME"])
 
 
 def run(source, *arguments):
