@@ -211,4 +211,5 @@ async def test_deployments_leave_nothing_in_the_broker_after_a_month(sim, durabl
         assert await decide_all(shop.web) == 1
 
     shop = await Released(sim, *READERS, *ASSISTANT, signed=True).start()
+    await shop.order(0)  # Each kept checkpoint then has a page of replay records, including the first one.
     assert await month(1) == await month(2)

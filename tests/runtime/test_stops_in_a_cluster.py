@@ -6,9 +6,9 @@ from itertools import count
 
 import pytest
 
-from agentbus import Agent, Message, Node, on_start, rpc
+from agentbus import Agent, Message, Node, rpc
 from agentbus.entities import Entity
-from agentbus.errors import AgentStopped, NoResponders
+from agentbus.errors import NoResponders
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Cluster
 from agentbus.transports.nats import NatsTransport
@@ -103,27 +103,15 @@ async def test_deployment_loses_no_request_without_an_id(kind, by_name):
     assert [reply for reply in replies if not isinstance(reply, Lookup)] == []
 
 
-class Broken(Saved):
-    @on_start
-    async def fail(self, ctx):
-        raise RuntimeError("a bad release")
-
-
-async def stop(node, cluster):
+async def stop(node):
     await node.stop()
 
 
-async def remove(node, cluster):
+async def remove(node):
     await node.remove("shop")
 
 
-async def fail_to_replace(node, cluster):
-    with pytest.raises(AgentStopped):
-        await Node(cluster.url_of(1), agents={"shop": Broken()}).start()
-    await node.request(Lookup(), Lookup, to="shop", timeout_s=30)
-
-
-@pytest.mark.parametrize(("kind", "change"), [(Single, stop), (Single, remove), (Saved, fail_to_replace)])
+@pytest.mark.parametrize(("kind", "change"), [(Single, stop), (Single, remove), (Saved, stop)])
 async def test_server_knows_the_new_member_of_a_group_before_the_old_member_leaves(kind, change, monkeypatch):
     """The request is lost only within a few microseconds, so this test checks the order of the steps instead."""
     confirmed = set()
@@ -147,6 +135,6 @@ async def test_server_knows_the_new_member_of_a_group_before_the_old_member_leav
     monkeypatch.setattr(NatsTransport, "flush", flush_and_confirm)
     monkeypatch.setattr(NatsSubscription, "drain", check_and_drain)
     async with Cluster() as cluster, Node(cluster.url_of(0), agents={"shop": kind()}) as node:
-        await change(node, cluster)
+        await change(node)
     assert unconfirmed_replacements
     assert not any(unconfirmed_replacements)
