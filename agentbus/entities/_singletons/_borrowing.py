@@ -1,7 +1,7 @@
-"""Runs work as a transaction although it has a task of its own: a job, a live event or a timer.
+"""Runs a job, a live event or a timer as a transaction, although such work has its own task.
 
-Such work keeps its ordinary worker, and with it the bidding, the approvals and the mailbox. The worker's task takes a
-place in the key's lane, as a request does. When its turn comes, it borrows the lane and runs the handler itself.
+The work keeps its ordinary worker, which provides the bidding, the approvals and the mailbox. The worker's task queues
+in the key's lane, as a request does. At the front of the queue, the task borrows the lane and runs the handler itself.
 """
 
 from __future__ import annotations
@@ -139,7 +139,7 @@ def _was_interrupted(host: AgentView) -> bool:
 
 
 class LaneLender:
-    """Lends the lane of one term.
+    """Lets one task at a time borrow the lane, during one term of the lease.
 
     Args:
         partition: Returns the partition, or raises an error if it is no longer held.
@@ -180,7 +180,7 @@ class LaneLender:
         return Loan(self._worker, inbound, ONE_KEY)
 
     async def acquire(self, loan: Loan, *, confirmed: bool = True) -> Lane:
-        """Wait for the earlier work. `confirmed` includes all events that are stored now, which costs a read."""
+        """Wait for the earlier work. With `confirmed`, also wait for all events stored so far, which costs a read."""
         partition = self._partition()
         loan.task = asyncio.current_task()
         self._handlers.queued.add(loan.task)
@@ -204,12 +204,12 @@ class LaneLender:
         return self._lane if task in self._handlers.exclusive else None
 
     def is_behind_log(self, lane: Lane) -> bool:
-        """Return whether events wait behind the borrower, or may do so because the log has not been read lately."""
+        """Return whether events are queued behind the borrower, or may be because the log was not read recently."""
         end = self._intake.end
         return bool(lane.first) or lane.partition.position < end.newest or self._intake.time_s - end.time_s > 2 * POLL_S
 
     def release(self, loan: Loan) -> None:
-        """Return the lane, or give up the place in it."""
+        """Release the lane, or leave its queue if the loan is still waiting."""
         self._router.withdraw(loan)
         if loan.is_lent:
             loan.is_lent = False
@@ -245,7 +245,7 @@ class LaneLender:
         return loan.result
 
     async def hear(self, handler: Handler, message: Message, ctx: Context) -> None:
-        """Handle a live event. The next one need not wait for its commit."""
+        """Handle a live event. The next event does not have to wait for the commit."""
         loan = self._loan_for(ctx)
         async with self.borrowed(loan, confirmed=False) as lane:
             transaction = self.begin(lane, loan)
@@ -256,7 +256,7 @@ class LaneLender:
                 await self.apply(lane, transaction)
 
     def begin(self, lane: Lane, loan: Loan) -> Transaction:
-        """Start the transaction of work without a reply. Raises `ConversionFailed`."""
+        """Start a transaction for work that has no reply. Raises `ConversionFailed`."""
         assert lane.entry is not None
         lane.remove_request(loan)
         entry = self._transactions.current(ONE_KEY, lane.entry)

@@ -1,7 +1,8 @@
 """Compares the class of a checkpointed agent with its stored state.
 
-Its handlers follow the rules of any entity. Its state is opaque, however, so only `checkpoint_version` describes it.
-That version is in the entry and not in the record of types, because a release may also convert to a lower version.
+The agent's handlers follow the same rules as those of an entity. Its state is opaque, so only `checkpoint_version`
+describes it. That version is stored in the entry instead of the record of types, because a release may also convert
+the state to a lower version.
 """
 
 from __future__ import annotations
@@ -46,9 +47,7 @@ def version_refusal(agent: CheckpointedAgent, version: int) -> Refusal | None:
     """Return why the class cannot use a stored state of this version, or None. An absent state has the version 0."""
     if version in (0, agent.checkpoint_version) or _overrides(agent, method := _conversion(agent, version)):
         return None
-    cause = (
-        f"the stored state is of version {version}, and the class has checkpoint_version = {agent.checkpoint_version}"
-    )
+    cause = f"the stored state has version {version}, but the class has checkpoint_version = {agent.checkpoint_version}"
     remedy = f"Write {method}(self, state, version), which returns the state in this release's format."
     if version > agent.checkpoint_version:
         remedy += " To use an earlier state instead, run `agentbus checkpoint restore`."
@@ -56,7 +55,7 @@ def version_refusal(agent: CheckpointedAgent, version: int) -> Refusal | None:
 
 
 def trial_refusal(agent: CheckpointedAgent, entry: KeyEntry) -> Refusal | None:
-    """Convert a state with a copy of the agent, unless the conversion may need what a lifespan prepares."""
+    """Dry-run the conversion on a copy of the agent. This is skipped if the conversion may depend on a lifespan."""
     if entry is DAMAGED or any(not each.beside for each in agent.behaviors.lifespans):
         return None
     copy, missing = trial_copy(agent)

@@ -1,8 +1,8 @@
 """Runs a `CheckpointedAgent`, whose object holds the state of its key.
 
 A release that has converted the state must not commit it before its whole node has started, because the previous
-release could not continue if a later agent failed. Until then, the agent holds back its messages and timers. It stops
-doing so if the start may be waiting for the agent.
+release could not continue if a later agent failed. Until then, the agent delays its messages and timers. The delay
+ends early if the node's start may be waiting for the agent.
 """
 
 from __future__ import annotations
@@ -152,7 +152,7 @@ class CheckpointRunner(SingletonEntityRunner):
     # -- a converted state -----------------------------------------------------------------------------------------
 
     async def _keep_replaced_state(self) -> None:
-        """Keep the state of the other version, if the next commit may replace it."""
+        """Keep a copy of the unconverted state if the next commit may replace it."""
         entry = self._lane.entry
         assert entry is not None
         if entry.version != self._agent.checkpoint_version:
@@ -208,7 +208,7 @@ class CheckpointRunner(SingletonEntityRunner):
 
     @property
     def can_save(self) -> bool:
-        """Whether the object has a valid state, and no handler is changing it."""
+        """Whether the agent has a valid state that no handler is changing."""
         live = self._live
         return (
             self._is_restored

@@ -1,8 +1,8 @@
-"""Shows a checkpointed agent's committed state to the code that runs beside its transactions.
+"""Provides a checkpointed agent's committed state to code that runs concurrently with its transactions.
 
 A read-only request, a streaming reply and a durable turn use the same `self` as any handler. The attributes of the
 state, however, come from a copy that `restore` has built from the last commit. A change to that copy would be lost, so
-it fails the work.
+code that changes the copy fails with an error.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from ._state_copy import ACCESSOR, StateCopy, set_live
 
 _REQUEST_REMEDY = "Remove the change, or remove read_only=True."
 _STREAM_REMEDY = (
-    "A streaming reply or a durable turn is no transaction. Let it send a request to its own agent with "
+    "A streaming reply or a durable turn is not a transaction. Send a request to the agent itself with "
     "`await ctx.request(..., to=ctx.me)`, and change the state in the handler of that request."
 )
 
@@ -36,7 +36,7 @@ class _View:
     """The copy of one committed state.
 
     Attributes:
-        reference: The copy's own snapshot, from before any reader has had one of its mutable objects.
+        reference: A snapshot of the copy, taken before any reader received one of its mutable objects.
         checked: The read-only methods that have left a large copy unchanged.
     """
 
@@ -75,12 +75,12 @@ class CommittedState:
         return self._view
 
     def discard(self, view: _View) -> None:
-        """Let later readers get a new copy."""
+        """Drop a view, so that later readers get a new copy."""
         if self._view is view:
             self._view = None
 
     def build(self, state: bytes) -> StateCopy:
-        """Return a new copy. Raises as `view` does."""
+        """Return a new copy. Raises the same errors as `view`."""
         before: list[bytes] = []
         builder = self._live.replacement or self.attributes
         copy = builder.build(state, lambda: before.append(self._live.snapshot()))
@@ -88,7 +88,7 @@ class CommittedState:
             cause = "restore changes an object that the agent's constructor does not create"
             remedy = "create the objects of the state in the constructor or in restore"
             self._live.damage(cause, remedy)
-            raise ConfigurationError(f"the committed state cannot be read, because {cause}. Please {remedy}.")
+            raise ConfigurationError(f"the committed state cannot be read, because {cause}. {remedy.capitalize()}.")
         return copy
 
     def reading(self, name: str, handler: Handler) -> Handler:
@@ -104,7 +104,7 @@ class CommittedState:
         return read
 
     async def replies[T](self, generator: AsyncGenerator[T]) -> AsyncIterator[T]:
-        """Wrap a generator. Exceptions that are thrown in reach it at its own `yield`."""
+        """Wrap a generator. An exception that is thrown into the wrapper is raised at the generator's `yield`."""
         reader = _Reader(self, _STREAM_REMEDY)
         step: Callable[[], Awaitable[T]] = generator.__anext__
         try:
@@ -127,7 +127,7 @@ class CommittedState:
 
 
 class _Reader:
-    """Redirects the accesses of one piece of work.
+    """Redirects the attribute accesses of one request, streaming reply or turn to the committed state.
 
     Args:
         method: The name of a read-only method. For a large state, only its first call after a commit is checked.
@@ -156,7 +156,7 @@ class _Reader:
         return result
 
     def close(self) -> None:
-        """End the redirection, also for the tasks that the work has left behind."""
+        """End the redirection, also for tasks that the work has started and that are still running."""
         self._accessor.target = None
 
     def read(self, name: str) -> Any:
@@ -195,7 +195,7 @@ class _Reader:
         return attributes.run(_ViewOnly(attributes.agent, attributes.names, copy), attributes.serialize)
 
     def _differs_from_new_copy(self, view: _View) -> bool:
-        """A snapshot may contain the current time, or a setting that is no part of the state."""
+        """Compare with a new copy, because a snapshot may also contain the current time or a setting."""
         if self._snapshot_of(view.copy) != self._snapshot_of(view.copy):
             return False
         with VariableBlock(ACCESSOR, None):

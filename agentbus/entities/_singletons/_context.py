@@ -1,4 +1,4 @@
-"""The contexts of the handlers of an agent with one key."""
+"""The handler contexts for agents with one key."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class SingletonContext(EntityContext[Any]):
     async def _publish_again(
         self, message: Message, options: dict[str, Any], was_published: Callable[[str, bytes], Awaitable[bool]]
     ) -> None:
-        """Publish as the handler did that has begun this work, so that receivers recognize a repeated event."""
+        """Publish with the ids of the handler that first started this work, so that receivers detect duplicates."""
         subject = self._host.port.bus.subjects.durable(full_name(message), options.get("topic", ""))
         payload = serialize(message, True)
         ids = innermost(self._transaction.ids)
@@ -72,7 +72,10 @@ class CheckpointContext(SingletonContext):
         return Context(self._host, self._inbound).with_trace(self._trace)
 
     def _needs_entity(self, *_: object, **__: object) -> NoReturn:
-        raise AttributeError("a CheckpointedAgent keeps its state in `self`, and has no reminders. Use an Entity.")
+        raise AttributeError(
+            "a CheckpointedAgent has no ctx.state, ctx.delete or ctx.remind. Keep the state in attributes of `self`, "
+            "or use an Entity."
+        )
 
     state = property(_needs_entity, _needs_entity)  # pyright: ignore[reportAssignmentType, reportIncompatibleMethodOverride]
     delete = _needs_entity

@@ -32,7 +32,7 @@ def give_one_key(cls: type[Agent]) -> None:
 
 
 def _adapted[SpecT: (OnSpec, RpcSpec)](cls: type[Agent], spec: SpecT) -> SpecT:
-    """Give a transaction the middleware `rolling_back`. It gets the key too, unless it keeps its ordinary worker."""
+    """Add `rolling_back` to a transactional behavior. Also set its key, unless it keeps its ordinary worker."""
     middleware = (*spec.middleware, rolling_back)
     if spec.key is reminder_key:
         return replace(spec, concurrency=1, middleware=middleware)
@@ -58,7 +58,7 @@ def _adapted[SpecT: (OnSpec, RpcSpec)](cls: type[Agent], spec: SpecT) -> SpecT:
 
 
 def _is_transaction(cls: type[Agent], spec: OnSpec | RpcSpec) -> bool:
-    """Streaming replies and turns may last for any time, and the behaviors of agentbus use no state of the user's."""
+    """Exclude streaming replies and turns, which have no time limit, and built-ins, which use no user state."""
     if spec.name.startswith(TURNS_OF) or (isinstance(spec, RpcSpec) and spec.parts):
         return False
     method = inspect.getattr_static(cls, spec.name).__get__(object(), cls)
@@ -72,6 +72,6 @@ def _problem(cls: type[Agent], spec: OnSpec | RpcSpec) -> str:
         return ""
     return (
         f"concurrency={spec.concurrency} is not possible, because the handlers that can change the state run one at a "
-        "time. Remove it, and add read_only=True to a request that only reads. To handle independent keys "
-        "concurrently, use an Entity with key=."
+        "time. Remove concurrency=, and add read_only=True to requests that only read. To handle independent "
+        "keys concurrently, use an Entity with key=."
     )

@@ -1,8 +1,8 @@
 """Finds the position of each durable handler in a checkpoint of agentbus 0.5.0 or earlier, or in the broker.
 
-A singleton had its positions in its checkpoint. Any other agent had consumers, and its checkpoint could have positions
-that it had inherited from other durable names. The broker reports how many events of a consumer are unfinished, but
-not which ones. If the numbers leave a doubt, we wait until the broker delivers those events again.
+A singleton stored its positions in its checkpoint. Any other agent had consumers, and its checkpoint could contain
+positions inherited from other durable names. The broker reports how many events of a consumer are unfinished, but
+not which ones. If that count does not identify the events, we wait until the broker delivers them again.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from .._codec import EntityPartition
 REDELIVERY_S = 120.0
 """How long a start waits for the unfinished events of a consumer."""
 RETURN_S = 1.0
-"""The delay with which an event goes back to the consumer, so that a repeated import finds it soon."""
+"""The redelivery delay of an unfinished event. It is short, so that a repeated import receives the event soon."""
 
 
 async def read_consumer(transport: Transport, log: str, name: str) -> DetailedPosition | None:
@@ -81,10 +81,10 @@ async def redelivered_events(host: AgentView, spec: ConsumerSpec, consumer: Deta
 async def first_position(
     transport: Transport, log: str, positions: Sequence[StreamPosition], *, reports_gaps: bool
 ) -> EntityPartition:
-    """Return a record whose position precedes every event that any of the positions lacks.
+    """Return a record whose position precedes every event that is still unhandled at any of the positions.
 
     Args:
-        reports_gaps: Whether the positions move with the end of the log, so that a gap may be a loss.
+        reports_gaps: Whether the positions follow the end of the log, so that a gap may mean that events were lost.
     """
     history = LogHistory(transport, log)
     state, _ = await read_current(transport, log)

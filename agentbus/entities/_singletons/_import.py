@@ -1,6 +1,6 @@
-"""Gives an agent with one key its first records, from a checkpoint in the slots and from the broker's consumers.
+"""Creates the first records of an agent with one key from a checkpoint in the slots and from the broker's consumers.
 
-The copy with the lease reads everything first, and then stores the state, the position and the record of types in one
+The lease holder reads everything first. It then stores the state, the position and the record of types in one
 atomic write. A crash before that write leaves the checkpoint intact, and the next holder starts again.
 `entities._former_handlers` describes how the agent continues.
 """
@@ -42,7 +42,7 @@ NO_HEAD = Head(number=0, version=0, length=0, digest=b"", chunks=0)
 
 
 def declared_readers(host: AgentView) -> dict[KeyedEventWorker, Reader]:
-    """Return the durable handlers with the durable names that their decorators have."""
+    """Return the durable handlers with the durable names that their decorators declare."""
     declared = list(specs_of(definition_of(host.agent)).on)
     readers: dict[KeyedEventWorker, Reader] = {}
     for worker in (each for each in event_workers(host) if not each.is_reminder):
@@ -169,7 +169,7 @@ class CheckpointImport:
         return {name: each for name, each in found.items() if each is not None}
 
     async def _unused_consumers(self, reader: Reader) -> list[str]:
-        """A busy subscriber asks for no events, but it still asks for retried dead letters."""
+        """Return a handler's consumers unless either is in use. A busy subscriber pulls only retried dead letters."""
         consumers = await self._consumers(reader)
         return [] if any(each.pulls for each in consumers.values()) else list(consumers)
 
@@ -182,7 +182,8 @@ class CheckpointImport:
         if is_singleton(self._host.agent):
             return False
         raise self._refuse(
-            f"another agent or copy still reads {reader.type} as {reader.durable!r}, a name that cannot be shared",
+            f"another agent or copy still reads {reader.type} under the durable name {reader.durable!r}, which "
+            "cannot be shared",
             "Stop that agent first. If both agents should receive all events, give each its own durable name.",
         )
 
@@ -206,7 +207,7 @@ class CheckpointImport:
         return StreamPosition(max(consumer.reached, inherited.after), open=dict.fromkeys(unfinished, 1))
 
     async def _add_timers(self, record: EntityPartition) -> None:
-        """Continue the periods that a singleton has stored beside its lease."""
+        """Import the start times of the timers' periods, which a singleton has stored next to its lease."""
         host = self._host
         if not is_singleton(host.agent) or not host.behaviors.every:
             return

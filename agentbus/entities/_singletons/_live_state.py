@@ -1,15 +1,15 @@
 """Rolls a checkpointed agent's object back after a failed handler.
 
-Code outside the handlers may change the state too, above all a `@lifespan` task. A rollback must not erase such a
-change, although a snapshot is opaque. This module therefore notices when other code uses the state:
+Code outside the handlers may change the state too, especially a `@lifespan` task. A rollback must not erase such a
+change, but a snapshot is opaque. This module therefore detects when other code uses the state:
 
 * Between handlers, the next transaction starts from a new snapshot.
 * While a handler runs, snapshots before and after that code show whether it has changed the state. If the handler had
   changed nothing by then, the later snapshot becomes the target of a rollback.
-* Otherwise both changes are mixed. A rollback separates them if they are in different attributes, and cannot share an
-  object. If it cannot, the agent restarts from its last commit, as after a crash, and logs an error.
-* Code that refers to an object of the state can change it unnoticed. While such references exist, snapshots around each
-  wait of the handler show these changes, and a rollback treats them as inseparable.
+* Otherwise both changes are mixed. A rollback can separate them if they are in different attributes that cannot share
+  an object. In all other cases, the agent logs an error and restarts from its last commit, as after a crash.
+* Code that holds a reference to an object of the state can change it without using `self`. While such references exist,
+  snapshots before and after each `await` of the handler detect these changes. A rollback treats them as inseparable.
 """
 
 from __future__ import annotations
@@ -48,12 +48,12 @@ class LiveState:
     """The state in one instance of an agent.
 
     Args:
-        on_damage: Called with the cause and the remedy if the object no longer has a valid state.
+        on_damage: Called with the cause and the remedy if the agent no longer has a valid state.
 
     Attributes:
-        saved: The last snapshot that has no part of an unfinished transaction. A rollback returns to it.
+        saved: The last snapshot without changes from an unfinished transaction. A rollback returns to it.
         transaction: The transaction that may be changing the state.
-        is_stale: Whether other code has used the state since `saved`, at a time without a transaction.
+        is_stale: Whether other code has used the state since `saved`, while no transaction was running.
         is_damaged: Whether `on_damage` was called. Nothing may be saved afterwards.
     """
 
@@ -137,7 +137,7 @@ class LiveState:
             self._while_waiting = None
 
     def begin_attempt(self, *, is_first: bool) -> None:
-        """Note that a method is called. After the first, `roll_back` can return to the present state."""
+        """Record a method call. Each call after the first sets a savepoint, to which `roll_back` can return."""
         self._needs_rollback = True
         if not is_first:
             self._compare()
@@ -150,7 +150,7 @@ class LiveState:
         return is_known and not (self._mixed or self._has_unnoticed_change)
 
     def damage(self, cause: str, remedy: str) -> None:
-        """Give up this instance."""
+        """Mark this instance as invalid, and call `on_damage` the first time."""
         if not self.is_damaged:
             self.is_damaged = True
             self._on_damage(cause, remedy)
@@ -162,7 +162,7 @@ class LiveState:
         if type(call) is HandlerCall and call.is_rolled_back and call.live is self and not self.is_damaged:
             raise RuntimeError(
                 f"this task cannot use self.{name}, because the handler that started it was rolled back. "
-                "Use asyncio.TaskGroup in a handler, and @lifespan for a task that outlives it."
+                "Use asyncio.TaskGroup in a handler, and @lifespan for a task that must outlive the handler."
             )
         if self.transaction is None:
             self.is_stale = True
@@ -179,13 +179,13 @@ class LiveState:
             self._outside.add(name)
 
     def _try_snapshot(self) -> bytes | None:
-        """A handler that is halfway through may have left a state that cannot be serialized."""
+        """Return a snapshot, or None if it fails. The state of an unfinished handler may not be serializable."""
         with suppress(Exception):
             return self.snapshot()
         return None
 
     def _compare(self, is_handler_waiting: bool = False) -> None:
-        """Find out what other code has done. A handler that has continued since may have changed an object too."""
+        """Check whether other code has changed the state. A handler that has resumed may have changed it too."""
         if not self._outside or self.transaction is None:
             return
         names = self._outside
@@ -224,7 +224,7 @@ class LiveState:
             self.accept(target)
 
     def _abandon_call(self) -> HandlerCall | None:
-        """Keep the tasks of the failed handler away from the state. Middleware may call the handler again."""
+        """Block the failed handler's tasks from using the state. Middleware may call the handler again."""
         failed = self._call
         if failed is not None:
             failed.is_rolled_back = True
@@ -248,7 +248,7 @@ class LiveState:
             raise NeedsNewInstance(
                 f"a handler has failed after another task had changed {', '.join(sorted(self._mixed)) or 'the state'}. "
                 "Both changes are lost, because a rollback cannot separate them",
-                "let the background task send a request to its agent, and change the state in the handler",
+                "send a request from the background task to its own agent, and change the state in the handler",
             )
         failure = Failure(current != target, unrestored, self._message, partial(_has_tasks, failed_call))
         copy = self.replacement.replace(target, kept, failure)
@@ -259,7 +259,7 @@ class LiveState:
         if copy.is_shared and not kept and len(state) != len(target):
             raise NeedsNewInstance(
                 "a rollback has not produced the earlier state, because restore adds to an object that is not reset",
-                "let restore replace the content of that object",
+                "replace the content of that object in restore, instead of adding to it",
             )
         return state
 
@@ -270,12 +270,13 @@ class LiveState:
             if current is not None:
                 return self.replacement.find_unrestored(current)
         raise NeedsNewInstance(
-            "a failed handler has left a state that cannot be saved and restored, so its attributes are not known",
-            "correct the handler that has failed",
+            "a failed handler has left a state that cannot be saved and restored, so the rollback cannot determine "
+            "which attributes to reset",
+            "fix the handler that has failed",
         )
 
     def _kept_attributes(self) -> Collection[str] | None:
-        """Return the attributes that have the changes of other code and none of the handler's, or else None."""
+        """Return the attributes to keep because only other code has changed them, or None if changes are mixed."""
         if not self._mixed:
             return ()
         if self._mixed.isdisjoint(self._own):

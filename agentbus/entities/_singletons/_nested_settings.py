@@ -1,7 +1,7 @@
-"""Keeps the settings within the objects of a state, such as a rate or a lock that a start hook has put there.
+"""Preserves settings that are nested in the objects of a state, such as a rate or a lock that a start hook has set.
 
-A setting is an attribute of such an object whose value at the start `restore` does not reproduce. Only values that are
-no data count: numbers, strings, functions, locks and the like.
+An attribute of such an object is a setting if `restore` does not reproduce the value that it had at the start. Only
+values such as numbers, strings, functions and locks can be settings. Mutable data cannot.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ type Path = tuple[str, ...]
 
 
 def plain_values(values: Mapping[str, object], path: Path = ()) -> Iterator[tuple[Path, object]]:
-    """Yield the candidates within the agent's attributes `values`, with their paths."""
+    """Yield the possible settings within the agent's attributes `values`, with their paths."""
     for name, value in values.items():
         if not is_data(type(value)) or is_value(value):
             if path:

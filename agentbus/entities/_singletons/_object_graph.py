@@ -56,18 +56,18 @@ def is_value(value: object) -> bool:
 
 
 def has_only_attributes(value: object) -> bool:
-    """Return whether two objects of this class become one if they share their `__dict__`."""
+    """Return whether all of an object's data is in its `__dict__`, so that replacing the dict replaces the data."""
     bases = type(value).__mro__[:-1]
     is_python = type(value).__new__ is object.__new__ and not any(vars(base).get("__slots__") for base in bases)
     return is_python and hasattr(value, "__dict__")
 
 
 class ObjectGraph:
-    """The objects that can be reached from some roots, except through those with the ids in `excluded`.
+    """The objects that are reachable from some roots without passing through an object whose id is in `excluded`.
 
     Attributes:
         objects: The objects by their ids, without numbers and strings.
-        references: For each id, how often it is a root or an object of the graph refers to it.
+        references: For each id, the number of references from the roots and from the objects of the graph.
         fingerprint: A hash of the content, which does not depend on its order.
     """
 
@@ -96,9 +96,9 @@ class ObjectGraph:
         return {key for key, each in self.objects.items() if not is_value(each)}
 
     def referred_from_outside(self) -> set[int]:
-        """Return the ids of the mutable objects that have more references than the graph and the roots explain.
+        """Return the ids of the mutable objects that have more references than the graph and the roots account for.
 
-        The garbage collector finds the objects that are still in use in the same way.
+        The garbage collector uses the same method to find the objects that are still in use.
         """
         probe = {0: object()}
         own = sys.getrefcount(probe[0])
@@ -119,7 +119,7 @@ class ObjectGraph:
 
 
 def _parts(message: Message) -> dict[int, object]:
-    """Return the containers and the messages directly within a message. Protobuf has one object for each at a time."""
+    """Return the containers and messages directly within a message. Each has only one Python wrapper at a time."""
     parts: list[object] = []
     for field in message.DESCRIPTOR.fields:
         value: Any = getattr(message, field.name)
@@ -147,6 +147,6 @@ def _own_hash(value: object) -> int:
 
 
 def _referents(objects: Collection[object]) -> list[object]:
-    """The globals of a function belong to the program, so only its closure is followed."""
+    """Return what the objects refer to. For a function, follow only the closure, because globals are not state."""
     closures: list[object] = [each.__closure__ for each in objects if type(each) is FunctionType]
     return closures + gc.get_referents(*(each for each in objects if type(each) is not FunctionType))

@@ -1,4 +1,4 @@
-"""Refuses an agent with one key that would start empty, or repeat events, although its name has a state."""
+"""Refuses to start an agent with one key if it would ignore a state stored under its name, or repeat events."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _OTHERWISE = "To start with an empty state, and handle the stored events again, 
 
 
 async def keyed_entity_marker(host: AgentView, store: EntityStore) -> StoredMessage | None:
-    """Not every agent may read the bucket of an entity with its name, but all may read its markers in the log."""
+    """Return the last log marker of an entity with the agent's name. Not every agent may read the entity's bucket."""
     pattern = f"{store.streams.subjects.realm}.marker.*.{bucket_name(host.name)}.*"
     return await store.transport.last(store.streams.log, pattern)
 
@@ -86,9 +86,10 @@ def other_kind_refusal(host: AgentView, release: EntityRelease, records: AgentRe
 
 
 async def shared_name_refusal(host: AgentView, store: EntityStore) -> Refusal | None:
-    """Claim the durable names of an agent that is no singleton. Ordinary agents would share the events of such a name.
+    """Claim the durable names of an agent that is not a singleton, and return a refusal if one is already claimed.
 
-    An agent may write only below its own name, so each agent stores a claim, and the oldest claim counts.
+    Ordinary agents with the same durable name share its events, but checkpointed agents cannot. An agent may write only
+    keys under its own name, so each agent stores its own claim, and the oldest claim wins.
     """
     readers = declared_readers(host).values()
     keys = {each: f"claims.{each.consumer}.{key_token(each.topic) or '='}" for each in readers}
@@ -101,7 +102,7 @@ async def shared_name_refusal(host: AgentView, store: EntityStore) -> Refusal | 
             return Refusal(
                 f"the checkpointed agent {owner!r} has the durable name {reader.durable!r} too. These agents cannot "
                 "share its events, so each of them would handle all events",
-                "If that is what you want, give each its own durable name. To divide the events, use an Entity.",
+                "If both should handle all events, give each its own durable name. To divide them, use an Entity.",
             )
     return None
 

@@ -1,8 +1,9 @@
 """Replaces the state in an agent's attributes with an earlier one, which `restore` has built.
 
-The new objects are not the old ones, so a replacement is exact only in two cases: no other code refers to an old
-object, or that object is the value of an attribute and can be refilled. And `restore` does not repeat what the start
-hooks have derived from the state. Otherwise the agent needs a new instance.
+`restore` builds new objects, so references to the old objects become stale. A replacement is therefore exact only if no
+other code refers to an old object, or if that object is the value of an attribute and can be updated in place. In
+addition, `restore` does not recompute what the start hooks have derived from the state. If a replacement cannot be
+exact, the agent needs a new instance.
 """
 
 from __future__ import annotations
@@ -25,16 +26,16 @@ _CONTAINERS = (list, deque, dict, set, bytearray, Message)
 
 
 class NeedsNewInstance(Exception):
-    """The arguments are the cause and the remedy."""
+    """The state cannot be rolled back exactly. The arguments are the cause and the remedy."""
 
 
 class Failure(NamedTuple):
-    """What a failed handler has left.
+    """The effects of a failed handler that matter for its rollback.
 
     Attributes:
         has_changed: Whether the present snapshot differs from the earlier one.
         unrestored: The result of `Replacement.find_unrestored`.
-        message: The handler's message, which it may have put into the state while its worker still refers to it.
+        message: The handler's message. The handler may have put it into the state while the worker still refers to it.
         has_tasks: Returns whether a task of the handler is still running.
     """
 
@@ -67,7 +68,7 @@ class Replacement:
         return copy
 
     def _compare_with_start(self, copy: StateCopy) -> None:
-        """Find what `restore` does not reproduce. Many agents never need this."""
+        """Find the values from the start that `restore` does not reproduce. Many agents never need this."""
         self._start = None
         values = copy.values_of(self._attributes.names)
         self._settings = {path: value for path, value in self._settings.items() if not is_at(values, path, value)}
@@ -83,9 +84,9 @@ class Replacement:
                 put(values, path, value)
 
     def find_unrestored(self, current: bytes) -> set[str]:
-        """Return the attributes in which a hook has begun something that `restore` does not reproduce.
+        """Return the attributes in which a hook has set up something that `restore` does not reproduce.
 
-        This also learns the attributes that `restore` does not use for a smaller state. Raises its errors.
+        This also discovers attributes that `restore` uses only for a larger state. Raises the errors of `restore`.
         """
         copy = self.build(current)
         live = self._live_values()
@@ -96,7 +97,7 @@ class Replacement:
         return changed.intersection(self._after_hooks, names)
 
     def replace(self, target: bytes, kept: Collection[str], failure: Failure) -> StateCopy:
-        """Give the agent the state `target`, except in `kept`. Raises `NeedsNewInstance`, and as `build` does."""
+        """Restore `target`, except for the attributes in `kept`. Raises `NeedsNewInstance` and `build`'s errors."""
         copy = self.build(target)
         names = self._attributes.names.difference(kept)
         values = copy.values_of(names)
@@ -119,7 +120,7 @@ class Replacement:
         return copy
 
     def _check(self, names: Collection[str], values: dict[str, object], failure: Failure) -> set[str]:
-        """Return the attributes whose objects must be refilled. Raises `NeedsNewInstance`."""
+        """Return the attributes whose objects must be updated in place. Raises `NeedsNewInstance`."""
         if failure.unrestored:
             raise NeedsNewInstance(
                 f"restore does not reproduce what a start hook has set within {', '.join(sorted(failure.unrestored))}",
@@ -135,7 +136,7 @@ class Replacement:
             kinds = sorted({type(old.objects[key]).__name__ for key in held}) or ["a field of a message"]
             raise NeedsNewInstance(
                 f"other code refers to objects of the state ({', '.join(kinds)}), which a rollback would replace",
-                "reach the state through self each time, and let a handler wait for the tasks that it starts",
+                "access the state through self each time, and await all tasks that a handler starts",
             )
         return refilled
 
@@ -170,7 +171,7 @@ def _refill(old: Any, new: Any) -> None:
 
 
 def _release_locals(error: BaseException | None) -> None:
-    """The traceback of the failed handler still refers to the objects in its local variables."""
+    """Clear the frames of the failed handler's traceback, whose local variables still refer to state objects."""
     seen: set[int] = set()
     pending = [error]
     while pending:

@@ -1,8 +1,8 @@
-"""Keeps the last state of another `checkpoint_version`, and puts a kept state back for ``agentbus checkpoint``.
+"""Keeps the last state of another `checkpoint_version`, and restores a kept state for ``agentbus checkpoint``.
 
-A kept state has the position and the replay windows that belonged to it, so the agent repeats the later events after a
-restore. The receipts stay, because an event ignores the receipt that it has left itself. A retried dead letter is in
-the log twice, as the original event and as the operator's copy, and only the copy is repeated.
+A kept state includes its log position and its replay windows, so the agent replays the later events after a restore.
+The receipts are not reset, because an event ignores its own receipt. A retried dead letter is in the log twice, as the
+original event and as the operator's copy. Only the copy is replayed.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from ._stored_state import AgentRecords, StoredState, letters_name, with_positio
 
 
 async def keep_state(host: AgentView, bucket: Bucket, new_bytes: int) -> None:
-    """Keep the committed state, which one of `new_bytes` is about to replace. Raises the errors of an outage."""
+    """Keep the committed state before a state of size `new_bytes` replaces it. Raises if storage is unavailable."""
     state = StoredState(stream_of(bucket), host.name)
     kept = KeptCheckpoints(bucket, host.name)
     try:
@@ -107,7 +107,7 @@ class Rollback:
         if not patterns:
             return ""
         if kept.head.progress is None:
-            return "an earlier version of agentbus has saved it without a position, as the agent was not a singleton"
+            return "the agent was not a singleton, so an earlier agentbus saved the checkpoint without a position"
         positions = [_position(EntityPartition.FromString(kept.head.partition))]
         if not kept.head.partition:
             positions = [each for name, each in kept.head.progress.positions.items() if "--returned" not in name]
@@ -176,7 +176,7 @@ class Rollback:
         return record
 
     async def _skip_originals(self, former: FormerProgress, after: int) -> None:
-        """Skip the events after a position whose dead letters have been retried."""
+        """Skip each event after the position `after` if its dead letter has been retried."""
         consumers = {each.name.partition("#")[0] for each in former.handlers}
         for pattern in self._bus.subjects.durables(RETURNED, "*"):
             sequence = after
@@ -209,7 +209,7 @@ def _position(record: EntityPartition) -> StreamPosition:
 
 
 def _saved_position(saved: dict[str, StreamPosition], name: str, filters: tuple[str, ...]) -> StreamPosition:
-    """A handler may have had another durable name. If it has no position at all, it was added after the checkpoint."""
+    """Find a handler's position, even under another durable name. A handler added after the checkpoint has none."""
     renamed = [each for each in saved.values() if each.filters == filters]
     position = position_of(saved, name, filters) or (renamed[0] if len(renamed) == 1 else StreamPosition())
     return replace(position, filters=filters)

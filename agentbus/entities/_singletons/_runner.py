@@ -1,7 +1,7 @@
 """Runs a `SingletonService` during each term of a lease.
 
-A term takes the partition before its start hooks, and releases it after its stop hooks. Losing the partition ends the
-term, as losing the lease does.
+A term is the period in which one copy holds the lease. The copy takes the partition before the start hooks, and
+releases it after the stop hooks. The term ends if the copy loses the partition or the lease.
 """
 
 from __future__ import annotations
@@ -110,10 +110,12 @@ class SingletonEntityRunner(KeyedRunner[SingletonService], SingletonRunner):
         return next((head.version for _, head in records.heads), 0)
 
     async def _check_version(self, service: SingletonService, version: int, *, may_try: bool) -> None:
-        """Raise `ReleaseRefused` unless the class can use a state of this version. The record does that for an entity.
+        """Raise `ReleaseRefused` unless the class can use a state of this version.
+
+        For an entity, the record of types performs this check.
 
         Args:
-            may_try: Whether another copy may run, so that a conversion should be tried first.
+            may_try: Whether to dry-run the conversion, because another copy may be running.
         """
 
     async def _check_release(self, *, has_lease: bool) -> bool:
@@ -146,7 +148,7 @@ class SingletonEntityRunner(KeyedRunner[SingletonService], SingletonRunner):
         self._has_started = True
 
     def _step_down(self) -> None:
-        """Leave the lease to a later release."""
+        """Give up the lease, so that a later release can take over."""
         self.restart((), lambda: False)
 
     def _lose_state(self) -> None:

@@ -48,7 +48,7 @@ class SingletonService(PartitionEngine):
     """The engine of one term. Before `start`, only `types` and `store` may be used.
 
     Args:
-        on_exclusion: Called while a later release has recorded a type that this copy lacks.
+        on_exclusion: Called repeatedly while this copy lacks a type that a later release has recorded.
         on_loss: Called when another process has taken over the partition.
     """
 
@@ -91,13 +91,17 @@ class SingletonService(PartitionEngine):
                 await retry(lambda: self._take(timers), PartitionLost, 0.01)  # A former holder may still be committing.
         except TimeoutError:
             cause = next(iter(self._store.errors.values()), "the storage has not answered")
-            raise StorageFailed(f"{self._host.name!r} could not take over its state: {cause}") from None
+            raise StorageFailed(
+                f"{self._host.name!r} could not take over its state ({cause}). Check the broker with `agentbus doctor`."
+            ) from None
         self._spawn(on_failure, self._tick, self._follow_types)
 
     async def _take(self, timers: Sequence[EverySpec]) -> None:
         await self.types.register()
         if self.types.missing:
-            raise Busy(f"a later release of {self._host.name!r} has just started, and takes over")
+            raise Busy(
+                f"a later release of {self._host.name!r} has just started and is taking over. Upgrade this copy."
+            )
         await self.types.cut_over()
         (partition,) = await load_partitions(self._host, self._store, [NUMBER], ())
         self.timers.continue_from(partition, timers)
@@ -114,7 +118,7 @@ class SingletonService(PartitionEngine):
         return lane
 
     def refuse_waiting(self, why: str) -> None:
-        """Hand back the requests that have not started. Running handlers continue, but do not wait for the backlog."""
+        """Refuse the requests that have not started. Running handlers continue, but do not wait for the backlog."""
         cancel(self._catching_up)
         for request in [each for worker in self.router.workers.values() for each in worker.open]:
             if request.handling is None:
@@ -178,9 +182,9 @@ class SingletonService(PartitionEngine):
                     self.rebalance()
 
     def is_awaited_by_handler(self, inbound: Inbound) -> bool:
-        """Return whether the running handler has sent a request, itself or through one other agent, and waits for it.
+        """Return whether the running handler is waiting for this request, directly or through one other agent.
 
-        `CycleDetector` finds the longer cycles of agents with transactions.
+        `CycleDetector` finds longer cycles among agents with transactions.
         """
         lane = (partition := self.held.get(NUMBER)) and partition.lanes.get(ONE_KEY)
         transaction = self.transactions.running.get(lane) if lane else None

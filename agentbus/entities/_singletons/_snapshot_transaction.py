@@ -73,7 +73,7 @@ class SnapshotTransaction(Transaction):
         return has_new_state or self.is_saved or bool(self.events or self.live)
 
     def continue_after_save(self) -> None:
-        """Start the rest of the handler without the effects that are committed."""
+        """Clear the committed effects, so that the rest of the handler does not commit them again."""
         self.events, self.live, self.receipts = [], [], []
         self.event = None
         self.result = None

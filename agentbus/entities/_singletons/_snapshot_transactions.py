@@ -1,9 +1,9 @@
 """The transactions of a checkpointed agent, whose state is a snapshot of the user's object.
 
 Each transaction ends with a snapshot, with one exception. A snapshot of a large state costs far more than an event, so
-consecutive events share the snapshot that their commit takes. Until then they are *unsaved*: they have no outcome, and
-the record lists them as unhandled. If the next event fails, the object can only return to the snapshot before all of
-them. They then run again, and are saved before the failed event gets its next attempt.
+consecutive events share the snapshot that their commit takes. Until that commit, the events are *unsaved*. They have no
+outcome, and the record lists them as unhandled. If the next event fails, the agent can only roll back to the snapshot
+from before all unsaved events. Those events then run again, and are saved before the failed event is retried.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from ._live_state import LiveState
 from ._snapshot_transaction import SnapshotTransaction
 
 MAX_UNSAVED_BYTES = 256 << 10
-"""The limit of the outgoing events and the receipts of the unsaved events, which share one outcome."""
+"""The maximum total size of the outgoing events and receipts of all unsaved events, which share one outcome."""
 MIXED_SAVE_S = 60.0
 
 Then = Callable[[Exception | None], None]
@@ -52,8 +52,8 @@ class SnapshotTransactions(Transactions):
     """The transactions of one term. `attach` must be called before the first handler starts.
 
     Attributes:
-        suspects_until: Up to this sequence number, each event takes its own snapshot, so that a failure has one cause.
-        last_event: The highest sequence number of an event that has begun.
+        suspects_until: Up to this sequence number, each event takes its own snapshot, to isolate the failing event.
+        last_event: The highest sequence number of an event whose handler has started.
     """
 
     context_type = CheckpointContext
@@ -100,7 +100,7 @@ class SnapshotTransactions(Transactions):
         if len(state) > MAX_STATE_BYTES:
             raise PayloadTooLarge(
                 f"the snapshot of {self._host.name!r} has {len(state):,} bytes, but the limit is {MAX_STATE_BYTES:,}. "
-                "Keep less state, or divide it among the keys of an Entity."
+                "Reduce the state, or divide it among the keys of an Entity."
             )
         return state
 
@@ -139,7 +139,10 @@ class SnapshotTransactions(Transactions):
         return sequence == self._failed_at  # The unsaved events before it have made no calls.
 
     def may_share_snapshot(self, transaction: SnapshotTransaction) -> bool:
-        """An event that has made calls, or has been attempted before, must not run again for another event's sake."""
+        """Return whether an event may stay unsaved, in which case it runs again if a later event fails.
+
+        That is not allowed for an event that has made calls, or has been attempted before.
+        """
         event = transaction.event
         if event is None or self.live.is_small or self._is_commit_waiting or transaction.records is not None:
             return False
@@ -256,7 +259,7 @@ class SnapshotTransactions(Transactions):
         """Let each unsaved event take its own snapshot, so that the event which has caused the error fails alone."""
         if not self._unsaved.handled:
             cause = f"snapshot fails with {type(error).__name__}: {error_text(error)}"
-            self.live.damage(cause, "check the changes that code outside the handlers makes")
+            self.live.damage(cause, "check how hooks and background tasks change the state")
             return
         self.suspects_until = self._unsaved.handled[-1].sequence
         self.live.roll_back()
@@ -318,8 +321,9 @@ class SnapshotTransactions(Transactions):
                     await self._is_idle.wait()
         except TimeoutError:
             raise TimeoutError(
-                f"save_checkpoint has waited {MIXED_SAVE_S:g} s for a handler of {self._host.name!r} whose changes it "
-                "must not save. If that handler waits for a lock that this task holds, save after releasing the lock."
+                f"save_checkpoint has waited {MIXED_SAVE_S:g} s for a handler of {self._host.name!r} to end, because "
+                "it must not save that handler's unfinished changes. If the handler is waiting for a lock that this "
+                "task holds, save after releasing the lock."
             ) from None
 
     async def _commit_or_raise(self) -> None:
@@ -327,7 +331,10 @@ class SnapshotTransactions(Transactions):
         if partition.held and not self.live.is_damaged:
             await self.committed(self._lane)
         if not partition.held or self.live.is_damaged:
-            error = Conflict(f"this copy no longer holds the state of {self._host.name!r}, so it cannot save it")
+            error = Conflict(
+                f"this copy cannot save the state of {self._host.name!r}, because it no longer holds that state. "
+                "Let this error propagate. The next holder continues from the last commit."
+            )
             error.retryable = True
             raise error
 

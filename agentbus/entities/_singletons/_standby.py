@@ -1,8 +1,8 @@
-"""What a copy does about the recorded types while it does not hold the lease.
+"""Checks and updates the recorded types while a copy does not hold the lease.
 
-The rules are those of any entity. A release that adds a type records it when its node has started, so that the older
-holder stops before it can skip an event of that type. A release that lacks a recorded type leaves the lease to others,
-until a rollback or an operator has removed the type.
+The rules are the same as for any entity. A release that adds a type records it when its node has started, so that the
+older holder stops before it can skip an event of that type. A release that lacks a recorded type does not take the
+lease until a rollback or an operator has removed the type.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ TAKEOVER_POLL_S = 0.05
 
 
 class StandbyRelease:
-    """One copy's release, after `RecordedTypes.check`."""
+    """Coordinates a standby's release with the other releases. Use it after `RecordedTypes.check`."""
 
     def __init__(self, host: AgentView, store: EntityStore, types: RecordedTypes) -> None:
         self._host = host
@@ -54,7 +54,7 @@ class StandbyRelease:
             await asyncio.sleep(POLL_S)
 
     async def record_new_events(self) -> None:
-        """Return when no older holder can skip an event of this release's types."""
+        """Wait until no older holder can skip an event of this release's types."""
         types = self._types
         await types.refresh()
         if not types.has_record or not types.unrecorded_events:
@@ -70,10 +70,10 @@ class StandbyRelease:
         await types.save_early_events()
 
     async def wait_until_types_fit(self, set_waiting: Callable[[bool], None]) -> None:
-        """Return when this copy lacks no recorded type.
+        """Wait until this copy handles every recorded type.
 
         Args:
-            set_waiting: Receives whether callers should wait for this copy, because it needs no operator.
+            set_waiting: Called with True if callers should wait, because this copy can take over without an operator.
         """
         bus = self._host.port.bus
         kind = full_name(RemoveEntityType)
@@ -91,7 +91,9 @@ class StandbyRelease:
 
     async def _poll_types(self, set_waiting: Callable[[bool], None]) -> None:
         types = self._types
-        self._host.log.info("this copy leaves the agent to another release", missing=list(types.missing))
+        self._host.log.info(
+            "this copy stands by, because it lacks types of another release", missing=list(types.missing)
+        )
         warn_at_s = self._now() + UNSERVED_S
         while types.missing:
             set_waiting(types.can_roll_back)
@@ -124,6 +126,7 @@ class StandbyRelease:
                 set_waiting(True)
             answer(self._host, inbound, 0, record)
         except DecodeError as error:
-            answer(self._host, inbound, 0, SchemaMismatch(f"not a {full_name(RemoveEntityType)}: {error}"))
+            cause = f"the request is not a valid {full_name(RemoveEntityType)} ({error})"
+            answer(self._host, inbound, 0, SchemaMismatch(f"{cause}. Send it with `agentbus entity rm-type`."))
         except AgentBusError as error:
             answer(self._host, inbound, 0, error)

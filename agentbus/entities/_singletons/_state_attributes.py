@@ -1,9 +1,9 @@
 """Finds the attributes that hold a checkpointed agent's state, and builds their values for any snapshot.
 
-`restore` expects a new instance: it may append to a list that the constructor has created. But a rollback must keep the
-user's object, with its connections, locks and caches. The state is therefore defined as *the attributes that `restore`
-uses*, together with those that the constructor has built around the same objects. This module observes `restore` to
-learn the names, and `snapshot` to learn which other accesses may change what is stored.
+`restore` expects a new instance. For example, it may append to a list that the constructor has created. But a rollback
+must keep the user's object, with its connections, locks and caches. The state is therefore defined as *the attributes
+that `restore` uses*, together with those that share an object with them after the constructor. This module observes
+`restore` to find the names, and `snapshot` to find out which other accesses may change what is stored.
 
 To build a state, `restore` runs on the agent itself, while its attributes are redirected to a `StateCopy`. An attribute
 that `restore` reads before it has set it comes from a new instance. A rollback assigns the values of the copy to the
@@ -98,7 +98,7 @@ class StateAttributes:
             del OBSERVERS[key]
 
     def live_value(self, name: str) -> object:
-        """Return the agent's own attribute without an observation, or None if it is missing."""
+        """Return the agent's own attribute without recording the access, or None if it is missing."""
         with suppress(AttributeError):
             return _get(self.agent, name)
         return None
@@ -173,7 +173,7 @@ class StateAttributes:
     # -- the agent's own state -------------------------------------------------------------------------------------
 
     def quick_snapshot(self) -> bytes:
-        """Like `snapshot`, but observe only some of the calls, because an observation costs more than a small state."""
+        """Like `snapshot`, but observe only some calls, because that costs more than serializing a small state."""
         if not self._unobserved or self._set_by_hooks is not None:
             return self.snapshot()
         self._unobserved -= 1
@@ -220,7 +220,7 @@ class StateAttributes:
         self._update_names()
 
     def include(self, names: Collection[str]) -> bool:
-        """Add attributes that only `snapshot` has used so far to the state. Return whether any of them is new."""
+        """Extend the state with attributes that only `snapshot` has used so far. Return whether any of them is new."""
         known = len(self.names)
         self._linked.update(self._in_snapshot.intersection(names))
         self._update_names()
@@ -255,7 +255,11 @@ class StateAttributes:
                 self._prepared[name] = deepcopy(value)
 
     def _update_names(self) -> None:
-        """What a start hook has set is a setting or a resource, unless both methods treat it as a part of the state."""
+        """Recompute `names` and `watched`.
+
+        An attribute that a start hook has set is a setting or a resource, unless `snapshot` and `restore` treat it as
+        a part of the state.
+        """
         caches = self._in_snapshot & self._set_by_snapshot
         used = self._read_by_restore | self._set_by_restore | self._linked | caches
         self.watched = (used | self._in_snapshot | self._from_hooks) - {"__dict__"}
@@ -292,7 +296,7 @@ class StateAttributes:
         }
 
     def new_instance(self) -> object:
-        """Call the constructor again. An object that it gives a reference to `self` reaches the agent through it."""
+        """Call the constructor again. If it passes `self` to another object, that reference leads to the agent."""
         instance = new_instance(self.agent)
         self._observed.add(id(instance))
         OBSERVERS[id(instance)] = self
@@ -304,7 +308,7 @@ class StateAttributes:
         return name in self._constructed and name not in self.names and name not in self._set_by_restore
 
     def initial_value(self, name: str, constructed: Callable[[str], object]) -> object:
-        """Return what `restore` finds in an attribute at a start. It is the live object if there can be no other."""
+        """Return the value that `restore` finds in an attribute at a start, or the live object if none can be built."""
         if name in self._prepared:
             return deepcopy(self._prepared[name])
         if name in self._set_by_lifespans or self.is_setting(name):
@@ -326,7 +330,7 @@ def _forget_instance(reference: weakref.ref[StateAttributes], key: int) -> None:
 
 
 class _Recording:
-    """Lets the accesses reach the agent, and notes their names."""
+    """Passes attribute accesses on to the agent, and records the names."""
 
     def __init__(self, attributes: StateAttributes, read: set[str], written: set[str]) -> None:
         self._attributes = attributes

@@ -1,4 +1,4 @@
-"""The attributes of one state of a checkpointed agent, which `restore` builds apart from the agent's own."""
+"""The attributes of one state of a checkpointed agent, which `restore` builds without changing the agent's own."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from ._state_attributes import StateAttributes
 
 ACCESSOR: ContextVar[object] = ContextVar("accessor", default=None)
-"""For whom the current code uses an agent's attributes: a `HandlerCall`, a `Redirected`, or None."""
+"""Identifies the code that is using an agent's attributes. The value is a `HandlerCall`, a `Redirected`, or None."""
 ABSENT = object()
 """Writing this value deletes an attribute."""
 _get = object.__getattribute__
@@ -30,14 +30,14 @@ def set_live(agent: object, name: str, value: object) -> None:
 
 
 class StateCopy:
-    """Receives the accesses of `restore`.
+    """Holds the attributes that `restore` reads and writes while it builds a state.
 
     Args:
-        before_sharing: Called before the copy first uses a mutable object that the agent has too.
+        before_sharing: Called before the copy first uses a mutable object that it shares with the agent.
 
     Attributes:
         written: The attributes that have been set or deleted.
-        settings: Those that have been read from the agent, because they were not known to belong to the state.
+        settings: The attributes that were read from the agent, because they were not known to belong to the state.
         instance: The new instance that has supplied initial values, if any were needed.
         taken: The attributes with mutable values from that instance.
         is_shared: Whether the copy has used a mutable object of the agent, which `restore` may have changed in place.

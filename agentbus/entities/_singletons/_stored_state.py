@@ -1,7 +1,8 @@
 """Reads and replaces what an agent with one key has stored, while no copy holds its partition.
 
-The keys ``NAME.0`` and ``NAME.1`` are the slots of `Checkpoints`, in which agentbus 0.5.0 has saved the state. An agent
-that has run leaves a `moved_head` in both slots, so that no program saves a state there which the agent would ignore.
+The keys ``NAME.0`` and ``NAME.1`` are the slots of `Checkpoints`, in which agentbus 0.5.0 saved the state. An agent
+that has run leaves a `moved_head` in both slots. This prevents other programs from saving a state that the agent would
+ignore.
 """
 
 from __future__ import annotations
@@ -29,7 +30,8 @@ from .._model import ABSENT, DAMAGED, ONE_KEY, TYPES_KEY, KeyEntry, entry_key, o
 
 NUMBER = partition_of(ONE_KEY)
 BATCH_BYTES = 1 << 20
-"""The size of the batches in which a large state is stored. Even a slow line carries such a batch in time."""
+"""The size of the batches in which a large state is stored. Even a slow connection transfers one in time."""
+_DAMAGE_REMEDY = "To replace damaged data, restore a backup, or run `agentbus checkpoint restore`."
 
 
 class AgentRecords(NamedTuple):
@@ -112,7 +114,7 @@ class StoredState:
                 reasons.append(str(error))
         if reasons:
             text = f"no checkpoint of {self._agent!r} can be used: {'; '.join(reasons)}"
-            raise CheckpointInvalid(text, reasons=reasons)
+            raise CheckpointInvalid(f"{text}. {_DAMAGE_REMEDY}", reasons=reasons)
         return None
 
     async def committed(self, records: AgentRecords | None = None) -> Saved | None:
@@ -121,7 +123,7 @@ class StoredState:
         entry = await self._entries.read(ONE_KEY)
         if entry is DAMAGED:
             reason = f"the stored state of {self._agent!r} is damaged"
-            raise CheckpointInvalid(reason, reasons=[reason])
+            raise CheckpointInvalid(f"{reason}. {_DAMAGE_REMEDY}", reasons=[reason])
         if entry == ABSENT:
             return None
         positions: dict[str, StreamPosition] = {}
@@ -191,7 +193,7 @@ class StoredState:
         ]
 
     async def clear_slots(self, records: AgentRecords) -> None:
-        """Leave nothing in the slots but a `moved_head`. It lists the old chunks until they are deleted."""
+        """Delete everything in the slots except a `moved_head`, which lists the old chunks until they are deleted."""
         for index, slot in enumerate(records.slots):
             is_moved, chunks = slot_contents(slot.body if slot else b"")
             key = f"{self._agent}.{index}"
@@ -217,7 +219,7 @@ def letters_name(name: str) -> str:
 
 
 def with_position(record: EntityPartition, source: EntityPartition) -> EntityPartition:
-    """Give a partition's record the position and the unfinished events of another record, and return it."""
+    """Copy the position and the unfinished events from `source` to `record`, and return `record`."""
     record.position = source.position
     record.position_s = source.position_s
     record.oldest = source.oldest

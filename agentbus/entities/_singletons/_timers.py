@@ -2,10 +2,11 @@
 
 A tick keeps its id, and therefore its idempotency key, until it has committed. If it fails, the next tick is its retry,
 so a device that is offline blocks no other work. If a crash or a stop interrupts it, the next holder runs it at once.
-After `MAX_DELIVER` bugs or crashes, or if a retry makes other calls than the attempt before, the timer starts new work.
+The timer starts a tick with a new id after `MAX_DELIVER` bugs or crashes, or if a retry makes different calls than the
+previous attempt.
 
-A tick takes its place behind the events that are stored when it is due. If it has to wait long, as after an outage, the
-state is out of date by then, and the tick could cancel an order whose payment waits behind it. It therefore queues
+When a tick is due, it queues behind the events that are already stored. After a long wait, such as after an outage, the
+state is out of date. The tick could then cancel an order whose payment is queued behind it. The tick therefore queues
 again for as long as the waits get shorter.
 """
 
@@ -34,7 +35,7 @@ from ._borrowing import LaneLender, Loan, run_handler
 SHORT_S = 1.0
 """A tick with at most this period is not recorded before it runs, because the next holder ticks soon in any case."""
 STALE_S = 0.5
-"""After a longer wait, a tick lets the events pass that have arrived in the meantime."""
+"""If a tick has waited longer than this, it queues again behind the events that have arrived in the meantime."""
 SHRINK = 0.95
 MAX_SETBACKS = 1
 """How many waits may exceed `SHRINK` times the wait before, as in a burst. An overload must not stop the timers."""
@@ -59,7 +60,7 @@ class Timers:
         return tick
 
     def continue_from(self, partition: Partition, timers: Sequence[EverySpec]) -> None:
-        """Give a partition that is about to be taken the runs of this release's timers."""
+        """Set the ticks of this release's timers in a partition, before this copy takes the partition."""
         self._ticks = {each.name: self._continued(partition.ticks, each.name) for each in timers}
         partition.set_ticks(dict(self._ticks))
 
@@ -171,7 +172,7 @@ class Timers:
 
 
 class TimerTurns:
-    """Splits each tick into the two calls of a `PeriodicTask`, so that the wait for the lane is no part of the tick."""
+    """Splits each tick into the two calls of a `PeriodicTask`, so that the tick excludes the wait for the lane."""
 
     def __init__(
         self, timers: Timers, spec: EverySpec, handler: Handler, allowed: Callable[[], Awaitable[None]]
@@ -191,7 +192,7 @@ class TimerTurns:
             self._turn = error
 
     async def run(self, ctx: Context) -> None:
-        """Run that tick."""
+        """Run the tick that `wait` has prepared."""
         assert self._turn is not None
         if isinstance(self._turn, AgentBusError):
             raise self._turn

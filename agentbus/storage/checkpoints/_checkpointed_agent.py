@@ -33,7 +33,7 @@ class AttributeObserver(Protocol):
 
 
 OBSERVERS: dict[int, AttributeObserver] = {}
-"""The observer of each hosted agent, by the agent's `id`. A snapshot may contain all attributes of the agent itself."""
+"""The observer of each hosted agent, by the agent's `id`. It is not an attribute, which a snapshot might include."""
 
 
 @runtime_checkable
@@ -57,31 +57,32 @@ class CheckpointedAgent(Agent):
 
     Each handler, job and timer is a transaction, as in an `Entity`. Its changes to the state, its events and its
     position in the log commit together, before its reply is sent. An exception or a cancellation rolls the state back.
-    Transactions run one at a time, in the order of the log, whatever their durable names are.
+    Transactions run one at a time, in the order of the log, even if their handlers have different durable names.
 
     The state consists of the attributes that `restore` uses. After each failed handler, a rollback resets them and
-    calls `restore`. It may call the constructor again to get their initial values. All other attributes keep their
-    values. If other code refers to an object within the state, or a start hook has set something there that `restore`
-    does not, the agent logs an error and restarts instead.
+    calls `restore`. The rollback may call the constructor again to get their initial values. All other attributes keep
+    their values. A rollback is impossible if other code refers to an object within the state, or if a start hook has
+    set a value within the state that `restore` does not set. The agent then logs an error and restarts instead.
 
-    A ``read_only=True`` method, a streaming reply and a durable turn run beside the transactions, and see the committed
-    state. They fail with `ConfigurationError` if they change it. If the snapshot exceeds 4 KiB, a read-only method is
-    checked for changes within an object only in its first call after each commit.
+    A ``read_only=True`` method, a streaming reply and a durable turn run concurrently with the transactions, and see
+    the committed state. They fail with `ConfigurationError` if they change it. If the snapshot exceeds 4 KiB, agentbus
+    detects in-place changes by a read-only method only in the method's first call after each commit.
 
-    A change by a hook or a background task is saved with the next transaction, or after `checkpoint_every_s`. If such
-    a task and a failing handler have changed the same attribute, or both have changed mutable objects, a rollback
-    cannot separate their changes. The agent then logs an error, and restarts from its last commit.
+    If a hook or a background task changes the state, the change is saved with the next transaction, or after
+    `checkpoint_every_s`. A rollback cannot separate such a task's changes from those of a failing handler if both have
+    changed the same attribute, or if both have changed mutable objects. The agent then logs an error, and restarts from
+    its last commit.
 
     If the snapshot exceeds 4 KiB, consecutive durable events share one snapshot. When a handler fails, the events since
-    the last commit therefore run again, with the same idempotency keys. The snapshot may have up to 32 MiB.
+    the last commit therefore run again, with the same idempotency keys. A snapshot is limited to 32 MiB.
 
     A converted state is committed after all agents of the node have started, and the agent's messages wait until then.
     The wait ends early if the node itself causes a request to the agent, or after 30 s.
 
     Attributes:
         checkpoint_bucket: The bucket, by default the shared `checkpoints`.
-        checkpoint_every_s: Seconds between two checks for changes that were made outside the handlers, at least 1, and
-            5 by default.
+        checkpoint_every_s: Seconds between two checks for changes that were made outside the handlers. The minimum is
+            1, and the default is 5.
         checkpoint_version: The version of the state format.
         checkpoint_replicas: The bucket's replicas, by default up to three.
         checkpoint_bucket_bytes: The bucket's size, 256 MiB by default. It must hold two copies of each agent's largest
@@ -137,21 +138,22 @@ class CheckpointedAgent(Agent):
         """Convert a state of an older `checkpoint_version`, or return None to drop it with a warning.
 
         In both cases, ``agentbus checkpoint restore`` can recover the unconverted state. The method must have no side
-        effects, because a copy that starts beside a running copy also calls it in a dry run. The dry run is skipped if
+        effects, because a new copy also calls it in a dry run if another copy is running. The dry run is skipped if
         the conversion might need a ``@lifespan``, or an attribute that cannot be copied.
         """
         raise CheckpointInvalid(
-            f"it is of version {version}, and {type(self).__name__} has "
-            f"checkpoint_version={self.checkpoint_version}. To convert it, write upgrade_checkpoint(self, state, "
-            "version), which returns the state in its new format, or None to drop it"
+            f"the stored state has version {version}, but {type(self).__name__} has "
+            f"checkpoint_version={self.checkpoint_version}. Write upgrade_checkpoint(self, state, version), which "
+            "returns the state in its new format, or None to drop the state."
         )
 
     def downgrade_checkpoint(self, state: bytes, version: int) -> bytes | None:
         """Convert a state of a newer `checkpoint_version` after a rollback, or return None to drop it."""
         raise CheckpointInvalid(
-            f"it is of version {version}, and {type(self).__name__} has checkpoint_version={self.checkpoint_version}. "
-            "After a rollback, write downgrade_checkpoint(self, state, version), which returns the state in this "
-            "release's format, or None to drop it. To use an earlier state, run `agentbus checkpoint restore`"
+            f"the stored state has version {version}, but {type(self).__name__} has "
+            f"checkpoint_version={self.checkpoint_version}. To roll back, write downgrade_checkpoint(self, state, "
+            "version), which returns the state in this release's format, or None to drop the state. To use an earlier "
+            "state instead, run `agentbus checkpoint restore`."
         )
 
     @on_start
@@ -173,24 +175,24 @@ class CheckpointedAgent(Agent):
     @on_stop
     @last_save
     async def save_at_the_end(self, ctx: Context) -> None:
-        """Saves those changes one last time, within 15 s or the node's `drain_s`."""
+        """Saves the changes from outside the handlers one last time, within 15 s or the node's `drain_s`."""
         if _runner(ctx).can_save:
             await self.save_checkpoint(ctx)
 
     async def save_checkpoint(self, ctx: Context) -> None:
-        """Commit now. A handler needs this only if a later exception must not undo its changes so far.
+        """Commit now. A handler needs this only to keep its changes even if it raises an exception later.
 
-        In a handler, the commit includes the events that the handler has published. Its message then counts as handled,
-        and is not retried even if the handler fails afterwards. If several methods handle one event, only the call in
-        the last method commits.
+        In a handler, the commit includes the events that the handler has published. The incoming message then counts as
+        handled, and is not retried even if the handler fails afterwards. If several methods handle one event, only the
+        call in the last method commits.
 
         In a hook or a background task, the call first waits for the running handler if that handler has changed the
-        state. It returns at once while a converted state waits for the start of the node.
+        state. If the state was converted and the node is still starting, the call returns at once.
 
         Raises:
             Conflict: Another copy has taken over. The error is retryable for a caller.
             StorageFull: The bucket has no room for the state.
-            TimeoutError: That handler has not ended within 60 s.
+            TimeoutError: The running handler has not ended within 60 s.
             ConfigurationError: The caller is a read-only method, a streaming reply or a durable turn.
         """
         await _runner(ctx).save_checkpoint()
