@@ -454,7 +454,7 @@ async def test_a_blocked_key_is_named_in_the_log_and_to_its_callers(sim):
         await lines(node, "failing", timeout_s=45)
     assert {entry["key"] for entry in sim.logs if "key" in entry} == {"failing", "hanging"}
     for expected in ([], [("stalled/journal", 1)]):
-        problems = _of_entity("journal", {"a": status(node)}, (), "default")
+        problems = _of_entity("journal", {"a": status(node)}, (), "default", "entity-journal")
         assert [(each.key, each.count) for each in problems] == expected
         await sim.sleep(20)
 

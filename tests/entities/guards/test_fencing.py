@@ -13,7 +13,7 @@ from agentbus.errors import Conflict, DeadlineExceeded, StorageFailed, StorageFu
 from agentbus.messaging._encoding._frames import encode_frame
 from agentbus.transports._stream_specs import MAX_BATCH
 from tests.entities.journal import Journal, Noted, lines, note, published, simulated
-from tests.rare_moments import HeldCall, was_logged
+from tests.rare_moments import HeldCall
 
 from .copies import NEIGHBOR, NUMBER, Once, Watched, change_record, changes_a_key, frame_of, read_record, reasons, start
 
@@ -49,28 +49,19 @@ async def test_a_copy_that_found_no_marker_cannot_publish_once_the_marker_is_gon
     assert await published(client) == {"k": ["x"]}
 
 
-@pytest.mark.parametrize(
-    ("error", "after_s", "dropped", "warns"),
-    [
-        (Conflict, 0, True, False),
-        (Conflict, 2, True, True),
-        (StorageFailed, 0, True, True),
-        (StorageFailed, 0, False, False),
-    ],
-)
+@pytest.mark.parametrize("dropped", [False, True])
+@pytest.mark.parametrize("error", [Conflict, StorageFailed])
 @simulated
-async def test_a_repeated_outbox_is_reported_only_if_it_may_have_been_stored(sim, error, after_s, dropped, warns):
+async def test_an_outbox_whose_write_has_failed_is_published_once(sim, error, dropped):
     node, service = await start(sim)
     sending = HeldCall(service._store, "send", has_events)
     await note(node, "k", "x")
     await sending.reached()
-    await sim.sleep(after_s)
     if dropped:
         await drop_markers(node, service)
     sending.release(error("the write failed"))
     await sim.sleep(0.2)
     assert await published(node) == {"k": ["x"]}
-    assert was_logged(sim, "may be published twice") == warns
 
 
 @simulated

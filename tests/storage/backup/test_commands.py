@@ -13,7 +13,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from agentbus import Node
+from agentbus import Agent, Node, on
 from agentbus.cli import main
 from agentbus.errors import ConfigurationError, Unauthorized
 from agentbus.security import Identity, KeyPair
@@ -35,7 +35,7 @@ from bench._harness.waiting import until
 from tests.cli.commands import ROOT, Ended, environment, finish, line, line_with, running, start
 from tests.file_access import is_private
 from tests.messaging.test_sites import copying
-from tests.runtime.singletons.till import PlainTill, pay
+from tests.runtime.singletons.till import Fare, PlainTill, pay
 from tests.security.realm.write_matrix import allow_rollups, with_rollups
 from tests.storage.backup.conftest import back_up, connected, restore, streams_of
 
@@ -102,8 +102,15 @@ async def test_check_needs_a_whole_file_and_its_keys_but_no_server(agentbus, fil
 
 
 async def test_a_backup_moves_from_a_single_server_to_a_cluster_and_back(old, new, realm, file, tmp_path, monkeypatch):
+    class Auditor(Agent):
+        """Unlike the till, it has its position in consumers."""
+
+        @on(Fare, durable="audit")
+        async def check(self, fare, ctx):
+            pass
+
     async def handle(url, numbers):
-        async with Node(url, realm=realm, agents={"till": (till := PlainTill())}) as node:
+        async with Node(url, realm=realm, agents={"till": (till := PlainTill()), "auditor": Auditor()}) as node:
             await until(lambda: till.numbers == [*range(numbers[0])])
             await pay(node, numbers[:1])
             await until(lambda: numbers[0] in till.numbers)
