@@ -87,9 +87,9 @@ def _string(value: Any) -> str:
 
 def _bytes(value: Any) -> bytes:
     if isinstance(value, str):
-        digits = "".join(value.split()).rstrip("=")
+        digits = "".join(value.split()).rstrip("=").replace("-", "+").replace("_", "/")
         with suppress(ValueError):
-            return b64decode(digits + "=" * (-len(digits) % 4), altchars=b"-_", validate=True)
+            return b64decode(digits + "=" * (-len(digits) % 4), validate=True)
     elif isinstance(value, bytes | bytearray) or type(value) is memoryview:
         return bytes(value)
     raise unexpected("bytes or a base64 string", value)

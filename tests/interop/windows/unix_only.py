@@ -6,7 +6,6 @@ that Windows lacks, or if `unix_only.toml` lists it. All other failures remain f
 
 from __future__ import annotations
 
-import _winapi
 import asyncio
 import re
 import tomllib
@@ -34,7 +33,6 @@ def _refuse_and_end_test(feature: str, *arguments: object, **options: object) ->
 
 
 _platform.require_unix = _refuse_and_end_test
-del _winapi.CopyFile2  # This function crashes Wine 8. Without it, `shutil` copies files itself.
 
 
 def pytest_ignore_collect(collection_path: Path) -> bool | None:
