@@ -292,8 +292,7 @@ class EntityStore:
         gate, size = self._bus.shared(RoomGate), sum(len(frame) for _, frame in events)
         if events and not gate.admits(size, count=len(events)):
             hops = max(1, *(decode_frame(frame).hops for _, frame in events))
-            # The batch cannot be split, and it blocks all later commits. It therefore waits only for some room.
-            await gate.wait(0, hops, STORAGE_S)
+            await gate.wait(size, hops, STORAGE_S, len(events))
         bodies = seal_events(self._host.port, events)
         writes: list[Write] = [
             Append(subject=each.subject, body=body) for each, body in zip(events, bodies, strict=True)

@@ -12,6 +12,7 @@ from agentbus.errors import StorageFull
 from agentbus.messaging._durable._site_setup import set_up_streams
 from agentbus.messaging._sites._site_placement import Placement, in_domain
 from agentbus.testing import Cluster
+from agentbus.transports._stream_size import lend_room
 from agentbus.transports.nats._domain_access import DomainAccess, jetstream_of
 from bench._harness.nats_server import NatsServer
 from bench._harness.site_network import SiteNetwork
@@ -166,6 +167,22 @@ async def test_log_that_another_language_has_filled_completely_drains(server, ha
         with pytest.raises(StorageFull):
             await node.publish(Order(data=bytes(300_000)), durable=True, timeout_s=1)
         await until(lambda: {*sent} == {*accepted})
+
+
+async def test_lent_room_outlasts_a_node_that_may_shrink_and_ends_with_a_new_size(server):
+    async def size_with(limits):
+        async with Node(server.url, durable=limits) as node:
+            await node.streams.ensure()
+            state = await node.transport.stream_state(LOG)
+            return state.limits.max_bytes, state.limits.max_messages, state.lent
+
+    limits = StreamLimits(max_bytes=100_001, shrink=True)
+    await size_with(limits)
+    async with Node(server.url, durable=limits) as node:
+        for lent in (1.25, 1.5625, 1.25):
+            await lend_room(node.transport, LOG, lent)
+    assert await size_with(limits) == (156_252, -1, 1.5625)
+    assert await size_with(SMALL) == (SMALL.max_bytes, -1, 1.0)
 
 
 async def test_entity_keeps_the_new_events_of_a_recreated_log(server):

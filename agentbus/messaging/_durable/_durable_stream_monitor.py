@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from contextvars import Context
 from functools import partial
@@ -23,7 +23,7 @@ from ._reader_records import ReaderRecords
 from ._retention import HOLDER_KEY, USUAL, Reader, full_error
 from ._room_reports import DeadLetterWatch, RoomReports
 from ._seen_horizon import SeenTrimmer
-from ._stream_growth import FULL_BYTES, GROW_AT_BYTES, StreamGrowth, lend_room
+from ._stream_growth import FULL_BYTES, GROW_AT_BYTES, StreamGrowth, is_overrun, lend_more
 from ._trimming._copies import layout_of
 from ._trimming._trimmer import Trimmer
 
@@ -44,6 +44,7 @@ class StreamMonitor:
         self._streams = streams
         self._realm = streams.subjects.realm
         self._trusted = trusted
+        self._log = log
         self._growth = StreamGrowth(bus.transport, self._realm, streams.limits)
         self._gate = bus.shared(RoomGate)  # A node that publishes rarely must not rely on an old state.
         self._reports = RoomReports(bus, log)
@@ -82,12 +83,28 @@ class StreamMonitor:
         if self._trusted and (wanted or state.fullest[1] >= USUAL.start or _may_grow(state)):
             self._wake.set()
 
-    async def lend_room(self, stream: str) -> bool:
-        with suppress(AgentBusError):
-            return self._trusted and await lend_room(self._transport, stream)
+    async def lend_room(self, stream: str, state: StreamState, blocked: Collection[str]) -> bool:
+        # Any other reader makes room when it catches up. Growing for it would remove the stream's limit.
+        _, reader = await self._cause(stream)
+        stuck = reader if reader is not None and reader.name in blocked else None
+        reason = "a node with an identity may not enlarge streams"
+        if self._trusted and (stuck or is_overrun(state)):
+            try:
+                await lend_more(self._transport, stream, state, self._log)
+            except AgentBusError as error:
+                reason = str(error)
+            else:
+                return True
+        if stuck:
+            self._reports.cannot_drain(stream, state.fullest[0], stuck, reason)
         return False
 
     async def full_error(self, stream: str, state: StreamState) -> StorageFull:
+        stream, reader = await self._cause(stream)
+        return full_error(self._realm, stream, state.fullest[0], reader)
+
+    async def _cause(self, stream: str) -> tuple[str, Reader | None]:
+        """Return the reader that keeps a stream full, and the stream that it reads."""
         reader = await self._largest_reader(stream)
         place = self._streams.place
         if reader is None and place is not None and not place.at_hub:  # The enroller cannot reach this site.
@@ -96,7 +113,7 @@ class StreamMonitor:
             copy = self._streams.content if stream == self._streams.content_written else self._streams.log
             if (behind := await self._largest_reader(copy)) is not None:
                 stream, reader = copy, behind
-        return full_error(self._realm, stream, state.fullest[0], reader)
+        return stream, reader
 
     async def _largest_reader(self, stream: str) -> Reader | None:
         if self._trusted:

@@ -82,11 +82,16 @@ def worth_a_warning(shares: Mapping[Reader, float], used: float) -> list[Reader]
     return [reader for reader, share in shares.items() if share >= WARN_AT or (is_crowded and share == largest)]
 
 
+def how_to_enlarge(realm: str, stream: str, limit: str) -> str:
+    """Return the clause that explains how to raise a limit of a stream."""
+    command = Subjects(realm).command(f"cluster --max-bytes {stream.removeprefix(f'agentbus_{realm}_')}=SIZE")
+    return f"enlarge the stream with `{command if limit == 'max_bytes' else f'StreamLimits({limit}=...)'}`"
+
+
 def remedy(realm: str, stream: str, limit: str, reader: Reader | None) -> str:
     """Return the sentences that explain how to make room in a stream."""
     command = Subjects(realm).command
-    enlarge = command(f"cluster --max-bytes {stream.removeprefix(f'agentbus_{realm}_')}=SIZE")
-    enlarge = f"enlarge the stream with `{enlarge if limit == 'max_bytes' else f'StreamLimits({limit}=...)'}`"
+    enlarge = how_to_enlarge(realm, stream, limit)
     if reader is None:
         return (
             f"Find the reader with `{command('doctor')}`, or {enlarge}. Finished events are removed by an enroller, or "

@@ -12,7 +12,7 @@ from ...transports._interface import Inspecting, Transport
 from .._bus import Bus
 from ._durable_streams import DurableStreams
 from ._realm_event_history import HistoryWriter
-from ._retention import NEARLY_FULL, Holder, Reader
+from ._retention import NEARLY_FULL, Holder, Reader, how_to_enlarge
 
 CALM = 0.7
 """The warning of a nearly full stream can repeat after its usage has fallen below this fraction."""
@@ -52,6 +52,19 @@ class RoomReports:
                     remedy=each.remedy,
                     **({"site": site} if site else {}),
                 )
+
+    def cannot_drain(self, stream: str, limit: str, reader: Reader, reason: str) -> None:
+        """Log that the reader that fills a stream needs more room in that stream to finish its events."""
+        if self._is_news((stream, reader)):
+            enlarge = how_to_enlarge(self._bus.subjects.realm, stream, limit)
+            self._log.error(
+                "a reader has stopped, because its handlers publish to a full stream that cannot grow",
+                reader=reader.name,
+                kind=reader.kind,
+                stream=stream,
+                reason=reason,
+                remedy=f"add storage if the servers lack it, and {enlarge}. The reader then continues by itself.",
+            )
 
     def failed(self, error: AgentBusError) -> None:
         """Log why finished events could not be removed. An outage is reported elsewhere."""

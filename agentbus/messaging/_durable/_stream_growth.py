@@ -14,14 +14,16 @@ import asyncio
 from dataclasses import dataclass
 from math import inf
 
+from structlog.typing import FilteringBoundLogger
+
 from ..._support._storage_defaults import is_default
 from ..._support._subjects import Subjects
 from ...errors import Unauthorized
 from ...observability._loggers import get_logger
 from ...transports._interface import Transport
-from ...transports._stream_size import StreamSize, StreamSizing, stream_sizing
-from ...transports._stream_specs import StreamLimits, WriteRefused
-from .._ports._room_gate import RESERVE
+from ...transports._stream_size import StreamSize, StreamSizing, lend_room, stream_sizing
+from ...transports._stream_specs import StreamLimits, StreamState, WriteRefused
+from .._ports._room_gate import ceiling
 from .._sites._site_placement import Placement, outbox_name
 from .._sites._site_streams import content_outbox_name
 from ._durable_streams import content_spec, log_spec
@@ -30,6 +32,8 @@ GROW_AT_BYTES = 32 << 20
 FULL_BYTES = 2 << 30
 STEP_BYTES = 16 << 20
 """The precision with which the available storage is determined."""
+LEND_FACTOR = 5 / 4
+"""The step by which a stream grows while it blocks the handlers that would empty it."""
 RETRY_S = 60.0
 """Seconds between two attempts to enlarge a stream that lacks storage."""
 
@@ -121,10 +125,24 @@ class StreamGrowth:
             )
 
 
-async def lend_room(transport: Transport, stream: str) -> bool:
-    """Give a stream a new reserve, once for each size that it is given. Raises `AgentBusError`."""
-    sizing = stream_sizing(transport, stream, 0)
-    return sizing is not None and await sizing.lend(RESERVE)
+async def lend_more(transport: Transport, stream: str, state: StreamState, log: FilteringBoundLogger) -> None:
+    """Give handlers more room in a full stream. Processes that have seen the same `state` enlarge it only once.
+
+    Raises `AgentBusError`.
+    """
+    lent = state.lent * LEND_FACTOR
+    await lend_room(transport, stream, lent)
+    log.warning(
+        "a full stream was enlarged so that handlers can finish", stream=stream, size=f"{lent:.0%} of its limit"
+    )
+
+
+def is_overrun(state: StreamState) -> bool:
+    """Return whether a stream that has never been lent room lacks the reserve of the first handlers.
+
+    An earlier release, a publisher in another language or the copies from an outbox can fill a stream that far.
+    """
+    return state.lent == 1 and state.fullest[1] > ceiling(1)
 
 
 async def _affordable(sizing: StreamSizing, initial: int, present: int, *, partly: bool) -> int:

@@ -6,14 +6,19 @@ could finish its events. Each node therefore stops earlier, at the `ceiling` for
 A publisher can fill a stream in less than a second, so no timer would be early enough. A node instead uses at most a
 part of the room that it has last seen, and then reads the stream's state again. An event without room waits for as
 long as room is being made, and then fails.
+
+No reserve suffices for a reader that must publish more than it frees, such as an entity whose own events queue behind
+its backlog. If the reader that holds most of the stream is itself blocked, the stream therefore grows. Only events with
+hops may use that room, so the other publishers still stop at the size that the stream was given.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable
-from contextvars import Context
+from collections.abc import Awaitable, Callable, Collection
+from contextlib import suppress
+from contextvars import Context, ContextVar
 from math import inf
 from typing import NamedTuple, Protocol, cast
 
@@ -32,13 +37,15 @@ PART, MAX_CREDIT = 1 / 4, 1 / 32
 """Between two checks, a node uses at most this part of the free room, and this share of the limit."""
 PATIENCE_S = 5.0
 """An event without room fails once the stream has not shrunk for this long."""
-OVERRUN = 1 / 64
-"""Nodes rarely leave less room than this. Publishers in other languages and the copies from an outbox do."""
+MAX_BATCH = 1 / 64
+"""The share of the limit that an atomic batch of events should not exceed, so that it fits into the reserve."""
 POLL_S = 0.1
 LARGE_S = 300.0
 """A few large events can fill the content stream. A node expects more of them for this long."""
 IN_FLIGHT_S = 1.0
 """An admitted event that the stream still lacks after this long was a duplicate, or has failed."""
+READER: ContextVar[str] = ContextVar("agentbus_reader", default="")
+"""The name of the reader that cannot finish its events until the current task has published."""
 
 
 def ceiling(hops: int) -> float:
@@ -59,8 +66,8 @@ class RoomMaker(Protocol):
         """Make room soon if that is needed. `wanted` is the share of the limit for which an event waits, or 0."""
         ...
 
-    async def lend_room(self, stream: str) -> bool:
-        """Try to enlarge a stream whose reserve other programs have filled. Return whether it has grown."""
+    async def lend_room(self, stream: str, state: StreamState, blocked: Collection[str]) -> bool:
+        """Enlarge a stream if it cannot drain while the readers in `blocked` wait. Return whether it has grown."""
         ...
 
     async def full_error(self, stream: str, state: StreamState) -> StorageFull: ...
@@ -69,6 +76,7 @@ class RoomMaker(Protocol):
 class _RoomWaiter(NamedTuple):
     size: int
     events: int
+    reader: str
     admitted: asyncio.Future[bool]
 
     @property
@@ -79,7 +87,7 @@ class _RoomWaiter(NamedTuple):
 class RoomGate:
     """The gate of the stream that captures a node's events: ``bus.shared(RoomGate)``. It is open until `begin`.
 
-    All sizes without a unit are shares of the stream's limit.
+    All sizes without a unit are shares of the stream's limit, without the room that was lent.
 
     Attributes:
         state: The stream's state at the last check, or None.
@@ -97,6 +105,7 @@ class RoomGate:
         self._is_on = False
         self._per_byte = 0.0
         self._per_event = 0.0
+        self._lent = 1.0
         self._used = 0.0  # at the last check, with this node's events that were in flight
         self._credit = inf  # what events without hops may add until the next check
         self._spent = 0.0  # the size and the number of the events that were admitted since the last check
@@ -139,13 +148,26 @@ class RoomGate:
         """Whether events are waiting because the stream has no room."""
         return any(hops in self._blocked_s for hops in self._queues)
 
+    async def batch_room(self) -> tuple[float, float]:
+        """Return the bytes and the number of messages for an atomic batch. Either may be infinite."""
+        if self._is_on and self.state is None:
+            with suppress(AgentBusError):  # The broker's own limit still applies.
+                state = await cast("Inspecting", self._transport).stream_state(self._stream())
+                self.is_used = True
+                self.refresh(state)
+        size, count = (MAX_BATCH / cost if cost else inf for cost in (self._per_byte, self._per_event))
+        return size, count
+
+    def _ceiling(self, hops: int) -> float:
+        return ceiling(hops) * (self._lent if hops else 1.0)
+
     def _cost(self, size: int, count: int) -> float:
         return max((size + count * OVERHEAD_BYTES) * self._per_byte, count * self._per_event)
 
     def _take(self, size: int, hops: int, count: int) -> bool:
         cost = self._cost(size, count)
         if self._spent + cost > self._credit:
-            credit = min(MAX_CREDIT, PART * (ceiling(hops) - self._used))
+            credit = min(MAX_CREDIT, PART * (self._ceiling(hops) - self._used))
             if self._spent + cost > credit and (self._spent or not self._fits(cost, hops)):
                 return False
         self._spent += cost
@@ -153,7 +175,7 @@ class RoomGate:
         return True
 
     def _fits(self, cost: float, hops: int) -> bool:
-        return not self._used or self._used + cost <= ceiling(hops)
+        return not self._used or self._used + cost <= self._ceiling(hops)
 
     async def wait(self, size: int, hops: int, timeout_s: float, count: int = 1) -> float:
         """Wait until events are admitted, for at most half of their timeout. Return the seconds that remain.
@@ -167,7 +189,7 @@ class RoomGate:
             await self._follow_resuming()
             return timeout_s
         began_s, self.is_used = self._loop.time(), True
-        waiter = _RoomWaiter(size, count, self._loop.create_future())
+        waiter = _RoomWaiter(size, count, READER.get(), self._loop.create_future())
         self._queues.setdefault(hops, deque()).append(waiter)
         if self._task is None or self._task.done():
             self._task = spawn(self._serve(), "streams: wait for room", context=Context())
@@ -232,7 +254,7 @@ class RoomGate:
                 self._maker.note_usage(self._stream(), state, max(wanted.values(), default=0.0))
             for hops, cost in wanted.items():
                 if cost and self._loop.time() - self._blocked_s.setdefault(hops, self._loop.time()) >= PATIENCE_S:
-                    await self._give_up(hops, cost)
+                    await self._give_up(hops)
             pause_s = 0.0 if self._spent else min(POLL_S, 2 * pause_s or POLL_S / 16)
             if self._queues and pause_s:
                 await asyncio.sleep(pause_s)
@@ -241,7 +263,7 @@ class RoomGate:
         """Admit waiting events. Return the cost of the next event if the stream has no room for it, or else 0."""
         queue = self._queues[hops]
         while queue:
-            size, count, admitted = queue[0]
+            size, count, _, admitted = queue[0]
             if not admitted.done():
                 if not self._take(size, hops, count):
                     return 0.0 if self._fits(cost := self._cost(size, count), hops) else cost
@@ -252,13 +274,15 @@ class RoomGate:
         del self._queues[hops]
         return 0.0
 
-    async def _give_up(self, hops: int, cost: float) -> None:
+    async def _give_up(self, hops: int) -> None:
         if self._maker.is_trimming:  # A slow pass may still make room.
             return
-        if hops and self._used + cost > 1 - OVERRUN and await self._maker.lend_room(self._stream()):
+        assert self.state is not None
+        blocked = {each.reader for each in self._queues.get(hops, ())}
+        if hops and await self._maker.lend_room(self._stream(), self.state, blocked):
             self._blocked_s.clear()
             return
-        for size, count, admitted in self._queues.get(hops, ()):
+        for size, count, _, admitted in self._queues.get(hops, ()):
             if not admitted.done() and not self._fits(self._cost(size, count), hops):
                 admitted.set_result(False)
         if hops in self._queues:
@@ -281,8 +305,9 @@ class RoomGate:
         if self._admitted:
             self._mean_cost = self._spent / self._admitted
         self._expected = state.last + in_flight
-        self._per_byte = max(0.0, 1 / state.limits.max_bytes)  # -1 means no limit.
-        self._per_event = max(0.0, 1 / state.limits.max_messages)
+        self._per_byte = max(0.0, state.lent / state.limits.max_bytes)  # -1 means no limit.
+        self._per_event = max(0.0, state.lent / state.limits.max_messages)
+        self._lent = state.lent
         self._used = max(0.0, state.fullest[1]) + in_flight * self._mean_cost
         self._credit = min(MAX_CREDIT, PART * (ceiling(0) - self._used))
         self._spent = 0.0

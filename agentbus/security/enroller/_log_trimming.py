@@ -21,6 +21,7 @@ from ...messaging._durable._durable_streams import DurableStreams
 from ...messaging._durable._retention import CUT_OFF, HOLDER_KEY, USUAL
 from ...messaging._durable._room_reports import RoomReports
 from ...messaging._durable._seen_horizon import SeenTrimmer
+from ...messaging._durable._stream_growth import is_overrun, lend_more
 from ...messaging._durable._trimming._trimmer import Trimmer
 from ...messaging._sites._site_placement import Placement, in_domain, locate
 from ...transports._domains import DomainTransport
@@ -54,6 +55,7 @@ class RealmTrimming:
 
     def __init__(self, bus: Bus, log: FilteringBoundLogger, state: Callable[[], RealmState], *, drops: bool) -> None:
         self._bus = bus
+        self._log = log
         self._state = state
         self._reports = RoomReports(bus, log)
         self._drops = drops
@@ -121,6 +123,10 @@ class RealmTrimming:
             if text != self._noted.get((site, stream)) and isinstance(transport, DomainAccess):
                 await jetstream_of(transport).change(stream, partial(_with_holder, text), STORAGE_S)
                 self._noted[site, stream] = text
+        if place is None:  # With sites, the outbox receives the events of handlers.
+            for stream, state in (await trimmer.read_states()).items():
+                if is_overrun(state):
+                    await lend_more(transport, stream, state, self._log)
 
 
 def _with_holder(text: str, config: dict[str, Any]) -> dict[str, Any]:

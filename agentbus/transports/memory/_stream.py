@@ -225,6 +225,7 @@ class MemoryStream:
             first=self.first_sequence,
             last=self.last_sequence,
             limits=self.spec.limits,
+            lent=self.spec.lent,
             first_s=self._entries[self.first_sequence].stored_s if self._entries else 0.0,
             last_s=last.stored_s if last else 0.0,
         )

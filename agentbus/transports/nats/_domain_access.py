@@ -66,6 +66,9 @@ class DomainAccess:
     def _replica_probes(self, stream: str, lifetime_s: float) -> ReplicaProbes:
         return ReplicaProbes(self._stream, stream, lifetime_s)
 
+    async def _lend_room(self, stream: str, lent: float) -> None:
+        await self._stream_sizing(stream, 0).lend(lent)
+
     def _stream_sizing(self, stream: str, initial: int) -> JetStreamSizing:
         return JetStreamSizing(self._stream, stream, initial)
 

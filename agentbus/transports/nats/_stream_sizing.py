@@ -10,11 +10,11 @@ retried later, when it could undo somebody else's change.
 from __future__ import annotations
 
 import asyncio
-from math import ceil
 from typing import Any
 
-from .._stream_size import CHOSEN_KEY, GROWN_KEY, LENT_KEY, StreamSize
+from .._stream_size import CHOSEN_KEY, GROWN_KEY, StreamSize
 from ._jetstream import FIRST_TRY_S, STREAM_MISSING, ApiError, JetStream
+from ._stream_configuration import spec_of, with_lent_room
 
 READ_S = 3.0
 _NO_PLACEMENT, _NOT_CLUSTERED = 10005, 10074
@@ -55,17 +55,11 @@ class JetStreamSizing:
         if self._is_default(config) and config["max_bytes"] < limit:
             await self._update({**config, "max_bytes": limit}, GROWN_KEY)
 
-    async def lend(self, share: float) -> bool:
-        """See `StreamSizing`."""
+    async def lend(self, lent: float) -> None:
+        """See `lend_room`."""
         config = await self._config()
-        limits = {key: config[key] for key in ("max_bytes", "max_msgs") if config[key] > 0}
-        metadata = config.get("metadata", {})
-        if metadata.get(LENT_KEY) == ",".join(map(str, limits.values())):
-            return False
-        limits = {key: ceil(limit * (1 + share)) for key, limit in limits.items()}
-        metadata = {**metadata, LENT_KEY: ",".join(map(str, limits.values()))}
-        await self._call("UPDATE", {**config, **limits, "metadata": metadata}, FIRST_TRY_S)
-        return True
+        if spec_of(config).lent < lent:
+            await self._call("UPDATE", with_lent_room(config, lent), FIRST_TRY_S)
 
     async def record_choice(self) -> None:
         """See `StreamSizing`."""

@@ -6,8 +6,11 @@ from structlog.testing import capture_logs
 from agentbus import StreamLimits
 from agentbus.errors import Unauthorized
 from agentbus.messaging._durable import _stream_growth
+from agentbus.messaging._ports._room_gate import RoomGate
 from bench._harness.site_network import SiteNetwork
+from bench._harness.waiting import until
 from tests.cli.commands import agentbus, remove_durable_name
+from tests.runtime.test_full_log import invoices_of, mailing, ordinary
 from tests.runtime.test_retention import NAMES, billing, click, customers, offer
 from tests.runtime.test_retention_on_nats import LARGE, fill_and_drain
 
@@ -45,6 +48,19 @@ async def test_doctor_reports_stopped_readers_until_they_are_removed(worlds):
         await agentbus("realm", "change", folder, "--remove-entity", "customers")
         assert not await reported()
         assert (await offer(shop, range(60), 20_000))[1] is None
+
+
+async def test_enroller_gives_handlers_room_in_a_log_that_was_filled_beyond_the_reserve(worlds):
+    world, names, sent = worlds(), ("invoicing", "mailing"), []
+    async with world.enroller(streams=SMALL), world.node("shop") as shop:
+        async with world.node("office", [ordinary(1, 20_000), mailing(sent)], names=names):
+            pass
+        shop.bus.shared(RoomGate).end()  # An earlier release leaves no reserve.
+        accepted, refusal = await offer(shop, range(50), 20_000)
+        assert refusal is None
+        async with world.node("office", [ordinary(1, 20_000), mailing(sent)], names=names):
+            await until(lambda: sorted(sent) == invoices_of(accepted, 1))
+        assert (await shop.transport.stream_state(LOG)).lent == 1.25
 
 
 async def test_member_cannot_remove_events(world):

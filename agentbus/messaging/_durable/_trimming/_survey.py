@@ -164,7 +164,7 @@ async def held_shares(
         sizes = [RECORD_BYTES + len(each.subject) + len(each.body) for each in samples if each]
         size = min(state.size, count * sum(sizes) / max(1, len(sizes)))
         share = max(size / state.limits.max_bytes, count / state.limits.max_messages, 0.0)  # -1 means no limit.
-        shares[hold.reader] = min(state.fullest[1], shares.get(hold.reader, 0.0) + share)
+        shares[hold.reader] = min(state.fullest[1], shares.get(hold.reader, 0.0) + share * state.lent)
     return shares
 
 
