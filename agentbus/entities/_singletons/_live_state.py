@@ -15,14 +15,13 @@ change, but a snapshot is opaque. This module therefore detects when other code 
 from __future__ import annotations
 
 import asyncio
-import types
-from collections.abc import Awaitable, Callable, Collection, Generator
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from threading import get_ident
-from typing import Any
 
+from ..._concurrency._watched_call import WatchedCall
 from ..._support._variable_block import VariableBlock
 from ...errors import error_text
 from ...storage.checkpoints._checkpointed_agent import CheckpointedAgent
@@ -109,26 +108,15 @@ class LiveState:
         self._call = self._message = None
         self._savepoint = None
 
-    @types.coroutine
-    def run_handler[T](self, message: object, handler: Awaitable[T]) -> Generator[Any, Any, T]:
+    async def run_handler[T](self, message: object, handler: Awaitable[T]) -> T:
         """Await a handler of the transaction, and watch the state while it waits."""
         self._message = message
         self._call = self._call or HandlerCall(self, self.transaction)
-        steps = handler.__await__()
-        step: Callable[[Any], Any] = steps.send
-        value: Any = None
         with VariableBlock(ACCESSOR, self._call):
-            while True:
-                try:
-                    awaited = step(value)
-                except StopIteration as end:
-                    return end.value
-                self._while_waiting = self._try_snapshot() if self.attributes.has_aliases() else None
-                try:
-                    step, value = steps.send, (yield awaited)
-                except BaseException as thrown:
-                    step, value = steps.throw, thrown
-                self._end_wait()
+            return await WatchedCall(handler, self._begin_wait, self._end_wait)
+
+    def _begin_wait(self) -> None:
+        self._while_waiting = self._try_snapshot() if self.attributes.has_aliases() else None
 
     def _end_wait(self) -> None:
         if self._while_waiting is not None:
