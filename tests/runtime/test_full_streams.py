@@ -6,6 +6,7 @@ from itertools import count
 import pytest
 
 from agentbus import Agent, Message, Node, StreamLimits, on
+from agentbus.entities import Entity
 from agentbus.errors import StorageFull
 from agentbus.messaging._durable import _durable_streams
 from agentbus.messaging._durable._durable_streams import dead_spec
@@ -49,6 +50,86 @@ async def test_a_full_dead_letter_queue_keeps_its_letters_and_the_new_reason(sim
     assert (late.reason, agent.runs) == ("KeyError: 'referrer'", fitting + 1)
     await node.dead_letters.drop(late.number)
     assert (await node.transport.stream_state(node.streams.dead)).size == 0
+
+
+class View(Message, package="full"):
+    page: str
+
+
+SMALL = StreamLimits(max_bytes=1 << 20)
+
+
+def counter(broken, handled, base=Agent, **options):
+    class Counter(base):
+        state = View
+
+        @on(Click, **options)
+        async def count(self, click, ctx):
+            if broken:
+                raise KeyError("referrer")
+            await ctx.publish(View(page=click.page[:8000]), durable=True)
+            handled.append(int(click.page))
+
+    return Counter()
+
+
+async def fill_queue_and_log(sim, agent):
+    """Return a publishing node, the number of accepted events, and the last refusal."""
+    web, accepted, refusals = await sim.node("web", durable=SMALL), 0, []
+    await sim.node("office", agents=[agent], durable=SMALL)
+    for _ in range(4):
+        try:
+            while True:
+                await web.publish(Click(page=f"{accepted:<16000}"), durable=True)
+                accepted += 1
+        except StorageFull as error:
+            refusals.append(str(error))
+        await sim.sleep(30)
+    return web, accepted, refusals[-1]
+
+
+@simulated
+async def test_fixed_release_handles_the_events_that_the_full_queue_has_refused(sim):
+    broken, handled = [True], []
+    web, accepted, refusal = await fill_queue_and_log(sim, counter(broken, handled, durable="counter"))
+    assert "dead retry --all" in refusal
+    await sim.stop("office")
+    broken.clear()
+    await sim.restart("office")
+    await sim.sleep(40)
+    letters = await web.dead_letters.ls()
+    assert 0 < len(handled) == accepted - len(letters)
+    for letter in letters:
+        await web.dead_letters.retry(letter.number)
+    await sim.sleep(5)
+    assert sorted(handled) == list(range(accepted))
+
+
+@pytest.mark.parametrize(
+    "options", [{"durable": "counter", "max_deliver": 2}, {"base": Entity, "key": lambda click: click.page.strip()}]
+)
+@simulated
+async def test_letters_can_be_retried_while_failed_events_fill_the_log(sim, options):
+    broken, handled = [True], []
+    web, accepted, _ = await fill_queue_and_log(sim, counter(broken, handled, **options))
+    broken.clear()
+    for _ in range(4):
+        with suppress(StorageFull):
+            for letter in await web.dead_letters.ls():
+                await web.dead_letters.retry(letter.number)
+        await sim.sleep(40)
+    assert sorted(handled) == list(range(accepted))
+
+
+@simulated
+async def test_retried_letters_leave_room_for_the_events_of_their_handler(sim):
+    broken, handled = [True], []
+    web, _, _ = await fill_queue_and_log(sim, counter(broken, handled, durable="counter", max_deliver=1))
+    await sim.stop("office")
+    with suppress(StorageFull):
+        for letter in await web.dead_letters.ls():
+            await web.dead_letters.retry(letter.number)
+    assert 7 / 8 < (await web.transport.stream_state(web.streams.log)).fullest[1] <= 29 / 32
 
 
 @pytest.mark.slow

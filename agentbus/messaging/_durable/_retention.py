@@ -118,6 +118,12 @@ def full_error(realm: str, stream: str, limit: str, reader: Reader | None) -> St
     """Return the error for an event that finds no room. It is retryable, so that a handler waits for room."""
     cause = "" if reader is None else f" of the unfinished events of the {reader}"
     advice = remedy(realm, stream, limit, reader)
+    if reader is None or reader.kind not in ("uplink", "log"):  # A member may not read the state of that queue.
+        command = Subjects(realm).command
+        advice += (
+            " If the dead letter queue is full too, failed events cannot leave the log. In that case, fix the handler "
+            f"and repeat `{command('dead retry --all')}`, or run `{command('cluster --max-bytes dead=SIZE')}`."
+        )
     error = StorageFull(f"the event was not stored, because {stream} is full{cause}. {advice}")
     error.retryable = True
     return error

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from enum import Enum, auto
 
 from ..._concurrency._backoff import backoff_s
+from ..._support._failure_classification import is_fatal
 from ...messaging._durable._retry_policy import Attempts, RetryPolicy
 from ._retry_delays import RetryDelays
 
@@ -18,6 +19,8 @@ OVERFLOW_DELAY_S = 0.5
 A mailbox can overflow after an outage, because the broker does not count the deliveries that have expired."""
 CONTENT_POLL_S = (0.05, 5.0)
 """The first and the longest pause in seconds of an event whose content has not arrived at this site."""
+FULL_QUEUE_S = 30.0
+"""The longest pause in seconds of an event that the full dead letter queue has refused."""
 FIRST = Attempts(begun=1, charged=1)
 """A first attempt, which by default is stored only if it fails."""
 
@@ -29,7 +32,6 @@ class Obstacle(Enum):
     MAILBOX_FULL = auto()
     POSTPONED = auto()  # The event cannot be read, verified or recorded now.
     CONTENT_PENDING = auto()
-    BLOCKED = auto()  # Only an operator can help.
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +109,17 @@ class DeliveryRules:
             case GiveUp():
                 return outcome
 
+    def after_full_queue(self, outcome: Outcome) -> Redeliver:
+        """Return how a delivery ends if the dead letter queue has no room for its event.
+
+        The last attempt is not charged. This worker remembers the letter, but a fixed release runs the handler again,
+        and so empties a log that has no room for retried letters.
+        """
+        delay_s = min(self.delays.backoff.max_s, FULL_QUEUE_S)
+        if not isinstance(outcome, Failed) or self.policy.exact or is_fatal(outcome.error):
+            return Redeliver(delay_s)
+        return Redeliver(delay_s, outcome.attempts.excused() if self.policy.spent(outcome.attempts) else None)
+
     def _delay_s(self, obstacle: Obstacle, delivery: int) -> float:
         match obstacle:
             case Obstacle.RELEASED:
@@ -117,8 +130,6 @@ class DeliveryRules:
                 return self.delays.after_postponement(delivery)
             case Obstacle.CONTENT_PENDING:
                 return backoff_s(delivery - 1, *CONTENT_POLL_S)
-            case Obstacle.BLOCKED:
-                return self.delays.backoff.max_s
 
     def _after_failure(self, error: Exception, attempts: Attempts, delivery: int, now_s: float) -> Redeliver | GiveUp:
         if attempts is FIRST:  # `FIRST` has no timestamp.
