@@ -9,7 +9,7 @@ from typing import Protocol
 
 from .._support._subjects import Subjects
 from .._text._strings import abbreviated_list
-from ..messaging._durable._retention import Holder
+from ..messaging._durable._retention import Holder, is_turn_queue
 from ._broker_observer import BrokerObserver
 from ._discovery import Service
 from ._durable_names import DurableStatus
@@ -136,7 +136,7 @@ def _backlog(durable: DurableStatus, subscribed: bool, now_s: float, realm: str)
 
 
 def _subscriber_remedy(name: str, realm: str, remove: str) -> str:
-    if name.startswith("turns-"):
+    if is_turn_queue(name):
         return (
             f"These events are unfinished turns, which {Subjects(realm).command('turn ls')} lists. Run a release with "
             f"their durable method until they have ended. To discard their work instead, cancel them and run {remove}."

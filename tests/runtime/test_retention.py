@@ -274,6 +274,21 @@ async def test_sleeping_turn_does_not_hold_the_finished_turns(sim):
     assert (await sleeper).number == 0
 
 
+@simulated
+async def test_log_that_sleeping_turns_have_filled_does_not_recommend_their_removal(sim):
+    class Worker(Agent):
+        @rpc(Order, Invoice, durable=True)
+        async def work(self, order: Order, ctx: Context) -> Invoice:
+            await ctx.sleep(600)
+            return Invoice()
+
+    office = await sim.node("office", agents=[Worker()], durable=StreamLimits(max_messages=16))
+    requests = (office.request(Order(number=each), Invoice, to="worker", timeout_s=1000) for each in range(16))
+    refusal = str(next(each for each in await asyncio.gather(*requests, return_exceptions=True) if each != Invoice()))
+    assert "unfinished turns, which `agentbus turn ls` lists" in refusal
+    assert "durable rm" not in refusal
+
+
 @pytest.mark.parametrize("page", [FinishedPage("", [1, 2, 3]), FinishedPage("earlier", [1]), None])
 @simulated
 async def test_page_cannot_finish_undelivered_events_or_those_of_an_earlier_consumer(sim, page):

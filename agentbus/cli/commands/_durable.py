@@ -7,6 +7,9 @@ stream of durable events. The broker stores it even while no subscriber runs.
 subscriber with that name receives all stored events again. If agents still use the name for some types, 'rm' deletes
 only the position of a type that has a backlog and no subscriber.
 
+A name that starts with "turns-" holds the unfinished turns of a durable method. Deleting it can lose those turns
+halfway, so first let them end, or use 'agentbus turn cancel'.
+
 With identities, you need the operator role.
 
 'rm' cannot delete a position that has a subscriber. Entities and checkpointed agents store their positions with
@@ -27,6 +30,7 @@ from agentbus._inspection._discovery import Census, read_services
 from agentbus._inspection._durable_names import DurableStatus
 from agentbus._inspection._queries import CommandConnection
 from agentbus.errors import Refused, StorageFailed, Unauthorized, meant
+from agentbus.messaging._durable._retention import is_turn_queue
 from agentbus.transports.nats._api_calls import allow_for_election, call_jetstream
 from agentbus.transports.nats._pull_consumer import EXPIRES_S
 
@@ -71,7 +75,13 @@ def _confirmed(durable: DurableStatus) -> bool:
 
 
 def _backlog(durable: DurableStatus) -> str:
-    return f"{durable.waiting:,} unhandled event{'s' * (durable.waiting != 1)}"
+    plural = "s" * (durable.waiting != 1)
+    if durable.waiting and is_turn_queue(durable.name):
+        return (
+            f"{durable.waiting:,} unfinished turn{plural}. Without this name, a turn can be lost halfway, and nothing "
+            "undoes its steps"
+        )
+    return f"{durable.waiting:,} unhandled event{plural}"
 
 
 async def _read(

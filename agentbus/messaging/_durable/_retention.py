@@ -34,6 +34,11 @@ CUT_OFF = Marks(1 / 8, 1 / 16)
 ReaderKind = Literal["durable name", "singleton", "entity", "uplink", "log"]
 
 
+def is_turn_queue(durable: str) -> bool:
+    """Return whether a durable name has the form of the names that deliver the turns of a durable method."""
+    return durable.startswith("turns-")
+
+
 class Reader(NamedTuple):
     """A reader that still needs events. An uplink has the name of its other end, and a log that of its place."""
 
@@ -42,6 +47,10 @@ class Reader(NamedTuple):
 
     def __str__(self) -> str:
         return {"uplink": f"uplink to {self.name}", "log": f"log of {self.name}"}.get(self.kind, " ".join(self))
+
+    @property
+    def has_turns(self) -> bool:
+        return self.kind == "durable name" and is_turn_queue(self.name)
 
     def encode(self) -> str:
         return ":".join(self)
@@ -101,6 +110,11 @@ def remedy(realm: str, stream: str, limit: str, reader: Reader | None) -> str:
         cause = "That log is full, or its server is older than 2.15.1."
         return f"{cause} Find the cause with `{command('doctor')}`, or {enlarge}."
     name = reader.name
+    if reader.has_turns:
+        return (
+            f"These events are unfinished turns, which `{command('turn ls')}` lists. Let them end, cancel some with "
+            f"`{command('turn cancel ID')}`, or {enlarge}."
+        )
     first = "Let the reader catch up"
     if reader.kind == "uplink":
         first = f"Repair the uplink, check with `{command('doctor')}` at {name} that its log has room"
@@ -118,7 +132,8 @@ def full_error(realm: str, stream: str, limit: str, reader: Reader | None) -> St
     """Return the error for an event that finds no room. It is retryable, so that a handler waits for room."""
     cause = "" if reader is None else f" of the unfinished events of the {reader}"
     advice = remedy(realm, stream, limit, reader)
-    if reader is None or reader.kind not in ("uplink", "log"):  # A member may not read the state of that queue.
+    # A member may not read the state of the dead letter queue.
+    if reader is None or not (reader.has_turns or reader.kind in ("uplink", "log")):
         command = Subjects(realm).command
         advice += (
             " If the dead letter queue is full too, failed events cannot leave the log. In that case, fix the handler "

@@ -96,8 +96,9 @@ def died() -> HandlerFailed:
 def dropped() -> HandlerFailed:
     """Return the error of a waiting turn whose event is no longer in the log."""
     return HandlerFailed(
-        "the log dropped the request of this turn while the turn was waiting. Send a new request, and raise the log's "
-        "size or age limit.",
+        "the log dropped the request of this turn while the turn was waiting, for example after `agentbus durable rm` "
+        "or with drop_unfinished=True. Check the turn's finished steps with `agentbus turn show`, because a new "
+        "request can repeat them.",
         error_type="Lost",
     )
 

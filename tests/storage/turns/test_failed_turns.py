@@ -10,6 +10,7 @@ from agentbus._inspection._broker_problems import _backlog
 from agentbus._inspection._durable_names import DurableStatus
 from agentbus._inspection._failed_turns import FailedTurns
 from agentbus._inspection._turns import TurnFinder
+from agentbus.cli.commands._durable import _confirmed
 from agentbus._lowlevel._speakers import UserSpeaker
 from agentbus.agents._handler_context import bus_of
 from agentbus.errors import DeadlineExceeded, StorageFailed, Unauthorized
@@ -456,3 +457,10 @@ def test_problem_follows_the_list_from_poll_to_poll():
 def test_queue_without_a_subscriber_is_not_called_unused_if_it_has_turns(name, advice):
     [problem] = _backlog(DurableStatus(name=name, waiting=1), False, 0.0, "default")
     assert advice in problem.own_remedy
+
+
+@pytest.mark.parametrize(("name", "text"), [("turns-teller-transfer", "2 unfinished turns"), ("books", "2 unhandled")])
+def test_durable_rm_says_that_a_queue_has_turns(name, text, monkeypatch, capsys):
+    monkeypatch.setattr("sys.stdin", None)
+    assert not _confirmed(DurableStatus(name=name, waiting=2))
+    assert text in capsys.readouterr().err
