@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from google.protobuf.message import DecodeError
 
 from .._support._subjects import ALL, Subjects
-from ..entities._codec import EntityPartition, EntityTypes
+from ..entities._codec import EntityPartition, EntityTypes, FormerProgress
 from ..entities._model import TYPES_KEY, bucket_name, record_key
-from ..entities._type_entries import KEPT, is_event, type_of
+from ..entities._type_entries import KEPT, is_event, patterns_of, type_of
 from ..errors import Unauthorized
 from ..messaging._durable._burial import RETURNED
 from ..messaging._durable._durable_streams import log_spec
@@ -44,9 +44,12 @@ async def entity_holds(
     own = [each for each in streams if each not in skipped and not each.startswith(foreign)]
     agents = await HomeSearch(transport, realm).read(own)
     found = StoredHolds([], [], set())
+    # No pattern matches the retried letters of one agent. Later letters follow the end of this pass.
+    log, [returned] = log_spec(realm, StreamLimits()).name, Subjects(realm).durables(RETURNED, "*")
+    letters = list(await transport.subjects(log, returned)) if agents.homes else []
     for home in agents.homes:
         try:
-            await _add_holds(found, transport, home, captured)
+            await _add_holds(found, transport, home, captured, letters)
         except Unauthorized:  # A role may read all buckets except those that the realm has removed.
             if not (has_role(transport) and transport.connected):
                 raise
@@ -56,7 +59,9 @@ async def entity_holds(
     return found
 
 
-async def _add_holds(found: StoredHolds, transport: Transport, home: Home, captured: str) -> None:
+async def _add_holds(
+    found: StoredHolds, transport: Transport, home: Home, captured: str, letters: Iterable[str]
+) -> None:
     realm, reader = home.realm, Reader("singleton" if home.has_one_key else "entity", home.name)
     keys = [TYPES_KEY, *map(record_key, home.partitions)]
     _, stored = await read_current(transport, home.stream, [home.subject(key) for key in keys])
@@ -65,6 +70,7 @@ async def _add_holds(found: StoredHolds, transport: Transport, home: Home, captu
         return
     try:
         types = EntityTypes.FromString(bodies[0])
+        former = FormerProgress.FromString(types.former)
         records = [EntityPartition.FromString(body) for body in bodies[1:]]
     except DecodeError:  # Nobody knows what a damaged agent needs. An application's own data has no partitions.
         if any(bodies[1:]):
@@ -78,11 +84,29 @@ async def _add_holds(found: StoredHolds, transport: Transport, home: Home, captu
             found.markers.append(Hold(reader=None, filters=(marker.subject,), settled=marker.sequence - 1))
     position = await _valid_position(transport, log_spec(realm, StreamLimits()).name, records)
     waiting = [(key.first, max(key.first, key.last)) for record in records for key in record.open if key.first]
-    filters = (*event_filters(realm, [*types.types, *types.unused]), *Subjects(realm).durables(RETURNED, "*"))
+    filters = (*_received_patterns(realm, [*types.types, *types.unused]), *_own_letters(home, former, letters))
     settled = min(position, *map(settled_in, records))
     found.events.append(
         Hold(reader=reader, filters=filters, settled=settled, finished=spans_between(waiting, position))
     )
+
+
+def _received_patterns(realm: str, types: Iterable[str]) -> list[str]:
+    """Return the subjects of the recorded events, with their topics."""
+    subjects = Subjects(realm)
+    entries = [entry for each in types if is_event(entry := each.removeprefix(KEPT))]
+    whole = {type_of(each) for each in entries if ":" not in each}
+    entries = [*whole, *(each for each in entries if type_of(each) not in whole)]
+    return sorted({pattern for each in entries for pattern in patterns_of(each, subjects)})
+
+
+def _own_letters(home: Home, former: FormerProgress, letters: Iterable[str]) -> Iterator[str]:
+    """Yield the subjects of an agent's retried letters, including those of its former durable handlers."""
+    consumers = {each.name.partition("#")[0] for each in former.handlers}
+    for subject in letters:
+        consumer = subject.rpartition(".")[2]
+        if consumer.startswith(f"{home.name}--") or consumer in consumers:
+            yield subject
 
 
 async def _valid_position(transport: Transport, log: str, records: Sequence[EntityPartition]) -> int:

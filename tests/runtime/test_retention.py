@@ -68,11 +68,11 @@ def billing(handled, broken=(), topic=">", durable="billing"):
     return Billing()
 
 
-def customers(handled, broken=()):
+def customers(handled, broken=(), topic=">"):
     class Customers(Entity):
         state = Invoice
 
-        @on(Order, key="customer", backoff=Backoff(first_s=60, max_s=60))
+        @on(Order, key="customer", topic=topic, backoff=Backoff(first_s=60, max_s=60))
         async def note(self, order: Order, ctx) -> None:
             if order.number in broken:
                 raise ConnectionError("The bank does not answer.")
@@ -217,16 +217,53 @@ async def test_stopped_checkpointed_agent_keeps_its_events_and_is_named(sim):
     assert (handled, refusal) == ([*range(10), *accepted, *later], None)
 
 
+@READERS
 @simulated
-async def test_abandoned_reader_of_one_topic_does_not_hold_the_other_topics(sim):
+async def test_abandoned_reader_of_one_topic_does_not_hold_the_other_topics(sim, reader):
     handled = []
-    shop = await absent(sim, billing(handled, topic="eu.*"), SMALL)
+    shop = await absent(sim, reader(handled, topic="eu.*"), SMALL)
     await offer(shop, range(10), topic="eu.fr")
     for topic in ("us.ny", "eu", ""):
         assert (await offer(shop, range(100, 200), topic=topic))[1] is None
     await sim.restart("office")
+    await sim.sleep(15)
+    assert (handled if reader is billing else sorted(handled)) == list(range(10))
+
+
+@simulated
+async def test_abandoned_entity_holds_only_its_own_retried_letters(sim):
+    handled, failing = [], [True]
+
+    class Customers(Entity):
+        state = Invoice
+
+        @on(Order, key="customer", max_deliver=1)
+        async def note(self, order: Order, ctx) -> None:
+            if failing:
+                raise ValueError("broken")
+            handled.append(order.number)
+
+    class Counting(Agent):
+        @on(Click, durable="counting", max_deliver=1)
+        async def count(self, click: Click, ctx: Context) -> None:
+            if failing:
+                raise ValueError("broken")
+
+    shop = await sim.node("shop", agents=[Counting()], durable=SMALL)
+    await sim.node("office", agents=[Customers()], durable=SMALL)
+    await offer(shop, [1])
     await sim.sleep(5)
-    assert handled == list(range(10))
+    await sim.stop("office")
+    await click(shop, 5)
+    await sim.sleep(5)
+    failing.clear()
+    for letter in await shop.dead_letters.ls():
+        await shop.dead_letters.retry(letter.number)
+    await click(shop, 200)
+    assert await count_in(shop, "default.log.agentbus-wire-v1-ReturnedEvent.*") == 1
+    await sim.restart("office")
+    await sim.sleep(15)
+    assert handled == [1]
 
 
 @SIZES
