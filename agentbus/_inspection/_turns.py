@@ -156,7 +156,7 @@ class TurnFinder:
         first = await self.bucket.get(f"{key}.0")
         if first is None or (head := TurnRecord.FromString(first.value)).joined:
             return None
-        if last == 0 and await self._lacks_receipt(head):
+        if last == 0 and (head.refused or await self._lacks_receipt(head)):
             return None
         second = await self.bucket.get(f"{key}.1")
         claims = [each for each in decode(second.value, key) if isinstance(each, TurnClaimed)] if second else []

@@ -10,7 +10,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from ...agents._handler_context import Context, bus_of
-from ...errors import Conflict
+from ...errors import AgentBusError, Conflict
 from ...messaging._bus import Bus
 from ...messaging._durable._durable_streams import log_spec
 from ...messaging._durable._restore_marks import restore_marks
@@ -18,7 +18,7 @@ from ...transports._domains import DomainTransport
 from ...transports._interface import StreamLimits
 from .._key_value_bucket import Bucket
 from .._store_access import get_confirmed, stream_of
-from ._codec import TurnAsked
+from ._codec import TurnAsked, TurnRecord
 from ._journal_store import ENDED_S, JournalStore
 from ._journal_values import number_of
 from ._journal_writer import TurnJournal
@@ -65,3 +65,16 @@ async def renew_unclaimed(bus: Bus, bucket: Bucket, key: str) -> None:
             await bucket.update(last.entry.key, last.entry.value, last.entry.revision)
     if await get_confirmed(bucket, f"{key}.0") is None:
         raise withdrawn()
+
+
+async def mark_refused(bucket: Bucket, key: str, *, is_refused: bool) -> None:
+    """Try to record whether a turn's event was refused, so that the turn is not listed as queued.
+
+    The journal must stay, because a concurrent repetition of the request may still be accepted.
+    """
+    with suppress(AgentBusError):
+        if (first := await bucket.get(f"{key}.0")) is not None:
+            record = TurnRecord.FromString(first.value)
+            if record.refused != is_refused:
+                record.refused = is_refused
+                await bucket.update(first.key, record.SerializeToString(), first.revision)

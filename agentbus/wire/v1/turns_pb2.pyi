@@ -69,7 +69,7 @@ class TurnReceipt(_message.Message):
     def __init__(self, place: _Optional[str] = ..., turn: _Optional[str] = ..., content: _Optional[bytes] = ..., key: _Optional[str] = ..., reopens: _Optional[str] = ..., first_event: _Optional[str] = ..., began_in_format_8: bool = ..., decision: _Optional[str] = ..., used_decision: _Optional[str] = ..., request_id: _Optional[bytes] = ...) -> None: ...
 
 class TurnRecord(_message.Message):
-    __slots__ = ("format", "entries", "owner", "chosen", "id", "joined", "reader_inbox", "receipt_key")
+    __slots__ = ("format", "entries", "owner", "chosen", "id", "joined", "reader_inbox", "receipt_key", "refused")
     class Entry(_message.Message):
         __slots__ = ("taken", "part", "begun", "done", "ended", "called", "failed", "tool_called", "retried", "abandoned_chunks", "outage", "calls")
         TAKEN_FIELD_NUMBER: _ClassVar[int]
@@ -262,6 +262,7 @@ class TurnRecord(_message.Message):
     JOINED_FIELD_NUMBER: _ClassVar[int]
     READER_INBOX_FIELD_NUMBER: _ClassVar[int]
     RECEIPT_KEY_FIELD_NUMBER: _ClassVar[int]
+    REFUSED_FIELD_NUMBER: _ClassVar[int]
     format: int
     entries: _containers.RepeatedCompositeFieldContainer[TurnRecord.Entry]
     owner: str
@@ -270,7 +271,8 @@ class TurnRecord(_message.Message):
     joined: str
     reader_inbox: str
     receipt_key: str
-    def __init__(self, format: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[TurnRecord.Entry, _Mapping]]] = ..., owner: _Optional[str] = ..., chosen: bool = ..., id: _Optional[str] = ..., joined: _Optional[str] = ..., reader_inbox: _Optional[str] = ..., receipt_key: _Optional[str] = ...) -> None: ...
+    refused: bool
+    def __init__(self, format: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[TurnRecord.Entry, _Mapping]]] = ..., owner: _Optional[str] = ..., chosen: bool = ..., id: _Optional[str] = ..., joined: _Optional[str] = ..., reader_inbox: _Optional[str] = ..., receipt_key: _Optional[str] = ..., refused: bool = ...) -> None: ...
 
 class JournalUpdate(_message.Message):
     __slots__ = ("journal", "first", "number", "value")

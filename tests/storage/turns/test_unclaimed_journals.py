@@ -7,8 +7,10 @@ from unittest.mock import AsyncMock
 import pytest
 
 from agentbus import AgentBusError
+from agentbus._inspection._turns import TurnFinder
 from agentbus.conversations import Ask as Question
 from agentbus.errors import SchemaMismatch, StorageFull
+from agentbus.storage.turns import _turn_runner
 from agentbus.storage.turns._codec import FORMAT, TurnAsked
 from agentbus.storage.turns._detached_requests import DetachedRequests
 from agentbus.storage.turns._journal_store import JournalStore
@@ -43,6 +45,27 @@ async def test_refused_request_leaves_nothing(sim, options):
     assert await keys_after_sweep(web, bucket)
     await sim.skip(200)
     assert not await keys_after_sweep(web, bucket)
+
+
+@pytest.mark.parametrize("kind", ["plain", "id", "chosen"])
+@simulated
+async def test_turn_is_listed_as_queued_only_once_it_is_accepted(sim, kind):
+    async def states():
+        return [each.state for each in await (await TurnFinder.open(web)).unfinished()]
+
+    options = {"id": "7"} if kind == "id" else {}
+    web, _ = await start(sim, press(durable=(lambda ask: ask.text) if kind == "chosen" else True))
+    await fail_to_accept(web, **options)
+    assert await states() == []
+    claim = HeldCall(_turn_runner, "_claim")
+    reply = asyncio.create_task(ask(web, "order", **options))
+    await claim.reached()
+    await sim.sleep(0.1)
+    assert await states() == ["queued"]
+    await fail_to_accept(web, **options)
+    assert await states() == ["queued"]
+    claim.release()
+    assert await reply
 
 
 @simulated
