@@ -25,8 +25,8 @@ from .._lowlevel.storage import (
     new_location,
     unguessable_id,
 )
-from ..errors import AgentBusError, ContentInvalid, ContentNotFound, StorageFull, Unauthorized
-from ..transports._interface import StoredMessage
+from ..errors import AgentBusError, ContentInvalid, ContentNotFound, PayloadTooLarge, StorageFull, Unauthorized
+from ..transports._interface import Inspecting, StoredMessage
 from ._file_dag import FileBuilder
 
 HEAD = 1024
@@ -57,6 +57,7 @@ class DurablePayloadStore:
             hops: The number of hops of the event.
 
         Raises:
+            PayloadTooLarge: The payload exceeds the limit of the content stream.
             StorageFull: The log or the content stream has no room.
             StorageFailed, NotConnected: The broker could not store a piece.
             Unauthorized: The realm's permissions predate large events.
@@ -67,6 +68,7 @@ class DurablePayloadStore:
         root = await asyncio.to_thread(_address, payload)
         try:
             await self._streams.ensure_content()
+            await self._check_size(kind, len(payload))
             await bus.shared(RoomGate).wait(0, hops, timeout_s)  # A refused event would leave its payload behind.
             where = where or new_location(bus, kind)
             await self._store_with_room(where, pieces, hops, timeout_s)
@@ -76,6 +78,22 @@ class DurablePayloadStore:
                 "size. Ask its operator to run `agentbus realm push`"
             ) from error
         return LargeMessage(root=root, size=len(payload), type=kind, store=where)
+
+    async def _check_size(self, kind: str, size: int) -> None:
+        """Refuse a payload that no removal can make room for."""
+        transport, stream = self._bus.transport, self._streams.content_written
+        known = self._bus.shared(ContentGate).state
+        if not isinstance(transport, Inspecting) or (known is not None and size < known.limits.max_bytes):
+            return
+        limit = -1
+        with suppress(AgentBusError):  # The broker's own limit still applies.
+            limit = (await transport.stream_state(stream)).limits.max_bytes
+        if 0 < limit <= size:
+            name = stream.removeprefix(f"agentbus_{self._bus.subjects.realm}_")
+            raise PayloadTooLarge(
+                f"{kind} of {size} bytes does not fit into {stream}, whose limit is {limit} bytes. Enlarge the stream "
+                f"with `{self._bus.subjects.command(f'cluster --max-bytes {name}=SIZE')}`."
+            )
 
     async def _store_with_room(self, where: str, pieces: list[bytes], hops: int, timeout_s: float) -> None:
         gate, size = self._bus.shared(ContentGate), sum(map(len, pieces))

@@ -7,7 +7,7 @@ import pytest
 
 from agentbus import Agent, Backoff, Context, Message, StreamLimits, on, rpc
 from agentbus.entities import Entity
-from agentbus.errors import StorageFull
+from agentbus.errors import PayloadTooLarge, StorageFull
 from agentbus.messaging._durable._finished_pages import FinishedPage, page_subject
 from agentbus.runtime._durable._durable_worker import DurableWorker
 from agentbus.storage import CheckpointedAgent
@@ -209,6 +209,7 @@ async def test_stopped_checkpointed_agent_keeps_its_events_and_is_named(sim):
     await click(shop, 300)
     accepted, refusal = await offer(shop, range(10, 200))
     assert "singleton totals" in str(refusal)
+    assert "`await Checkpoints(await Bucket.open(node, 'checkpoints')).forget('totals')`" in str(refusal)
     await sim.skip(8 * DAY_S)
     await sim.restart("office")
     await sim.sleep(15)
@@ -505,6 +506,17 @@ async def test_retried_dead_letter_waits_for_its_reader(sim, size):
     await sim.restart("office")
     await sim.sleep(5)
     assert handled == [size]
+
+
+@simulated
+async def test_payload_above_the_limit_of_its_stream_is_too_large_and_removes_nothing(sim):
+    shop = await sim.node("shop", durable=StreamLimits(max_bytes=200_000))
+    await click(shop, 1, LARGE)
+    limit, pieces = (await shop.transport.stream_state(CONTENT)).limits.max_bytes, await count_in(shop, stream=CONTENT)
+    with pytest.raises(PayloadTooLarge, match="cluster --max-bytes content=SIZE"):
+        await click(shop, 1, limit)
+    await sim.sleep(15)
+    assert await count_in(shop, stream=CONTENT) == pieces
 
 
 @simulated
