@@ -10,9 +10,9 @@ from agentbus._inspection._broker_problems import _backlog
 from agentbus._inspection._durable_names import DurableStatus
 from agentbus._inspection._failed_turns import FailedTurns
 from agentbus._inspection._turns import TurnFinder
-from agentbus.cli.commands._durable import _confirmed
 from agentbus._lowlevel._speakers import UserSpeaker
 from agentbus.agents._handler_context import bus_of
+from agentbus.cli.commands._durable import _confirmed
 from agentbus.errors import DeadlineExceeded, StorageFailed, Unauthorized
 from agentbus.storage import Bucket
 from agentbus.storage.turns import _durable_rpc, _failed_turns
