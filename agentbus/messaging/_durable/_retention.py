@@ -120,8 +120,9 @@ def remedy(realm: str, stream: str, limit: str, reader: Reader | None) -> str:
         first = f"Repair the uplink, check with `{command('doctor')}` at {name} that its log has room"
     remove = {
         "durable name": f"it with `{command(f'durable rm {name}')}`",
-        "singleton": "it and its state with the classes of agentbus.storage, and with its own bucket if it has one: "
-        f"`await Checkpoints(await Bucket.open(node, 'checkpoints')).forget({name!r})`",
+        "singleton": "it and its state with "
+        f"`await Checkpoints(await Bucket.open(node, 'checkpoints')).forget({name!r})`. Import both classes from "
+        "agentbus.storage. If the agent has its own bucket, open that bucket instead",
         "entity": f"it with `agentbus realm change DIR --remove-entity {name}`, or without identities delete its "
         f"state with `nats kv del {realm}_{ENTITY_PREFIX}{name}`",
         "uplink": "the site with `agentbus site rm DIR SITE`",
