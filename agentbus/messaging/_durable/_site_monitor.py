@@ -96,17 +96,19 @@ class SiteMonitor:
             await self._attempt(lambda: self._check(transport))
             await asyncio.sleep(CHECK_S)
 
-    async def _repeat(self, step: Callable[[Placement], Awaitable[None]]) -> None:
+    async def _repeat(self, step: Callable[[Placement], Awaitable[float | None]]) -> None:
+        """Call `step` for ever. It may return the next pause."""
         while True:
-            if (place := self._streams.place) is not None:
-                await self._attempt(partial(step, place))
-            await asyncio.sleep(SKIPPED_S)
+            place = self._streams.place
+            pause_s = None if place is None else await self._attempt(partial(step, place))
+            await asyncio.sleep(pause_s or SKIPPED_S)
 
-    async def _attempt(self, work: Callable[[], Awaitable[None]]) -> None:
+    async def _attempt[T](self, work: Callable[[], Awaitable[T]]) -> T | None:
         try:
-            await work()
+            return await work()
         except AgentBusError as error:  # The node is disconnected, or lacks a permission.
             self._log.debug("the setup of sites could not be checked", error=str(error))
+            return None
 
     async def _check(self, transport: DomainTransport) -> None:
         if not transport.domain:

@@ -36,6 +36,8 @@ from ._trimming._copies import cutoff_prefix, layout_of
 from ._trimming._removal import last_before
 
 CHECK_S = 3.0
+RESTART_S, RESTART_CHECK_S = 120.0, 0.2
+"""A source that fell silent this recently may be restarting, so it is checked more often."""
 MEASURE_S = 600.0
 TOLERANCE_S = 0.05
 CONTACT_S = 1.0
@@ -110,11 +112,19 @@ class SkippedCopies:
         cutoff = Cutoff(source.copied, min(contact_s, layout.state.last_s or contact_s), offset_s)
         await self._save(pair, other, None, cutoff)
 
-    async def forward(self, place: Placement) -> None:
-        """Store the skipped events of all places that answer. This can take long, and may overlap `note_silences`."""
+    async def forward(self, place: Placement) -> float:
+        """Store the skipped events of all places that answer, and return the pause before the next call.
+
+        This can take long, and may overlap `note_silences`.
+        """
+        pause_s = CHECK_S
         for pair in self._pairs:
             if (layout := await layout_of(self._transport, pair.copy)) is not None:
                 await asyncio.gather(*(self._forward_from(pair, other, layout) for other in place.neighbors))
+                silent = (each for each in layout.sources.values() if each.copied and not each.active)
+                if any(each.silent_s < RESTART_S for each in silent):
+                    pause_s = RESTART_CHECK_S
+        return pause_s
 
     async def _forward_from(self, pair: _Pair, other: str, layout: StreamLayout) -> None:
         source = layout.sources.get(other)

@@ -312,7 +312,7 @@ class Enroller(Agent):
     async def _forward_skipped_events(self, ctx: Context) -> None:
         await self._for_all_sites(ctx, SkippedCopies.forward)
 
-    async def _for_all_sites(self, ctx: Context, step: Callable[[SkippedCopies, Placement], Awaitable[None]]) -> None:
+    async def _for_all_sites(self, ctx: Context, step: Callable[[SkippedCopies, Placement], Awaitable[object]]) -> None:
         state = self._storage.state
         if self._skipped is not None and state.sites and is_hub(ctx, state):
             with suppress(AgentBusError):  # The next call continues.
