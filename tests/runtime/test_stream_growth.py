@@ -52,10 +52,10 @@ async def test_log_grows_during_one_burst(tmp_path):
         await node.publish(Recording(), durable=True)
         assert await limit_after_growth(node) == 256 * MIB
         event = Recording(data=bytes(500_000))
-        for _ in range(3):
+        for _ in range(11):  # more than the first limit
             await asyncio.gather(*(node.publish(event, durable=True) for _ in range(50)))
         state = await node.transport.stream_state(LOG)
-        assert (state.messages, state.limits.max_bytes) == (151, FULL_BYTES)
+        assert (state.messages, state.limits.max_bytes) == (551, FULL_BYTES)
 
 
 async def test_content_stream_grows(tmp_path, grows_at_once):
