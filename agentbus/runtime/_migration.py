@@ -21,7 +21,7 @@ from typing import Any
 from .._support._storage_defaults import STORAGE_S
 from .._version import __version__
 from ..errors import ConfigurationError, NotConnected, Unauthorized
-from ..messaging._durable._durable_streams import content_spec, dead_spec, log_spec, seen_spec
+from ..messaging._durable._durable_streams import content_spec, dead_spec, log_spec, marker_prefix, seen_spec
 from ..messaging._durable._realm_event_history import history_spec
 from ..messaging._sites._site_placement import locate, outbox_name
 from ..messaging._sites._site_streams import content_outbox_name
@@ -180,9 +180,19 @@ async def _migrate_data(transport: NatsTransport, realm: str) -> None:
     await jetstream_of(transport).change(seen_spec(realm, 1).name, _holding_records_of_calls, STORAGE_S)
     # Up to format 7, the broker dropped events at the limits, whether or not they were finished.
     content = content_spec(realm, StreamLimits()).name
-    outboxes = (outbox_name(realm), content_outbox_name(realm)) if await locate(transport, realm) else ()
+    place = await locate(transport, realm)
+    outboxes = (outbox_name(realm), content_outbox_name(realm)) if place else ()
     for stream in (content, log, *outboxes):
         await jetstream_of(transport).change(stream, trimmed, STORAGE_S)
+    # A checkpointed agent with an identity may not change streams, and may start before an enroller has done so.
+    if has_role(transport) and (place is None or place.at_hub):
+        holding_markers = partial(_holding_markers, f"{marker_prefix(realm, place)}.>")
+        await jetstream_of(transport).change(outbox_name(realm) if place else log, holding_markers, STORAGE_S)
+
+
+def _holding_markers(subject: str, config: StreamConfig) -> StreamConfig:
+    """Return the configuration of a stream that stores markers in atomic batches with their events."""
+    return {**config, "subjects": list(dict.fromkeys([*config["subjects"], subject])), "allow_atomic": True}
 
 
 def _holding_records_of_calls(config: StreamConfig) -> StreamConfig:

@@ -28,7 +28,16 @@ from tests.runtime.durable_conformance.kinds import (
     Kind,
     Reply,
 )
-from tests.runtime.repetitions.programs import PAYMENTS, TURN, Program, guard, message_type, route_of, sender_name
+from tests.runtime.repetitions.programs import (
+    CONCURRENCY,
+    PAYMENTS,
+    TURN,
+    Program,
+    guard,
+    message_type,
+    route_of,
+    sender_name,
+)
 
 from .facts import finish
 
@@ -115,8 +124,8 @@ class Run:
         self.receivers = self.node("receivers", agents=self.program.receivers(RECEIVERS), drain_s=60)
         senders = {sender_name(kind): self.program.sender(kind) for kind in SENDERS if kind is not SINGLETON_EVENT}
         # The releases run many hanging events of a singleton at once, whereas this version runs one event at a time.
-        serial = {} if phase == "begin" else {"concurrency": 1}
-        senders[sender_name(SINGLETON_EVENT)] = self.program.sender(SINGLETON_EVENT, **serial)
+        concurrency = CONCURRENCY if phase == "begin" else 1
+        senders[sender_name(SINGLETON_EVENT)] = self.program.sender(SINGLETON_EVENT, concurrency=concurrency)
         self.senders = self.node("senders", agents=senders, drain_s=0.1)
         self.timed_out = set()
         self.hanging = set()

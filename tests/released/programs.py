@@ -114,8 +114,9 @@ def run(folder, tests, *options):
     report = folder / "report.xml"
     options += ("-p", "no:randomly", "--continue-on-collection-errors", "-o", "junit_family=xunit1")
     command = [sys.executable, "-m", "pytest", f"--junit-xml={report}", "--tb=short", *options, *tests]
-    done = subprocess.run(command, cwd=folder, env={**os.environ, "PYTHONPATH": str(folder)}, check=False)
-    assert done.returncode in (0, 1), "pytest could not run the tests."
+    environment = {**os.environ, "PYTHONPATH": str(folder)}
+    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode in (0, 1), f"pytest could not run the tests.\n{done.stdout}{done.stderr}"
     return {
         f"{case.get('file')}::{case.get('name')}": "".join(f"{each.get('message')}\n{each.text}" for each in case)
         for case in ElementTree.parse(report).iter("testcase")

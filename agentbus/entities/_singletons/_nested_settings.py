@@ -7,8 +7,7 @@ values such as numbers, strings, functions and locks can be settings. Mutable da
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
-from typing import Any
+from typing import cast
 
 from ._object_graph import has_only_attributes, is_data, is_value
 
@@ -40,9 +39,7 @@ def put(values: Mapping[str, object], path: Path, value: object) -> None:
 
 
 def _owner(values: Mapping[str, object], path: Path) -> dict[str, object]:
-    with suppress(KeyError, TypeError):
-        owner: dict[str, Any] = vars(values[path[0]])
-        for name in path[1:-1]:
-            owner = vars(owner[name])
-        return owner
-    return {}
+    owner: Mapping[str, object] = values
+    for name in path[:-1]:
+        owner = getattr(owner.get(name), "__dict__", {})
+    return cast("dict[str, object]", owner)
