@@ -123,8 +123,10 @@ class CheckpointRunner(SingletonEntityRunner):
             )
 
     async def _bring_up(self, *, rebuild: bool) -> None:
-        await super()._bring_up(rebuild=rebuild)
         assert self._live is not None
+        if not rebuild:  # A takeover may have failed before it has used this instance.
+            self._live.attributes.open()
+        await super()._bring_up(rebuild=rebuild)
         if not self._is_restored:  # The class has replaced the hook.
             self.restore_checkpoint()
         self._live.start()

@@ -83,8 +83,13 @@ class StateAttributes:
         self._prepared: dict[str, object] = {}  # copies of the former, as `restore` expects them
         self._is_data: dict[str, bool] = {}
         self._unobserved = 0  # how many more snapshots may skip the observation
-        self._observed = {id(agent)}  # the agent, and the new instances that stand for it
-        OBSERVERS[id(agent)] = self
+        self._observed: set[int] = set()  # the ids of the agent, and of the new instances that stand for it
+        self.open()
+
+    def open(self) -> None:
+        """Start observing, or start again."""
+        self._observed.add(id(self.agent))
+        OBSERVERS[id(self.agent)] = self
 
     def close(self) -> None:
         """Stop observing."""

@@ -9,6 +9,8 @@ from dataclasses import asdict, dataclass, field
 import pytest
 
 from agentbus import Agent, Context, HandlerFailed, Refused, lifespan, on, on_start, rpc
+from agentbus.entities._singletons._checkpoint_runner import CheckpointRunner
+from agentbus.errors import StorageFailed
 from agentbus.storage import CheckpointedAgent
 from tests.entities.journal import simulated
 
@@ -446,3 +448,24 @@ async def test_request_that_has_saved_is_not_applied_again(sim):
     with pytest.raises(Refused, match="up to its save_checkpoint"):
         await slow
     assert await texts(web) == ["quick", "slow"]
+
+
+@simulated
+async def test_rollback_works_after_a_takeover_whose_first_attempt_has_failed(sim, monkeypatch):
+    web = await sim.node("web")
+    await start(sim, "a", Ledger())
+    await start(sim, "b", Ledger(failing("bad")))
+    await add(web, "one")
+    check, errors = CheckpointRunner._check_release, [StorageFailed("no answer in time")]
+
+    async def fail_once(runner, *, has_lease):
+        if errors:
+            raise errors.pop()
+        return await check(runner, has_lease=has_lease)
+
+    monkeypatch.setattr(CheckpointRunner, "_check_release", fail_once)
+    await sim.stop("a")
+    await sim.sleep(10)
+    with pytest.raises(HandlerFailed):
+        await add(web, "bad")
+    assert (await texts(web), errors) == (["one"], [])
