@@ -254,14 +254,14 @@ class LiveState:
     def _unrestored(self, current: bytes | None) -> Collection[str]:
         """See `Replacement.find_unrestored`. Raises `NeedsNewInstance`."""
         assert self.replacement is not None
-        with suppress(Exception):
-            if current is not None:
-                return self.replacement.find_unrestored(current)
-        raise NeedsNewInstance(
-            "a failed handler has left a state that cannot be saved and restored, so the rollback cannot determine "
-            "which attributes to reset",
-            "fix the handler that has failed",
-        )
+        try:
+            return self.replacement.find_unrestored(self.snapshot() if current is None else current)
+        except Exception as error:
+            raise NeedsNewInstance(
+                "a failed handler has left a state that cannot be saved and restored, so the rollback cannot determine "
+                f"which attributes to reset ({type(error).__name__}: {error_text(error)})",
+                "fix the handler that has failed",
+            ) from error
 
     def _kept_attributes(self) -> Collection[str] | None:
         """Return the attributes to keep because only other code has changed them, or None if changes are mixed."""

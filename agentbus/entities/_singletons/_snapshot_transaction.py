@@ -74,7 +74,9 @@ class SnapshotTransaction(Transaction):
 
     def continue_after_save(self) -> None:
         """Clear the committed effects, so that the rest of the handler does not commit them again."""
-        self.events, self.live, self.receipts = [], [], []
+        self.events = []
+        self.live = []
+        self.receipts = []
         self.event = None
         self.result = None
         self._savepoint = None
