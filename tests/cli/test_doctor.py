@@ -14,9 +14,11 @@ from google.protobuf.wrappers_pb2 import BytesValue
 from agentbus import Agent, Node, __version__
 from agentbus.security.realm import _account_jwts as account_jwts
 from agentbus.security.realm import _permissions as separation
+from agentbus.security.realm._operator_records import undelivered
 from bench._harness.folders import map_files
 from bench._harness.nats_server import NatsServer
 from bench._harness.realm_servers import World
+from bench._harness.waiting import poll_until
 from tests.cli import forked
 from tests.cli.commands import ROOT
 
@@ -98,6 +100,10 @@ async def test_one_push_gives_an_older_realm_on_one_server_all_that_it_lacks(tmp
         )
         world = World(tmp_path / "my plant")
     place = world.realm.folder
+
+    async def has_delivered():
+        return not await undelivered(world.realm, int(time.time()), timeout_s=60)
+
     world.start()
     try:
         files = {path: data for path, data in map_files(Path.read_bytes, place).items() if path.suffix != ".log"}
@@ -117,13 +123,14 @@ async def test_one_push_gives_an_older_realm_on_one_server_all_that_it_lacks(tmp
             await camera.publish(BytesValue(value=bytes(2_000_000)), durable=True, timeout_s=60.0)
             (tmp_path / "data").mkdir()
             (tmp_path / "data/realm").symlink_to(place)  # as in the data folder of `agentbus server --secure`
+            await poll_until(has_delivered)  # The enroller stores the folder's records after its start.
             assert await doctor(tmp_path / "data") == []
 
         world.realm.renew(int(time.time()) + 60)
         settings = world.realm.server() / "server.conf"
         settings.write_text(settings.read_text().replace("max_connections: 4096", "max_connections: 9000"))
-        finding, _no_enroller, undelivered = await doctor(place)
-        assert undelivered["problem"].startswith("The enrollers have not received")
+        finding, _no_enroller, unsent = await doctor(place)
+        assert unsent["problem"].startswith("The enrollers have not received")
         assert finding["problem"].endswith("from its files: max_connections, certificate.")
         assert finding["remedy"].startswith("Restart it")
     finally:
