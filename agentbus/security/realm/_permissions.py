@@ -335,7 +335,8 @@ def trimming(layout: Layout, outboxes: Sequence[str] = ()) -> tuple[str, ...]:
         *_streams([log, content, seen, *outboxes, *buckets], _READ[1:]),
         *_streams([log, content, seen, *outboxes], _RULE[:1]),
         *_streams([log, *outboxes], _RULE[1:2]),
-        *_streams([log, *buckets], _CONSUME[2:]),  # A read compares the replicas if the leader may be damaged.
+        # Temporary consumers read from the other replicas what a damaged leader has lost.
+        *_streams([log, *outboxes, *buckets], _CONSUME[2:], _RULE[3:]),
     )
 
 

@@ -12,6 +12,9 @@ from ...._support._subjects import matches
 from ....transports._stream_specs import StoredMessage
 from .._retention import Reader
 
+NO_MESSAGE = 1 << 64
+"""A sequence number that follows all others."""
+
 
 class Span(NamedTuple):
     """The sequence numbers from `first` to `last`. They exclude messages that were stored after `until_s`.
@@ -32,7 +35,7 @@ class Hold:
         reader: The reader that needs them, or None if agentbus needs them to continue some work correctly.
         finished: Sorted spans that do not overlap.
         waiting: The number of needed messages, or None if only an estimate is possible.
-        oldest: The sequence number of the first matching message after `settled`, or 0. `find_oldest` sets it.
+        oldest: The sequence number of the first matching message after `settled`. `find_oldest` sets it.
     """
 
     reader: Reader | None
@@ -40,7 +43,7 @@ class Hold:
     settled: int
     finished: Sequence[Span] = ()
     waiting: int | None = None
-    oldest: int = 0
+    oldest: int = NO_MESSAGE
 
     def next_finished(self, sequence: int) -> float:
         """Return the first sequence number from `sequence` on that may be finished, or infinity."""

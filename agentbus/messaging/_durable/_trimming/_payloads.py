@@ -17,6 +17,7 @@ from dataclasses import dataclass, field, replace
 from math import inf
 
 from ...._support._subjects import Subjects, type_token
+from ....transports._current_reads import lost_by_leader, next_in_any_replica
 from ....transports._interface import StoredMessage, StreamLimits, StreamState, Transport
 from ..._bus import Bus
 from ..._ports._room_gate import RoomGate
@@ -160,26 +161,31 @@ class PayloadIndex:
                     shares[reader] = shares.get(reader, 0.0) + share
         return shares
 
-    async def unused(self, now_s: float) -> list[StoredPayload]:
-        """Return the payloads of the last `update` whose events are gone, and forget them."""
+    async def unused(self, now_s: float, holds: Sequence[Hold]) -> list[StoredPayload]:
+        """Return the payloads of the last `update` whose events are gone from all replicas, and forget them."""
         layout = await layout_of(self._transport, self._log) if self._is_copy else None
         has_all = not self._is_copy or bool(layout and all(s.active and not s.lag for s in layout.sources.values()))
 
         async def is_unused(payload: StoredPayload) -> bool:
             if payload.events:
-                return not any([await self._is_in_log(event) for event in payload.events.values()])
+                return not any([await self._is_in_log(event, holds) for event in payload.events.values()])
             if not has_all or now_s - await self._stored_s(payload) < CONTENT_MARGIN_S:
                 return False
-            found = [
-                await first_after(self._transport, self._log, payload.filters, payload.start),
-                await first_after(self._transport, self._log, self._letters, 0),
-            ]
-            return all(each is None or each.time_s > payload.stored_s + CONTENT_MARGIN_S for each in found)
+            searches = (payload.filters, payload.start), (self._letters, 0)
+            for find in (first_after, lost_by_leader):
+                for filters, start in searches:
+                    event = await find(self._transport, self._log, filters, start)
+                    if event is not None and event.time_s <= payload.stored_s + CONTENT_MARGIN_S:
+                        return False
+            return True
 
         heads = list(self._payloads)
         verdicts = await for_each(is_unused, list(self._payloads.values()))
         return [self._payloads.pop(head) for head, is_gone in zip(heads, verdicts, strict=True) if is_gone]
 
-    async def _is_in_log(self, event: StoredMessage) -> bool:
-        found = await self._transport.after(self._log, ">", event.sequence - 1)
+    async def _is_in_log(self, event: StoredMessage, holds: Sequence[Hold]) -> bool:
+        if any(hold.needs(event) for hold in holds):
+            found = await next_in_any_replica(self._transport, self._log, event.sequence - 1)
+        else:
+            found = await self._transport.after(self._log, ">", event.sequence - 1)
         return found is not None and found.sequence == event.sequence

@@ -37,14 +37,16 @@ async def first_after(transport: Transport, stream: str, filters: Sequence[str],
 
 
 async def find_oldest(transport: Transport, stream: str, holds: Sequence[Hold], end: int) -> list[Hold]:
-    """Set `Hold.oldest`, and return the holds that need a message up to the sequence number `end`."""
+    """Set `Hold.oldest`, and return the holds that may need a message up to the sequence number `end`."""
 
     async def find(hold: Hold) -> None:
         message = await first_after(transport, stream, hold.filters, hold.settled)
-        hold.oldest = message.sequence if message else 0
+        if message is not None and message.sequence <= end:
+            hold.oldest = message.sequence
 
-    await for_each(find, [hold for hold in holds if hold.settled < end])
-    return [hold for hold in holds if 0 < hold.oldest <= end]
+    behind = [hold for hold in holds if hold.settled < end]
+    await for_each(find, behind)
+    return behind
 
 
 async def last_before(transport: Transport, stream: str, state: StreamState, time_s: float) -> int:

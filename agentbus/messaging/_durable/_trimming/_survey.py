@@ -18,7 +18,7 @@ from .._durable_streams import CONTENT_MARGIN_S, log_spec, seen_spec
 from .._finished_pages import FinishedPage, page_subject
 from .._retention import Reader
 from ._call_events import call_event_holds
-from ._holds import Hold, Span
+from ._holds import NO_MESSAGE, Hold, Span
 from ._removal import find_oldest, first_after
 
 RETURNED = "agentbus.wire.v1.ReturnedEvent"
@@ -156,7 +156,7 @@ async def held_shares(
     """Estimate the fraction of a stream's limit that the unfinished events of each reader use."""
     shares: dict[Reader, float] = {}
     for hold in holds:
-        if hold.reader is None:
+        if hold.reader is None or hold.oldest == NO_MESSAGE:
             continue
         count = await _estimated_count(transport, stream, hold, state) if hold.waiting is None else hold.waiting
         starts = {hold.oldest + step * (state.last - hold.oldest) // SAMPLES for step in range(SAMPLES)}

@@ -21,6 +21,7 @@ from ._copies import NewestCopies, copy_holds
 from ._holds import Hold
 from ._payloads import PayloadIndex
 from ._removal import delete_all, find_oldest, for_each, last_before, remove_finished
+from ._replicas import ReplicaCheck
 from ._survey import LogSurvey, held_shares
 
 AGE_SHARE, AGE_S = 0.02, 3600.0
@@ -73,6 +74,7 @@ class Trimmer:
         self._survey = LogSurvey(transport, realm, removed)
         self._payloads = PayloadIndex(transport, realm, is_copy=place is not None)
         self._newest = {stream: NewestCopies(transport, stream) for stream in (self._log, self._content)}
+        self._replicas = {stream: ReplicaCheck(transport, stream) for stream in self._marks}
         self.left: dict[str, float] = {}
         self._passed_s = -inf  # the loop time at the end of the last pass
         self._aged_s = -inf  # the broker's time at its start
@@ -186,6 +188,7 @@ class Trimmer:
         return cut
 
     async def _remove(self, stream: str, state: StreamState, holds: Sequence[Hold], cut: int) -> None:
+        await self._replicas[stream].correct(holds, state, cut)
         if self.place is not None and stream == self._log and any(hold.oldest <= cut for hold in holds):
             holds = [*holds, *await self._newest[stream].holds(state)]
         await remove_finished(self._transport, stream, holds, cut)
@@ -209,7 +212,7 @@ class Trimmer:
     async def _trim_content(
         self, state: StreamState, log: StreamState, holds: Sequence[Hold], marks: Marks, dropping: Marks
     ) -> None:
-        await self._remove_payloads(state)
+        await self._remove_payloads(state, holds)
         state = await self._state(self._content)
         if not state.messages or state.fullest[1] < marks.start:
             return
@@ -222,10 +225,10 @@ class Trimmer:
             for reader, count in self._payloads.needed_among(events, holds).items():
                 self._drop(reader, count)
         await delete_all(self._transport, self._log, events)
-        await self._remove_payloads(state)
+        await self._remove_payloads(state, holds)
 
-    async def _remove_payloads(self, state: StreamState) -> None:
-        unused = await self._payloads.unused(state.time_s)
+    async def _remove_payloads(self, state: StreamState, holds: Sequence[Hold]) -> None:
+        unused = await self._payloads.unused(state.time_s, holds)
         newest = await self._newest[self._content].holds(state) if unused and self.place is not None else []
         kept = {hold.oldest for hold in newest}
 
