@@ -17,6 +17,7 @@ from agentbus.transports.nats._domain_access import DomainAccess, jetstream_of
 from bench._harness.nats_server import NatsServer
 from bench._harness.site_network import SiteNetwork
 from bench._harness.waiting import poll_until, until
+from tests.runtime.test_full_log import checkpointed, entity, invoices_of
 from tests.runtime.test_retention import (
     LOG,
     NAMES,
@@ -111,6 +112,36 @@ async def test_each_event_of_a_site_is_handled_at_the_hub_or_refused(tmp_path, s
     async with small_sites(tmp_path, limits, secure=secure) as network, network.node("north", "shop") as shop:
         office = lambda agents: network.node("hub", "office", agents=agents)  # noqa: E731
         await fill_and_drain(shop, office, billing, count, size, "uplink to hub")
+
+
+async def drain_own_events(shop, office, sent):
+    """Fill the log with orders for an absent agent, which then publishes two invoices to itself for each order."""
+    async with office():
+        pass
+    accepted, refusal = await offer_at_once(shop, 120, 20_000)
+    assert refusal is not None
+    async with office():
+        await until(lambda: {*sent} == {*invoices_of(accepted, 2)}, within_s=200)
+
+
+@pytest.mark.extended
+async def test_full_log_of_a_cluster_grows_for_an_entity_that_reads_its_own_events():
+    sent = []
+    async with Cluster(3) as cluster, Node(cluster.url, durable=SMALL) as shop:
+        await drain_own_events(shop, lambda: Node(cluster.url, agents=[entity(2, 20_000, sent)], durable=SMALL), sent)
+        assert 1 < (await shop.transport.stream_state(LOG)).lent < 5
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("place", ["hub", "north"])
+@pytest.mark.parametrize("secure", [False, True])
+async def test_full_outbox_grows_for_a_singleton_that_reads_its_own_events(tmp_path, secure, place):
+    sent = []
+    async with small_sites(tmp_path, SMALL, secure=secure) as network, network.node(place, "shop") as shop:
+        await drain_own_events(
+            shop, lambda: network.node(place, "office", agents=[checkpointed(2, 20_000, sent)]), sent
+        )
+        assert 1 < (await shop.transport.stream_state(shop.streams.written)).lent < 5
 
 
 @pytest.mark.extended

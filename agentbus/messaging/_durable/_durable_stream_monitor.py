@@ -22,6 +22,7 @@ from ._durable_streams import DurableStreams
 from ._reader_records import ReaderRecords
 from ._retention import HOLDER_KEY, USUAL, Reader, full_error
 from ._room_reports import DeadLetterWatch, RoomReports
+from ._room_requests import request_room
 from ._seen_horizon import SeenTrimmer
 from ._stream_growth import FULL_BYTES, GROW_AT_BYTES, StreamGrowth, is_overrun, lend_more
 from ._trimming._copies import layout_of
@@ -87,14 +88,15 @@ class StreamMonitor:
         # Any other reader makes room when it catches up. Growing for it would remove the stream's limit.
         _, reader = await self._cause(stream)
         stuck = reader if reader is not None and reader.name in blocked else None
-        reason = "a node with an identity may not enlarge streams"
-        if self._trusted and (stuck or is_overrun(state)):
-            try:
+        reason = "no enroller has enlarged the stream. Check that an enroller is running, and read its log"
+        try:
+            if self._trusted and (stuck or is_overrun(state)):
                 await lend_more(self._transport, stream, state, self._log)
-            except AgentBusError as error:
-                reason = str(error)
-            else:
                 return True
+            if stuck and await request_room(self._bus, stream, state):
+                return True
+        except AgentBusError as error:
+            reason = str(error)
         if stuck:
             self._reports.cannot_drain(stream, state.fullest[0], stuck, reason)
         return False

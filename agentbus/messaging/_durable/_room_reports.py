@@ -66,6 +66,17 @@ class RoomReports:
                 remedy=f"add storage if the servers lack it, and {enlarge}. The reader then continues by itself.",
             )
 
+    def cannot_grow(self, stream: str, limit: str, reason: str) -> None:
+        """Log that the servers have refused the room that the handlers of another node need."""
+        if self._is_news(("refused", stream)):
+            enlarge = how_to_enlarge(self._bus.subjects.realm, stream, limit)
+            self._log.error(
+                "a full stream could not be enlarged for its handlers",
+                stream=stream,
+                reason=reason,
+                remedy=f"add storage if the servers lack it, and {enlarge}",
+            )
+
     def failed(self, error: AgentBusError) -> None:
         """Log why finished events could not be removed. An outage is reported elsewhere."""
         if isinstance(error, Unauthorized) and self._bus.transport.connected and self._is_news("denied"):

@@ -20,12 +20,14 @@ from ...messaging._bus import Bus
 from ...messaging._durable._durable_streams import DurableStreams
 from ...messaging._durable._retention import CUT_OFF, HOLDER_KEY, USUAL
 from ...messaging._durable._room_reports import RoomReports
+from ...messaging._durable._room_requests import is_room_requested
 from ...messaging._durable._seen_horizon import SeenTrimmer
 from ...messaging._durable._stream_growth import is_overrun, lend_more
 from ...messaging._durable._trimming._trimmer import Trimmer
 from ...messaging._sites._site_placement import Placement, in_domain, locate
 from ...transports._domains import DomainTransport
-from ...transports._interface import Inspecting, StreamLimits, Transport
+from ...transports._interface import Inspecting, StreamLimits, StreamState, Transport
+from ...transports._stream_specs import WriteRefused
 from ...transports.nats._domain_access import DomainAccess, jetstream_of
 from ..realm._site_permissions import trimming_route
 from ..realm._state_file import RealmState
@@ -123,10 +125,17 @@ class RealmTrimming:
             if text != self._noted.get((site, stream)) and isinstance(transport, DomainAccess):
                 await jetstream_of(transport).change(stream, partial(_with_holder, text), STORAGE_S)
                 self._noted[site, stream] = text
-        if place is None:  # With sites, the outbox receives the events of handlers.
-            for stream, state in (await trimmer.read_states()).items():
-                if is_overrun(state):
-                    await lend_more(transport, stream, state, self._log)
+        for stream, state in (await trimmer.read_states()).items():
+            # With sites, the outbox receives the events of handlers, and the log is often full of copies.
+            lacks_reserve = place is None and is_overrun(state)
+            if lacks_reserve or await is_room_requested(transport, self._bus.subjects.realm, stream, state):
+                await self._lend(transport, stream, state)
+
+    async def _lend(self, transport: Transport, stream: str, state: StreamState) -> None:
+        try:
+            await lend_more(transport, stream, state, self._log)
+        except WriteRefused as error:
+            self._reports.cannot_grow(stream, state.fullest[0], str(error))
 
 
 def _with_holder(text: str, config: dict[str, Any]) -> dict[str, Any]:

@@ -1,18 +1,23 @@
 """The enroller removes finished events and enlarges the log, and members can do neither."""
 
+from dataclasses import replace
+
 import pytest
 from structlog.testing import capture_logs
 
-from agentbus import StreamLimits
+from agentbus import Node, StreamLimits
 from agentbus.errors import Unauthorized
 from agentbus.messaging._durable import _stream_growth
+from agentbus.messaging._durable._room_requests import is_room_requested, request_room
+from agentbus.messaging._ports import _room_gate
 from agentbus.messaging._ports._room_gate import RoomGate
+from agentbus.transports._interface import StreamState
 from bench._harness.site_network import SiteNetwork
 from bench._harness.waiting import until
 from tests.cli.commands import agentbus, remove_durable_name
-from tests.runtime.test_full_log import invoices_of, mailing, ordinary
-from tests.runtime.test_retention import NAMES, billing, click, customers, offer
-from tests.runtime.test_retention_on_nats import LARGE, fill_and_drain
+from tests.runtime.test_full_log import entity, invoices_of, mailing, ordinary, singleton
+from tests.runtime.test_retention import NAMES, billing, click, count_in, customers, offer
+from tests.runtime.test_retention_on_nats import LARGE, drain_own_events, fill_and_drain
 
 pytestmark = pytest.mark.slow
 LOG = "agentbus_plant_log"
@@ -61,6 +66,55 @@ async def test_enroller_gives_handlers_room_in_a_log_that_was_filled_beyond_the_
         async with world.node("office", [ordinary(1, 20_000), mailing(sent)], names=names):
             await until(lambda: sorted(sent) == invoices_of(accepted, 1))
         assert (await shop.transport.stream_state(LOG)).lent == 1.25
+
+
+@pytest.mark.parametrize(
+    ("servers", "reader"),
+    [
+        (1, entity),
+        pytest.param(3, entity, marks=pytest.mark.extended),
+        pytest.param(1, singleton, marks=pytest.mark.extended),
+    ],
+)
+async def test_enroller_enlarges_a_full_log_for_an_agent_that_reads_its_own_events(
+    worlds, servers, reader, monkeypatch, caplog
+):
+    monkeypatch.setattr(_room_gate, "PATIENCE_S", 1.0)
+    world, sent = worlds(servers=servers, entities=("invoicing",) if reader is entity else ()), []
+    async with world.enroller(streams=SMALL), world.node("shop") as shop:
+        office = lambda: world.node("office", [reader(2, 20_000, sent)], names=("invoicing",))  # noqa: E731
+        await drain_own_events(shop, office, sent)
+        assert 1 < (await shop.transport.stream_state(LOG)).lent < 5
+    assert "Permissions Violation" not in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("used", "limit", "age_s", "is_requested"),
+    [(900, 1000, 1, True), (400, 1000, 1, False), (900, 1250, 1, False), (900, 1000, 3600, False)],
+    ids=["blocked", "half empty", "already enlarged", "old"],
+)
+async def test_request_for_room_counts_only_while_the_stream_needs_it(used, limit, age_s, is_requested):
+    full = StreamState(messages=1, size=900, first=1, last=1, limits=StreamLimits(max_bytes=1000))
+    async with Node("memory://") as node:
+        await node.streams.ensure_seen()
+        await node.streams.ensure()
+        await request_room(node.bus, node.streams.log, full)
+        stored_s = (await node.transport.stream_state(node.streams.seen)).time_s
+        state = replace(full, size=used, limits=StreamLimits(max_bytes=limit), time_s=stored_s + age_s)
+        assert await is_room_requested(node.transport, "default", node.streams.log, state) == is_requested
+
+
+async def test_acknowledgements_of_a_member_remove_no_event_that_another_reader_needs(worlds):
+    world, taken = worlds(entities=("customers",)), []
+    async with world.enroller(streams=SMALL), world.node("shop") as shop:
+        async with world.node("office", [billing([]), customers([])], names=("billing", "customers")):
+            pass
+        await offer(shop, range(10))
+        async with world.node("stranger", {"thief": billing(taken)}, names=("thief",)):
+            await until(lambda: len(taken) == 10)
+        await click(shop, 60, 20_000)
+        assert await count_in(shop, "plant.log.retention-Order", LOG) == 10
+        assert await count_in(shop, "plant.log.retention-Click", LOG) < 60
 
 
 async def test_member_cannot_remove_events(world):
