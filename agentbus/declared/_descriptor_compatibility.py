@@ -24,6 +24,19 @@ def map_fields(field: Any) -> tuple[Any, Any] | None:
     return entry.fields_by_name["key"], entry.fields_by_name["value"]
 
 
+def extensions_of(descriptor: Any) -> dict[str, Any]:
+    """The known extensions of a proto2 message, by their keys in protobuf's JSON mapping, such as ``[rail.train]``."""
+    if not descriptor.extension_ranges:
+        return {}
+    extensions = sorted(descriptor.file.pool.FindAllExtensions(descriptor), key=lambda each: each.number)
+    return {f"[{each.full_name}]": each for each in extensions}
+
+
+def fields_by_json_name(descriptor: Any) -> dict[str, Any]:
+    """The fields and the known extensions of a message, by their keys in protobuf's JSON mapping."""
+    return {field.json_name: field for field in descriptor.fields} | extensions_of(descriptor)
+
+
 def is_wrapper(descriptor: Any) -> bool:
     """Whether the type holds a single value, as ``StringValue`` does."""
     return descriptor.file.name == "google/protobuf/wrappers.proto"

@@ -21,7 +21,14 @@ from google.protobuf.message import Message
 from google.protobuf.wrappers_pb2 import FloatValue
 
 from ..errors import DefinitionError, SchemaMismatch, meant
-from ._descriptor_compatibility import OWN_JSON_FORM, TIMESTAMP, is_repeated, is_wrapper, map_fields
+from ._descriptor_compatibility import (
+    OWN_JSON_FORM,
+    TIMESTAMP,
+    fields_by_json_name,
+    is_repeated,
+    is_wrapper,
+    map_fields,
+)
 from ._scalar_conversion import as_string, map_key, scalar, timestamp, unexpected
 
 _EXACT = 2**53
@@ -84,7 +91,7 @@ class _MessageBuilder:
 
     def _fill_fields(self, message: Any, members: Mapping[Any, Any], path: str, depth: int) -> None:
         fields = message.DESCRIPTOR.fields
-        by_key = {field.json_name: field for field in fields} | {field.name: field for field in fields}
+        by_key = fields_by_json_name(message.DESCRIPTOR) | {field.name: field for field in fields}
         used: dict[str, str] = {}
         for key, item in members.items():
             field = by_key.get(key)
@@ -95,7 +102,7 @@ class _MessageBuilder:
                 raise ValueError(f"the message has no field {str(key)[:200]!r}{hint or '.'}")
             if item is None and (is_repeated(field) or getattr(field.message_type, "full_name", "") != _VALUE):
                 continue
-            other = used.setdefault((field.containing_oneof or field).name, key)
+            other = used.setdefault((field.containing_oneof or field).full_name, key)
             if other != key:
                 raise ValueError(f"{other!r} and {key!r} cannot both be set. Remove one of them.")
             self._fill_field(message, field, item, f"{path}.{field.name}", depth + 1)
@@ -103,7 +110,7 @@ class _MessageBuilder:
     def _fill_field(self, message: Any, field: Any, value: Any, path: str, depth: int) -> None:
         # A declared class returns None for an optional message that is not set, so its own getter is bypassed.
         base: Any = cast("object", message).__class__.__mro__[1]
-        target = base.__getattribute__(message, field.name)
+        target = message.Extensions[field] if field.is_extension else base.__getattribute__(message, field.name)
         at = path
         try:
             if entry := map_fields(field):
@@ -125,6 +132,8 @@ class _MessageBuilder:
             elif field.message_type is not None:
                 target.SetInParent()
                 self.fill(target, value, path, depth)
+            elif field.is_extension:
+                message.Extensions[field] = scalar(field, value)
             else:
                 setattr(message, field.name, scalar(field, value))
         except (ValueError, TypeError) as error:
@@ -169,7 +178,8 @@ def _fill_well_known(message: Any, value: Any) -> None:
         else:
             json_format.ParseDict(_json_value(value, 0), message)
     elif isinstance(value, datetime | str):
-        message.CopyFrom(timestamp(value))
+        # The message may come from another descriptor pool, which `CopyFrom` refuses.
+        message.ParseFromString(timestamp(value).SerializeToString())
     else:
         raise unexpected("a datetime or a string such as '2026-01-31T12:00:00Z'", value)
 
@@ -198,7 +208,8 @@ def to_dict(message: Message) -> dict[str, Any]:
 
     Every field is included, even if it has its zero value. Integers are returned as `int`. Optional fields, nested
     messages and times are None if they are not set. A time becomes an RFC 3339 string in UTC, bytes become base64, and
-    an enum value becomes its name.
+    an enum value becomes its name. An extension of a proto2 message is included if it is set, under a key such as
+    `[rail.train]`.
 
     Raises:
         DefinitionError: the argument is not a message.
@@ -209,13 +220,23 @@ def to_dict(message: Message) -> dict[str, Any]:
     descriptor: Any = message.DESCRIPTOR
     if descriptor.full_name == "google.protobuf.Struct":
         return _json_form(message, descriptor.name)
-    return {field.name: _field(message, field) for field in descriptor.fields}
+    fields = {field.name: _field(message, field) for field in descriptor.fields}
+    return fields | _extensions(message) if descriptor.extension_ranges else fields
+
+
+def _extensions(message: Message) -> dict[str, Any]:
+    return {
+        f"[{field.full_name}]": _values(field, value) for field, value in message.ListFields() if field.is_extension
+    }
 
 
 def _field(message: Message, field: Any) -> Any:
     if field.has_presence and not message.HasField(field.name):
         return None
-    value = getattr(message, field.name)
+    return _values(field, getattr(message, field.name))
+
+
+def _values(field: Any, value: Any) -> Any:
     if entry := map_fields(field):
         return {key: _value(entry[1], value[key]) for key in sorted(value)}
     return [_value(field, item) for item in value] if is_repeated(field) else _value(field, value)

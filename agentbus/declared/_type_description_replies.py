@@ -6,6 +6,7 @@ types at run time.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable
 from typing import Any
 
@@ -14,6 +15,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import Message
 
 from ..wire.v1.types_pb2 import DescribedAgent, DescribeTypes, TypeDescriptions
+from ._descriptor_compatibility import extensions_of
 
 __all__ = ["DESCRIBE", "DescribeTypes", "DescribedAgent", "TypeDescriptions", "described", "files_of"]
 
@@ -39,10 +41,19 @@ def described(names: Iterable[str], own: Iterable[type[Message]]) -> TypeDescrip
 
 
 def files_of(descriptors: Iterable[Any]) -> list[FileDescriptorProto]:
-    """Return the files that define the given types, each after the files that it imports."""
+    """Return the files that define the given types and their extensions, each after the files that it imports."""
     files: dict[str, FileDescriptorProto] = {}
-    for descriptor in descriptors:
-        _add_file(files, descriptor.file)
+    seen: set[str] = set()
+    waiting = deque(descriptors)
+    while waiting:
+        descriptor = waiting.popleft()
+        if descriptor.full_name in seen:
+            continue
+        seen.add(descriptor.full_name)
+        extensions = extensions_of(descriptor).values()
+        for each in (descriptor, *extensions):
+            _add_file(files, each.file)
+        waiting.extend(field.message_type for field in (*descriptor.fields, *extensions) if field.message_type)
     return list(files.values())
 
 

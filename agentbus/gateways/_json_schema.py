@@ -12,6 +12,7 @@ from typing import Any
 from google.protobuf.descriptor import FieldDescriptor as Field
 
 from ..conversations.sessions._image_attachments import MEDIA_TYPES
+from ..declared._descriptor_compatibility import fields_by_json_name
 
 Schema = dict[str, Any]
 
@@ -75,10 +76,10 @@ class SchemaSet:
 
     def _object(self, descriptor: Any) -> Schema:
         properties: Schema = {}
-        for field in descriptor.fields:
-            properties[field.json_name] = _or_null(self._field(field)) if self._request else self._field(field)
-            if self._aliases:
-                properties.setdefault(field.name, properties[field.json_name])
+        for key, field in fields_by_json_name(descriptor).items():
+            properties[key] = _or_null(self._field(field)) if self._request else self._field(field)
+            if self._aliases and not field.is_extension:
+                properties.setdefault(field.name, properties[key])
         schema: Schema = {"type": "object", "title": descriptor.name, "properties": properties}
         exclusive = {
             field.json_name: {"properties": {other.json_name: {"type": "null"} for other in others}}

@@ -18,7 +18,7 @@ from google.protobuf import descriptor_pool, json_format
 from google.protobuf.descriptor import Descriptor, EnumDescriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-from ...declared._descriptor_compatibility import TIMESTAMP, is_repeated, map_fields
+from ...declared._descriptor_compatibility import TIMESTAMP, fields_by_json_name, is_repeated, map_fields
 from ...declared._scalar_conversion import rfc3339
 from ...errors import SchemaMismatch
 
@@ -62,8 +62,8 @@ def with_strict_times(kind: Descriptor, value: Any, path: str = "") -> Any:
     if _has_own_json(kind) or not isinstance(value, dict):
         return value
     copy = dict(cast("dict[str, Any]", value))
-    for field in kind.fields:
-        for name in {field.name, field.json_name}:
+    for key, field in fields_by_json_name(kind).items():
+        for name in {key} if field.is_extension else {key, field.name}:
             if name in copy:
                 copy[name] = _field_with_strict_times(field, copy[name], f"{path}.{field.name}")
     return copy
@@ -108,7 +108,7 @@ def _has_own_json(kind: Descriptor) -> bool:
 
 
 def _check_fields(kind: Descriptor, value: Mapping[str, Any]) -> None:
-    by_json_name: dict[str, FieldDescriptor] = {field.json_name: field for field in kind.fields}
+    by_json_name: dict[str, FieldDescriptor] = fields_by_json_name(kind)
     unknown: list[str] = []
     missing = {field.number: field for field in kind.fields}
     for name, item in value.items():
