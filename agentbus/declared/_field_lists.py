@@ -12,7 +12,7 @@ from google.protobuf.descriptor_pb2 import FieldDescriptorProto
 from ..wire.v1.entities_pb2 import EntityField, EventFields
 from ._descriptor_compatibility import is_repeated, map_fields
 
-__all__ = ["MAX_FIELDS", "REPEATED", "EventFields", "field_type", "fields_of"]
+__all__ = ["MAX_FIELDS", "REPEATED", "EntityField", "EventFields", "field_type", "fields_of"]
 
 MAX_FIELDS = 2000
 """Only this many fields are recorded, beginning with the least nested ones."""

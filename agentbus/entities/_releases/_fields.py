@@ -1,7 +1,7 @@
 """Compares the fields that stored states may contain with the state's class. Does no I/O.
 
 A key that is never used keeps its bytes, so the record accumulates the fields of all releases of one `state_version`.
-Fields are matched by their numbers, as protobuf does. The names of message types therefore do not matter.
+`declared._comparison` has the rules for a single field.
 """
 
 from __future__ import annotations
@@ -14,23 +14,22 @@ from google.protobuf.descriptor_pb2 import FileDescriptorSet
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError
 
-from ...declared._field_lists import MAX_FIELDS, REPEATED, field_type, fields_of
+from ...declared._comparison import (
+    CHECKED,
+    CONVERTED,
+    Difference,
+    container_of,
+    difference,
+    is_missing,
+    is_readable,
+    replacement,
+)
+from ...declared._field_lists import MAX_FIELDS, fields_of
 from ...declared._message_base_class import declared
 from ...storage._declarations import Refusal
 from .._codec import EntityField
 
-_WIDER = {
-    "bool": ("int32", "uint32", "int64", "uint64", "enum"),
-    "enum": ("int32", "int64"),
-    "int32": ("int64", "enum"),
-    "int64": ("enum",),
-    "uint32": ("int64", "uint64"),
-    "sint32": ("sint64",),
-    "string": ("bytes",),
-}
-"""The other types as which protobuf reads the values of a type."""
-_CHECKED = (("double", "int64"), ("bytes", "string"), ("repeated bytes", "repeated string"))
-"""The narrowings in which a value is either read exactly or fails to parse, which leaves its key unchanged."""
+__all__ = ["container_of", "described_fields", "differences", "digest_of", "merged", "message_changes", "narrowed"]
 
 
 def described_fields(files: bytes, state: str) -> list[EntityField]:
@@ -50,32 +49,16 @@ def digest_of(fields: Sequence[EntityField]) -> bytes:
     return blake2b(repr(facts).encode(), digest_size=16).digest()
 
 
-def container_of(root: Any, stored: EntityField) -> Any:
-    """Return the descriptor of the message that would contain a stored field, or None if that message is gone."""
-    for number in stored.numbers[:-1]:
-        root = getattr(root.fields_by_number.get(number), "message_type", None)
-        if root is None:
-            break
-    return root
-
-
 def differences(
     stored: Sequence[EntityField], root: Any, retired: Collection[str]
 ) -> Iterator[tuple[EntityField, Refusal]]:
     """Yield each stored field whose values the message `root` would lose or misread."""
-    missing = sorted({*retired, *(each.path for each in stored if _is_missing(each, root))})
+    missing = sorted({*retired, *(each.path for each in stored if is_missing(each, root))})
+    accepted = CONVERTED if root.full_name in declared() else ()
     for old in stored:
-        if (message := container_of(root, old)) is None:  # The enclosing field accounts for this one.
-            continue
-        new = message.fields_by_number.get(old.numbers[-1])
-        namesake = message.fields_by_name.get(old.path.rpartition(".")[2])
-        if namesake is not None and namesake is not new and not message.GetOptions().map_entry:
-            cause = f"the field {old.path!r} has the number {namesake.number} instead of {old.numbers[-1]}"
-            yield old, Refusal(cause, "Restore its number.")
-        elif new is not None:
-            if refusal := _misread(old, new, root) or _shared_oneof(old, new, stored):
-                yield old, refusal
-        elif old.path not in retired:
+        if (found := difference(old, stored, root, accepted)) is not None:
+            yield old, _refusal(found)
+        elif is_missing(old, root) and old.path not in retired:
             yield old, _removed(old, missing)
 
 
@@ -83,28 +66,18 @@ def message_changes(stored: Sequence[EntityField], root: Any) -> Iterator[tuple[
     """Like `differences`, for a reminder or an event.
 
     Such a message is short-lived, so removing a field is harmless. A field that disappears while another one
-    appears counts as renamed, and so does a field whose name appears in another nested message.
+    appears anywhere in the message counts as renamed.
     """
     old = {tuple(each.numbers): each for each in stored}
-    new = {tuple(each.numbers): each for each in fields_of(root)}
-    added = new.keys() - old.keys()
-    added_names = {new[each].path.rpartition(".")[2] for each in added}
+    new = {tuple(each.numbers) for each in fields_of(root)}
     yield from differences(stored, root, retired=[each.path for each in stored])
-    for removed in sorted(old.keys() - new.keys()):
-        has_moved = old[removed].path.rpartition(".")[2] in added_names
-        if has_moved or any(each[:-1] == removed[:-1] for each in added):
-            remedy = (
-                f"If you have renamed it, keep its number with `field(number={removed[-1]})` or in the .proto file. "
-                "Otherwise, keep the old field until the next release."
-            )
-            yield old[removed], Refusal(f"another field has replaced their field {old[removed].path!r}", remedy)
+    if new - old.keys():
+        for removed in sorted(old.keys() - new):
+            yield old[removed], _refusal(replacement(old[removed]))
 
 
-def _is_missing(old: EntityField, root: Any) -> bool:
-    message = container_of(root, old)
-    if message is None:
-        return False
-    return old.numbers[-1] not in message.fields_by_number and old.path.rpartition(".")[2] not in message.fields_by_name
+def _refusal(found: Difference) -> Refusal:
+    return Refusal(found.cause, found.remedy)
 
 
 def narrowed(written: Sequence[EntityField], reading: Sequence[EntityField]) -> Iterator[tuple[EntityField, Refusal]]:
@@ -112,7 +85,7 @@ def narrowed(written: Sequence[EntityField], reading: Sequence[EntityField]) -> 
     types = {tuple(each.numbers): each.type for each in reading}
     for field in written:
         other = types.get(tuple(field.numbers), field.type)
-        if not _is_readable(field.type, other, converts=True) and (field.type, other) not in _CHECKED:
+        if not is_readable(field.type, other, (*CONVERTED, *CHECKED)):
             cause = f"a later release has changed the field {field.path!r} from {other} to {field.type}"
             yield field, Refusal(cause, "Give the field that type in this release too.")
 
@@ -124,40 +97,6 @@ def _removed(old: EntityField, missing: Sequence[str]) -> Refusal:
         f"`field(number={old.numbers[-1]})` or in the .proto file. To delete the values of all missing fields, write "
         f"`retired_fields = {tuple(missing)!r}` in the class.",
     )
-
-
-def _misread(old: EntityField, new: Any, root: Any) -> Refusal | None:
-    if old.retired:
-        cause = f"the field {new.name!r} would receive the remaining values of the retired field {old.path!r}"
-        return Refusal(cause, "Give the new field another name and number.")
-    if not _is_readable(old.type, field_type(new), converts=root.full_name in declared()):
-        part = f"the {new.name} type of the map" if new.containing_type.GetOptions().map_entry else "the field"
-        return Refusal(f"{part} {old.path!r} has changed from {old.type} to {field_type(new)}", "Restore its type.")
-    for member in new.enum_type.values if new.enum_type else ():
-        if (before := old.members.get(member.name, member.number)) != member.number:
-            cause = f"{member.name} in the field {old.path!r} has the value {member.number} instead of {before}"
-            return Refusal(cause, "Restore the values of the enum, and give new members unused values.")
-    return None
-
-
-def _is_readable(old: str, new: str, *, converts: bool) -> bool:
-    if converts and (old, new) == ("int64", "double"):  # A declared class converts single numbers while it parses.
-        return True
-    if old.startswith(REPEATED) and not new.startswith(REPEATED):
-        return False
-    element = old.removeprefix(REPEATED)
-    return new.removeprefix(REPEATED) in (element, *_WIDER.get(element, ()))
-
-
-def _shared_oneof(old: EntityField, new: Any, stored: Sequence[EntityField]) -> Refusal | None:
-    if new.containing_oneof is None:
-        return None
-    rivals = [[*old.numbers[:-1], each.number] for each in new.containing_oneof.fields if each is not new]
-    for other in stored if rivals else ():
-        if list(other.numbers) in rivals and not (old.oneof and old.oneof == other.oneof):
-            cause = f"a oneof would keep only one of the stored fields {old.path!r} and {other.path!r}"
-            return Refusal(cause, "Move them out of the oneof.")
-    return None
 
 
 def merged(
