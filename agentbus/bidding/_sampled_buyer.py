@@ -83,7 +83,7 @@ class SampledDelegation[R: Message](Delegation[R]):
         message.MergeFrom(self._call)
         message.agent = name_of(bidder)
         message.type = self._name
-        route = port.route(inbox, message, Award, hops, alone=False, asking=None)
+        route = port.route(inbox, message, Award, hops, alone=False, asking=None, job=self._job)
         port.ask(route, message, request, max(0.001, self._machine.ends_s - self._time()), cause)
 
     def _call_another(self, bidder: str, message: CallForProposals) -> None:

@@ -23,10 +23,10 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from ..errors import SchemaMismatch
 from ._descriptor_compatibility import TIMESTAMP, is_repeated
 
-_VARINT, _FIXED64, _LENGTH, _GROUP, _FIXED32 = 0, 1, 2, 3, 5
+_VARINT, _FIXED64, LENGTH, _GROUP, _FIXED32 = 0, 1, 2, 3, 5
 _WIRE_TYPES: dict[int, int] = {
     **dict.fromkeys((Field.TYPE_DOUBLE, Field.TYPE_FIXED64, Field.TYPE_SFIXED64), _FIXED64),
-    **dict.fromkeys((Field.TYPE_STRING, Field.TYPE_BYTES, Field.TYPE_MESSAGE), _LENGTH),
+    **dict.fromkeys((Field.TYPE_STRING, Field.TYPE_BYTES, Field.TYPE_MESSAGE), LENGTH),
     **dict.fromkeys((Field.TYPE_FLOAT, Field.TYPE_FIXED32, Field.TYPE_SFIXED32), _FIXED32),
     Field.TYPE_GROUP: _GROUP,
 }
@@ -34,7 +34,7 @@ _WIRE_TYPES: dict[int, int] = {
 _STORED_AS = {
     _VARINT: "an integer, a bool or an enum",
     _FIXED64: "a float",
-    _LENGTH: "a string, bytes, a list or a message",
+    LENGTH: "a string, bytes, a list or a message",
     _FIXED32: "a 32-bit number",
 }
 _KEEPS_UNKNOWN_FIELDS = api_implementation.Type() != "python"
@@ -91,7 +91,7 @@ def _converted(descriptor: Any, data: bytes, path: str) -> bytes:
     """Return the bytes of a message with every value in the wire type of its field. Raises `ChangedType`."""
     pieces: list[bytes] = []
     recognized = False
-    for number, wire_type, value, whole in _wire_fields(data):
+    for number, wire_type, value, whole in wire_fields(data):
         field = descriptor.fields_by_number.get(number)
         if field is None:
             if descriptor.full_name == TIMESTAMP or descriptor.GetOptions().map_entry:  # these never gain fields
@@ -108,11 +108,11 @@ def _converted(descriptor: Any, data: bytes, path: str) -> bytes:
 def _converted_field(field: Any, wire_type: int, value: bytes, path: str) -> bytes | None:
     """Return the field's new bytes with its tag, or None if the stored bytes are right."""
     expected = _WIRE_TYPES.get(field.type, _VARINT)
-    tag = _varint(field.number << 3 | expected)
-    if wire_type == _LENGTH and field.type == Field.TYPE_MESSAGE:
+    tag = varint(field.number << 3 | expected)
+    if wire_type == LENGTH and field.type == Field.TYPE_MESSAGE:
         inner = _converted(field.message_type, value, path)
-        return tag + _varint(len(inner)) + inner
-    if wire_type == expected or (wire_type == _LENGTH and is_repeated(field)):
+        return tag + varint(len(inner)) + inner
+    if wire_type == expected or (wire_type == LENGTH and is_repeated(field)):
         return None
     if wire_type == _VARINT and field.type == Field.TYPE_DOUBLE:
         number = read_varint(value, 0)[0]
@@ -123,7 +123,7 @@ def _converted_field(field: Any, wire_type: int, value: bytes, path: str) -> byt
     if wire_type == _FIXED64 and field.type == Field.TYPE_INT64:
         real: float = struct.unpack("<d", value)[0]
         if real.is_integer() and -(2**63) <= real < 2**63:
-            return tag + _varint(int(real) % 2**64)
+            return tag + varint(int(real) % 2**64)
     raise _conflict(path, _STORED_AS.get(wire_type, "a group"))
 
 
@@ -149,17 +149,17 @@ def _warn_of_empty_message(type_name: str, path: str) -> None:
 def without_fields(descriptor: Any, data: bytes, removed: Container[tuple[str, int]]) -> bytes:
     """Delete unknown fields at any depth of a valid message. `removed` has the messages' full names and the numbers."""
     pieces: list[bytes] = []
-    for number, wire_type, value, whole in _wire_fields(data):
+    for number, wire_type, value, whole in wire_fields(data):
         field = descriptor.fields_by_number.get(number)
-        if field is not None and wire_type == _LENGTH and field.type == Field.TYPE_MESSAGE:
+        if field is not None and wire_type == LENGTH and field.type == Field.TYPE_MESSAGE:
             inner = without_fields(field.message_type, value, removed)
-            pieces.append(_varint(number << 3 | _LENGTH) + _varint(len(inner)) + inner)
+            pieces.append(varint(number << 3 | LENGTH) + varint(len(inner)) + inner)
         elif field is not None or wire_type == _GROUP or (descriptor.full_name, number) not in removed:
             pieces.append(whole)
     return b"".join(pieces)
 
 
-def _wire_fields(data: bytes) -> Iterator[tuple[int, int, bytes, bytes]]:
+def wire_fields(data: bytes) -> Iterator[tuple[int, int, bytes, bytes]]:
     """Yield the number, the wire type, the value and the whole bytes of each field in data that protobuf has parsed."""
     end = 0
     while end < len(data):
@@ -168,7 +168,7 @@ def _wire_fields(data: bytes) -> Iterator[tuple[int, int, bytes, bytes]]:
         wire_type = tag & 7
         if wire_type == _VARINT:
             end = read_varint(data, value_start)[1]
-        elif wire_type == _LENGTH:
+        elif wire_type == LENGTH:
             length, value_start = read_varint(data, value_start)
             end = value_start + length
         elif wire_type in (_FIXED64, _FIXED32):
@@ -188,7 +188,7 @@ def read_varint(data: bytes, start: int) -> tuple[int, int]:
     raise DecodeError("The message ends inside a number.")
 
 
-def _varint(value: int) -> bytes:
+def varint(value: int) -> bytes:
     written = bytearray()
     while value > 0x7F:
         written.append(value & 0x7F | 0x80)

@@ -82,9 +82,10 @@ else:
         An optional field that is not set reads as None. An enum field reads as the enum's member, or as a plain `int`
         if the received number matches no member. The elements of a list of enums are always plain `int` values.
 
-        If a field keeps its name but changes its type, messages that were stored with the old type are read as follows.
-        Parsing fails with a `SchemaMismatch` that names the field. Classes that are generated from `.proto` files have
-        no such checks.
+        A message from an agentbus sender is refused if the sender's declaration conflicts with this one. Other bytes,
+        such as those of a plain client or of your own database, have no declaration. If they were written when a field
+        had another type, they are read as follows. Parsing fails with a `SchemaMismatch` that names the field. Classes
+        that are generated from `.proto` files have no such checks.
 
         * Between `int` and `float`, the value is converted if the conversion is exact. Otherwise parsing fails.
         * Between a number and a string, a message or a time, parsing fails. It also fails from a list of numbers to one

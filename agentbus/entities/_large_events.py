@@ -30,6 +30,8 @@ async def store_payload(port: Port, event: OutgoingEvent) -> tuple[OutgoingEvent
     assert departures is not None
     frame = decode_frame(event.frame)
     reference = await departures.keep(frame.type, frame.payloads[0], STORAGE_S, hops=frame.hops)
+    reference.declaration = frame.declaration
     frame.type = LARGE_TYPE
+    frame.declaration = b""
     frame.payloads = [serialize(reference)]
     return OutgoingEvent(event.subject, encode_frame(frame)), reference

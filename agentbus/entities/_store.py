@@ -318,7 +318,7 @@ def seal_events(port: Port, events: Iterable[tuple[str, bytes]]) -> list[bytes]:
     for subject, serialized in events:
         frame = decode_frame(serialized)
         cause = frame.cause(0)._replace(trace=frame.traces[0]) if frame.traces else frame.cause(0)
-        lane = port.lane(subject, frame.type, frame.hops)
+        lane = port.lane(subject, frame.type, frame.hops, declaration=frame.declaration)
         body = bus.encode_event(lane, frame.payloads[0], cause, bus.take_numbers(1), frame.stable_id)
         frames.append((body, subject, port.source))
     if guard is None or not frames:

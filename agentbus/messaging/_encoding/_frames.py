@@ -106,6 +106,7 @@ class Frame:
         node: For streaming replies, the node that sends them.
         causes: The causes of the messages, run-length encoded as pairs of a cause and a count.
         stable_id: For a durable event, the digest from `_idempotency` that identifies it, or empty.
+        declaration: How the sender declares the payloads' type, or empty; see `declared._sender_conflicts`.
     """
 
     __slots__ = (
@@ -114,6 +115,7 @@ class Frame:
         "asking",
         "causes",
         "deadlines_ms",
+        "declaration",
         "epoch",
         "hops",
         "node",
@@ -145,6 +147,7 @@ class Frame:
         parts: Sequence[int] = (),
         node: str = "",
         causes: Sequence[tuple[Cause, int]] = (),
+        declaration: bytes = b"",
     ) -> None:
         self.type = type
         self.source = source
@@ -161,6 +164,7 @@ class Frame:
         self.parts: Sequence[int] = parts or ()
         self.node = node if parts else ""
         self.causes: Sequence[tuple[Cause, int]] = causes or ()
+        self.declaration = declaration
         self.stable_id = b""
         self._run_ends: list[int] | None = None
 
@@ -212,7 +216,7 @@ def encode_frame(frame: Frame) -> bytes:
         answer = frame.answers[0] if frame.answers else None
         if (deadline_ms != 0 or frame.asking is not None) and answer != 0:
             head = (frame.type, frame.source, frame.epoch, frame.hops, frame.sequence, frame.time_us)
-            return encode_one(head, frame.payloads[0], deadline_ms or 0, answer or 0, frame.asking)
+            return encode_one(head, frame.payloads[0], deadline_ms or 0, answer or 0, frame.asking, frame.declaration)
     wire = WireFrame()  # setting fields one by one takes two thirds of the constructor's time
     wire.type = frame.type
     wire.source = frame.source
@@ -222,6 +226,8 @@ def encode_frame(frame: Frame) -> bytes:
     wire.payloads.extend(frame.payloads)
     if frame.hops:
         wire.hops = frame.hops
+    if frame.declaration:
+        wire.declaration = frame.declaration
     if frame.stable_id:
         wire.stable_id = frame.stable_id
     if frame.deadlines_ms:
@@ -256,13 +262,15 @@ def encode_frame(frame: Frame) -> bytes:
     return wire.SerializeToString()
 
 
-def encode_one(head: Head, payload: bytes, deadline_ms: int, answer: int, asking: RequestOptions | None) -> bytes:
+def encode_one(
+    head: Head, payload: bytes, deadline_ms: int, answer: int, asking: RequestOptions | None, declaration: bytes = b""
+) -> bytes:
     """Serialize a frame that holds one message without a cause.
 
     An `answer` of 0 is omitted. A deadline of 0 is omitted too, unless there is `asking`.
     """
     type_name, source, epoch, hops, sequence, time_us = head
-    before, after = _constant_fields(type_name, source, epoch, hops, asking)
+    before, after = _constant_fields(type_name, source, epoch, hops, asking, declaration)
     wire = OneMessage()
     wire.sequence, wire.time_us, wire.payload = sequence, time_us, payload
     if deadline_ms:
@@ -274,18 +282,19 @@ def encode_one(head: Head, payload: bytes, deadline_ms: int, answer: int, asking
 
 @lru_cache(maxsize=1024)
 def _constant_fields(
-    type_name: str, source: str, epoch: int, hops: int, asking: RequestOptions | None
+    type_name: str, source: str, epoch: int, hops: int, asking: RequestOptions | None, declaration: bytes
 ) -> tuple[bytes, bytes]:
     """Serialize the fields that a sender repeats in every frame, which are numbered below and above all other fields.
 
     A serialized protobuf message is the concatenation of its fields.
     """
     before = ONE + OneMessage(type=type_name, source=source, epoch=epoch, hops=hops).SerializeToString()
+    last = OneMessage(declaration=declaration).SerializeToString()
     if asking is None:
-        return before, b""
+        return before, last
     options = OneMessage(signs=True, queue_ms=asking.queue_ms, window=asking.window, reply_type=asking.reply_type)
     options.first_sequence = asking.first_sequence
-    return before, options.SerializeToString()
+    return before, options.SerializeToString() + last
 
 
 class SingleFrames:
@@ -293,8 +302,9 @@ class SingleFrames:
 
     __slots__ = ("_begin",)
 
-    def __init__(self, type_name: str, source: str, epoch: int) -> None:
-        self._begin = PLAIN + ONE + OneMessage(type=type_name, source=source, epoch=epoch).SerializeToString()
+    def __init__(self, type_name: str, source: str, epoch: int, declaration: bytes = b"") -> None:
+        constant = OneMessage(type=type_name, source=source, epoch=epoch, declaration=declaration)
+        self._begin = PLAIN + ONE + constant.SerializeToString()
 
     def encode(self, payload: bytes, sequence: int, time_us: int) -> bytes:
         """Return the event's frame, including the prefix."""
@@ -309,6 +319,7 @@ def _decode_one(body: bytes) -> Frame:
     if hops > MAX_FRAME_HOPS or sequence > MAX_NUMBER:
         raise _out_of_range(hops, sequence)
     frame = Frame(wire.type, wire.source, wire.epoch, hops, sequence, wire.time_us, [wire.payload])
+    frame.declaration = wire.declaration
     if answer:
         frame.answers = [answer]
     if wire.signs:
@@ -358,6 +369,7 @@ def decode_frame(body: bytes) -> Frame:
         )
     head = (wire.type, wire.source, wire.epoch, hops, sequence, wire.time_us)
     frame = Frame(*head, payloads, deadlines, traces, answers, sources)
+    frame.declaration = wire.declaration
     if parts:
         frame.parts, frame.node = parts, node
     if size == 1 and not (deadlines or answers) and len(stable_id := wire.stable_id) == STABLE_ID.size:

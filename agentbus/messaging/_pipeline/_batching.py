@@ -39,6 +39,8 @@ ENTRY_BYTES = MESSAGE_BYTES + DEADLINE_BYTES + ANSWER_BYTES + TRACE_BYTES + PART
 """The maximum bytes that a message adds besides its payload and the strings of its cause."""
 PART_ENTRY_BYTES = MESSAGE_BYTES + ANSWER_BYTES + PART_BYTES
 """The maximum bytes that a chunk adds besides its payload."""
+DECLARATION_BYTES = 5
+"""The maximum bytes of the tag and the length of a declaration."""
 HEAD_BYTES = 160
 """The maximum bytes of a frame's numbers and one entry of each column, without its types, source and messages."""
 
@@ -55,6 +57,7 @@ class MessageBatch:
         sealing: The maximum bytes that a signature adds.
         asking: For requests, what the caller accepts besides one whole reply.
         node: For streaming replies, the node that sends them.
+        declaration: How this process declares the messages' type.
 
     Attributes:
         size: The bytes collected so far; 0 if the batch is empty.
@@ -78,6 +81,7 @@ class MessageBatch:
         "calls",
         "causes",
         "deadlines",
+        "declaration",
         "encode",
         "events",
         "has_one_host",
@@ -110,15 +114,19 @@ class MessageBatch:
         *,
         asking: RequestOptions | None = None,
         node: str = "",
+        declaration: bytes = b"",
     ) -> None:
         self.subject = subject
         self.asking = asking
         self.node = node
         self.type_name = type_name
+        self.declaration = declaration
         self.source = source
         self.hops = hops
         reply_type = "" if asking is None else asking.reply_type
         self.overhead = len(type_name) + len(reply_type) + len(source) + len(node) + HEAD_BYTES + sealing
+        if declaration:
+            self.overhead += len(declaration) + DECLARATION_BYTES
         self.limit = max(1, min(FRAME_BYTES, max_payload - self.overhead))
         self.room = self.limit - (ENTRY_BYTES - MESSAGE_BYTES)
         self.thread = 0
@@ -287,7 +295,7 @@ class MessageBatch:
     def absorb(self, other: MessageBatch) -> bool:
         """Take over the replies of another agent of this node, and return whether they fit.
 
-        Both batches must have the same subject, type and hops.
+        Both batches must have the same subject, type, declaration and hops.
         """
         before, more = len(self.payloads), len(other.payloads)
         named = 0 if self.sources else before * (len(self.source) + SOURCE_BYTES)
@@ -355,6 +363,7 @@ class MessageBatch:
             self.parts,
             self.node,
             causes,
+            self.declaration,
         )
         self.clear()
         return frame, calls
@@ -363,10 +372,10 @@ class MessageBatch:
 def joined(lanes: Iterable[MessageBatch]) -> list[MessageBatch]:
     """Return the batches that have messages. Replies of several agents to one node are merged where they fit."""
     left: list[MessageBatch] = []
-    first: dict[tuple[str, str, int, str], MessageBatch] = {}
+    first: dict[tuple[str, str, bytes, int, str], MessageBatch] = {}
     for lane in lanes:
         if lane.answers:
-            chosen = first.setdefault((lane.subject, lane.type_name, lane.hops, lane.node), lane)
+            chosen = first.setdefault((lane.subject, lane.type_name, lane.declaration, lane.hops, lane.node), lane)
             if chosen is not lane and chosen.absorb(lane):
                 continue
         if lane.payloads:

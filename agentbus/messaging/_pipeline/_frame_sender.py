@@ -243,17 +243,19 @@ class FrameSender:
         calls = () if call is None else (call,)
         if self._sealed_takers or (calls and lane.asking is None):
             deadlines, answers = [deadline_ms] if calls else [], [answer] if answer else []
-            self._send(subject, Frame(*head, [payload], deadlines, [], answers, asking=lane.asking), calls)
+            frame = Frame(*head, [payload], deadlines, [], answers, asking=lane.asking, declaration=lane.declaration)
+            self._send(subject, frame, calls)
             return
         reply = ""
         if call is not None:
             self.calls.add(number, call)
             reply = f"{self.inbox}_{number}_1{self.reply_end}"
         try:
-            body = encode_one(head, payload, deadline_ms, answer, lane.asking)
+            body = encode_one(head, payload, deadline_ms, answer, lane.asking, lane.declaration)
             self.transport.send(subject, self._on_wire(body, subject, reply, lane.source), reply)
         except (AgentBusError, ValueError, TypeError) as error:
-            self._unsent(subject, error, calls, Frame(*head, [payload], answers=[answer] if answer else ()))
+            frame = Frame(*head, [payload], answers=[answer] if answer else (), declaration=lane.declaration)
+            self._unsent(subject, error, calls, frame)
             return
         self.counters.frames_sent += 1
         self.counters.messages_sent += 1
@@ -337,13 +339,14 @@ class FrameSender:
             if trace := cause if isinstance(cause, str) else cause.trace:
                 frame.traces = [trace]
             frame.stable_id = stable_id
+            frame.declaration = lane.declaration
             for take in self._sealed_takers:
                 take(lane.subject, frame)
             self.causes.sent(lane.subject, frame)
             return encode_frame(frame)
         head = (lane.type_name, lane.source, self.epoch, lane.hops, number, self.clock_us())
         self.causes.sent_event(lane.subject, head)
-        return encode_one(head, payload, 0, 0, None)
+        return encode_one(head, payload, 0, 0, None, lane.declaration)
 
     def _on_wire(self, body: bytes, subject: str, reply: str, source: str, *, durable: bool = False) -> bytes:
         if self.guard is None:

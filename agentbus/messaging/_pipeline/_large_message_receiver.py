@@ -23,6 +23,7 @@ from google.protobuf.message import DecodeError
 
 from ..._concurrency._tasks import OwnedTasks, cancel
 from ..._support._message_limits import MAX_MESSAGE_BYTES, MIN_BYTES_PER_S
+from ...declared._sender_conflicts import identified, is_unfamiliar
 from ...errors import AgentBusError, Busy, DeadlineExceeded, SchemaMismatch
 from ...transports._interface import Job, JobView
 from .._encoding._inbound_message import Inbound, Listener
@@ -257,7 +258,9 @@ class LargeMessageReceiver:
         """Return the payload of a reply. Raises `ContentFailed`, `DeadlineExceeded`, `NotConnected`."""
         whole = await self._fetched(reference, self._inbox, LONGEST_S)
         self._leave(len(whole))
-        return whole
+        return (
+            identified(whole, reference.declaration) if is_unfamiliar(reference.type, reference.declaration) else whole
+        )
 
     # -- memory limit ----------------------------------------------------------------------------------------------
 
@@ -313,7 +316,9 @@ def _completed(inbound: Inbound, reference: LargeMessage, payload: bytes, job: J
     frame = inbound.frame
     head = (reference.type, frame.source, frame.epoch, frame.hops, frame.sequence, frame.time_us)
     columns = (frame.deadlines_ms, frame.traces)
-    whole = Frame(*head, [payload], *columns, asking=frame.asking, causes=frame.causes)
+    whole = Frame(
+        *head, [payload], *columns, asking=frame.asking, causes=frame.causes, declaration=reference.declaration
+    )
     whole.stable_id = frame.stable_id
     completed = Inbound(whole, inbound.subject, inbound.reply, inbound.received_s, job=job)
     completed.opened = inbound.opened

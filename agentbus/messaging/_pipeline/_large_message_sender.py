@@ -59,13 +59,15 @@ class LargeMessageSender:
         self._loop = loop
         self._tasks = OwnedTasks()
 
-    async def pack(self, kind: str, payload: bytes, subject: str) -> LargeMessage:
+    async def pack(self, kind: str, payload: bytes, subject: str, declaration: bytes = b"") -> LargeMessage:
         """Store a payload, and return the reference to send to `subject`. Raises `PayloadTooLarge`, `ContentFailed`."""
         check_size(kind, len(payload))
         try:
-            return await self._carrier.add(kind, payload, subject)
+            reference = await self._carrier.add(kind, payload, subject)
         except OSError as error:
             raise unkept(error) from error
+        reference.declaration = declaration
+        return reference
 
     async def keep(self, kind: str, payload: bytes, timeout_s: float, where: str = "", hops: int = 0) -> LargeMessage:
         """Store a durable event's payload, and return the reference to publish; see `PayloadStore.keep`."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping
 
+from ...declared._sender_conflicts import identified, is_unfamiliar
 from ...errors import AgentBusError, SchemaMismatch, Unauthorized
 from ...transports._interface import Denial, Headers
 from .._encoding._inbound_message import ERROR_KIND, PART, Inbound, Listener, foreign_error, header
@@ -141,6 +142,8 @@ class ReplyInbox:
         if self.on_answer is not None:
             for source in set(frame.sources) or (frame.source,):
                 self.on_answer(source, frame.epoch)
+        if is_unfamiliar(frame.type, frame.declaration):
+            frame.payloads = [identified(payload, frame.declaration) for payload in frame.payloads]
         if frame.parts:
             return self._monitor.parts(frame)
         if frame.type == LARGE_TYPE and self._decoder.large is not None:

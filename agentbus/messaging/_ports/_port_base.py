@@ -11,6 +11,7 @@ from typing import Any, Protocol, runtime_checkable
 
 from google.protobuf.message import Message
 
+from ...declared._codec import declaration_of
 from ...declared._message_base_class import unreported
 from ...errors import (
     AgentBusError,
@@ -68,7 +69,7 @@ class PortBase:
 
     bus: Bus
     source: str
-    _lanes: dict[tuple[str, str, int], MessageBatch]
+    _lanes: dict[tuple[str, str, bytes, int], MessageBatch]
 
     @property
     def deadlines(self) -> DeadlineQueue:
@@ -82,7 +83,7 @@ class PortBase:
 
     def put(self, subject: str, message: Message, hops: int, cause: Cause | str) -> bool:
         """Like `post`, for a one-way message to any subject of the realm."""
-        lane, payload = self.lane(subject, full_name(message), hops), serialize(message)
+        lane, payload = self.lane_for(subject, message, hops), serialize(message)
         return not lane.add(payload, cause) and self._begin(lane, payload, cause)
 
     def put_alone(
@@ -92,7 +93,7 @@ class PortBase:
 
         `nobody` is called if the broker reports no subscriber.
         """
-        lane = self._new_lane(subject, full_name(message), hops)
+        lane = self._new_lane(subject, full_name(message), hops, declaration=declaration_of(type(message)))
         payload = serialize(message)
         self._check(lane, payload, cause)
         lane.put(payload, cause)
@@ -121,6 +122,10 @@ class PortBase:
         bus.gathered(lane)
         return bus.transport.congested
 
+    def lane_for(self, subject: str, message: Message, hops: int) -> MessageBatch:
+        """Return the cached batch for the messages of this message's class."""
+        return self.lane(subject, full_name(message), hops, declaration=declaration_of(type(message)))
+
     def lane(
         self,
         key: str,
@@ -130,23 +135,40 @@ class PortBase:
         *,
         asking: RequestOptions | None = None,
         node: str = "",
+        declaration: bytes = b"",
     ) -> MessageBatch:
         """Return the cached batch for a subject. `key` keeps requests apart from other messages to that subject."""
-        lane = self._lanes.get((key, type_name, hops))
+        lane = self._lanes.get((key, type_name, declaration, hops))
         if lane is None:
-            lane = self._new_lane(subject or key, type_name, hops, asking, node)
+            lane = self._new_lane(subject or key, type_name, hops, asking, node, declaration)
             self._lanes = with_room(self._lanes)
-            self._lanes[key, type_name, hops] = lane
+            self._lanes[key, type_name, declaration, hops] = lane
         return lane
 
     def _new_lane(
-        self, subject: str, type_name: str, hops: int, asking: RequestOptions | None = None, node: str = ""
+        self,
+        subject: str,
+        type_name: str,
+        hops: int,
+        asking: RequestOptions | None = None,
+        node: str = "",
+        declaration: bytes = b"",
     ) -> MessageBatch:
         warn_of_default_package(self.bus.transport, type_name)
         guard = self.bus.guard
         sealing = guard.overhead if guard else 0
         max_payload = self.bus.transport.max_payload
-        return MessageBatch(subject, type_name, self.source, hops, max_payload, sealing, asking=asking, node=node)
+        return MessageBatch(
+            subject,
+            type_name,
+            self.source,
+            hops,
+            max_payload,
+            sealing,
+            asking=asking,
+            node=node,
+            declaration=declaration,
+        )
 
     def _check(self, lane: MessageBatch, payload: bytes, cause: AnyCause = "", *, live: bool = True) -> None:
         transport = self.bus.transport

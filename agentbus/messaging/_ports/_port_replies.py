@@ -16,7 +16,6 @@ from .._encoding._inbound_message import Inbound
 from .._encoding._serialization import (
     FAILURE_TYPE,
     Signs,
-    full_name,
     serialize,
     to_failure,
 )
@@ -45,7 +44,7 @@ class ReplyPort(PortBase):
             return
         if len(payload) + lane.overhead > self.bus.transport.max_payload:
             if self.bus.departures is not None:
-                sending = self._reply_large(self.bus.departures, inbox, sequence, lane.type_name, payload, hops)
+                sending = self._reply_large(self.bus.departures, lane, sequence, payload)
                 self.bus.departures.start(sending, f"{self.source}: answer with a {lane.type_name}")
                 return
             too_large = PayloadTooLarge(
@@ -58,12 +57,11 @@ class ReplyPort(PortBase):
         else:
             self._begin_answers(lane, payload, sequence)
 
-    async def _reply_large(
-        self, sender: LargeMessageSender, inbox: str, sequence: int, kind: str, payload: bytes, hops: int
-    ) -> None:
+    async def _reply_large(self, sender: LargeMessageSender, lane: MessageBatch, sequence: int, payload: bytes) -> None:
         """Store a large reply, and send a reference in its place."""
+        inbox, hops = lane.subject, lane.hops
         try:
-            large = await sender.pack(kind, payload, inbox)
+            large = await sender.pack(lane.type_name, payload, inbox, lane.declaration)
         except AgentBusError as error:
             self.reply_error(inbox, sequence, error, hops)
         else:
@@ -76,9 +74,9 @@ class ReplyPort(PortBase):
         lane.answer(payload, sequence)
         self.bus.gathered(lane)
 
-    def parts_lane(self, inbox: str, type_name: str, hops: int) -> MessageBatch:
+    def parts_lane(self, inbox: str, type_name: str, hops: int, declaration: bytes = b"") -> MessageBatch:
         """Return the batch for the chunks of streaming replies to one node."""
-        return self.lane(f"{inbox}#", type_name, hops, inbox, node=self.bus.node)
+        return self.lane(f"{inbox}#", type_name, hops, inbox, node=self.bus.node, declaration=declaration)
 
     def say(self, lane: MessageBatch, payload: bytes, sequence: int, number: int) -> None:
         """Send chunk `number` of the reply to request `sequence`. Number 0 ends the reply. Raises `PayloadTooLarge`."""
@@ -96,7 +94,7 @@ class ReplyPort(PortBase):
 
     def _answer_lane(self, inbox: str, message: Message, hops: int) -> MessageBatch:
         self._answers = with_room(self._answers)
-        lane = self._answers[inbox, message.__class__, hops] = self.lane(inbox, full_name(message), hops)
+        lane = self._answers[inbox, message.__class__, hops] = self.lane_for(inbox, message, hops)
         return lane
 
     def reply_error(self, inbox: str, sequence: int, error: BaseException, hops: int) -> None:

@@ -26,6 +26,7 @@ from ...agents._agent_and_node_views import AgentView
 from ...agents._behavior_specs import OnSpec, RpcSpec
 from ...agents._middleware import Handler
 from ...bidding._job_records import JobRecords
+from ...declared._sender_conflicts import parsers_of
 from ...errors import SchemaMismatch, Unauthorized
 from ...limits import FLOOD, Bucket, Buckets, Limits
 from ...messaging._encoding._inbound_message import Inbound
@@ -60,6 +61,7 @@ class BehaviorWorker(ABC):
     Attributes:
         tasks: the tasks, each with the request, the frame or the event that it handles.
         gate: while it is set, no handler starts.
+        parsers: the parser for each declaration that a sender has.
         reserved_for: while it is set, the messages for which it returns False are rejected.
         sampled: see `RunSource`.
         slots: the number of handlers that may run at once.
@@ -79,6 +81,7 @@ class BehaviorWorker(ABC):
         "handler",
         "host",
         "mailbox",
+        "parsers",
         "records",
         "reserved_for",
         "sampled",
@@ -104,6 +107,7 @@ class BehaviorWorker(ABC):
         rate = spec.rate or (limits.per_sender if limits is not None and spec.overflow != "block" else None)
         self._buckets = Buckets(rate, (limits or Limits()).senders) if rate is not None else None
         self.tasks: dict[asyncio.Task[None], HandlerTask | Inbound | Taken | None] = {}
+        self.parsers = parsers_of(spec.type)
         self.sampled = False
         self._history: RunHistory | None = None
         self.turns: KeyedQueue | None = None
@@ -364,7 +368,7 @@ class BehaviorWorker(ABC):
         try:
             if inbound.foreign == "json":
                 return parse_json(self.spec.type, payload)
-            return self.spec.type.FromString(payload)
+            return self.parsers[inbound.frame.declaration](payload)
         except (DecodeError, UnicodeDecodeError) as error:
             self.malformed()
             text = f"{len(payload)} bytes can't be parsed as {full_name(self.spec.type)}: {error}"

@@ -154,7 +154,7 @@ class EventWorker(BehaviorWorker):
         """
         host, counters, mailbox = self.host, self.counters, self.mailbox
         time = host.port.bus.loop.time
-        parse = self.spec.type.FromString if inbound.foreign != "json" else None
+        parse = self.parsers[inbound.frame.declaration] if inbound.foreign != "json" else None
         began = turn = time()
         look, index, missed, counts = first + LOOK, first - 1, 0, self.contexts.counts
         try:
@@ -162,8 +162,8 @@ class EventWorker(BehaviorWorker):
                 try:
                     message = parse(payload) if parse else self.parse(inbound, index)
                 except (DecodeError, UnicodeDecodeError, SchemaMismatch) as error:
-                    if not isinstance(error, SchemaMismatch):
-                        self.malformed()
+                    if parse:  # `self.parse` reports its own errors.
+                        self.malformed(str(error) if isinstance(error, SchemaMismatch) else "")
                     missed += 1
                     continue
                 try:

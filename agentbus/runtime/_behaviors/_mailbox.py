@@ -169,6 +169,7 @@ def part(inbound: Inbound, places: range) -> Inbound:
         frame.answers[cut],
         asking=frame.asking,
         causes=frame.causes if whole or not frame.causes else frame.causes_in(places.start, places.stop),
+        declaration=frame.declaration,
     )
     cut_off = Inbound(piece, inbound.subject, inbound.reply, inbound.received_s, inbound.foreign, inbound.job)
     cut_off.opened = inbound.opened

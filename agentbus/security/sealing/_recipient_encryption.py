@@ -18,6 +18,7 @@ from google.protobuf.message import DecodeError, Message
 from nacl.bindings import crypto_aead_xchacha20poly1305_ietf_decrypt, crypto_aead_xchacha20poly1305_ietf_encrypt
 from nacl.exceptions import CryptoError
 
+from ...declared._sender_conflicts import parse_with_declaration, with_declaration
 from ...errors import SchemaMismatch, Unauthorized
 from ...messaging._encoding._serialization import full_name
 from .._nkeys import KeyPair, public_nkey
@@ -73,7 +74,7 @@ def unseal[M: Message](
 def encrypted(message: Message, sealed: Sealed, context: str, key: bytes) -> bytes:
     """Encrypts the body of a `Sealed` whose other fields are set."""
     return crypto_aead_xchacha20poly1305_ietf_encrypt(
-        message.SerializeToString(), header(sealed, context), sealed.nonce, key
+        with_declaration(message), header(sealed, context), sealed.nonce, key
     )
 
 
@@ -88,7 +89,7 @@ def decrypted[M: Message](sealed: Sealed, kind: type[M], context: str, key: byte
             f"a sealed {sealed.type} can't be opened: it was altered, or has a different sender or context"
         ) from None
     try:
-        return kind.FromString(payload)
+        return parse_with_declaration(kind, payload)
     except DecodeError as error:
         raise SchemaMismatch(f"the content is not a {sealed.type}: {error}") from None
 

@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Frame(_message.Message):
-    __slots__ = ("type", "source", "epoch", "hops", "sequence", "time_us", "payloads", "deadlines_ms", "traces", "answers", "sources", "signs", "parts", "node", "causes", "queue_ms", "window", "one", "stable_id", "reply_type", "returnable", "first_sequence")
+    __slots__ = ("type", "source", "epoch", "hops", "sequence", "time_us", "payloads", "deadlines_ms", "traces", "answers", "sources", "signs", "parts", "node", "causes", "queue_ms", "window", "one", "stable_id", "reply_type", "returnable", "first_sequence", "declaration")
     TYPE_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -30,6 +30,7 @@ class Frame(_message.Message):
     REPLY_TYPE_FIELD_NUMBER: _ClassVar[int]
     RETURNABLE_FIELD_NUMBER: _ClassVar[int]
     FIRST_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    DECLARATION_FIELD_NUMBER: _ClassVar[int]
     type: str
     source: str
     epoch: int
@@ -52,10 +53,11 @@ class Frame(_message.Message):
     reply_type: str
     returnable: bool
     first_sequence: int
-    def __init__(self, type: _Optional[str] = ..., source: _Optional[str] = ..., epoch: _Optional[int] = ..., hops: _Optional[int] = ..., sequence: _Optional[int] = ..., time_us: _Optional[int] = ..., payloads: _Optional[_Iterable[bytes]] = ..., deadlines_ms: _Optional[_Iterable[int]] = ..., traces: _Optional[_Iterable[str]] = ..., answers: _Optional[_Iterable[int]] = ..., sources: _Optional[_Iterable[str]] = ..., signs: bool = ..., parts: _Optional[_Iterable[int]] = ..., node: _Optional[str] = ..., causes: _Optional[_Iterable[_Union[Cause, _Mapping]]] = ..., queue_ms: _Optional[int] = ..., window: _Optional[int] = ..., one: bool = ..., stable_id: _Optional[bytes] = ..., reply_type: _Optional[str] = ..., returnable: bool = ..., first_sequence: _Optional[int] = ...) -> None: ...
+    declaration: bytes
+    def __init__(self, type: _Optional[str] = ..., source: _Optional[str] = ..., epoch: _Optional[int] = ..., hops: _Optional[int] = ..., sequence: _Optional[int] = ..., time_us: _Optional[int] = ..., payloads: _Optional[_Iterable[bytes]] = ..., deadlines_ms: _Optional[_Iterable[int]] = ..., traces: _Optional[_Iterable[str]] = ..., answers: _Optional[_Iterable[int]] = ..., sources: _Optional[_Iterable[str]] = ..., signs: bool = ..., parts: _Optional[_Iterable[int]] = ..., node: _Optional[str] = ..., causes: _Optional[_Iterable[_Union[Cause, _Mapping]]] = ..., queue_ms: _Optional[int] = ..., window: _Optional[int] = ..., one: bool = ..., stable_id: _Optional[bytes] = ..., reply_type: _Optional[str] = ..., returnable: bool = ..., first_sequence: _Optional[int] = ..., declaration: _Optional[bytes] = ...) -> None: ...
 
 class OneMessage(_message.Message):
-    __slots__ = ("type", "source", "epoch", "hops", "sequence", "time_us", "payload", "deadline_ms", "answer", "signs", "queue_ms", "window", "reply_type", "first_sequence")
+    __slots__ = ("type", "source", "epoch", "hops", "sequence", "time_us", "payload", "deadline_ms", "answer", "signs", "queue_ms", "window", "reply_type", "first_sequence", "declaration")
     TYPE_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -70,6 +72,7 @@ class OneMessage(_message.Message):
     WINDOW_FIELD_NUMBER: _ClassVar[int]
     REPLY_TYPE_FIELD_NUMBER: _ClassVar[int]
     FIRST_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    DECLARATION_FIELD_NUMBER: _ClassVar[int]
     type: str
     source: str
     epoch: int
@@ -84,7 +87,8 @@ class OneMessage(_message.Message):
     window: int
     reply_type: str
     first_sequence: int
-    def __init__(self, type: _Optional[str] = ..., source: _Optional[str] = ..., epoch: _Optional[int] = ..., hops: _Optional[int] = ..., sequence: _Optional[int] = ..., time_us: _Optional[int] = ..., payload: _Optional[bytes] = ..., deadline_ms: _Optional[int] = ..., answer: _Optional[int] = ..., signs: bool = ..., queue_ms: _Optional[int] = ..., window: _Optional[int] = ..., reply_type: _Optional[str] = ..., first_sequence: _Optional[int] = ...) -> None: ...
+    declaration: bytes
+    def __init__(self, type: _Optional[str] = ..., source: _Optional[str] = ..., epoch: _Optional[int] = ..., hops: _Optional[int] = ..., sequence: _Optional[int] = ..., time_us: _Optional[int] = ..., payload: _Optional[bytes] = ..., deadline_ms: _Optional[int] = ..., answer: _Optional[int] = ..., signs: bool = ..., queue_ms: _Optional[int] = ..., window: _Optional[int] = ..., reply_type: _Optional[str] = ..., first_sequence: _Optional[int] = ..., declaration: _Optional[bytes] = ...) -> None: ...
 
 class Cause(_message.Message):
     __slots__ = ("message", "first", "budget", "count", "owner", "turn", "keeper", "since_s", "signature", "tab", "user", "scoped_ids", "request_id", "resends", "id_optional", "from_turn", "is_first", "shares_key", "is_old_work", "decision")

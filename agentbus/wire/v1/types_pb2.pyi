@@ -58,3 +58,38 @@ class DescribedAgent(_message.Message):
     version: str
     behaviors: _containers.RepeatedCompositeFieldContainer[DescribedAgent.Behavior]
     def __init__(self, doc: _Optional[str] = ..., version: _Optional[str] = ..., behaviors: _Optional[_Iterable[_Union[DescribedAgent.Behavior, _Mapping]]] = ...) -> None: ...
+
+class Declaration(_message.Message):
+    __slots__ = ("types",)
+    TYPES_FIELD_NUMBER: _ClassVar[int]
+    types: _containers.RepeatedCompositeFieldContainer[DeclaredType]
+    def __init__(self, types: _Optional[_Iterable[_Union[DeclaredType, _Mapping]]] = ...) -> None: ...
+
+class DeclaredType(_message.Message):
+    __slots__ = ("fields",)
+    FIELDS_FIELD_NUMBER: _ClassVar[int]
+    fields: _containers.RepeatedCompositeFieldContainer[DeclaredField]
+    def __init__(self, fields: _Optional[_Iterable[_Union[DeclaredField, _Mapping]]] = ...) -> None: ...
+
+class DeclaredField(_message.Message):
+    __slots__ = ("name", "number", "type", "message", "oneof", "members")
+    class MembersEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    TYPE_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    ONEOF_FIELD_NUMBER: _ClassVar[int]
+    MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    number: int
+    type: str
+    message: int
+    oneof: int
+    members: _containers.ScalarMap[str, int]
+    def __init__(self, name: _Optional[str] = ..., number: _Optional[int] = ..., type: _Optional[str] = ..., message: _Optional[int] = ..., oneof: _Optional[int] = ..., members: _Optional[_Mapping[str, int]] = ...) -> None: ...

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from nacl.bindings import crypto_scalarmult
 from nacl.signing import SigningKey
 
+from agentbus.declared._codec import declaration_of
 from agentbus.errors import SchemaMismatch, Unauthorized
 from agentbus.security import KeyPair
 from agentbus.security.sealing import Sealed, seal, unseal
@@ -27,7 +28,7 @@ def test_one_reads_it_and_knows_who_it_is_from() -> None:
     assert unseal(travelled, Reading, BERT, sender=ANNA.key) == SECRET
     assert travelled.sender == ANNA.key
     assert sealed.body != seal(SECRET, to=BERT.key, sender=ANNA).body
-    assert sealed.ByteSize() - SECRET.ByteSize() < 170
+    assert sealed.ByteSize() - SECRET.ByteSize() - len(declaration_of(Reading)) < 170
 
 
 def test_nobody_else_reads_it() -> None:
