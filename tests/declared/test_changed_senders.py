@@ -316,6 +316,21 @@ def test_old_and_new_senders_never_share_a_frame(kind):
     assert work.read == {RENAMED.new: [current] * 80}
 
 
+def test_durable_events_that_share_a_signature_keep_their_declaration():
+    work = DurableEvent({"renamed": RENAMED})
+
+    async def scenario(sim: Simulation) -> None:
+        await sim.node("receiver", agents=work.agents())
+        node = await sim.node("sender")
+        for _ in range(2):
+            await asyncio.gather(*(work.send(node, RENAMED) for _ in range(10)))
+        await sim.sleep(10)
+        assert len(await node.dead_letters.ls()) == 20
+
+    Simulation(seed=1, signed=True).run(scenario)
+    assert work.read == {}
+
+
 def test_replies_of_old_and_new_agents_of_one_node_never_share_a_frame():
     current = RENAMED._replace(sent=RENAMED.new(id="k", body="x"))
 
