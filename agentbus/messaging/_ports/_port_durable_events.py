@@ -13,6 +13,7 @@ from google.protobuf.message import Message
 
 from ..._support._storage_defaults import is_default
 from ..._support._subjects import check_topic
+from ...declared._codec import declaration_of
 from ...errors import PayloadTooLarge, SchemaMismatch, StorageFailed, StorageFull, Unauthorized
 from ...transports._domains import uplink_hint
 from ...transports._interface import (
@@ -65,7 +66,7 @@ class DurableEventPort(PortBase):
             return self.durable_lane(message, check_topic(topic) or "", hops)
         if lane is None:
             name = full_name(message)
-            lane = self.lane(self.bus.subjects.durable(name, topic), name, hops)
+            lane = self.lane_for(self.bus.subjects.durable(name, topic), message, hops)
             self._durables = with_room(self._durables)
             self._durables[message.__class__, topic, hops] = lane
             self.bus.shared(DurabilityCheck).durable(name, topic)
@@ -82,7 +83,7 @@ class DurableEventPort(PortBase):
 
     async def store(self, subject: str, message: Message, hops: int, cause: Cause | str, timeout_s: float) -> Stored:
         """Publish a durable event to a subject; see `store_in`."""
-        return await self.store_in(self.lane(subject, full_name(message), hops), message, cause, timeout_s)
+        return await self.store_in(self.lane_for(subject, message, hops), message, cause, timeout_s)
 
     async def store_in(self, lane: MessageBatch, message: Message, cause: Cause | str, timeout_s: float) -> Stored:
         """Like `store_payload`, for a message."""
@@ -207,6 +208,7 @@ class DurableEventPort(PortBase):
         warn_of_default_package(self.bus.transport, full_name(message))
         payload = serialize(message, bool(stable_id))
         large = await self.bus.departures.keep(full_name(message), payload, timeout_s, hops=hops)
+        large.declaration = declaration_of(type(message))
         lane = self.lane(subject, LARGE_TYPE, hops)
         return await self.store_payload(lane, serialize(large), cause, timeout_s, stable_id, chosen)
 
@@ -333,7 +335,7 @@ class DurableEventWriter:
         self._signer = signer
         self.queue = sender.shared(PublishQueue)
         self._admits = sender.shared(RoomGate).admits
-        self._frames = SingleFrames(lane.type_name, lane.source, sender.epoch)
+        self._frames = SingleFrames(lane.type_name, lane.source, sender.epoch, lane.declaration)
         self._head = (lane.type_name, lane.source, sender.epoch, 0)
         self._identity = f"{lane.source}:{sender.epoch}:"
 

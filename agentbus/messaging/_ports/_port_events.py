@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from google.protobuf.message import EncodeError, Message
 
+from ...declared._codec import declaration_of
 from .._encoding._causes._model import AnyCause
 from .._encoding._serialization import (
     Cause,
@@ -51,7 +52,7 @@ class EventPort(PortBase):
     def _event_lane(self, key: LaneKey, message: Message, topic: str, hops: int) -> MessageBatch:
         name = full_name(message)
         serialize(message)  # raises if it is not a message
-        lane = self.lane(self.bus.subjects.event(name, topic), name, hops)
+        lane = self.lane_for(self.bus.subjects.event(name, topic), message, hops)
         lane.events = True
         lane.encode = type(message).SerializeToString
         self.events = with_room(self.events)
@@ -67,8 +68,8 @@ class EventPort(PortBase):
         """
         name, payload = full_name(message), serialize(message)
         if self.bus.departures is None:
-            self._check(self._new_lane(subject, name, hops), payload, cause)  # raises PayloadTooLarge
+            self._check(self.lane_for(subject, message, hops), payload, cause)  # raises PayloadTooLarge
             return self.put(subject, message, hops, cause)
-        large = await self.bus.departures.pack(name, payload, subject)
+        large = await self.bus.departures.pack(name, payload, subject, declaration_of(type(message)))
         self.put_alone(subject, large, hops, cause)
         return self.bus.transport.congested

@@ -88,7 +88,7 @@ class Port(EventPort, DurableEventPort, GatherPort, ReplyPort):
         `SendWindow.keep_pace`.
         """
         name = full_name(message)
-        lane, payload = self.lane(self.bus.subjects.agent(agent, name), name, hops), serialize(message)
+        lane, payload = self.lane_for(self.bus.subjects.agent(agent, name), message, hops), serialize(message)
         if lane.has_one_host is None:
             self._spread(lane, agent)
         congested = not lane.add(payload, cause) and self._begin(lane, payload, cause)

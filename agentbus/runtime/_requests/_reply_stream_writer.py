@@ -24,6 +24,7 @@ from ...agents._agent_and_node_views import AgentView
 from ...agents._behavior_specs import RpcSpec
 from ...agents._handler_context import Context
 from ...agents._middleware import BEGUN, Handler
+from ...declared._codec import declaration_of
 from ...errors import DeadlineExceeded, HandlerFailed, PayloadTooLarge, SchemaMismatch
 from ...messaging._encoding._inbound_message import Inbound
 from ...messaging._encoding._serialization import LastPart, full_name, serialize
@@ -150,7 +151,9 @@ class FramedStreamWriter(ReplyStreamWriter):
     def __init__(self, host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: HandlerTask) -> None:
         super().__init__(host, spec, inbound, index, handling)
         frame = inbound.frame
-        self._lane = host.port.parts_lane(inbound.inbox, full_name(spec.reply), frame.hops + 1)
+        self._lane = host.port.parts_lane(
+            inbound.inbox, full_name(spec.reply), frame.hops + 1, declaration_of(spec.reply)
+        )
         self._sequence = frame.sequence + index
         self._until = frame.asking.window if frame.asking is not None else 0
         self._used = 0
@@ -191,7 +194,9 @@ class FramedStreamWriter(ReplyStreamWriter):
         if port.bus.departures is None:
             raise PayloadTooLarge(f"part {number} of {len(payload)} bytes exceeds the broker's size limit")
         try:
-            large = await port.bus.departures.pack(self._lane.type_name, payload, self._lane.subject)
+            large = await port.bus.departures.pack(
+                self._lane.type_name, payload, self._lane.subject, self._lane.declaration
+            )
         except asyncio.CancelledError:
             # The generator may continue after a timeout of its own. Then the chunk must not be missing.
             if self.host.running and not self.handling.rang:
