@@ -161,7 +161,8 @@ class RpcSpec(Spec):
         parts: whether the reply is streamed.
         join: combines the chunks of a streaming reply into one message.
         key: returns the key of a request. Requests with the same key are handled one at a time.
-        key_scope: whether `key` applies within the node or across the realm. None if the program did not choose.
+        key_scope: whether `key` applies within the node or across all sites. None means the node's site, or the
+            realm if it has no sites.
         unread_s: seconds after which a streaming reply ends if its reader consumes nothing, or None for no limit.
         durable: whether it starts durable turns, whose readers may pause for any time.
         meter: charges for the requests, if the behavior has a price.

@@ -244,8 +244,8 @@ def rpc[Q: Message, R: Message, A, C: upward.Context](
 
     If a request waits in the mailbox for 5 s, the node logs a warning, at most once a minute for each behavior.
 
-    Each agent name and each behavior has its own keys. With `key_scope="realm"`, the node holds a lease for each key
-    that is in use:
+    Each agent name and each behavior has its own keys. Unless `key_scope` is ``"node"``, the node holds a lease for each
+    key that is in use:
 
     * The agent needs JetStream and write access to the bucket `checkpoints` in order to start.
     * Keys must be strings, bytes, numbers, UUIDs, dates, times, enums, None, or tuples of these.
@@ -274,12 +274,13 @@ def rpc[Q: Message, R: Message, A, C: upward.Context](
         when: a function that returns whether a request needs the approval. If it is missing or raises, the request
             does.
         key: the name of a field, or a function that returns a request's key. Requests with the same key are handled one
-            at a time in arrival order. In an `agentbus.entities.Entity`, the key selects the state.
+            at a time in the whole realm, and each node takes them in arrival order. In an `agentbus.entities.Entity`,
+            the key selects the state.
         join: a function that combines the chunks into one reply for callers that use `request`.
         durable: True makes each run of the method a durable turn (see docs/guides/turns.md). A function instead
             returns a request's turn id. Requests with the same id then share one turn, unless their users differ.
-        key_scope: whether `key` applies within each ``"node"`` or across the ``"realm"``. None means ``"node"``, with a
-            warning if a second node hosts the agent, unless both start at the same moment.
+        key_scope: ``"node"`` locks a key only within each node, which is faster and needs no storage. In a realm with
+            sites, the default lock covers one site, and ``"realm"`` covers all sites but needs the uplink.
         unread_s: a streaming reply ends with `DeadlineExceeded` if its caller reads no chunk for this long, as when a
             web framework abandons a generator. None disables the limit. The node logs a warning after 30 s. Neither
             applies to durable turns.

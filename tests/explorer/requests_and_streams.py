@@ -29,7 +29,7 @@ class RequestsAndStreams(Application):
         class Server(Hooked):
             singleton = app.sim.rng.random() < 0.3
 
-            @rpc(Ask, Lines, key="key", key_scope="realm")
+            @rpc(Ask, Lines, key="key")
             async def ask(self, request, ctx):
                 if request.key in app.locked:
                     app.expect(ONE_PER_KEY, PAUSED_LOCK_HOLDER.applies(app.sim.log.find("pause")), label(request))

@@ -48,6 +48,12 @@ class Seats(Agent):
         return note
 
 
+class Lockers(Agent):
+    @rpc(Note, Note, key="text")
+    async def open(self, note: Note, ctx: Context) -> Note:
+        return note
+
+
 class Sums(ShardWorker):
     def begin(self, shard):
         return [0]
@@ -121,6 +127,8 @@ async def test_an_offline_site_keeps_its_own_storage_and_errors_name_the_uplink(
         await network.linked("north", up=False)
 
         await till.request(Note(text="anna"), Note, to="desk")
+        await till.add(Lockers())
+        await till.request(Note(text="a1"), Note, to="lockers")
         await (await Bucket.open(till.transport, "till", realm="default", site=till.site)).put("cash", b"5")
         with pytest.raises(StorageFailed, match="'north' needs the uplink"):
             await seats.put("a1", b"Ada")
@@ -205,14 +213,15 @@ async def test_a_leaf_node_without_jetstream_blames_its_uplink(tmp_path):
 
 async def test_a_site_with_identities_has_large_events_turns_sessions_locks_and_returned_letters(tmp_path):
     heard, turns, broken = [], [], ["till"]
+    agents = [Reader(heard, broken), Writer(turns), Desk(), Seats(), Lockers()]
     async with (
         SiteNetwork(tmp_path, secure=True) as network,
-        network.node("north", "till", agents=[Reader(heard, broken), Writer(turns), Desk(), Seats()]) as till,
+        network.node("north", "till", agents=agents) as till,
         Node(network.url("north"), identity=network.identity("admin", role="operator")) as admin,
     ):
         async with till.stream(Writer.write, Note(text="turn"), to="writer") as reply:
             assert [note.text async for note in reply] == ["turn"]
-        for agent in ("desk", "seats"):
+        for agent in ("desk", "seats", "lockers"):
             await till.request(Note(text="anna"), Note, to=agent)
         await till.publish(Note(text="scan", data=bytes(2_000_000)), durable=True)
         await poll_until(admin.dead_letters.ls)

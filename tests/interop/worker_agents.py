@@ -73,7 +73,7 @@ class Till(Agent):
     async def who(self, _: Who, ctx: Context) -> Who:
         return Who(pid=os.getpid(), text=",".join(sorted({peer.node for peer in ctx.peers.alive()})))
 
-    @rpc(Deposit, Who, key=lambda deposit: deposit.account, key_scope="realm")
+    @rpc(Deposit, Who, key=lambda deposit: deposit.account)
     async def deposit(self, deposit: Deposit, ctx: Context) -> Who:
         async with alone("deposit"):
             await asyncio.sleep(0.1)

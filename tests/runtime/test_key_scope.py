@@ -1,4 +1,4 @@
-"""`key_scope`: one request of a key at a time across the nodes of a realm, and the warning where it is not chosen."""
+"""`@rpc(key=...)`: one request of a key at a time across the nodes of a realm, and the other values of `key_scope`."""
 
 import asyncio
 import time
@@ -23,7 +23,7 @@ from bench._harness.realm_servers import World
 from bench._harness.waiting import until
 
 
-def bank(act, key_scope="realm", key=lambda ask: ask.value.partition(" ")[0], **options):
+def bank(act, key_scope=None, key=lambda ask: ask.value.partition(" ")[0], **options):
     """An agent that calls `act` with the text of each request. The first word is the key."""
 
     class Bank(Agent):
@@ -285,7 +285,7 @@ def test_equal_keys_have_one_spelling_and_different_keys_have_two():
 
 async def test_a_key_that_other_processes_cannot_spell_fails_its_request(url):
     async with Node(url, agents=[bank(sleep, key=lambda ask: object())]) as node:
-        with pytest.raises(HandlerFailed, match="Return a string"):
+        with pytest.raises(HandlerFailed, match='Return a string.* key_scope="node"'):
             await ask(node, "ann")
 
 
@@ -295,48 +295,43 @@ def test_key_scope_is_checked(options):
         bank(sleep, **options)
 
 
-@pytest.mark.parametrize(("key_scope", "warned"), [(None, ["b", "c"]), ("node", []), ("realm", [])])
-@pytest.mark.parametrize("delay_s", [0.0, 0.01])
-def test_each_further_node_warns_once_unless_the_scope_is_chosen(key_scope, warned, delay_s):
+@pytest.mark.parametrize(("key_scope", "overlaps"), [(None, False), ("realm", False), ("node", True)])
+def test_only_the_node_scope_lets_two_nodes_handle_one_key(key_scope, overlaps):
+    balance = [0]
+
     async def scenario(sim):
-        sim.link(delay_s=(delay_s, delay_s))
-        kind = type(bank(sleep, key_scope))
-        for name in "abc":
-            await sim.node(name, agents=[kind()])
-        await sim.node("d", agents={"another": kind()})
-        await sim.sleep(60.0)
-        warnings = [entry for entry in sim.logs if entry["level"] == "warning"]
-        assert [entry["node"] for entry in warnings] == warned
-        assert all("key=" in entry["event"] and "key_scope" in entry["event"] for entry in warnings)
+        kind = type(bank(depositing(balance), key_scope))
+        nodes = [await sim.node(name, agents=[kind()]) for name in "ab"]
+        await asyncio.gather(*(ask(node, "ann") for node in nodes * 10))
+        assert [entry for entry in sim.logs if entry["level"] == "warning"] == []
 
     Simulation(seed=1).run(scenario)
+    assert (balance[0] < 20) == overlaps
 
 
 @pytest.mark.slow
 async def test_a_server_without_jetstream_fails_the_start(tmp_path):
     server = NatsServer(tmp_path, jetstream=False).start()
     try:
-        with pytest.raises(StorageFailed, match=r"key_scope=\"realm\", which needs .* JetStream"):
+        with pytest.raises(StorageFailed, match=r'key= .* JetStream.* add key_scope="node"'):
             await Node(server.url, agents=[bank(sleep)]).start()
+        async with Node(server.url, agents=[bank(sleep, "node")]) as node:
+            assert (await ask(node, "ann")).value == node.name
     finally:
         server.stop()
 
 
 @pytest.mark.slow
-async def test_enrolled_nodes_share_locks_and_get_the_warning(tmp_path):
+async def test_enrolled_nodes_share_locks(tmp_path):
     world, balance = World(tmp_path), [0]
     world.start()
 
     def node(name):
-        agents = {"bank": bank(depositing(balance)), "till": bank(sleep, None)}
-        return world.node(name, agents, names=("bank", "till"))
+        return world.node(name, {"bank": bank(depositing(balance))}, names=("bank",))
 
     try:
-        with capture_logs() as logs:
-            async with world.enroller(), node("one") as one, node("two") as two:
-                await deposits([one, two], balance)
-                await until(lambda: any("key_scope" in entry["event"] for entry in logs))
-        assert [(each["node"], each["agent"]) for each in logs if "key_scope" in each["event"]] == [("two", "till")]
+        async with world.enroller(), node("one") as one, node("two") as two:
+            await deposits([one, two], balance)
     finally:
         world.stop()
 
@@ -347,7 +342,7 @@ async def test_a_missing_permission_fails_the_start(tmp_path):
     world.start()
     try:
         async with world.enroller():
-            with pytest.raises(Unauthorized, match=r"key_scope.* --bucket checkpoints"):
+            with pytest.raises(Unauthorized, match=r'key= .* --bucket checkpoints.* add key_scope="node"'):
                 async with world.node("one", {"bank": bank(sleep)}, names=("bank",)):
                     pass
     finally:

@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any
 
 from agentbus._concurrency._socket_passing import PASSES_SOCKETS
 from agentbus._support._shared_listeners import SharedListeners
-from agentbus._support._subjects import worker_number
 from agentbus.agents._agent import Agent, has_one_holder
 from agentbus.errors import AgentBusError, Closed, ConfigurationError
 from agentbus.runtime._behaviors._program_exit import FAILED_WORK
@@ -157,8 +156,6 @@ async def _host(
     node.watchdog = parent if arguments.heal else None
 
     def started() -> None:
-        if worker_number(node.name) == 1:
-            _warn_of_keys(node)
         if arguments.heal:
             node.bus.shared(RunningStarts).on_change = lambda limit_s: parent.send(kind="starts", limit_s=limit_s)
         parent.send(kind="started", agents=list(node.cells))
@@ -168,18 +165,6 @@ async def _host(
         await host(node, started)
     finally:
         unregister()
-
-
-def _warn_of_keys(node: Node) -> None:
-    """Workers start at the same moment, so they can miss one another in the usual check of ``key_scope``."""
-    for name, cell in node.cells.items():
-        for spec in cell.behaviors.rpc:
-            if spec.key is not None and spec.key_scope is None and not has_one_holder(cell.agent):
-                text = (
-                    'key= holds only within each worker. Write key_scope="realm" to apply it across all workers, or '
-                    'key_scope="node" to silence this warning'
-                )
-                node.log.warning(text, agent=name, behavior=spec.name)
 
 
 def _replace_monitors(parent: ParentLink, agents: dict[str, Agent]) -> WorkerMetrics | None:

@@ -9,7 +9,7 @@ and needs ``site=node.site`` or ``site="hub"``.
 
 ``node.site`` is the JetStream domain of the node's server. The hub stores sharded jobs, escrow ledgers, audit logs in a
 bucket, the locks of ``key_scope="realm"``, and the leases of learning coordinators and vote clerks. Each site stores
-its own sessions, checkpoints, durable turns, pending approvals, budgets and gateway tasks.
+its own sessions, checkpoints, durable turns, pending approvals, budgets, gateway tasks, and the other locks of keys.
 """
 
 from __future__ import annotations

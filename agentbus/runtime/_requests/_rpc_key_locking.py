@@ -1,9 +1,9 @@
 """Decides when the key of an `@rpc(key=...)` passes to the next request, within a node or across the realm.
 
 `_keyed_queue` holds the waiting requests. A request holds its key until its handler has ended, and until any threads
-that the handler left behind have ended too. With ``key_scope="realm"`` the node also needs the key's lock. One task for
-each key in use acquires the lock and admits the requests one by one. So a request that waits for another node counts as
-queued. It uses none of the behavior's `concurrency`, and its handler's timeout has not started.
+that the handler left behind have ended too. Unless `key_scope` is ``"node"``, the node also needs the key's lock. One
+task for each key in use acquires the lock and admits the requests one by one. So a request that waits for another node
+counts as queued. It uses none of the behavior's `concurrency`, and its handler's timeout has not started.
 """
 
 from __future__ import annotations
@@ -149,7 +149,9 @@ class RealmKeys(NodeKeys):
     def __init__(self, worker: RequestWorker) -> None:
         super().__init__(worker, self._opened)
         host, spec = worker.host, worker.spec
-        self._locks: Locks = upward.RealmLocks(host.port.bus, host.name, full_name(spec.type))
+        self._locks: Locks = upward.RealmLocks(
+            host.port.bus, host.name, full_name(spec.type), across_sites=spec.key_scope == "realm"
+        )
         self._room = asyncio.Semaphore(spec.concurrency + CONTENDED)
         self._tasks: dict[Hashable, asyncio.Task[None]] = {}
         self._admitted: dict[Hashable, _AdmittedRequest] = {}

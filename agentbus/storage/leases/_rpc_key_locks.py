@@ -1,4 +1,6 @@
-"""The locks of ``@rpc(key=..., key_scope="realm")``: one short-lived lease for each key that is in use.
+"""The locks of ``@rpc(key=...)``: one short-lived lease for each key that is in use.
+
+A site stores its own locks, so that it works without its uplink. With ``key_scope="realm"``, the hub stores them.
 
 A handler's writes carry no fencing token, so a lock is never taken from a holder that may still be working. Another
 node takes it only when it has not been renewed for `stale_s`, and its holder gives up `MARGIN_S` earlier. The entry
@@ -26,10 +28,11 @@ from uuid import UUID
 from ..._concurrency._backoff import backoff_s
 from ..._concurrency._tasks import cancel_and_wait, wait_for_event
 from ..._support._storage_defaults import STORAGE_S
-from ...errors import AgentBusError, Closed, DeadlineExceeded, StorageFailed, StorageFull
+from ...errors import AgentBusError, Closed, DeadlineExceeded, StorageFailed, StorageFull, Unauthorized
+from ...messaging._sites._site_placement import site_of
 from .._key_value_bucket import Bucket
 from .._store_access import check_writable, get_confirmed
-from ._leader_election import BUCKET, bucket_needed_by, open_election_bucket
+from ._leader_election import BUCKET, BUCKET_BYTES, bucket_needed_by, open_election_bucket
 from ._model import Holder, LeaseConfig
 from ._service import Lease, Leases
 
@@ -50,6 +53,7 @@ NO_UPLINK_S = 1.0
 """The same for a bucket behind an uplink. The error must come before the caller's deadline."""
 RELEASED_S = 2.0
 """Seconds for which the entry of a released lock stays in the bucket."""
+_NODE_SCOPE = 'If a lock within each node is enough, add key_scope="node" to the @rpc.'
 _MAX_DIGITS = 1000  # a request must not make the node write out a number such as 1e999999999
 _EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN)
 
@@ -61,9 +65,11 @@ class RealmLocks:
         bus: the node's bus.
         agent: the agent's name.
         scope: distinguishes the behavior from the agent's other behaviors.
+        across_sites: whether the locks are stored at the hub, instead of the node's site.
     """
 
-    def __init__(self, bus: Bus, agent: str, scope: str) -> None:
+    def __init__(self, bus: Bus, agent: str, scope: str, *, across_sites: bool) -> None:
+        self._across_sites = across_sites
         self._bus = bus
         self._agent = agent
         self._scope = scope
@@ -82,9 +88,18 @@ class RealmLocks:
             StorageFailed: the server has no JetStream, or does not answer.
             Unauthorized: the realm does not let the agent write to the bucket.
         """
-        with bucket_needed_by(f'agent {self._agent!r} has key_scope="realm", which'):
-            self._bucket = await open_election_bucket(self._bus)
-            await check_writable(self._bucket, f"{self._agent}.locks.probe")
+        try:
+            with bucket_needed_by(f"agent {self._agent!r} locks the key= of an @rpc across nodes, which"):
+                self._bucket = await self._open_bucket()
+                await check_writable(self._bucket, f"{self._agent}.locks.probe")
+        except (StorageFailed, Unauthorized) as error:
+            raise type(error)(f"{str(error).rstrip('.')}. {_NODE_SCOPE}") from error
+
+    async def _open_bucket(self) -> Bucket:
+        if self._across_sites:
+            return await open_election_bucket(self._bus)
+        transport, realm = self._bus.transport, self._bus.subjects.realm
+        return await Bucket.open(transport, BUCKET, realm=realm, max_bytes=BUCKET_BYTES, site=site_of(transport))
 
     @asynccontextmanager
     async def hold(self, name: str, wanted: Callable[[], bool]) -> AsyncGenerator[Callable[[], bool]]:
@@ -236,8 +251,8 @@ def _canonical(key: object) -> str:
             return f"({','.join(map(_canonical, cast('tuple[object, ...]', key)))})"
         case _:
             raise TypeError(
-                f'with key_scope="realm", a key cannot have the type {type(key).__name__}. Return a string, bytes, '
-                "a number, a UUID, a date, or a tuple of these from key=."
+                f"a key of the type {type(key).__name__} cannot be locked across nodes. Return a string, bytes, "
+                f"a number, a UUID, a date, or a tuple of these from key=. {_NODE_SCOPE}"
             )
 
 
