@@ -244,8 +244,8 @@ def rpc[Q: Message, R: Message, A, C: upward.Context](
 
     If a request waits in the mailbox for 5 s, the node logs a warning, at most once a minute for each behavior.
 
-    Each agent name and each behavior has its own keys. Unless `key_scope` is ``"node"``, the node holds a lease for each
-    key that is in use:
+    Each agent name and each behavior has its own keys. Unless `key_scope` is ``"node"``, the node holds a lease for
+    each key that is in use:
 
     * The agent needs JetStream and write access to the bucket `checkpoints` in order to start.
     * Keys must be strings, bytes, numbers, UUIDs, dates, times, enums, None, or tuples of these.

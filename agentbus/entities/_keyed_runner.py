@@ -6,7 +6,6 @@ from abc import abstractmethod
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from .._support._subjects import expand_topic
 from ..agents._behavior_specs import OnSpec, RpcSpec
 from ..agents._middleware import Handler
 from ..messaging._encoding._serialization import full_name
@@ -14,9 +13,7 @@ from ..observability._counters import AgentStatistics
 from ..runtime._behaviors._behavior_worker import BehaviorWorker
 from ..runtime._behaviors._running_handlers import RunningHandler
 from ..runtime._lifecycle._agent_runner import AgentRunner
-from ..transports._interface import Subscription
 from ._codec import EntityWaits, SkipEntityWork
-from ._context import reminder_key
 from ._engine import PartitionEngine
 from ._machine import Lane
 from ._reads import refusing_changes
@@ -32,7 +29,6 @@ class KeyedRunner[E: PartitionEngine](AgentRunner):
     """The base of the runners whose handlers are transactions."""
 
     _service: E | None = None
-    _live_events: tuple[Subscription, ...] = ()
     _listening = False
 
     @property
@@ -65,28 +61,9 @@ class KeyedRunner[E: PartitionEngine](AgentRunner):
         return f"{name_of(spec)}#{index + 1}" if index else name_of(spec)
 
     def _listen(self) -> None:
-        """Subscribe to the waits of other agents, and to the live events that should have been durable."""
+        """Subscribe to the waits of other agents."""
         self._node.routes.join(self._waits_subject, full_name(EntityWaits), self.service.cycles.receive)
         self._listening = True
-        live = {spec.type for spec in self.behaviors.on if not spec.durable}
-        for spec in self.behaviors.on:
-            if spec.key not in (None, reminder_key) and spec.type not in live:
-                self._warn_of_live_events(spec)
-
-    def _warn_of_live_events(self, spec: OnSpec) -> None:
-        """Log once if a publisher has forgotten ``durable=True``."""
-
-        def warn(*_: object) -> None:
-            for subscription in subscriptions:
-                subscription.unsubscribe()
-            self.log.warning("an entity ignores live events", type=kind, remedy="publish them with durable=True")
-
-        kind = full_name(spec.type)
-        topic = expand_topic(spec.topic, node=self.node, agent=self.name)
-        subscriptions = [
-            self.port.bus.transport.subscribe(each, warn) for each in self._node.subjects.events(kind, topic)
-        ]
-        self._live_events += tuple(subscriptions)
 
     @property
     def _waits_subject(self) -> str:
@@ -135,9 +112,6 @@ class KeyedRunner[E: PartitionEngine](AgentRunner):
     def _end_service(self) -> None:
         if self._service is not None:
             self._service.abort()
-        for subscription in self._live_events:
-            subscription.unsubscribe()
-        self._live_events = ()
         if self._listening:
             self._listening = False
             self._node.routes.leave(self._waits_subject, self.service.cycles.receive)

@@ -11,7 +11,6 @@ from uuid import UUID
 
 import pytest
 from google.protobuf.wrappers_pb2 import StringValue
-from structlog.testing import capture_logs
 
 from agentbus import Agent, Busy, DeadlineExceeded, HandlerFailed, Node, Supervision, on_start, rpc
 from agentbus.errors import DefinitionError, StorageFailed, StorageFull, Unauthorized
@@ -20,7 +19,6 @@ from agentbus.storage.leases._rpc_key_locks import _canonical
 from agentbus.testing import Simulation
 from bench._harness.nats_server import NatsServer
 from bench._harness.realm_servers import World
-from bench._harness.waiting import until
 
 
 def bank(act, key_scope=None, key=lambda ask: ask.value.partition(" ")[0], **options):
@@ -285,7 +283,7 @@ def test_equal_keys_have_one_spelling_and_different_keys_have_two():
 
 async def test_a_key_that_other_processes_cannot_spell_fails_its_request(url):
     async with Node(url, agents=[bank(sleep, key=lambda ask: object())]) as node:
-        with pytest.raises(HandlerFailed, match='Return a string.* key_scope="node"'):
+        with pytest.raises(HandlerFailed, match=r'Return a string.* key_scope="node"'):
             await ask(node, "ann")
 
 

@@ -134,14 +134,12 @@ def test_an_override_is_found_through_mixins_and_not_after_a_removal() -> None:
 @pytest.mark.parametrize(
     ("here", "there", "published", "topic", "remedy"),
     [
-        ([Archive], [], [False], "house.hall", "publish the event with durable=True"),
         ([Siren], [], [True], "house.hall", 'add durable="NAME"'),
         ([Siren, Unrelated], [], [True], "house.hall", 'add durable="NAME"'),
         ([Archive], [Siren], [False], "house.hall", ""),
         ([Siren], [Archive], [True], "house.hall", ""),
         ([Archive, Siren], [], [False], "house.hall", ""),
         ([Archive, Siren], [], [True], "house.hall", ""),
-        ([Archive], [], [False, True], "house.hall", ""),
         ([Siren], [], [True, False], "house.hall", ""),
         ([Archive], [], [False], "garden", ""),
         ([], [], [False], "house.hall", ""),
@@ -160,17 +158,16 @@ def test_an_event_of_the_wrong_durability_is_reported_once(
     assert [remedy in entry["remedy"] for entry in warnings_of(scenario)] == ([True] if remedy else [])
 
 
-@pytest.mark.parametrize("durable", [False, True])
 @pytest.mark.parametrize("received", [False, True])
 async def test_a_short_program_on_nats_is_warned_unless_another_node_receives_its_event(
-    tmp_path: Path, durable: bool, received: bool
+    tmp_path: Path, received: bool
 ) -> None:
-    right, wrong = (Archive(), Siren()) if durable else (Siren(), Archive())
+    right, wrong = Archive(), Siren()
     server = NatsServer(tmp_path).start()
     try:
         with capture_logs() as logs:
             async with Node(server.url, agents=[right] if received else []), Node(server.url, agents=[wrong]) as node:
-                await node.publish(Alarm(), topic="house.hall", durable=durable)
+                await node.publish(Alarm(), topic="house.hall", durable=True)
     finally:
         server.stop(kill=True)
     assert sum("its only subscriber" in entry["event"] for entry in logs) == (not received)

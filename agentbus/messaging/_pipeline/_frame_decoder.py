@@ -66,6 +66,8 @@ class FrameDecoder:
         try:
             return self._decoded(subject, body, reply, headers, type_name, ear, None)
         except (SchemaMismatch, Unauthorized) as error:
+            if body == PLAIN:  # This empty frame only tests whether anybody subscribes. See `_live_event_check`.
+                return None
             self._refuse(subject, error)
             if reply and (self._guard is None or body[:2] != SEALED):
                 self._plain.answer(reply, None, error, json=is_json(headers))

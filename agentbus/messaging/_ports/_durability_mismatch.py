@@ -1,10 +1,8 @@
-"""Warns when an event is published live although its only subscriber is durable, or the reverse.
+"""Warns when an event is published with ``durable=True`` although its only subscriber is live.
 
 The two kinds of events use different subjects, so such a subscriber silently receives nothing. A node knows only its
-own subscribers. If they are all of the other kind, it asks the broker once whether anybody else receives the event:
-
-* The first live event gets a reply subject, on which the broker reports if nobody subscribes.
-* For a durable event, the node checks that the stream has no consumers besides those of this node.
+own subscribers. If they are all live, it checks once that the stream has no consumers besides those of this node.
+This is no error, because the event waits for a durable subscriber. `_live_event_check` handles the reverse mistake.
 
 The warning waits for `WAIT_S`, because a program may publish a type in both ways on purpose. Ports call this module
 only when they create a batch for a type and topic, so further events cost nothing.
@@ -13,9 +11,7 @@ only when they create a batch for a type and topic, so further events cost nothi
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from contextvars import Context
-from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from ..._concurrency._tasks import OwnedTasks, wait_for_event
@@ -47,7 +43,7 @@ class DurabilityCheck:
         self._bus = bus
         self._subscribers: dict[tuple[str, bool], dict[str, Subscriber]] = {}  # by type and durability, then by topic
         self._consumers: set[tuple[str, str]] = set()
-        self._published: set[tuple[str, bool]] = set()
+        self._published_live: set[str] = set()
         self._checked: set[str] = set()
         self._tasks = OwnedTasks()
         self._stopping = asyncio.Event()
@@ -58,49 +54,36 @@ class DurabilityCheck:
         if consumer:
             self._consumers.add((consumer, type_name))
 
-    def live(self, type_name: str, topic: str) -> Callable[[], None] | None:
-        """Record a live event. If it is suspect, return the callback for the broker's "no responders"."""
-        subscriber = self._missed(type_name, topic, durable=False)
-        return subscriber and partial(self._start, type_name, subscriber, durable=False)
+    def live(self, type_name: str) -> None:
+        """Record a live event."""
+        self._published_live.add(type_name)
 
     def durable(self, type_name: str, topic: str) -> None:
         """Record a durable event."""
-        if (subscriber := self._missed(type_name, topic, durable=True)) is not None:
-            self._start(type_name, subscriber, durable=True)
+        if (subscriber := self._missed(type_name, topic)) is not None and not self._stopping.is_set():
+            check = self._check(type_name, subscriber)
+            self._tasks.spawn(check, f"check the subscribers of {type_name}", context=Context())
 
     async def aclose(self) -> None:
         """Finish the checks without waiting, so that a short program gets its warnings too."""
         self._stopping.set()
         await asyncio.gather(*self._tasks)
 
-    def _missed(self, type_name: str, topic: str, *, durable: bool) -> Subscriber | None:
-        """Return a subscriber that misses the event, if this node has only subscribers of the other kind."""
-        self._published.add((type_name, durable))
-        if type_name in self._checked or (type_name, durable) in self._subscribers or type_name.startswith("agentbus."):
+    def _missed(self, type_name: str, topic: str) -> Subscriber | None:
+        """Return a subscriber that misses a durable event, if this node has only live subscribers."""
+        if type_name in self._checked or (type_name, True) in self._subscribers or type_name.startswith("agentbus."):
             return None
-        for pattern, subscriber in self._subscribers.get((type_name, not durable), {}).items():
+        for pattern, subscriber in self._subscribers.get((type_name, False), {}).items():
             if pattern in (ALL, topic) or (topic and matches(pattern, topic)):
                 self._checked.add(type_name)
                 return subscriber
         return None
 
-    def _start(self, type_name: str, subscriber: Subscriber, *, durable: bool) -> None:
-        if not self._stopping.is_set():
-            check = self._check(type_name, subscriber, durable=durable)
-            self._tasks.spawn(check, f"check the subscribers of {type_name}", context=Context())
-
-    async def _check(self, type_name: str, subscriber: Subscriber, *, durable: bool) -> None:
+    async def _check(self, type_name: str, subscriber: Subscriber) -> None:
         await wait_for_event(self._stopping, WAIT_S)
-        if self._bus.closed or (type_name, not durable) in self._published or (type_name, durable) in self._subscribers:
+        if self._bus.closed or type_name in self._published_live or (type_name, True) in self._subscribers:
             return
-        if not durable:
-            subscriber.log.warning(
-                "an event was published live, but its only subscriber is durable and does not receive it",
-                type=type_name,
-                behavior=subscriber.behavior,
-                remedy="publish the event with durable=True, or remove durable= from the @on decorator",
-            )
-        elif await self._has_only_own_consumers(subscriber.stream):
+        if await self._has_only_own_consumers(subscriber.stream):
             subscriber.log.warning(
                 "an event was published with durable=True, but its only subscriber is live and does not receive it",
                 type=type_name,

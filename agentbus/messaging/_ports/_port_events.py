@@ -13,6 +13,7 @@ from .._encoding._serialization import (
 )
 from .._pipeline._batching import MessageBatch
 from ._durability_mismatch import DurabilityCheck
+from ._live_event_check import LiveEventCheck
 from ._port_base import LaneKey, PortBase, with_room
 
 
@@ -28,7 +29,7 @@ class EventPort(PortBase):
     events: dict[LaneKey, MessageBatch]
 
     def post(self, message: Message, topic: str, hops: int, cause: AnyCause) -> bool:
-        """Publish an event. Return whether the connection is congested; the caller should then await `writable`.
+        """Publish an event. Return whether the caller must await `check_live_event` and the transport's `writable`.
 
         Raises:
             Unauthorized: The node's identity does not allow the event.
@@ -37,17 +38,27 @@ class EventPort(PortBase):
         kind = type(message)
         key = (kind, topic, hops) if hops else (kind, topic) if topic else kind
         lane = self.events.get(key)
-        if lane is None:
+        if is_new := lane is None:
             lane = self._event_lane(key, message, topic, hops)
-            if (nobody := self.bus.shared(DurabilityCheck).live(lane.type_name, topic)) is not None:
-                self.put_alone(lane.subject, message, hops, cause, nobody)
-                return self.bus.transport.congested
         try:
             encode = lane.encode
             payload = encode(message)
         except EncodeError, TypeError:
             payload = serialize(message)  # raises a clearer error
-        return not lane.add(payload, cause) and self._begin(lane, payload, cause)
+        if lane.add(payload, cause):
+            return is_new and self._needs_check(key, lane, topic)
+        is_congested = self._begin(lane, payload, cause)
+        return self._needs_check(key, lane, topic) or is_congested
+
+    def _needs_check(self, key: LaneKey, lane: MessageBatch, topic: str) -> bool:
+        is_needed = self.bus.shared(LiveEventCheck).is_needed(lane.type_name, topic)
+        if is_needed:
+            self.events.pop(key, None)  # The next event of this frame must be checked too.
+        return is_needed
+
+    async def check_live_event(self, message: Message, topic: str) -> None:
+        """Raise `NoResponders` if the only subscribers of this type and topic are durable."""
+        await self.bus.shared(LiveEventCheck).verify(full_name(message), topic)
 
     def _event_lane(self, key: LaneKey, message: Message, topic: str, hops: int) -> MessageBatch:
         name = full_name(message)
@@ -57,6 +68,7 @@ class EventPort(PortBase):
         lane.encode = type(message).SerializeToString
         self.events = with_room(self.events)
         self.events[key] = lane
+        self.bus.shared(DurabilityCheck).live(name)
         return lane
 
     async def put_large(self, subject: str, message: Message, hops: int, cause: Cause | str) -> bool:
