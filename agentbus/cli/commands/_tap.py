@@ -27,6 +27,7 @@ from agentbus._concurrency._interrupts import run_async
 from agentbus._support._subjects import check_name, check_subject
 from agentbus._text._strings import plural
 from agentbus.errors import DeadlineExceeded
+from agentbus.messaging._encoding._serialization import PLAIN
 from agentbus.transports._domains import EXPECTED_STREAM, NO_STREAM
 from agentbus.transports._interface import Headers
 
@@ -132,6 +133,8 @@ async def _show(
     shown = 0
     while True:
         at_s, subject, body, reply, headers = await backlog.get()
+        if body == PLAIN:  # A publisher tests whether anybody subscribes.
+            continue
         look = partial(onlooker.look, at_s=at_s) if onlooker is not None else None
         for seen in open_body(subject, body, reply, headers, known, look):
             if arguments.types and not any(_called(seen.type, name) for name in arguments.types):
