@@ -6,7 +6,7 @@ from ..messaging._durable._durable_streams import DurableStreams
 from ..messaging._durable._trimming._payloads import new_location
 from ..messaging._ports._room_gate import ContentGate, RoomGate
 from ..storage._blobs import blob_deletions, blob_id, blob_size, blob_writes, read_blob
-from ..storage._key_value_bucket import attach_bucket
+from ..storage._key_value_bucket import UnconfirmedBucket, attach_bucket
 from ..storage._pending_write import REFUSALS, OutcomeUnknown, PendingWrite
 from ..storage._store_access import (
     backend_of,
@@ -52,6 +52,7 @@ __all__ = [
     "RoomGate",
     "ToolCalled",
     "TurnContext",
+    "UnconfirmedBucket",
     "attach_bucket",
     "backend_of",
     "blob_deletions",

@@ -26,7 +26,7 @@ from mcp.client.oauth import OAuthError, OAuthUnavailableError
 
 from .._concurrency._backoff import backoff_s
 from .._lowlevel import site_of
-from .._lowlevel.storage import get_confirmed
+from .._lowlevel.storage import UnconfirmedBucket, get_confirmed
 from ..agents._agent import Agent
 from ..agents._decorators import lifespan, rpc
 from ..agents._handler_context import Context
@@ -219,7 +219,7 @@ class A2aAgent(Agent):
 
     async def _storage(self, ctx: Context) -> Bucket:
         if self._bucket is None:
-            self._bucket = await Bucket.open(
+            self._bucket = await UnconfirmedBucket.open(
                 ctx.transport, BUCKET, realm=ctx.realm, max_bytes=BUCKET_BYTES, site=site_of(ctx.transport)
             )
         return self._bucket

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 
 from .._lowlevel import site_of
-from .._lowlevel.storage import DomainTransport, makes_streams
+from .._lowlevel.storage import DomainTransport, UnconfirmedBucket, makes_streams
 from .._support._storage_defaults import GATEWAY_BUCKET
 from ..agents._handler_context import Context
 from ..conversations.sessions._open_and_list import BUCKET, BUCKET_BYTES
@@ -46,7 +46,7 @@ class GatewayStore:
 
     async def _open(self, name: str) -> Bucket:
         transport = self._ctx.transport
-        return await Bucket.open(
+        return await UnconfirmedBucket.open(
             transport, name, realm=self._ctx.realm, max_bytes=BUCKET_BYTES, site=site_of(transport)
         )
 

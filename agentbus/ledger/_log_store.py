@@ -14,7 +14,7 @@ from typing import Any, Protocol
 
 from .._concurrency._tasks import cancel_and_wait, spawn
 from .._lowlevel import DEFAULT_REALM, Speaker, hub_of, transport_and_realm
-from .._lowlevel.storage import attach_bucket, entries_confirmed, makes_streams, read_confirmed
+from .._lowlevel.storage import UnconfirmedBucket, attach_bucket, entries_confirmed, makes_streams, read_confirmed
 from .._support._storage_defaults import FORGOTTEN_S, REPLICAS, default
 from .._support._subjects import check_name
 from ..errors import AgentBusError, ConfigurationError, NotConnected, StorageFull
@@ -167,7 +167,7 @@ class InBucket:
         transport, realm = transport_and_realm(transport, realm)
         hub = await hub_of(transport, realm)
         create = partial(
-            Bucket.open,
+            UnconfirmedBucket.open,
             transport,
             self._name,
             realm=realm,

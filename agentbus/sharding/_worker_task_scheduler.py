@@ -14,11 +14,11 @@ from functools import partial
 from .._concurrency._retry import repeat
 from .._concurrency._tasks import cancel_and_wait, spawn
 from .._lowlevel import node_local, traced
+from .._lowlevel.storage import UnconfirmedBucket
 from .._lowlevel.telemetry import HistoryWriter
 from ..agents._handler_context import Context
 from ..errors import AgentBusError, Closed, NotConnected, error_text
 from ..peers import PeerId, StandingView
-from ..storage import Bucket
 from ..storage.leases import Holder, Leases
 from ..transports._interface import Consumption
 from ._codec import to_report
@@ -99,7 +99,7 @@ class ShardScheduler[S]:
         ctx = self._ctx
         await self._journal.ensure()
         await self._journal.check()
-        bucket = await Bucket.open(
+        bucket = await UnconfirmedBucket.open(
             ctx.transport, f"shard-{self._job.name}-leases", realm=ctx.realm, replicas=self._job.replicas
         )
         self._leases = Leases(

@@ -11,6 +11,7 @@ from hashlib import sha256
 from math import ceil
 
 from .._support._storage_defaults import FORGOTTEN_S
+from ._key_value_bucket import Bucket
 from ._store_access import read_confirmed
 from ._store_interface import Delete, Put, Store
 
@@ -37,7 +38,7 @@ async def read_blob(store: Store, prefix: str, blob: str) -> bytes | None:
     """Return the data, or None if a part is missing or damaged."""
 
     async def part(key: str) -> bytes:
-        entry = await store.get(key)
+        entry = await (store.get(key, confirmed=False) if type(store) is Bucket else store.get(key))
         return entry.value if entry else (await read_confirmed(store, key))[1] or b""
 
     keys, parts = _keys(prefix, blob), list[bytes]()

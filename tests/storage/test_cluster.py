@@ -111,7 +111,7 @@ async def test_a_deposed_leader_confirms_nothing_and_reports_no_conflict():
             cluster.partition([0], [1, 2])
             # Until the others elect a leader, a follower's last reply can still confirm a correct answer.
             await there.put("a", b"Edsger")
-            reads = [bucket.get("a", confirmed=True) for bucket in near]
+            reads = [read("a") for bucket in near for read in (bucket.get, bucket.revision, bucket.history)]
             writes = [near[0].create("b", b"Grace"), near[1].create("b", b"Alan"), near[0].update("a", b"", 99)]
             for outcome in await asyncio.gather(*reads, *writes, return_exceptions=True):
                 assert isinstance(outcome, StorageFailed)

@@ -142,8 +142,8 @@ def test_create_does_not_trust_a_stale_value():
         await sim.sleep(20)
         sim.storage_faults(stale_read=1.0)
         await bucket.delete("a")
-        assert (await bucket.get("a")).value == b"Ada"
-        assert await bucket.get("a", confirmed=True) is None
+        assert (await bucket.get("a", confirmed=False)).value == b"Ada"
+        assert await bucket.get("a") is None
         assert await bucket.create("a", b"Alan") == 3
 
     simulated(scenario)
@@ -163,7 +163,7 @@ def test_a_confirmed_read_works_on_a_full_bucket_and_writes_nothing(play):
     play(scenario)
 
 
-def test_a_custom_transport_without_confirmed_reads_gets_an_error(play_in_memory):
+def test_a_custom_transport_without_confirmed_reads_is_trusted(play_in_memory):
     class Custom:
         def __init__(self, link):
             self.ensure_stream, self.store, self.last = link.ensure_stream, link.store, link.last
@@ -173,8 +173,7 @@ def test_a_custom_transport_without_confirmed_reads_gets_an_error(play_in_memory
         await bucket.create("a", b"Ada")
         with pytest.raises(Conflict):
             await bucket.create("a", b"Alan")
-        with pytest.raises(ConfigurationError, match="Custom cannot confirm reads"):
-            await bucket.get("a", confirmed=True)
+        assert (await bucket.get("a")).value == b"Ada"
 
     play_in_memory(scenario)
 

@@ -10,7 +10,7 @@ from itertools import count
 
 from ..._lowlevel import Bus, Handling, port_of, site_of
 from ..._lowlevel.frames import Cause, Payment
-from ..._lowlevel.storage import check_writable, get_confirmed
+from ..._lowlevel.storage import UnconfirmedBucket, check_writable, get_confirmed
 from ..._support._storage_defaults import default
 from ..._support._subjects import check_name
 from ...agents._handler_context import Context
@@ -38,7 +38,9 @@ UNKNOWN_USER = "(unknown)"
 async def open_bucket(transport: Transport, realm: str) -> Bucket:
     """Open the bucket that stores budgets. Raises `StorageFailed`, also if the broker has no JetStream."""
     try:
-        return await Bucket.open(transport, BUCKET, realm=realm, max_bytes=BUCKET_BYTES, site=site_of(transport))
+        return await UnconfirmedBucket.open(
+            transport, BUCKET, realm=realm, max_bytes=BUCKET_BYTES, site=site_of(transport)
+        )
     except StorageFailed as error:
         raise StorageFailed(f"budgets need JetStream, and their bucket could not be opened: {error}") from error
 

@@ -13,6 +13,7 @@ from math import inf
 
 from ..._concurrency._tasks import cancel_and_wait, spawn
 from ..._lowlevel import site_of
+from ..._lowlevel.storage import UnconfirmedBucket
 from ..._support._storage_defaults import default
 from ...agents._handler_context import Context
 from ...errors import AgentBusError, Conflict, Unauthorized
@@ -139,7 +140,9 @@ class ProfileStore:
     async def _synchronize(self, ctx: Context, *, saves: bool) -> None:
         try:
             if self._bucket is None or self._retry_s > RETRY_S:  # The bucket may have been lost with its server.
-                self._bucket = await Bucket.open(ctx, BUCKET, max_bytes=BUCKET_BYTES, site=site_of(ctx.transport))
+                self._bucket = await UnconfirmedBucket.open(
+                    ctx, BUCKET, max_bytes=BUCKET_BYTES, site=site_of(ctx.transport)
+                )
             await self._restore(ctx, self._bucket)
             if saves:  # Streams that are almost due join in, so that they share one update of the index.
                 due = {name: each for name, each in self._tracked.items() if each.is_due or each.unsaved_slots > 1}

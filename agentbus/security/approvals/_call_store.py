@@ -13,6 +13,7 @@ from ...errors import AgentBusError, Conflict, error_text
 from ...messaging._sites._site_placement import site_of
 from ...storage import Bucket, Delete, Entry
 from ...storage._key_follower import BucketKeyFollower
+from ...storage._key_value_bucket import UnconfirmedBucket
 from ...storage._store_access import get_confirmed
 from ...storage.turns._end_notices import END_NOTICES, end_notice_key
 from ...storage.turns._failed_turns import read_failed
@@ -198,7 +199,9 @@ class ApprovalStore:
         """Return the stored calls of all nodes, with their revisions. Raises `StorageFailed` if the bucket is
         missing."""
         transport = self._ctx.transport
-        bucket = Bucket(transport, f"{self._ctx.realm}_{BUCKET}", timeout_s=storage_timeout_s(transport), new_id=str)
+        bucket = UnconfirmedBucket(
+            transport, f"{self._ctx.realm}_{BUCKET}", timeout_s=storage_timeout_s(transport), new_id=str
+        )
         entries = await bucket.entries(f"{self._ctx.me}.{PLACE}.>")
         return [
             (entry.key, kept, entry.revision) for entry in entries if (kept := decode_kept(entry.value)) is not None
@@ -213,7 +216,7 @@ class ApprovalStore:
         """Return the bucket, which is created on first use."""
         if self._bucket is None:
             ctx = self._ctx
-            self._bucket = await Bucket.open(
+            self._bucket = await UnconfirmedBucket.open(
                 ctx.transport,
                 BUCKET,
                 realm=ctx.realm,

@@ -16,7 +16,7 @@ from ..._support._storage_defaults import default
 from ...errors import Closed, NotConnected, StorageFailed, StorageFull, Unauthorized
 from ...messaging._bus import Bus
 from ...messaging._sites._site_placement import hub_of
-from .._key_value_bucket import Bucket
+from .._key_value_bucket import Bucket, UnconfirmedBucket
 from .._store_access import get_confirmed
 from .._store_interface import Entry
 from ._codec import decode
@@ -45,7 +45,9 @@ async def open_election_bucket(node: Node | Context | Bus) -> Bucket:
     """Open the bucket that holds the leases of a realm's leaders. In a realm with sites, it is at the hub."""
     bus = node if isinstance(node, Bus) else node._port().bus  # pyright: ignore[reportPrivateUsage]
     hub = await hub_of(bus.transport, bus.subjects.realm)
-    return await Bucket.open(bus.transport, BUCKET, realm=bus.subjects.realm, max_bytes=BUCKET_BYTES, site=hub)
+    return await UnconfirmedBucket.open(
+        bus.transport, BUCKET, realm=bus.subjects.realm, max_bytes=BUCKET_BYTES, site=hub
+    )
 
 
 @contextmanager

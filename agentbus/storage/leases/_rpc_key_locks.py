@@ -30,7 +30,7 @@ from ..._concurrency._tasks import cancel_and_wait, wait_for_event
 from ..._support._storage_defaults import STORAGE_S
 from ...errors import AgentBusError, Closed, DeadlineExceeded, StorageFailed, StorageFull, Unauthorized
 from ...messaging._sites._site_placement import site_of
-from .._key_value_bucket import Bucket
+from .._key_value_bucket import Bucket, UnconfirmedBucket
 from .._store_access import check_writable, get_confirmed
 from ._leader_election import BUCKET, BUCKET_BYTES, bucket_needed_by, open_election_bucket
 from ._model import Holder, LeaseConfig
@@ -99,7 +99,9 @@ class RealmLocks:
         if self._across_sites:
             return await open_election_bucket(self._bus)
         transport, realm = self._bus.transport, self._bus.subjects.realm
-        return await Bucket.open(transport, BUCKET, realm=realm, max_bytes=BUCKET_BYTES, site=site_of(transport))
+        return await UnconfirmedBucket.open(
+            transport, BUCKET, realm=realm, max_bytes=BUCKET_BYTES, site=site_of(transport)
+        )
 
     @asynccontextmanager
     async def hold(self, name: str, wanted: Callable[[], bool]) -> AsyncGenerator[Callable[[], bool]]:

@@ -67,6 +67,11 @@ class LeaseStore(Protocol):
     async def delete(self, key: str, *, revision: int | None = None) -> object: ...
 
 
+async def _get_unconfirmed(store: LeaseStore, key: str) -> LeaseEntry | None:
+    """Poll a lease. A stale result is harmless, because only a conditional write can take the lease."""
+    return await (store.get(key, confirmed=False) if type(store) is Bucket else store.get(key))
+
+
 async def _get_confirmed(store: LeaseStore, key: str) -> LeaseEntry | None:
     """Read a lease without the risk of a stale result. The reads of a user's own store must never be stale."""
     if isinstance(store, Bucket):
@@ -388,7 +393,7 @@ class Leases:
     async def _ask(self, key: str, effect: Effect, held_at: int) -> Event:
         match effect:
             case Read():
-                entry = await self._store.get(key)
+                entry = await _get_unconfirmed(self._store, key)
                 if (0 if entry is None else entry.revision) < held_at:
                     entry = await _get_confirmed(self._store, key)  # a stale read must not end the lease
                 if entry is None:

@@ -9,7 +9,7 @@ A write cannot serve as the proof. A full stream refuses it, watchers see it, an
 write to any subject of the stream. Instead, the leader commits a purge that matches
 nothing. A connection that may not purge waits for the leader's next heartbeat, which takes up to a second. A reply to a
 heartbeat does not say when it was sent, so that proof assumes that the links between servers delay a reply by less
-than the shortest election timeout (4 s).
+than the shortest election timeout (4 s). It need not wait while the leader holds a lease (see `holds_lease`).
 
 Reference: D. Ongaro, "Consensus: Bridging Theory and Practice" (2014), section 6.4.
 """
@@ -44,11 +44,13 @@ class Leadership:
         term: The leader's name and the time of its election.
         replicated: Whether the stream has followers. A stream without followers has no deposed leaders.
         quorum_s: The loop time since which a majority is known to have responded to the leader.
+        is_leased: See `holds_lease`.
     """
 
     term: tuple[str, str]
     replicated: bool
     quorum_s: float
+    is_leased: bool = False
 
     @classmethod
     def of(cls, info: dict[str, Any], asked_s: float) -> Leadership:
@@ -61,7 +63,7 @@ class Leadership:
         # The server reports 0 for a follower that has never responded.
         silences_s = sorted((follower.get("active") or inf) / 1e9 for follower in followers)
         needed = (len(followers) + 1) // 2
-        return cls(term, True, asked_s - silences_s[needed - 1] if term[0] else -inf)
+        return cls(term, True, asked_s - silences_s[needed - 1] if term[0] else -inf, holds_lease(info))
 
 
 async def confirmed[T](
@@ -90,10 +92,12 @@ async def confirmed[T](
         before = await leadership()
         if not before.replicated:
             return await ask()
-        if await _commit_nothing(jetstream, stream, what, deadline) or before.quorum_s >= began_s:
+        has_committed = await _commit_nothing(jetstream, stream, what, deadline)
+        is_leased = before.is_leased and not has_committed
+        if has_committed or is_leased or before.quorum_s >= began_s:
             result = await ask()
             after = await leadership()
-            if after.term == before.term and after.quorum_s >= began_s:
+            if after.term == before.term and (is_leased or after.quorum_s >= began_s):
                 return result
         if time() + POLL_S >= deadline:
             raise StorageFailed(

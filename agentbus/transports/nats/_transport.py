@@ -571,7 +571,16 @@ class NatsTransport(DomainAccess):
     async def last_confirmed(self, stream: str, subject: str, *, timeout_s: float = STORAGE_S) -> StoredMessage | None:
         """Like `last`, but raise `StorageFailed` unless a majority of the stream's servers confirms the result."""
         timeout_s = storage_timeout_s(self, timeout_s)
+        if self._is_only_server:
+            found = await self._reading.last(stream, subject, timeout_s)
+            if self._is_only_server:  # The node may have connected to another server meanwhile.
+                return self._seen(stream, found)
         return self._seen(stream, await self._reading.last_confirmed(stream, subject, timeout_s))
+
+    @property
+    def _is_only_server(self) -> bool:
+        """Whether the connected server alone stores the streams, so that none of them has a former leader."""
+        return not self.clustered and not self.uplink_hint
 
     async def _read_current(self, stream: str, subjects: Sequence[str], after: int | None = None) -> CurrentRead:
         return await self._reading.read_current(stream, subjects, storage_timeout_s(self), after)
