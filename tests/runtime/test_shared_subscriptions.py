@@ -51,6 +51,7 @@ async def test_a_coalesced_frame_is_shared_among_the_members_on_the_node_and_sai
     with capture_logs() as logs:
         agents = {f"m{index}": Member(mine) for index, mine in enumerate(heard)}
         async with Node(url, agents=agents) as node, Node(url) as speaker:
+            await speaker.publish(Int64Value(), topic="elsewhere")  # The first event of a type waits for the broker.
             for _ in range(2):
                 sent = sum(map(len, heard))
                 for number in range(100):

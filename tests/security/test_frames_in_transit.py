@@ -23,6 +23,8 @@ class Listener(Agent):
 def test_frame_from_before_the_start_is_refused(addressed, level):
     async def scenario(sim):
         sender, listener = await sim.node("sender"), Listener()
+        await sender.publish(Tick())  # The first event of a type waits for the broker.
+        await sim.sleep(0.1)
         sim.uplink("sender", delay_s=(0.5, 0.5))
         await (sender.send(Tick(), to="listener") if addressed else sender.publish(Tick()))
         await sim.sleep(0.1)

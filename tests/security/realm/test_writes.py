@@ -206,7 +206,7 @@ async def test_a_group_of_two_nodes_keeps_what_it_has_seen_each_under_its_name(w
             await until(lambda: len(done) == 40)
         assert sorted(number for _, number in done) == list(range(40))
         seen = await spy.transport.subjects("agentbus_plant_seen", "plant.seen.>")
-        assert {subject.split(".")[2] for subject in seen} == {
+        assert {subject.split(".")[2] for subject in seen if ".reader." not in subject} == {
             name.replace("w1", "one").replace("w2", "two") for name, _ in done
         }
 
