@@ -189,7 +189,7 @@ def test_live_event_waits_only_once_for_a_broker_that_does_not_answer():
 @pytest.fixture
 def patient(monkeypatch):
     monkeypatch.setattr(_live_event_check, "WAIT_S", 30.0)
-    monkeypatch.setattr("agentbus.messaging._durable._subscriber_records.START_S", 30.0)
+    monkeypatch.setattr("agentbus.messaging._ports._subscriber_records.START_S", 30.0)
 
 
 @pytest.mark.slow

@@ -26,9 +26,9 @@ from ...errors import AgentBusError, NoResponders, Unauthorized
 from ...transports._domains import uplink_hint
 from ...transports._interface import Inspecting, has_custom_permissions
 from .._bus import Bus
-from .._durable._subscriber_records import DurableSubscription, read_subscriptions, seen_stream
 from .._encoding._serialization import PLAIN
 from ._known_receivers import has_stored_work
+from ._subscriber_records import DurableSubscription, read_subscriptions, seen_stream
 
 WAIT_S = 1.0
 """How long a publisher waits for each step. An outage of the storage must not stop live events."""

@@ -12,16 +12,13 @@ import json
 from collections.abc import Sequence
 from contextlib import suppress
 from contextvars import Context
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple, Protocol
 
 from ..._concurrency._tasks import cancel, spawn, wait_for_event
 from ..._support._subjects import ALL, matches, type_token
 from ...errors import AgentBusError, Unauthorized
 from ...transports._unguessable_ids import unguessable_id
 from .._bus import Bus
-
-if TYPE_CHECKING:
-    from ._durable_streams import DurableStreams
 
 START_S = 1.0
 """How long the start of an agent waits for its records, which are then stored in the background."""
@@ -47,6 +44,13 @@ class DurableSubscription(NamedTuple):
 
     def covers(self, topic: str) -> bool:
         return self.topic in (ALL, topic) or bool(topic and matches(self.topic, topic))
+
+
+class _Streams(Protocol):
+    """The part of `DurableStreams` that a record needs."""
+
+    async def ensure(self) -> None: ...
+    async def ensure_seen(self) -> None: ...
 
 
 def seen_stream(bus: Bus) -> str:
@@ -75,9 +79,7 @@ async def read_subscriptions(bus: Bus, type_name: str) -> list[DurableSubscripti
 class SubscriberRecord:
     """Stores the durable subscriptions of one agent, and keeps them from expiring."""
 
-    def __init__(
-        self, bus: Bus, streams: DurableStreams, agent: str, subscriptions: Sequence[DurableSubscription]
-    ) -> None:
+    def __init__(self, bus: Bus, streams: _Streams, agent: str, subscriptions: Sequence[DurableSubscription]) -> None:
         self._bus = bus
         self._streams = streams
         self._agent = agent
@@ -111,7 +113,7 @@ class SubscriberRecord:
         bus, body = self._bus, json.dumps(self._subscriptions).encode()
         await self._streams.ensure()  # On a small disk, the log must get its room first.
         await self._streams.ensure_seen()
-        stored = await bus.transport.last(self._streams.seen, _subject(bus, "*", "*", self._agent))
+        stored = await bus.transport.last(seen_stream(bus), _subject(bus, "*", "*", self._agent))
         # Each process can have a new node name, so a record for each start would fill the stream.
         if stored and stored.body == body and bus.clock_us() / 1e6 - stored.time_s < RENEW_S and not is_incomplete:
             return
