@@ -2,8 +2,7 @@
 
 * **Writes are compare-and-set** when a revision is given. Of all writers that expect the same revision, one succeeds
   and the others get `Conflict`. A lost acknowledgement never turns a success into a `Conflict`.
-* **Reads see every acknowledged write**, except for up to 20 s in which a deposed leader still answers. Base decisions
-  on a write with a revision, or on ``Bucket.get(key, confirmed=True)``.
+* **Reads see every acknowledged write**, or raise `StorageFailed`. Only a watch can lag.
 * **A write that raises `StorageFailed`** may still be stored, but is never sent again after the call has ended.
 * **A commit** is stored completely or not at all.
 * **A watch** returns each change once, in revision order, and can resume from any revision. After the broker was

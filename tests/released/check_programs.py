@@ -63,6 +63,15 @@ BROKEN_PROGRAMS = [
         "Left contains one more item: '$JS.API.STREAM.MSG.GET.agentbus_city_log'",
         "no longer needs `$JS.API.STREAM.MSG.GET`",
     ),
+    *(
+        Break(
+            f"tests/docs/test_nats_permissions.py::{test}", "Violation", "`$JS.API.STREAM.MSG.GET.agentbus_REALM_seen`"
+        )
+        for test in (
+            "test_a_feature_needs_its_permissions_and_no_others[publish events",
+            "test_the_configuration_lets_agents_talk",
+        )
+    ),
 ]
 BROKEN_IMPORTS = [
     Break("examples/_moved.py", "agentbus._moved", "`examples/_moved.py`"),

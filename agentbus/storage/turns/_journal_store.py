@@ -8,7 +8,7 @@ from weakref import WeakValueDictionary
 from ..._support._storage_defaults import default
 from ...messaging._bus import Bus
 from ...messaging._sites._site_placement import site_of
-from .._key_value_bucket import Bucket
+from .._key_value_bucket import Bucket, UnconfirmedBucket
 from ._journal_feed import JournalFeeds
 from ._journal_writer import TurnJournal, key_of
 
@@ -36,7 +36,7 @@ class JournalStore:
         """Return the bucket, which is created on first use. Raises `StorageFailed`, `Unauthorized`."""
         async with self._lock:
             if self._bucket is None:
-                self._bucket = await Bucket.open(
+                self._bucket = await UnconfirmedBucket.open(
                     self._bus.transport,
                     BUCKET,
                     realm=self._bus.subjects.realm,
