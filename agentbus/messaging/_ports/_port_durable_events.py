@@ -15,7 +15,6 @@ from ..._support._storage_defaults import is_default
 from ..._support._subjects import check_topic
 from ...declared._codec import declaration_of
 from ...errors import PayloadTooLarge, SchemaMismatch, StorageFailed, StorageFull, Unauthorized
-from ...transports._domains import uplink_hint
 from ...transports._interface import (
     TOGETHER_S,
     BatchingTransport,
@@ -56,7 +55,6 @@ class DurableEventPort(PortBase):
     writers: dict[tuple[type[Message], str], DurableEventWriter]
     _durables: dict[LaneKey, MessageBatch]
     _ensure_streams: Callable[[], Awaitable[None]]
-    _streams_there: bool
 
     def durable_lane(self, message: Message, topic: str, hops: int) -> MessageBatch:
         """Return the cached batch that `store_in` needs for this type and topic. Raises `SubjectError`."""
@@ -112,11 +110,14 @@ class DurableEventPort(PortBase):
         # The queue can be full of events that wait for the room that this event's handler is about to make.
         if queue.admits() or (lane.hops and self.bus.shared(RoomGate).is_blocking):
             queue.enter(size)
+            left_s = timeout_s
         else:  # The header of a record promises that the write ends in time.
-            timeout_s = await queue.wait(size, timeout_s, is_default=is_default(timeout_s) and headers is None)
+            left_s = await queue.wait(size, timeout_s, is_default=is_default(timeout_s) and headers is None)
         stored = None
         try:
-            stored = await self._store_admitted(lane, payload, cause, timeout_s, stable_id, chosen, headers)
+            if not queue.has_streams:
+                left_s = await self._make_streams(queue, left_s, timeout_s)
+            stored = await self._store_admitted(lane, payload, cause, left_s, stable_id, chosen, headers)
             return stored
         finally:
             queue.leave(size, is_stored=stored is not None)
@@ -131,10 +132,7 @@ class DurableEventPort(PortBase):
         chosen: ChosenEvent | None,
         headers: Headers | None,
     ) -> Stored:
-        bus, subject = self.bus, lane.subject
-        if not self._streams_there:
-            timeout_s = await self._make_streams(subject, timeout_s)
-        if not (gate := bus.shared(RoomGate)).admits(len(payload), lane.hops):
+        if not (gate := self.bus.shared(RoomGate)).admits(len(payload), lane.hops):
             timeout_s = await gate.wait(len(payload), lane.hops, timeout_s)
         try:
             return await self._write(lane, payload, cause, stable_id, chosen, headers, timeout_s)
@@ -173,17 +171,15 @@ class DurableEventPort(PortBase):
             bus, subject, body, message_id, timeout_s, headers, stable=bool(stable), any_sender=any_sender
         )
 
-    async def _make_streams(self, subject: str, timeout_s: float) -> float:
-        """Create the realm's streams if they do not exist. Return the seconds that remain of `timeout_s`."""
-        until_s = self.bus.loop.time() + timeout_s
+    async def _make_streams(self, queue: PublishQueue, left_s: float, timeout_s: float) -> float:
+        """Create the realm's streams within the `left_s` seconds that remain of `timeout_s`. Return the rest."""
+        until_s = self.bus.loop.time() + left_s
         try:
-            async with asyncio.timeout(timeout_s):
+            async with asyncio.timeout(left_s):
                 await self._ensure_streams()
         except TimeoutError:
-            text = f"{subject}: the realm's streams did not answer within {timeout_s:g} s"
-            hint = uplink_hint(self.bus.transport) or "Check that jetstream is enabled and that most servers are up"
-            raise StorageFailed(f"{text}. {hint}.") from None
-        self._streams_there = True
+            raise queue.streams_error(timeout_s) from None
+        queue.streams_found()
         return max(0.0, until_s - self.bus.loop.time())
 
     async def store_large(

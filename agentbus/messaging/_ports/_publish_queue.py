@@ -6,6 +6,8 @@ would add to the load. The excess therefore waits here, in order, before it is n
 Waiting behind events that are being stored is no failure. A default timeout therefore counts only from the moment at
 which the node has last stored an event. It also restarts after the event loop was blocked, because merely starting the
 tasks of a burst can take that long on a slow machine. An explicit timeout includes the whole wait in this queue.
+
+Until the realm's streams are known to exist, only the event that creates them enters. The others keep their order here.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ from collections import deque
 from math import inf
 
 from ...errors import StorageFailed
+from ...transports._domains import uplink_hint
 from .._bus import Bus
 from .._requests._deadline_queue import Bucket
 
@@ -33,6 +36,7 @@ class PublishQueue:
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
         self._now = bus.loop.time
+        self.has_streams = False
         self._events = 0  # in flight
         self._bytes = 0
         self._waiting: deque[_Waiter] = deque()
@@ -64,6 +68,18 @@ class PublishQueue:
                 self.stored_s = self._now()
             self._admit_waiting()
 
+    def streams_found(self) -> None:
+        """Record that the streams exist, and admit the events that have waited for them."""
+        self.has_streams = True
+        self._admit_waiting()
+
+    def streams_error(self, timeout_s: float) -> StorageFailed:
+        """Return the error for an event whose timeout has ended before `streams_found`."""
+        hint = uplink_hint(self._bus.transport) or "Check that jetstream is enabled and that most servers are up"
+        return StorageFailed(
+            f"a durable event was not sent, because the realm's streams did not answer within {timeout_s:g} s. {hint}."
+        )
+
     async def wait(self, size: int, timeout_s: float, *, is_default: bool) -> float:
         """Wait for an event's turn, `enter`, and return the seconds that remain. Raises `StorageFailed`."""
         waiter = _Waiter(self, self._bus, size, timeout_s, is_default=is_default)
@@ -74,6 +90,8 @@ class PublishQueue:
         is_late = True
         try:
             self._admit_waiting()
+            if waiter.has_entered:  # The events that were admitted just before it continue in the next loop iteration.
+                await asyncio.sleep(0)
             await waiter.woken
             is_late = (left_s := waiter.deadline_s - self._now()) <= 0 or not waiter.has_entered
         finally:
@@ -83,6 +101,8 @@ class PublishQueue:
                 self.leave(size, is_stored=False)
             if not self._blocked:
                 self._waiting.clear()  # Only waiters that have given up are left.
+        if is_late and not self.has_streams:
+            raise self.streams_error(timeout_s)
         if is_late:
             raise StorageFailed(
                 f"a durable event was not sent within {timeout_s:g} s, because the broker has not yet stored this "
@@ -102,7 +122,7 @@ class PublishQueue:
             self._tick_later()
 
     def _has_room(self) -> bool:
-        return self._events < MAX_EVENTS and (
+        return self._events < (MAX_EVENTS if self.has_streams else 1) and (
             self._bytes < MIN_BYTES
             or self._bytes < UPLOAD_WINDOWS * getattr(self._bus.transport, "_upload_window_bytes", 0)
         )

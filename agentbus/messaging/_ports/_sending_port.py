@@ -49,7 +49,6 @@ class Port(EventPort, DurableEventPort, GatherPort, ReplyPort):
         "_ensure_streams",
         "_lanes",
         "_pacers",
-        "_streams_there",
         "bus",
         "events",
         "routes",
@@ -61,7 +60,6 @@ class Port(EventPort, DurableEventPort, GatherPort, ReplyPort):
     def __init__(self, bus: Bus, source: str, ensure_streams: Callable[[], Awaitable[None]]) -> None:
         self.bus = bus
         self._ensure_streams = ensure_streams
-        self._streams_there = False
         self.source = check_name(source)
         self.events = EMPTY_CACHE
         self._durables = EMPTY_CACHE
