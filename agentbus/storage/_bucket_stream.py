@@ -15,6 +15,7 @@ from ..transports._interface import StoredMessage, Transport, Write, last_confir
 from ..transports._stream_specs import MARKER, BlindWrite
 from ._bucket_reserve import BucketReserve
 from ._pending_write import Version
+from ._revisions import NEVER_RESTORED, Revisions, has_offsets
 from ._store_interface import Delete, Entry, Put
 
 OPERATION = "KV-Operation"
@@ -37,6 +38,7 @@ class BucketStream:
     Attributes:
         name: The name of the stream.
         reserve: The room that is kept for deletions and leases.
+        revisions: Converts between revisions and the stream's sequence numbers.
     """
 
     remembers_ids_s = 100.0
@@ -48,6 +50,7 @@ class BucketStream:
         self.name = f"KV_{bucket}"
         self.timeout_s = timeout_s
         self.reserve = BucketReserve(transport, self.name, self._last_entry, self._count_refusal)
+        self.revisions = NEVER_RESTORED
         self._transport = transport
         self._prefix = f"$KV.{bucket}.{prefix}"
         self._new_id = new_id
@@ -57,6 +60,12 @@ class BucketStream:
     def transport(self) -> Transport:
         """The transport of the site that stores the bucket."""
         return self._transport
+
+    async def load_revisions(self, bucket: str) -> None:
+        """Read the offsets of `revisions`. `bucket` is the name without the realm. Raises `StorageFailed`."""
+        read_metadata = getattr(self._transport, "_stream_metadata", None)  # Only NATS has backups.
+        if read_metadata is not None and has_offsets(bucket):
+            self.revisions = Revisions.from_metadata(self.name, await read_metadata(self.name, self.timeout_s))
 
     def now(self) -> float:
         """See `Backend.now`."""
@@ -72,7 +81,7 @@ class BucketStream:
         if len(changes) != 1:
             writes = [self._message(change) for change in changes]
             batch = await self._transport.store_all(writes, message_id=write_id, timeout_s=timeout_s)
-            return tuple(each.sequence for each in batch)
+            return tuple(self.revisions.of(each.sequence) for each in batch)
         change = changes[0]
         body, headers = _content(change)
         stored = await self._transport.store(
@@ -80,11 +89,11 @@ class BucketStream:
             body,
             message_id=write_id,
             headers=headers,
-            expected=change.expected,
+            expected=self._expected(change),
             ttl_s=change.ttl_s,
             timeout_s=timeout_s,
         )
-        return (stored.sequence,)
+        return (self.revisions.of(stored.sequence),)
 
     async def latest(self, key: str, *, confirmed: bool) -> Version | None:
         """See `Backend.latest`."""
@@ -101,7 +110,8 @@ class BucketStream:
     async def first_after(self, pattern: str, revision: int) -> Version | None:
         """Return the oldest stored write of any matching key after a revision. The read may be stale."""
         subject = self.pattern(pattern)
-        return self._version(await self._transport.after(self.name, subject, revision, timeout_s=self.timeout_s))
+        after = self.revisions.sequence(revision)
+        return self._version(await self._transport.after(self.name, subject, after, timeout_s=self.timeout_s))
 
     def _version(self, message: StoredMessage | None) -> Version | None:
         return None if message is None else Version(self.entry(message), message.message_id or None, message.time_s)
@@ -122,7 +132,7 @@ class BucketStream:
         return Entry(
             key=message.subject.removeprefix(self._prefix),
             value=b"" if deleted else message.body,
-            revision=message.sequence,
+            revision=self.revisions.of(message.sequence),
             deleted=deleted,
         )
 
@@ -143,7 +153,12 @@ class BucketStream:
         if isinstance(change, BlindPut):
             return BlindWrite(subject=subject, body=change.value)
         body, headers = _content(change)
-        return Write(subject=subject, body=body, headers=headers, expected=change.expected, ttl_s=change.ttl_s)
+        return Write(subject=subject, body=body, headers=headers, expected=self._expected(change), ttl_s=change.ttl_s)
+
+    def _expected(self, change: Put | Delete) -> int | None:
+        if change.expected is None or not self.revisions.offsets:
+            return change.expected
+        return self.revisions.sequence(change.expected)
 
 
 def _content(change: Put | Delete) -> tuple[bytes, dict[str, str] | None]:

@@ -17,6 +17,7 @@ from ..errors import Conflict, Unauthorized
 from ..observability._loggers import get_logger
 from ..transports._current_reads import read_current
 from ..transports._interface import Consumption, Inspecting, StoredMessage, Transport
+from ._revisions import NEVER_RESTORED, Revisions
 from ._store_interface import Entry
 
 MOST = 4096
@@ -42,12 +43,14 @@ class Watch:
         timeout_s: float,
         *,
         most: int = MOST,
+        revisions: Revisions = NEVER_RESTORED,
     ) -> None:
         self._transport = transport
         self._stream = stream
         self._subject = subject
         self._spell = spell
-        self._after = after
+        self._revisions = revisions
+        self._after = after  # a revision
         self._timeout_s = timeout_s
         self._most = most
         self._waiting: deque[Entry] = deque()
@@ -64,7 +67,7 @@ class Watch:
         return self._after
 
     async def __aenter__(self) -> Self:
-        """Start watching. Raises `StorageFailed`, and `Conflict` if the bucket has not reached `after`."""
+        """Start watching. Raises `StorageFailed`, and `Conflict` if a restore has lost the revision `after`."""
         await self._begin(is_entering=True)
         return self
 
@@ -104,7 +107,7 @@ class Watch:
         after = self._after
         await self._follow()  # This must run first, because it recreates the stream if the broker has lost it.
         try:
-            if after and await self._ends_before(after):
+            if after and await self._is_lost(after):
                 if is_entering:
                     self._after = after
                     self._waiting.clear()
@@ -124,25 +127,27 @@ class Watch:
             self._pause()
             raise
 
-    async def _ends_before(self, revision: int) -> bool:
-        """Return whether the stream's latest revision is lower than `revision`.
+    async def _is_lost(self, revision: int) -> bool:
+        """Return whether the bucket has skipped a revision, or has not reached it.
 
         A former leader can return a stale state, so a second read confirms that the revision is missing.
         """
+        sequence = self._revisions.sequence(revision)
         if not isinstance(self._transport, Inspecting):
             return False
         try:
-            if (await self._transport.stream_state(self._stream, timeout_s=self._timeout_s)).last >= revision:
+            if (await self._transport.stream_state(self._stream, timeout_s=self._timeout_s)).last >= sequence:
                 return False
-            return (await read_current(self._transport, self._stream)).state.last < revision
+            return (await read_current(self._transport, self._stream)).state.last < sequence
         except Unauthorized:
             return False
 
     async def _follow(self) -> None:
         self._pause()
         self._full = False
+        after = self._after and self._revisions.sequence(self._after)
         self._consumption = await self._transport.follow(
-            self._stream, (self._subject,), self._take, after=self._after, timeout_s=self._timeout_s
+            self._stream, (self._subject,), self._take, after=after, timeout_s=self._timeout_s
         )
         if self._full:  # the buffer filled up before `follow` returned
             self._pause()
@@ -152,7 +157,7 @@ class Watch:
             self._full = True
             self._pause()
             return
-        self._after = message.sequence
+        self._after = self._revisions.of(message.sequence)
         self._waiting.append(self._spell(message))
         self._came.set()
 

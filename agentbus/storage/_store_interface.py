@@ -124,6 +124,6 @@ class Store(Protocol):
             after: Start with the first change after this revision. With None, start with the current entries.
 
         Raises:
-            Conflict: The store has not reached `after`, because it was restored from a backup.
+            Conflict: The store has lost the revision `after`, because it was restored from a backup.
         """
         ...

@@ -9,7 +9,6 @@ from agentbus import Message, Node
 from agentbus.errors import StorageFailed
 from agentbus.messaging._ports import _publish_queue
 from agentbus.testing import Simulation
-
 from bench._harness.nats_server import NatsServer
 
 

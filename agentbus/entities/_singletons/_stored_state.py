@@ -92,6 +92,9 @@ class StoredState:
     async def _write(self, changes: Sequence[Put | Delete]) -> tuple[int, ...]:
         return await PendingWrite(self._bucket, changes).send()
 
+    def _revision(self, message: StoredMessage | None) -> int:
+        return self._bucket.revisions.of(message.sequence) if message else 0
+
     async def records(self) -> AgentRecords:
         """Read the records."""
         slots = [f"{self._agent}.{index}" for index in range(2)]
@@ -162,7 +165,7 @@ class StoredState:
     ) -> None:
         """Store a state with its records atomically. Raises `Conflict` if any record differs from `before`."""
         key = self._prefix + record_key(NUMBER)
-        revision = _revision(before.partition_message)
+        revision = self._revision(before.partition_message)
         stored = before.partition
         plan = Partition(NUMBER, loose=dict(stored.loose))
         plan.set_entry_chunks(ONE_KEY, (await self._entries.complete_key(ONE_KEY))[1])
@@ -172,7 +175,7 @@ class StoredState:
         commit.changes += [Put(entry_key(ONE_KEY), value)] if entry.size else []
         commit.finish()
         rest = [*changes, *self._moved_heads(before)]
-        rest.append(Put(self._prefix + TYPES_KEY, types.SerializeToString(), _revision(before.types_message)))
+        rest.append(Put(self._prefix + TYPES_KEY, types.SerializeToString(), self._revision(before.types_message)))
         while batch := commit.take_ahead(BATCH_BYTES):
             stored.MergeFromString(commit.records_ahead({plan: b""})[plan])
             written = await self._write([*map(self._prefixed, batch), Put(key, stored.SerializeToString(), revision)])
@@ -188,7 +191,9 @@ class StoredState:
 
     def _moved_heads(self, before: AgentRecords) -> list[Put]:
         return [
-            Put(f"{self._agent}.{index}", moved_head(slot_contents(slot.body if slot else b"")[1]), _revision(slot))
+            Put(
+                f"{self._agent}.{index}", moved_head(slot_contents(slot.body if slot else b"")[1]), self._revision(slot)
+            )
             for index, slot in enumerate(before.slots)
         ]
 
@@ -200,7 +205,7 @@ class StoredState:
             for start in range(0, chunks, MAX_CHANGES):
                 await self._write([Delete(f"{key}.{at}") for at in range(chunks)[start : start + MAX_CHANGES]])
             if chunks or not is_moved:
-                await self._write([Put(key, moved_head(), _revision(slot))])
+                await self._write([Put(key, moved_head(), self._revision(slot))])
 
     async def delete(self, bucket: Bucket) -> None:
         """Delete the state, the position and the receipts. The first write ends the term of a running copy."""
@@ -228,7 +233,3 @@ def with_position(record: EntityPartition, source: EntityPartition) -> EntityPar
     record.ClearField("open")
     record.open.extend(source.open)
     return record
-
-
-def _revision(message: StoredMessage | None) -> int:
-    return message.sequence if message else 0

@@ -18,6 +18,7 @@ from typing import Any, Self
 
 from ..._support._storage_defaults import STORAGE_S
 from ..._support._subjects import check_name
+from ...errors import Unauthorized
 from .._domains import EXPECTED_STREAM, NO_STREAM, SourceState, StreamLayout
 from .._interface import Headers
 from .._stream_specs import DetailedPosition
@@ -182,6 +183,19 @@ class DomainAccess:
             state=state_of(found),
             first_sequence=config.get("first_seq", 1),
         )
+
+    async def _stream_metadata(self, stream: str, timeout_s: float) -> dict[str, str]:
+        """Return a stream's metadata, which is empty if the stream is missing or this user may not read it."""
+        what, deadline = f"stream {stream!r} could not be opened", asyncio.get_running_loop().time() + timeout_s
+        try:
+            found = await self._stream.tried(f"$JS.API.STREAM.INFO.{stream}", b"", None, what, deadline, optional=True)
+        except Unauthorized:
+            return {}
+        except ApiError as error:
+            if error.number == STREAM_MISSING:
+                return {}
+            raise
+        return found["config"].get("metadata", {})
 
     async def forbid_rollups(self, stream: str, *, timeout_s: float = 2.0) -> None:
         """Make a stream refuse the header ``Nats-Rollup``, if it exists. Raises `StorageFailed`, `Unauthorized`."""

@@ -94,6 +94,7 @@ async def test_a_restore_keeps_settings_revisions_and_the_positions_of_consumers
     await restore(new.url, file)
     before, after = await streams_of(old.url, realm), await streams_of(new.url, realm)
     assert after[log]["config"]["metadata"].pop("agentbus-restores").startswith("[[4, ")
+    assert after[bucket.stream]["config"]["metadata"].pop("agentbus-revision-offsets").startswith("[[2, ")
     for name in (log, bucket.stream):
         assert (after[name]["config"], after[name]["state"]) == (before[name]["config"], before[name]["state"])
     async with connected(new.url) as transport:
