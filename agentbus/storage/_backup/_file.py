@@ -6,11 +6,13 @@ A file consists of `MAGIC`, records, and the SHA-256 of all bytes before it. A r
     S   a stream's configuration and state as JSON; it is followed by the stream's C and M records
     C   a chunk of the stream's snapshot
     M   a `SavedMessage`, which was stored while the snapshot was taken: one line of JSON, and then the payload
+    L   the name of an earlier stream, to which the following M records belong
+    A   the servers' time at which the states of the agents were saved
     P   a stream's name and the positions of its durable consumers as JSON
     W   a warning about damage, which a restore repeats
     E   the servers' time at the end of the backup; the last record
 
-Version 1 has no P and W records. Its snapshots contain the consumers.
+Version 2 has no L and A records. Version 1 has no P and W records either, and its snapshots contain the consumers.
 """
 
 from __future__ import annotations
@@ -29,15 +31,15 @@ from typing import Any, BinaryIO, NamedTuple
 from ..._support._file_operations import lock, open_file, sync_file, sync_path
 from ...errors import ConfigurationError, StorageFailed
 
-MAGIC = b"agentbus backup 2\n"
-_READABLE = (b"agentbus backup 1\n", MAGIC)
+MAGIC = b"agentbus backup 3\n"
+_READABLE = (b"agentbus backup 1\n", b"agentbus backup 2\n", MAGIC)
 _HEAD = Struct(">cI")
 _DIGEST_BYTES = 32
 _BLOCK = 1 << 20
 
 
 class DamagedData(StorageFailed):
-    """A backup file was written to its end, but the servers could not supply all messages."""
+    """A backup file was written to its end, but it may lack messages that a restore needs."""
 
 
 class BackupOrigin(NamedTuple):
@@ -83,6 +85,7 @@ class BackupWriter:
 
     def __init__(self, file: BinaryIO, origin: BackupOrigin) -> None:
         self._file, self._hash = file, hashlib.sha256(MAGIC)
+        self._stream = ""  # the stream to which an M record would belong, if that is known
         file.write(MAGIC)
         self._record(b"O", json.dumps(origin._asdict()).encode())
 
@@ -94,21 +97,29 @@ class BackupWriter:
             yield
         except Exception:
             self._hash = digest
+            self._stream = ""
             self._file.seek(offset)
             self._file.truncate()
             raise
 
     def stream(self, config: dict[str, Any], state: dict[str, Any]) -> None:
         self._record(b"S", json.dumps([config, state]).encode())
+        self._stream = config["name"]
 
     def chunk(self, chunk: bytes) -> None:
         self._record(b"C", chunk)
 
-    def change(self, change: SavedMessage) -> None:
+    def change(self, stream: str, change: SavedMessage) -> None:
+        if stream != self._stream:
+            self._record(b"L", stream.encode())
+            self._stream = stream
         self._record(b"M", b"%b\n%b" % (json.dumps(change[:-1]).encode(), change.body))
 
     def consumers(self, stream: str, consumers: list[dict[str, Any]]) -> None:
         self._record(b"P", json.dumps([stream, consumers]).encode())
+
+    def states_saved(self, time_s: float) -> None:
+        self._record(b"A", json.dumps(time_s).encode())
 
     def warning(self, text: str) -> None:
         self._record(b"W", text.encode())
@@ -174,6 +185,7 @@ class BackupReader:
     Attributes:
         id: The checksum, which identifies the backup.
         ended_s: The servers' time at the end of the backup.
+        states_s: The servers' time at which the states of the agents were saved, or None in an old file.
         consumers: The durable consumers by stream. A stream without an entry keeps the consumers of its snapshot.
         warnings: The signs of damage that the backup has reported.
     """
@@ -194,12 +206,19 @@ class BackupReader:
         self.streams: list[SavedStream] = []
         self.consumers: dict[str, list[dict[str, Any]]] = {}
         self.warnings: list[str] = []
-        for kind, body in self._records(len(MAGIC), b"OSPWE"):
+        self.states_s: float | None = None
+        self._change_offsets: dict[str, list[int]] = {}  # where each series of a stream's M records starts
+        for kind, body in self._records(len(MAGIC), b"OSLAPWE"):
             if kind == b"O":
                 self.origin = BackupOrigin(**json.loads(body))
             elif kind == b"S":
                 config, state = json.loads(body)
                 self.streams.append(SavedStream(config, state, file.tell()))
+                self._change_offsets[config["name"]] = [file.tell()]
+            elif kind == b"L":
+                self._change_offsets[body.decode()].append(file.tell())
+            elif kind == b"A":
+                self.states_s = json.loads(body)
             elif kind == b"P":
                 name, consumers = json.loads(body)
                 self.consumers[name] = consumers
@@ -212,16 +231,17 @@ class BackupReader:
         return (body for _, body in self._records(stream.offset, b"C", until=b"S"))
 
     def changes(self, stream: SavedStream) -> Iterator[SavedMessage]:
-        for _, record in self._records(stream.offset, b"M", until=b"S"):
-            head, _, body = record.partition(b"\n")
-            sequence, time_s, subject, headers = json.loads(head)
-            yield SavedMessage(sequence, time_s, subject, headers, body)
+        for offset in self._change_offsets[stream.name]:
+            for _, record in self._records(offset, b"M", until=b"SL"):
+                head, _, body = record.partition(b"\n")
+                sequence, time_s, subject, headers = json.loads(head)
+                yield SavedMessage(sequence, time_s, subject, headers, body)
 
     def _records(self, offset: int, kinds: bytes, until: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         while offset < self._end:
             self._file.seek(offset)
             kind, size = _HEAD.unpack(self._file.read(_HEAD.size))
-            if kind == until:
+            if kind in until:
                 return
             offset += _HEAD.size + size
             if kind in kinds:

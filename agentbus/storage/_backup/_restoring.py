@@ -256,7 +256,7 @@ async def _stage(
     if config["num_replicas"] > 1:
         await call(transport, f"STREAM.UPDATE.{stream.name}", config | staging)
     if stream.name in (f"agentbus_{realm}_log", f"agentbus_{realm}_history"):
-        config["metadata"] = with_mark(metadata, end, backup.ended_s)
+        config["metadata"] = with_mark(metadata, end, backup.ended_s, backup.states_s)
     elif stream.name.startswith(buckets := f"KV_{realm}_") and has_offsets(stream.name.removeprefix(buckets)):
         revisions = Revisions.from_metadata(stream.name, metadata)
         now_s = max(time.time(), backup.ended_s)

@@ -13,7 +13,7 @@ from ...agents._handler_context import Context, bus_of
 from ...errors import AgentBusError, Conflict
 from ...messaging._bus import Bus
 from ...messaging._durable._durable_streams import log_spec
-from ...messaging._durable._restore_marks import restore_marks
+from ...messaging._durable._restore_marks import whole_marks
 from ...transports._domains import DomainTransport
 from ...transports._interface import StreamLimits
 from .._key_value_bucket import Bucket
@@ -47,8 +47,10 @@ async def _is_from_end_of_backup(ctx: Context) -> bool:
     if not isinstance(transport := ctx.transport, DomainTransport):
         return False
     log = await transport.stream_layout(log_spec(ctx.realm, StreamLimits()).name)
-    marks = restore_marks(log.metadata) if log else ()
-    return any(delivery.sequence <= end and abs(backup_s - delivery.stored_s) < ENDED_S for end, backup_s in marks)
+    return any(
+        delivery.sequence <= mark.end and mark.states_s - ENDED_S < delivery.stored_s < mark.backup_s + ENDED_S
+        for mark in (whole_marks(log.metadata) if log else ())
+    )
 
 
 async def renew_unclaimed(bus: Bus, bucket: Bucket, key: str) -> None:

@@ -119,14 +119,14 @@ async def test_a_backup_moves_from_a_single_server_to_a_cluster_and_back(old, ne
 
     await handle(old.url, [0, 1])
     async with connected(old.url) as transport:
-        bucket, save_changes = await Bucket.open(transport, "things", realm=realm), _saving._save_changes
+        bucket, save_changes = await Bucket.open(transport, "things", realm=realm), _saving.save_changes
 
         async def change_first(*arguments):
             await bucket.put("key", b"changed during the backup")
             return await save_changes(*arguments)
 
         with monkeypatch.context() as patch:
-            patch.setattr(_saving, "_save_changes", change_first)
+            patch.setattr(_saving, "save_changes", change_first)
             await back_up(old.url, realm, file)
     async with Cluster(folder=tmp_path) as cluster:
         await restore(cluster.url, file)
