@@ -17,6 +17,7 @@ from .._support._subjects import type_name
 from ..declared._type_description_replies import DescribeTypes, TypeDescriptions
 from ..errors import AgentBusError
 from ..messaging._durable._dead_letters import DeadLetter
+from ..messaging._durable._letter_copies import identity_of
 from ..messaging._encoding._inbound_message import is_json
 from ..messaging._encoding._serialization import LARGE_TYPE, SEALED, Frame, decode_frame
 from ..runtime._node import Node
@@ -39,9 +40,12 @@ class Payload(NamedTuple):
 
 async def all_letters(node: Node, *, after: int = 0) -> AsyncIterator[DeadLetter]:
     """Yield the letters with numbers above `after`, oldest first."""
+    listed: set[bytes] = set()  # A copy of a letter can be on a later page.
     while page := await node.dead_letters.ls(after=after, at_most=PAGE):
         for letter in page:
-            yield letter
+            if (identity := identity_of(letter)) not in listed:
+                listed.add(identity)
+                yield letter
         after = page[-1].number
 
 

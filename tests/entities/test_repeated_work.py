@@ -5,9 +5,10 @@ import asyncio
 import pytest
 
 from agentbus import on
+from agentbus._inspection._dead_letters import all_letters
 from agentbus.entities import Entity
 
-from .journal import Lines, Note, lines, note, simulated
+from .journal import Journal, Lines, Note, lines, note, simulated
 from .test_retried_letters import KEEP_S, run
 
 
@@ -87,3 +88,45 @@ def test_simultaneous_retries_deliver_a_letter_once(kind, signed):
         return office.runs - before
 
     assert run(scenario, lambda *_: asyncio.sleep(0), signed, kind=kind) == 1
+
+
+async def store_again(node, letter):
+    """Store a letter as a successor does if the first process has died before it could acknowledge the event."""
+    stored = await node.transport.after(node.streams.dead, ">", letter.number - 1)
+    headers = {**stored.headers, "Agentbus-Dead-Reason": "the process has ended"}
+    return (await node.transport.store(stored.subject, stored.body, message_id="again", headers=headers)).sequence
+
+
+@pytest.mark.parametrize(("action", "expected"), [("retry", ["x"]), ("retry the copy", ["x"]), ("drop", [])])
+@simulated
+async def test_letter_that_was_stored_twice_counts_once(sim, action, expected):
+    failing = {"x": KeyError}
+    node = await sim.node("a", agents={"journal": Journal(failing)})
+    for key in ("first", "second"):
+        await note(node, key, "x")
+    await sim.sleep(3600)
+    letter, other = letters = await node.dead_letters.ls()
+    copy = await store_again(node, letter)
+    assert await node.dead_letters.ls() == [each async for each in all_letters(node)] == letters
+    failing.clear()
+    if action == "drop":
+        await node.dead_letters.drop(letter.number)
+    else:
+        await node.dead_letters.retry(letter.number if action == "retry" else copy)
+    assert await node.dead_letters.ls() == [other]
+    await sim.sleep(3)
+    assert await lines(node, letter.headers["Agentbus-Entity-Key"]) == expected
+
+
+@pytest.mark.parametrize("kind", ["agent", "singleton", "entity", "reminder"])
+def test_simultaneous_retries_of_two_copies_deliver_a_letter_once(kind):
+    async def scenario(office):
+        letter = await office.letter()
+        numbers = letter.number, await store_again(office.web, letter)
+        office.fixed = True
+        before = office.runs
+        await asyncio.gather(*map(office.web.dead_letters.retry, numbers), return_exceptions=True)
+        await office.sim.sleep(3)
+        return office.runs - before, await office.web.dead_letters.ls()
+
+    assert run(scenario, lambda *_: asyncio.sleep(0), False, kind=kind) == (1, [])
