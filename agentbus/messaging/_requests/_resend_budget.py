@@ -38,8 +38,11 @@ Resend = Callable[[], int]
 
 
 def cost_of(size: int) -> int:
-    """Return the tokens for one resend of a request with this many bytes."""
-    return 1 + size // BYTES_PER_TOKEN
+    """Return the tokens for one resend of a request with this many bytes.
+
+    The cost has a limit, because one huge request must not block the node's other resends for minutes.
+    """
+    return min(int(MAX_TOKENS), 1 + size // BYTES_PER_TOKEN)
 
 
 class ResendBudget:
