@@ -4,9 +4,11 @@ import asyncio
 
 import pytest
 
-from agentbus import Agent, rpc
+from agentbus import Agent, Node, rpc
 from agentbus._lowlevel import with_request_id
 from agentbus.errors import DeadlineExceeded, HandlerFailed
+from agentbus.messaging._requests._resending_call import ResendingCall
+from agentbus.transports.memory import MemoryBroker
 
 from .journal import Journal, Lines, Read, lines, simulated
 
@@ -150,3 +152,60 @@ async def test_queued_requests_are_not_resent(sim):
     web = await sim.node("web")
     await asyncio.gather(*(lines(web, "k", "x", id=name, timeout_s=30) for name in KEYS))
     assert node.statistics().agents["journal"].behaviors["read"].received == len(KEYS)
+
+
+class Measure(Journal):
+    @rpc(Read, Lines, key="key")
+    async def read(self, read, ctx):
+        ctx.state.lines.append(str(len(read.text)))
+        await asyncio.sleep(0.2)
+        return ctx.state
+
+
+@pytest.mark.parametrize("lost", ["request", "reply"])
+@pytest.mark.parametrize("streaming", [False, True])
+@simulated
+async def test_large_request_is_resent_after_a_loss(sim, lost, streaming):
+    size = 700_000
+
+    async def ask():
+        speaker, read = with_request_id(web, "once"), Read(key="k", text="x" * size)
+        if not streaming:
+            return [await speaker.request(read, Lines, to="journal", timeout_s=30)]
+        async with speaker.stream(read, Lines, to="journal", timeout_s=30) as answer:
+            return [chunk async for chunk in answer]
+
+    await sim.node("a", agents={"journal": Measure()})
+    web = await sim.node("web")
+    asking = asyncio.create_task(ask())
+    if lost == "reply":
+        await sim.sleep(0.1)
+    sim.partition({"web"}, {"a"})
+    await sim.sleep(0.5)
+    sim.heal()
+    assert await asking == [Lines(lines=[str(size)])]
+    await sim.sleep(5)
+    assert await lines(web, "k") == [str(size), "0"]
+
+
+@pytest.mark.parametrize("lost", ["request", "reply"])
+async def test_request_above_the_size_limit_is_resent_after_a_loss(monkeypatch, lost):
+    class Unlucky(Journal):
+        @rpc(Read, Lines, key="key")
+        async def read(self, read, ctx):
+            if read.text and lost == "reply":
+                broker.partition({"web"}, {"a"})
+            ctx.state.lines.append(str(len(read.text)))
+            return ctx.state
+
+    broker, read = MemoryBroker.named("resends"), Read(key="k", text="x" * 1_100_000)
+    monkeypatch.setattr(ResendingCall, "_resent", lambda *_: broker.heal())
+    async with (
+        Node("memory://resends", name="a", agents={"journal": Unlucky()}),
+        Node("memory://resends", name="web") as web,
+    ):
+        await lines(web, "k", timeout_s=60)
+        if lost == "request":
+            broker.partition({"web"}, {"a"})
+        assert (await web.request(read, Lines, to="journal", id="once", timeout_s=40)).lines == ["0", "1100000"]
+        assert await lines(web, "k", timeout_s=60) == ["0", "1100000", "0"]
