@@ -35,7 +35,7 @@ from ..messaging._ports._reply_stream_reader import IN_PARTS, IN_TIME, Streaming
 from ..messaging._ports._request_route import RequestRoute
 from ..messaging._ports._sending_port import Port
 from ..messaging._requests._accepted_request_tracking import BEAT_S
-from ..messaging._requests._heartbeat_monitor import SILENCE_S
+from ..messaging._requests._heartbeat_monitor import LONGEST_SILENCE_S, SILENCE_S
 from ..messaging._requests._pending_calls import RequestCall
 from ..messaging._requests._quarantine import is_quarantined, quarantine_error
 from ._award_replies import AwardCall, RepeatedAwardCall, ResultStream, StreamingAwardCall
@@ -43,6 +43,7 @@ from ._buyer_decisions import BuyerDecisions
 from ._codec import (
     Award,
     Cancellation,
+    JobConfirmation,
     Proposal,
     award,
 )
@@ -78,7 +79,6 @@ class SentAward:
         blind_s: The last time at which the buyer was disconnected or blocked.
         resend_s: The earliest time for the next copy.
         is_gone: Whether the winner seemed to have ended without a reply.
-        counts_as_death: Whether that was counted among the deaths that the job may have caused.
     """
 
     call: AwardCall | StreamingAwardCall
@@ -91,7 +91,6 @@ class SentAward:
     blind_s: float = -inf
     resend_s: float = 0.0
     is_gone: bool = False
-    counts_as_death: bool = False
 
     @property
     def heartbeat_s(self) -> float:
@@ -104,11 +103,14 @@ class SentAward:
         return any(each.waited and each.begun_s is None for each in (self.call.responders or {}).values())
 
     @property
+    def may_be_running(self) -> bool:
+        """Whether the job has started, or may have started without a report."""
+        return self.started or not (self.message.report_start or self.waiting or self.is_queued)
+
+    @property
     def may_have_crashed_it(self) -> bool:
         """Whether the job was running when its winner became silent, and the buyer was able to notice."""
-        if self.call.not_started or self.blind_s > self.heartbeat_s:
-            return False
-        return self.started or not (self.message.report_start or self.waiting or self.is_queued)
+        return self.may_be_running and not self.call.not_started and self.blind_s <= self.heartbeat_s
 
 
 class AwardSender(RequestCall, ABC):
@@ -357,7 +359,9 @@ class AwardSender(RequestCall, ABC):
             sent.resend_s = now + RESEND_S if bus.transport.connected else now
         # Silence does not count while this node is disconnected or blocked.
         has_heartbeat = award_call.responders is not None and sent.heartbeat_s >= self._checked_s
-        if self._patient and (sent.blind_s == now or has_heartbeat or award_call.arriving):
+        if self._patient and (
+            sent.blind_s == now or has_heartbeat or award_call.arriving or self._may_block(sent, now)
+        ):
             self.record_activity(bidder)
         answered, replied_s = self._queue.last_replies.get(bidder, (inf, 0.0))
         if answered < award_call.sequence and replied_s >= self._checked_s:
@@ -373,8 +377,35 @@ class AwardSender(RequestCall, ABC):
             peer = peer_of(bidder)
             bus.heartbeats.meet(award_call, peer.name, peer.epoch, inbox, sent_s)
 
+    def _may_block(self, sent: SentAward, now: float) -> bool:
+        """Return whether a silent winner gets more time, because its handler may be blocking its event loop.
+
+        This delays nothing after a crash, which the broker reports. A waiting job needs no extra time, because its
+        winner cannot start it without a confirmation.
+        """
+        since_s = sent.heartbeat_s
+        limit_s = min(LONGEST_SILENCE_S, (self._machine.ends_s - since_s) / 2)
+        return sent.may_be_running and now + SILENCE_S <= since_s + limit_s
+
+    def keeps_job(self, winner: str) -> bool:
+        """Handle a winner's question, and return whether it may start the job. See `runtime._jobs._confirmations`."""
+        self.winner_is_alive(winner)
+        if winner not in self._machine.doing:
+            return False
+        if not self._patient:  # The buyer has asked for further attempts.
+            return True
+        self.record_activity(winner)
+        return winner not in self._machine.failures
+
+    def send_confirmation(self, node: str, winner: str, confirmation: JobConfirmation) -> None:
+        """Send the answer to a question about several jobs of this buyer."""
+        confirmation.agent = name_of(winner)
+        with suppress(AgentBusError):  # The winner asks again.
+            self._port.put(self._port.bus.heartbeats.where(node, peer_of(winner).epoch), confirmation, 0, "")
+
     def reply_lost(self, winner: str) -> None:
         """Handle a winner's report that the job has ended. The reply would have arrived before that report."""
+        self.winner_is_alive(winner)
         sent = self._awards.get(winner)
         if sent is not None and winner in self._machine.doing and not sent.call.arriving:
             self.record_activity(winner)

@@ -23,6 +23,7 @@ from ..wire.v1.negotiation_pb2 import (
     Award,
     CallForProposals,
     Cancellation,
+    JobConfirmation,
     JobDemand,
     JobInquiry,
     JobQuote,
@@ -38,10 +39,12 @@ from ._contract_net import Terms
 
 __all__ = [
     "AWARD",
+    "CONFIRMATION",
     "INQUIRY",
     "JOB_RETURNED",
     "RECALL",
     "WORKER_REPORT",
+    "JobConfirmation",
     "JobDemand",
     "JobInquiry",
     "JobReturned",
@@ -75,6 +78,7 @@ AWARD: str = full_name(Award)
 REFERRAL: str = full_name(Referral)
 REJECTION: str = full_name(Rejection)
 CANCELLATION: str = full_name(Cancellation)
+CONFIRMATION: str = full_name(JobConfirmation)
 INQUIRY: str = full_name(JobInquiry)
 RECALL: str = full_name(JobRecall)
 JOB_RETURNED: str = full_name(JobReturned)

@@ -241,6 +241,7 @@ class JobMover(AwardSender):
             if is_lost and not sent.call.has_reply and isinstance(error, DeadlineExceeded | NoResponders):
                 self._gone(bidder)
             elif isinstance(error, HandlerFailed) and error.error_type == SystemExit.__name__:
+                self._forgive_bidders()
                 machine.left(died_running=True)
             elif _has_stopped(error):
                 machine.left(died_running=False)
@@ -262,12 +263,24 @@ class JobMover(AwardSender):
         sent = self._awards[bidder]
         if self._machine.waited and not sent.started:
             self._queue.worker_left_s = self._time()
+        self._forgive_bidders()
         self._audience.missed([bidder])
         self._machine.avoid(self._queue.suspects)
         sent.is_gone = True
         has_stopped = (bidder, self.sequence) in self._queue.withdrawn_bids
-        sent.counts_as_death = sent.may_have_crashed_it and not has_stopped
-        self._machine.left(died_running=sent.counts_as_death)
+        self._machine.left(died_running=sent.may_have_crashed_it and not has_stopped, absent=bidder)
+
+    def _forgive_bidders(self) -> None:
+        """Stop counting the workers as dead that have answered a call since, for any job."""
+        for worker in self._machine.absent.intersection(self._audience.known):
+            self._machine.forgive(worker, self._time())
+
+    def _search_absent(self, now: float) -> None:
+        """Repeat the awards of the absent winners. A winner that has finished its job sends no heartbeats."""
+        for winner in sorted(self._machine.absent):
+            if (sent := self._awards.get(winner)) is not None and now >= sent.resend_s:
+                self._resend(winner, sent, now)
+                sent.resend_s = now + RESEND_S
 
     def winner_is_alive(self, winner: str) -> None:
         """Handle a heartbeat or a reply. If the winner seemed to be gone, it was only disconnected."""
@@ -275,23 +288,29 @@ class JobMover(AwardSender):
         if sent is None or not sent.is_gone:
             return
         sent.is_gone = False
-        if isinstance(sent.call, StreamingAwardCall) and sent.call.over:  # A failed stream cannot be read again.
-            self._machine.deaths -= sent.counts_as_death
+        if isinstance(sent.call, StreamingAwardCall) and sent.call.over:
+            # A failed stream cannot be read again, so the worker needs a new award.
+            self._may_repeat = True
+            self.recall(winner)
             self._cancel(winner)
+            self._void(winner)
+            self._machine.readmit(winner, self._time())
             return
-        self._machine.reinstate(winner, self._time(), counted_as_death=sent.counts_as_death)
+        self._machine.reinstate(winner, self._time())
         if isinstance(sent.call, AwardCall) and not sent.call.has_reply:
             sent.call.reopen()
 
     def _resume_award(self, winner: str) -> None:
         """Wait again for a former winner that has answered a call. It may still have the job, or its result."""
-        if self._machine.phase != "bidding":
-            return
         sent = self._awards.get(winner)
-        if sent is None or not (sent.is_gone and isinstance(sent.call, AwardCall)):
+        if self._machine.phase != "bidding" or sent is None or not sent.is_gone:
+            return
+        if isinstance(sent.call, StreamingAwardCall):
+            self.winner_is_alive(winner)
             return
         now = self._time()
-        if not self._machine.reinstate(winner, now, counted_as_death=sent.counts_as_death):
+        was_running = winner in self._machine.absent
+        if not self._machine.reinstate(winner, now):
             return
         call = AwardCall(self, self.future, winner, sent.call.what, self._machine.ends_s - now)
         call.port = self._port
@@ -301,7 +320,7 @@ class JobMover(AwardSender):
         sent.sent_s = now
         sent.is_gone = False
         self._resend(winner, sent, now)
-        if self._machine.waited and not sent.counts_as_death:
+        if self._machine.waited and not was_running:
             self.job_waits(winner)
 
     # -- later calls -----------------------------------------------------------------------------------------------
@@ -358,7 +377,8 @@ class JobMover(AwardSender):
         machine, key = self._machine, key_of(source, self._port.bus.calls.sender_epoch)
         if key in machine.accepted:
             self._resume_award(key)
-            self.handle(Declined(key, Refused("it has already had this job")))
+            has_had_job = key in machine.accepted
+            self.handle(Declined(key, Refused("it has already had this job") if has_had_job else Busy("it reconnects")))
             return
         if not request.for_quotes:
             self.answer(kind, source, payload)

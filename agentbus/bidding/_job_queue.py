@@ -22,7 +22,7 @@ from ..errors import AgentBusError, SchemaMismatch, SubjectError
 from ..messaging._bus import Bus
 from ..messaging._encoding._inbound_message import Inbound
 from ..messaging._ports._sending_port import Port
-from ._codec import WORKER_REPORT, JobDemand, JobQuote, Rejection, WorkerReport
+from ._codec import WORKER_REPORT, JobConfirmation, JobDemand, JobQuote, Rejection, WorkerReport
 from ._move_planning import WaitingJob
 from ._offer_window import OfferWindow
 from ._rebalancing import AskForQuotes, Rebalancer
@@ -50,6 +50,10 @@ class QueuedJob(Protocol):
 
     def reply_lost(self, winner: str) -> None: ...
 
+    def keeps_job(self, winner: str) -> bool: ...
+
+    def send_confirmation(self, node: str, winner: str, confirmation: JobConfirmation) -> None: ...
+
     def job_quoted(self, worker: str, node: str, quote: JobQuote) -> None: ...
 
     def ask_for_quotes(self, job: WaitingJob, workers: tuple[str, ...]) -> None: ...
@@ -69,7 +73,7 @@ class JobQueue:
         working: The number of this node's jobs that each worker has.
         last_replies: For each of those workers, the number of the award that it has last answered, and the time.
         suspects: The number of each worker's jobs whose previous worker has died.
-        deaths: The number of dead workers of recent failed jobs, so that a retried handler continues the count.
+        deaths: `StandingOffer.deaths` and `absent` of recent failed jobs, for the retry of their handler.
         withdrawn_bids: The workers and calls of recent bids whose agents began to stop before any award.
         without_room: The jobs for which a winner had no room, oldest first. Each job adds and removes itself.
         worker_left_s: The last time at which a worker with waiting jobs stopped or died. These jobs set it.
@@ -83,7 +87,7 @@ class JobQueue:
         self.working: dict[str, int] = {}
         self.last_replies: dict[str, tuple[int, float]] = {}
         self.suspects: Counter[str] = Counter()
-        self.deaths: dict[tuple[str, int], int] = {}
+        self.deaths: dict[tuple[str, int], tuple[int, frozenset[str]]] = {}
         self.withdrawn_bids: deque[tuple[str, int]] = deque(maxlen=MAX_REMEMBERED)
         self.without_room: dict[QueuedJob, None] = {}
         self.worker_left_s = -inf
@@ -143,8 +147,8 @@ class JobQueue:
             if job.call_early():
                 return
 
-    def remember_deaths(self, job: tuple[str, int], deaths: int) -> None:
-        self.deaths[job] = deaths
+    def remember_deaths(self, job: tuple[str, int], deaths: int, absent: frozenset[str]) -> None:
+        self.deaths[job] = deaths, absent
         if len(self.deaths) > MAX_REMEMBERED:
             del self.deaths[next(iter(self.deaths))]
 
@@ -152,6 +156,8 @@ class JobQueue:
         """Handle a worker's report."""
         self.rebalancer.responded(worker)
         self.withdrawn_bids.extend((worker, call) for call in report.waiting if call not in self.awarded)
+        if report.unconfirmed:
+            self._confirm(worker, report)
         for calls, late in ((report.waiting, False), (report.late, True)):
             for job in filter(None, map(self.awarded.get, calls)):
                 job.job_waits(worker, late=late)
@@ -168,6 +174,17 @@ class JobQueue:
             self.pool.add(worker, report.node)
             self.rebalancer.idle(worker, report.free, report.jobs_per_s)
         self.step_soon()
+
+    def _confirm(self, worker: str, report: WorkerReport) -> None:
+        """Answer which jobs a worker may start. If all of them have ended, its next heartbeat gets cancellations."""
+        answer = JobConfirmation(asked_s=report.asked_s)
+        sender = None
+        for call in report.unconfirmed:
+            job = self.awarded.get(call)
+            sender = sender or job
+            (answer.confirmed if job is not None and job.keeps_job(worker) else answer.revoked).append(call)
+        if sender is not None:
+            sender.send_confirmation(report.node, worker, answer)
 
     def step_soon(self) -> None:
         """Advance the rebalancer after all messages of this loop iteration have been handled."""

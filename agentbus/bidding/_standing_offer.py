@@ -6,7 +6,8 @@
   buyer has chosen for the move, or else to a new call for proposals.
 * A winner that has become blocked or more expensive can refer the job once to a bidder that asks for less.
 * The buyer also calls for bids again while bidders are unresponsive or busy, and after its last candidate has left.
-* A job is not awarded again after `MAX_DEATHS` workers have died while running it.
+* A job is not awarded again after `MAX_DEATHS` workers have died while running it. A lost connection looks like
+  a crash, so the job first waits for one of these workers to come back.
 
 Under `second_price()`, a price must not depend on the winner's own bid, and sharing must not raise the bill of equal
 workers. Only one price satisfies both conditions, which is the lowest bid of the other agents. An agent that works for
@@ -30,10 +31,16 @@ SILENT_BIDDERS_S = 10.0
 """Seconds for which a job without a bid waits for silent bidders."""
 MAX_DEATHS = 3
 """The number of workers that may die while they run one job."""
+ABSENCE_S = 300.0
+"""Seconds for which a job waits for one of those workers to come back, but at most half of its remaining time."""
 LAST_MOMENT_S = 0.06
 LAST_MOMENT = 0.12
 """A winner that fails with `Busy` is not replaced if the remaining time is below both `LAST_MOMENT_S` and this fraction
 of the job's total time. A handler that waits for a slot of `Context.work` gives up within that remaining time."""
+TOO_MANY_DEATHS = (
+    f"{MAX_DEATHS} workers have died while running this job, so it is not offered again. "
+    "Check their logs for a crash, a lack of memory or a lasting loss of their connections."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +58,8 @@ class StandingOffer(WeightedNegotiation):
             busy.
         waits_s: For each busy bidder, the estimated time until it could start the job.
         deaths: The number of workers that have died while running the job.
+        absent: Those of these workers that may only have lost their connections.
+        awaits_absent: Whether the job has too many deaths for another award, and waits for an absent worker.
         unresponsive: The number of winners that may have died while running the job.
         former_holders: The agents that have returned the job.
         referred: The bidders that have made or received a referral. They may not make another one.
@@ -65,6 +74,8 @@ class StandingOffer(WeightedNegotiation):
     incomplete_until_s = -inf
     bidders_have_work = False
     deaths = 0
+    absent: frozenset[str] = frozenset()
+    awaits_absent = False
     unresponsive = 0
     former_holders: frozenset[str] = frozenset()
     referred: frozenset[str] = frozenset()
@@ -134,6 +145,12 @@ class StandingOffer(WeightedNegotiation):
         self._winner_has_left = True
         return []
 
+    def _close(self, now: float) -> list[Effect]:
+        if not self.awaits_absent:
+            return super()._close(now)
+        self.awaits_absent = False
+        return [CallAgain()] if self.deaths < MAX_DEATHS else self._fail_permanently(TOO_MANY_DEATHS)
+
     def _too_few(self, count: int, now: float) -> list[Effect]:
         busy = self.waited and any(isinstance(why, Busy | Refused) and why.retryable for why in self.refusals.values())
         if (self.failures or self.former_holders) and now < self._closes_s:
@@ -177,15 +194,37 @@ class StandingOffer(WeightedNegotiation):
 
     # -- winners that leave ----------------------------------------------------------------------------------------
 
-    def left(self, *, died_running: bool) -> None:
+    def left(self, *, died_running: bool, absent: str = "") -> None:
         """Record that a winner is gone, before its failure is handled. Another agent may have taken its place.
 
         A job that had only one bidder is not repeated after a crash, so its caller decides whether that is safe.
+
+        Args:
+            absent: The winner, if it has not reported its own end.
         """
         self._winner_has_left |= not died_running or len(self._proposers) > 1
         self.deaths += died_running
+        if died_running and absent:
+            self.absent |= {absent}
 
-    def reinstate(self, winner: str, now: float, *, counted_as_death: bool) -> bool:
+    def forgive(self, worker: str, now: float) -> None:
+        """Stop counting a worker as dead, because it has only lost its connection."""
+        if worker in self.absent:
+            self.absent -= {worker}
+            self.deaths -= 1
+            if self.awaits_absent:
+                self._closes_s = now
+
+    def readmit(self, winner: str, now: float) -> None:
+        """Void the award of a failed winner that has come back, so that it can win the job again."""
+        self.forgive(winner, now)
+        del self._accepted[winner]
+        self._dead.pop(winner, None)
+        self.failures.pop(winner, None)
+        self.former_holders |= {winner}
+        self._winner_has_left = not self.awaits_absent
+
+    def reinstate(self, winner: str, now: float) -> bool:
         """Undo the failure of a winner that has come back. Return False if the job has ended.
 
         If another bidder has the job by now, both continue, as they do after a winner was only slow.
@@ -193,7 +232,7 @@ class StandingOffer(WeightedNegotiation):
         if self.phase == "ended" or winner not in self.failures:
             return False
         self._dead.pop(winner, None)
-        self.deaths -= counted_as_death
+        self.forgive(winner, now)
         if self.phase == "doing":
             self._until[winner] = self._ends_s
             return True
@@ -204,6 +243,7 @@ class StandingOffer(WeightedNegotiation):
         if self._vacancies() <= 0:
             self.phase = "doing"
             self._winner_has_left = False
+            self.awaits_absent = False
         return True
 
     def avoid(self, suspects: Mapping[str, int]) -> None:
@@ -218,11 +258,23 @@ class StandingOffer(WeightedNegotiation):
         self.failures[bidder] = why
         if hasattr(why, FATAL):
             text = f"the job will not be offered again. Its winner {self._name(bidder)!r} reported: {why}"
-        else:
-            text = (
-                f"{MAX_DEATHS} workers have died while running this job, so it is not offered again. "
-                "Check their logs for a crash, a lack of memory or a lost connection."
-            )
+            return self._fail_permanently(text, why)
+        if not self.absent:
+            return self._fail_permanently(TOO_MANY_DEATHS)
+        del self._until[bidder]
+        if self._vacancies() > 0 and not self.awaits_absent:
+            self._await_absent(now)
+        return []
+
+    def _await_absent(self, now: float) -> None:
+        """Enter a bidding phase without a call, which only `reinstate`, `forgive` or its timeout ends."""
+        self.phase = "bidding"
+        self.awaits_absent = True
+        self._winner_has_left = False
+        self._awaited = set[str]()
+        self._closes_s = min(now + ABSENCE_S, (now + self._ends_s) / 2)
+
+    def _fail_permanently(self, text: str, why: AgentBusError | None = None) -> list[Effect]:
         error = AllFailed(text, failures=self._by_name(self.failures))
         error.retryable = False
         setattr(error, FATAL, True)

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import asynccontextmanager
-from math import inf
 from typing import NamedTuple
 
 from google.protobuf.message import Message
@@ -50,9 +49,7 @@ class Jobs(Target[Message]):
     async def act(self, sending: ScheduledMessage) -> None:
         job, offer = self.messages(sending.number), self._offer
         try:
-            deal = await self.node.negotiate(
-                job, offer.result, value=offer.value, deadline_s=offer.deadline_s, patience_s=inf
-            )
+            deal = await self.node.negotiate(job, offer.result, value=offer.value, deadline_s=offer.deadline_s)
         except AgentBusError as error:
             self._outcomes.add_error(error)
             raise
@@ -77,7 +74,6 @@ class StreamingJobs(StreamingRequests):
             self._reply,
             award=lowest_bid(),
             value=self._value,
-            patience_s=inf,
             deadline_s=self._timeout_s,
             idle_s=self._timeout_s,
             timeout_s=LONGEST_S,

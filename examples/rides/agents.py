@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import math
 
 from agentbus import Agent, Context, Message, PeerId, competitive, cooperative, hybrid, on, on_start, rpc
 from agentbus.detection import Finding
@@ -112,7 +111,7 @@ class Dispatcher(Agent):
     @rpc(Ride, Fare)
     async def order(self, ride: Ride, ctx: Context) -> Fare:
         """Arrange a ride. A second cab comes only if the first one fails or stops sending heartbeats."""
-        deal = await ctx.negotiate(ride, Distance, patience_s=math.inf)
+        deal = await ctx.negotiate(ride, Distance)
         cab = deal.winners[0]
         if cab.result.km != ride.km:
             await ctx.accuse(cab.peer, LYING, evidence=f"{ride.km} km were metered as {cab.result.km} km")

@@ -3,7 +3,6 @@
 import asyncio
 from collections import Counter
 from inspect import Signature, signature
-from math import inf
 
 from agentbus import Agent, Message, Supervision, hybrid
 from agentbus.testing import Simulation
@@ -54,7 +53,7 @@ class Farm:
         return await self.sim.node(name, agents={name: Hand(), **(others or {})})
 
     def offer(self, number=0, size=1.0, photo=b"", **options):
-        options = {"deadline_s": 600, "patience_s": inf, **options}
+        options = {"deadline_s": 600, **options}
         return asyncio.create_task(self.buyer.negotiate(Chore(number=number, size=size, photo=photo), Chore, **options))
 
     def batch(self, count, **options):

@@ -43,7 +43,7 @@ from agentbus.errors import (
 
 
 def negotiation(
-    *expected: str, rule: AwardRule | None = None, value: float | None = None, patience_s: float | None = None
+    *expected: str, rule: AwardRule | None = None, value: float | None = None, patience_s: float = 5.0
 ) -> Negotiation:
     return Negotiation(
         rule or lowest_bid(),
@@ -184,7 +184,7 @@ def test_a_silent_winner_is_joined_by_the_next_best_and_each_has_all_of_the_time
     (first,) = offer(job, a=1.0, b=2.0, c=3.0)
     assert job.next_deadline() == 105.0
     (second,) = job.handle(Tick(), 105.0)
-    assert job.next_deadline() == 107.5
+    assert job.next_deadline() == 110.0
     (third,) = job.handle(WinnerFailed("b", NoResponders("gone")), 106.0)
     assert [accept.timeout_s for accept in (first, second, third) if isinstance(accept, Accept)] == [10.0, 5.0, 4.0]
     assert job.next_deadline() == 110.0
@@ -267,9 +267,7 @@ def test_a_retryable_error_names_the_outage_if_another_copy_of_the_agent_has_ref
         def _name(self, bidder):
             return "shop"
 
-    job = BetweenCopies(
-        lowest_bid(), value=None, expected="abc", now=100.0, window_s=1.0, deadline_s=10.0, patience_s=None
-    )
+    job = BetweenCopies(lowest_bid(), value=None, expected="abc", now=100.0, window_s=1.0, deadline_s=10.0)
     offer(job, a=1.0, b=2.0, c=3.0)
     job.handle(WinnerFailed("a", Busy("full")), 101.0)
     job.handle(WinnerFailed("b", Refused("no stock")), 101.0)
@@ -417,12 +415,10 @@ class World(RuleBasedStateMachine):
         known=st.sets(names),
         winners=st.integers(1, 3),
         value=st.none() | st.floats(1, 8),
-        patience_s=st.none() | st.floats(0.1, 3),
+        patience_s=st.just(math.inf) | st.floats(0.1, 3),
         window_s=st.sampled_from([0.5, 3.0, 12.0]),
     )
-    def begin(
-        self, known: set[str], winners: int, value: float | None, patience_s: float | None, window_s: float
-    ) -> None:
+    def begin(self, known: set[str], winners: int, value: float | None, patience_s: float, window_s: float) -> None:
         self.now = 50.0
         self.value = value
         self.winners = winners

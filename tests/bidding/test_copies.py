@@ -146,7 +146,7 @@ def test_a_winner_is_constructed_and_compared_without_its_peer() -> None:
     assert Winner(**fields) == Winner(**fields, peer=PeerId("a", 7))
 
 
-@pytest.mark.parametrize(("patience_s", "starts"), [(None, 2), (inf, 1)])
+@pytest.mark.parametrize(("patience_s", "starts"), [(None, 1), (inf, 1), (2.5, 2)])
 def test_patience_decides_whether_a_long_job_starts_twice(patience_s: float | None, starts: int) -> None:
     async def scenario(sim: Simulation) -> None:
         log: list[str] = []
@@ -159,19 +159,19 @@ def test_patience_decides_whether_a_long_job_starts_twice(patience_s: float | No
 
 
 @pytest.mark.parametrize("after_s", [0.0, 5.0])
-@pytest.mark.parametrize("fault", ["crash", "freeze"])
-def test_endless_patience_replaces_a_silent_winner_while_its_copies_keep_bidding(fault: str, after_s: float) -> None:
+@pytest.mark.parametrize(("fault", "within_s"), [("crash", 4.0), ("freeze", 31.0)])
+def test_silent_winner_is_replaced_while_its_copies_keep_bidding(fault: str, within_s: float, after_s: float) -> None:
     async def scenario(sim: Simulation) -> None:
         log: list[str] = []
         await taxis(sim, [1.0, 2.0], log)
         buyer = await sim.node("buyer")
-        job = asyncio.create_task(buyer.delegate(Ride(takes_s=20.0), Trip, deadline_s=600.0, patience_s=inf))
+        job = asyncio.create_task(buyer.delegate(Ride(takes_s=20.0), Trip, deadline_s=600.0))
         await sim.until(lambda: log, every_s=0.001)
         await sim.sleep(after_s)
         getattr(sim, fault)("n0")
         began_s = sim.now()
         while "start n1" not in log:
-            assert sim.now() - began_s < 4.0
+            assert sim.now() - began_s < within_s
             with pytest.raises(NoBids):
                 await buyer.delegate(Ride(), Trip, value=0.5, bid_window_s=0.1)
             await sim.sleep(0.1)

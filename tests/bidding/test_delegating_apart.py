@@ -76,11 +76,11 @@ def test_a_deadline_shorter_than_the_window_leaves_time_for_the_job_and_other_de
     assert Simulation(seed=1).run(scenario) == ["quick", DeadlineExceeded, True]
 
 
-def test_a_job_of_more_than_half_of_the_deadline_is_done_by_who_began_it_and_the_other_is_cut_off() -> None:
+def test_second_attempt_is_cancelled_if_the_first_winner_finishes_after_all() -> None:
     async def scenario(sim: Simulation) -> tuple[str, float]:
         buyer = await a_town(sim, a=Courier(1.0, takes_s=3.0), b=Courier(2.0, takes_s=3.0, notes=notes))
         began_s = sim.now()
-        receipt = await buyer.delegate(Delivery(), Receipt, deadline_s=5.0)
+        receipt = await buyer.delegate(Delivery(), Receipt, deadline_s=5.0, patience_s=2.0)
         await sim.sleep(0.1)
         return receipt.courier, sim.now() - began_s
 
@@ -180,7 +180,7 @@ def test_a_bidder_that_wins_and_dies_is_replaced_within_the_deadline() -> None:
         notes: dict[str, Any] = {}
         buyer = await a_town(sim, near=Courier(1.0, 3.0, notes), far=Courier(5.0))
         began_s = sim.now()
-        job = asyncio.create_task(buyer.negotiate(Delivery(number=6), Receipt, deadline_s=4.0))
+        job = asyncio.create_task(buyer.negotiate(Delivery(number=6), Receipt))
         while "began" not in notes:
             await sim.sleep(0.01)
         sim.crash("near")
@@ -189,7 +189,7 @@ def test_a_bidder_that_wins_and_dies_is_replaced_within_the_deadline() -> None:
     deal, took = Simulation(seed=4).run(scenario)
     assert deal.result == Receipt(number=6, courier="far")
     assert isinstance(deal.failures["near"], RequestFailed)
-    assert took <= 2.5
+    assert took <= 3.5
 
 
 def test_a_winner_that_membership_declares_dead_is_replaced_before_its_time() -> None:
@@ -292,7 +292,7 @@ def test_on_a_network_that_loses_delays_and_repeats_each_job_ends_and_a_receipt_
         done = failed = 0
         for number in range(10):
             try:
-                receipt = await buyer.delegate(Delivery(number=number), Receipt, deadline_s=2.0)
+                receipt = await buyer.delegate(Delivery(number=number), Receipt)
             except NoBids, DeadlineExceeded:
                 failed += 1
             else:

@@ -3,7 +3,6 @@
 import asyncio
 from contextvars import copy_context
 from functools import partial
-from math import inf
 
 import pytest
 
@@ -138,13 +137,12 @@ def poison(farm, after_s=0.1, *, restarts=False):
 
 
 @pytest.mark.parametrize(("after_s", "concurrency"), [(0, 1), (2, 1), (0.1, 3)])
-@pytest.mark.parametrize("patience_s", [None, inf])
 @on_a_farm
-async def test_job_kills_three_workers_and_its_batch_survives(farm, after_s, concurrency, patience_s):
+async def test_job_kills_three_workers_and_its_batch_survives(farm, after_s, concurrency):
     killed = poison(farm, after_s)
     for number in range(7):
         await farm.add(f"w{number}", concurrency=concurrency)
-    bad, *good = (farm.offer(number, patience_s=patience_s) for number in range(12))
+    bad, *good = (farm.offer(number) for number in range(12))
     with pytest.raises(AllFailed, match="3 workers have died") as raised:
         await bad
     await asyncio.gather(*good)
@@ -205,14 +203,13 @@ async def test_disconnections_of_the_buyer_are_not_deaths(farm):
     assert len((await job).failures) == 4
 
 
-@pytest.mark.parametrize("patience_s", [None, inf])
 @pytest.mark.parametrize("workers", [4, 5])
 @on_a_farm
-async def test_healthy_jobs_do_not_share_their_last_try_with_a_fatal_job(farm, workers, patience_s):
+async def test_healthy_jobs_do_not_share_their_last_try_with_a_fatal_job(farm, workers):
     killed = poison(farm)
     for number in range(workers):
         await farm.add(f"w{number}", concurrency=16)
-    bad, *good = (farm.offer(number, patience_s=patience_s) for number in range(12))
+    bad, *good = (farm.offer(number) for number in range(12))
     with pytest.raises(AllFailed, match="3 workers have died"):
         await bad
     await asyncio.gather(*good)

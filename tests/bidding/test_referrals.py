@@ -136,7 +136,7 @@ def test_late_duplicate_of_an_award_does_not_win_a_referred_job_again(monkeypatc
 
 def awarded_to_anna(competes=None):
     names = ["anna@1", "bert@1", "cleo@1"]
-    machine = StandingOffer(lowest_bid(), value=None, expected=names, now=0, window_s=1, deadline_s=10)
+    machine = StandingOffer(lowest_bid(), value=None, expected=names, now=0, window_s=1, deadline_s=10, patience_s=5)
     machine.competes = competes
     for amount, name in enumerate(names):
         machine.propose(name, Bid(name[:4], float(amount)), 0)

@@ -1,7 +1,6 @@
 """A winner that has only lost its connection continues its job, and does not count as a dead worker."""
 
 import asyncio
-from math import inf
 
 import pytest
 
@@ -32,12 +31,11 @@ async def read_stream(farm):
         return [chunk.number async for chunk in chunks]
 
 
-@pytest.mark.parametrize("patience_s", [None, inf])
 @on_a_farm
-async def test_three_disconnections_do_not_fail_a_job(farm, patience_s):
+async def test_three_disconnections_do_not_fail_a_job(farm):
     for name in "abcde":
         await farm.add(name)
-    job = farm.offer(size=60, patience_s=patience_s)
+    job = farm.offer(size=60)
     for count in (1, 2, 3):
         await disconnect_until_replaced(farm, count)
     assert (await job).winners[0].agent == farm.runs[0][0]
@@ -93,7 +91,7 @@ async def test_winner_that_returns_after_the_end_of_its_job_is_cancelled(farm, e
     farm.work = work
     for cost, name in enumerate("abc", 1):
         await farm.add(name, cost)
-    job = farm.offer()
+    job = farm.offer(deadline_s=80)
     farm.sim.disconnect(await wait_for_start(farm, 1))
     replacement = await wait_for_start(farm, 2)
     if end == "cancellation":
@@ -147,7 +145,7 @@ async def test_winner_that_membership_has_declared_dead_can_still_finish_the_job
     for name in "abcde":
         await farm.add(name, takes_s=100, streams=streams, others={"membership": Membership(local())})
     await asyncio.sleep(10)
-    job = asyncio.create_task(read_stream(farm)) if streams else farm.offer(patience_s=None)
+    job = asyncio.create_task(read_stream(farm)) if streams else farm.offer()
     for count in (1, 2, 3):
         winner = await wait_for_start(farm, count)
         farm.sim.freeze(winner)

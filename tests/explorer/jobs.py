@@ -1,6 +1,5 @@
 """Bidders with one of the three policies, and a buyer that is patient or impatient."""
 
-import math
 from functools import partial
 
 from agentbus import AllFailed, competitive, cooperative, hybrid
@@ -45,7 +44,7 @@ class Jobs(Application):
         return Bidder
 
     async def send(self, call):
-        deadline_s, patience_s = (PATIENT_S, math.inf) if call.variant % 2 else (call.timeout_s, None)
+        deadline_s, patience_s = (PATIENT_S, None) if call.variant % 2 else (call.timeout_s, call.timeout_s / 2)
         began_s = self.sim.now()
         try:
             result = await self.web.delegate(Ask(id=call.id), Ask, deadline_s=deadline_s, patience_s=patience_s)

@@ -15,12 +15,14 @@ from ...bidding._codec import (
     AWARD,
     CALL,
     CANCELLATION,
+    CONFIRMATION,
     INQUIRY,
     RECALL,
     REJECTION,
     Award,
     CallForProposals,
     Cancellation,
+    JobConfirmation,
     JobInquiry,
     JobRecall,
     Rejection,
@@ -33,9 +35,11 @@ from ...messaging._encoding._serialization import Failure, as_error
 from ...messaging._ports._sending_port import Port
 from ._stopped_bidders import StoppedBidders
 
-ORDERS: dict[str, type[Award | Cancellation | JobInquiry | JobRecall | CallForProposals | Rejection]] = {
+Order = Award | Cancellation | JobConfirmation | JobInquiry | JobRecall | CallForProposals | Rejection
+ORDERS: dict[str, type[Order]] = {
     AWARD: Award,
     CANCELLATION: Cancellation,
+    CONFIRMATION: JobConfirmation,
     INQUIRY: JobInquiry,
     RECALL: JobRecall,
     CALL: CallForProposals,
@@ -43,7 +47,7 @@ ORDERS: dict[str, type[Award | Cancellation | JobInquiry | JobRecall | CallForPr
 }
 """The messages from a buyer to one bidder. Calls and rejections come this way only for a sampled job."""
 
-Decided = Callable[[Inbound, int], None]
+Decided = Callable[[Inbound, int], object]
 """Handles the order at an index of a frame."""
 
 
@@ -51,13 +55,14 @@ class AwardInbox:
     """The bidding agents of one node: ``bus.shared(AwardInbox)``.
 
     Attributes:
-        draining: the jobs that stopping agents are still finishing, each with its agent's name.
+        draining: the jobs that stopping agents are still finishing, by the agent's name and the job's key. Each value
+            handles the confirmations of its job.
         stopped: the replies of the agents that have begun to stop.
     """
 
     def __init__(self, bus: Bus) -> None:
         self._agents: dict[str, Decided] = {}
-        self.draining: set[tuple[str, JobKey]] = set()
+        self.draining: dict[tuple[str, JobKey], Decided] = {}
         self.stopped = StoppedBidders()
         self._port: Port | None = None
         for type_name in ORDERS:
@@ -81,6 +86,8 @@ class AwardInbox:
                 name = order.agent
                 if isinstance(order, Award) and order.repeats and self._repeat_reply(inbound, order):
                     continue
+                if isinstance(order, JobConfirmation) and self.draining:
+                    self._confirm_draining(inbound, index, order)
                 if (decided := self._agents.get(name)) is not None:
                     decided(inbound, index)
                 elif isinstance(order, Award) and (name, (frame.source, frame.epoch, order.call)) in self.draining:
@@ -93,6 +100,13 @@ class AwardInbox:
                     self._port.named(name).reply_error(inbound.inbox, number, error, frame.hops + 1)
             except (DecodeError, UnicodeDecodeError, SubjectError) as error:
                 raise SchemaMismatch(f"not a {frame.type}: {error}") from None
+
+    def _confirm_draining(self, inbound: Inbound, index: int, confirmation: JobConfirmation) -> None:
+        """Pass a confirmation to the stopping agent that has asked for it."""
+        frame, calls = inbound.frame, (*confirmation.confirmed, *confirmation.revoked)
+        receivers = (self.draining.get((confirmation.agent, (frame.source, frame.epoch, call))) for call in calls)
+        for decided in dict.fromkeys(filter(None, receivers)):
+            decided(inbound, index)
 
     def _repeat_reply(self, inbound: Inbound, award: Award) -> bool:
         """Send the reply of a stopped agent again, and return whether there was such a reply.

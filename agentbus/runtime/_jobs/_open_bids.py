@@ -33,6 +33,7 @@ class OpenBid(NamedTuple):
     cost: float
     bid: float
     weight: float
+    made_s: float
     expires_s: float
     awards: int
     cause: str = ""

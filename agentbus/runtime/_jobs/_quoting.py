@@ -69,7 +69,8 @@ class Quoter:
             amount = min(amount, earlier.bid)
         if self._policy.strategy is adaptive and cost < call.price:  # A newcomer has not learned the price yet.
             amount = min(amount, call.price)
-        bid = OpenBid(call.job, call.terms, cost, cost, amount, weight, expires_s, -1, cause)
+        now = self._host.port.bus.loop.time()
+        bid = OpenBid(call.job, call.terms, cost, cost, amount, weight, now, expires_s, -1, cause)
         self._bids.put(key, bid if earlier is None else earlier._replace(quote=bid))
         return bid
 

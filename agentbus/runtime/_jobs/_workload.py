@@ -45,6 +45,8 @@ class HeldJob:
         reported: Whether the buyer expects a report when the job starts.
         stale: Whether the agent has won other jobs since its bid, and has not calculated the cost again.
         pinned: Whether the job must stay here, because the agent has asked for its approval.
+        confirmed_until_s: The time until which the job may start without a new confirmation from its buyer.
+        renew_s: The time from which the worker asks for that confirmation.
     """
 
     key: JobKey
@@ -56,6 +58,8 @@ class HeldJob:
     stale: bool
     pinned: bool = False
     began_s: float = 0.0
+    confirmed_until_s: float = -inf
+    renew_s: float = -inf
 
 
 class Workload:
