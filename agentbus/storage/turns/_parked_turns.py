@@ -29,7 +29,7 @@ from ..._concurrency._retry import repeat
 from ..._concurrency._tasks import OwnedTasks, cancel, restarting
 from ...agents._behavior_specs import TURNS_OF
 from ...agents._handler_context import Context, host_of
-from ...errors import AgentBusError, Conflict
+from ...errors import AgentBusError, CheckpointInvalid, Conflict
 from ...messaging._bus import Bus
 from ...messaging._requests._request_call import DurableMethod
 from ...runtime._durable._durable_worker import DurableWorker
@@ -93,6 +93,10 @@ async def _send_wake_up(bus: Bus, bucket: Bucket, entry: Entry) -> None:
         await bucket.update(entry.key, wait.SerializeToString(), entry.revision)
     if wait.address and isinstance(bus.transport, Redelivering):
         bus.transport.redeliver(wait.address)
+
+
+MAX_FORGIVEN_DELIVERIES = 100
+"""Until this delivery, progress resets a turn's attempts. A turn may crash its process after each of its steps."""
 
 
 def wait_key(agent: str, turn: str) -> str:
@@ -226,6 +230,7 @@ class ParkedTurns:
         key = wait_key(self._agent, message.id)
         if job.attempt == 1 and key not in self._known:  # A restored consumer counts its deliveries from 1 again.
             return True
+        was_parked = False
         while (entry := await get_confirmed(await self._bucket(), key)) is not None:
             wait = _decode(entry)
             if wait.sequence != job.sequence:  # A repeated request has another event for the same turn.
@@ -234,11 +239,20 @@ class ParkedTurns:
                 if not wait.woken and wait.until_s > self._bus.clock_us() / 1e6 + CHECK_S:
                     await self.park(message.id, job, entry.revision, wait.until_s)
                     return False
-                if wait.until_s:
+                if was_parked := bool(wait.until_s):
                     await reset_attempts()
                 await self._delete(key, entry.revision)
                 break
+        if not was_parked and 1 < job.attempt <= MAX_FORGIVEN_DELIVERIES and await self._has_progressed(message.id):
+            await reset_attempts()
         return True
+
+    async def _has_progressed(self, turn: str) -> bool:
+        """Return whether the last attempt has finished a step. A stall looks like a crash, but such a turn can end."""
+        try:
+            return (await (await self._bus.shared(JournalStore).journal(self._agent, turn)).read()).has_progressed
+        except CheckpointInvalid:  # The attempt reports the damage.
+            return False
 
     @contextmanager
     def on_parked(self, turn: str, notify: Callable[[], None]) -> Generator[None]:

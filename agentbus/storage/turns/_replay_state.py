@@ -41,6 +41,7 @@ class ReplayState:
     Attributes:
         event: The id of the event that started the turn, or an empty string.
         ended: The final entry, if the turn has ended.
+        has_progressed: Whether a step has ended since the last claim. It describes only the entries that were read.
         sub_turns: The ids of the requested sub-turns that may still be running.
         sessions: The sessions that the turn has opened or waited for.
         calls: The calls of the application's steps, by name and number.
@@ -59,6 +60,7 @@ class ReplayState:
     def __init__(self) -> None:
         self.event = ""
         self.ended: TurnEnded | None = None
+        self.has_progressed = False
         self.sub_turns: set[str] = set()
         self.sessions: list[HeldSession] = []
         self.calls: dict[str, dict[int, StepCalled]] = {}
@@ -85,6 +87,7 @@ class ReplayState:
         match entry:
             case TurnClaimed():
                 self.event = self.event or entry.event
+                self.has_progressed = False
                 self.start_retry()
             case TurnRetried():
                 self.retry = entry
@@ -98,6 +101,7 @@ class ReplayState:
             case StepFinished():
                 if entry.step in self._begun:  # The stored pieces may lack details, such as the id of an approval.
                     self._keep_hashes(self._begun[entry.step], length=len(self._left))
+                self.has_progressed |= entry.step not in self._done
                 self.finish(entry)
             case StepCalled():
                 self._read_call(entry)

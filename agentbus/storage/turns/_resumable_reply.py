@@ -171,7 +171,8 @@ class _ResumingReader:
         if is_queued and await self._is_hosted():
             self._alive_s = self._now()
         elif self._now() - self._alive_s >= CONTINUE_S:
-            return self._interrupted(f"no process has continued it within {CONTINUE_S:g} s")
+            doubt = "" if is_queued else ". The agent has not confirmed the turn, so it may never start"
+            return self._interrupted(f"no process has continued it within {CONTINUE_S:g} s{doubt}")
         return None
 
     async def _is_hosted(self) -> bool:
