@@ -203,6 +203,8 @@ class AwardSender(RequestCall, ABC):
             award_call.on_heartbeat = partial(self.winner_is_alive, bidder)
             self._streams[bidder] = award_call
         award_call.port = port
+        award_call.on_awaited_method = self.on_awaited_method
+        award_call.handled = self.handled
         self._started_s = self._time()
         message = self._encode(effect)
         sent = SentAward(award_call, inbox, self._started_s, message)

@@ -151,13 +151,14 @@ class Signs(_message.Message):
     EFFECT_NONE: Signs.Effect
     EFFECT_READ_ONLY: Signs.Effect
     class Note(_message.Message):
-        __slots__ = ("request", "turn", "waits_for", "status", "awaited_turn", "effect", "question_id")
+        __slots__ = ("request", "turn", "waits_for", "status", "awaited_turn", "effect", "awaited_method", "question_id")
         REQUEST_FIELD_NUMBER: _ClassVar[int]
         TURN_FIELD_NUMBER: _ClassVar[int]
         WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
         STATUS_FIELD_NUMBER: _ClassVar[int]
         AWAITED_TURN_FIELD_NUMBER: _ClassVar[int]
         EFFECT_FIELD_NUMBER: _ClassVar[int]
+        AWAITED_METHOD_FIELD_NUMBER: _ClassVar[int]
         QUESTION_ID_FIELD_NUMBER: _ClassVar[int]
         request: int
         turn: Signs.Turn
@@ -165,8 +166,9 @@ class Signs(_message.Message):
         status: str
         awaited_turn: str
         effect: Signs.Effect
+        awaited_method: str
         question_id: str
-        def __init__(self, request: _Optional[int] = ..., turn: _Optional[_Union[Signs.Turn, _Mapping]] = ..., waits_for: _Optional[str] = ..., status: _Optional[str] = ..., awaited_turn: _Optional[str] = ..., effect: _Optional[_Union[Signs.Effect, str]] = ..., question_id: _Optional[str] = ...) -> None: ...
+        def __init__(self, request: _Optional[int] = ..., turn: _Optional[_Union[Signs.Turn, _Mapping]] = ..., waits_for: _Optional[str] = ..., status: _Optional[str] = ..., awaited_turn: _Optional[str] = ..., effect: _Optional[_Union[Signs.Effect, str]] = ..., awaited_method: _Optional[str] = ..., question_id: _Optional[str] = ...) -> None: ...
     class Turn(_message.Message):
         __slots__ = ("id", "behavior", "type", "pending", "repeatable", "detached")
         ID_FIELD_NUMBER: _ClassVar[int]

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from agentbus import Agent, Message, rpc
+from agentbus import Agent, Message, cooperative, rpc
 from agentbus.storage.turns import _recursive_turns
 from bench._harness.realm_servers import World
 from tests.entities.journal import simulated
@@ -57,6 +57,37 @@ async def test_cycle_of_methods_finishes_without_a_replay(sim, ask, routes):
     routes = routes * 3
     assert await send(await sim.node("host", agents=agents), routes) == [len(route) for route in routes]
     assert sum(agent.runs for agent in agents.values()) == len("".join(routes))
+
+
+class Trip(Message, package="recursive"):
+    agents: str = ""
+    hops: int = 0  # the number of further handlers before the next turn
+
+
+class Middleman(Agent):
+    @cooperative(Trip, Route, concurrency=64)
+    async def perform(self, trip, ctx):
+        if trip.hops:
+            return await ctx.request(Trip(agents=trip.agents, hops=trip.hops - 1), Route, to=ctx.me, timeout_s=100)
+        return Route(visits=await by_request(ctx, trip.agents))
+
+    @perform.cost
+    def cost(self, trip):
+        return 1.0
+
+
+@pytest.mark.parametrize(("is_job", "hops", "route"), [(False, 0, "aaa"), (True, 0, "aba"), (True, 1, "aa")])
+@simulated
+async def test_cycle_through_handlers_that_are_not_durable_finishes(sim, is_job, hops, route):
+    async def ask(ctx, agents):
+        trip = Trip(agents=agents, hops=hops)
+        if is_job:
+            return (await ctx.delegate(trip, Route, deadline_s=100)).visits
+        return (await ctx.request(trip, Route, to="middleman", timeout_s=100)).visits
+
+    await sim.node("between", agents=[Middleman()])
+    host = await sim.node("host", agents={name: Courier(ask) for name in "ab"})
+    assert await asyncio.wait_for(send(host, [route] * 3), 20) == [len(route)] * 3
 
 
 @pytest.mark.slow
