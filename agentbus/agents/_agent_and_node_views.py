@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from ._behavior_specs import Behaviors, OnSpec, PolicySpec, RpcSpec
     from ._bidding_policies import PolicyState
     from ._middleware import Middleware
+    from ._turn_middleware import TurnMiddleware
 
 Handled = tuple[Inbound, int]
 """A message that is being handled: its frame, and its index in the frame."""
@@ -204,6 +205,11 @@ class AgentView(Protocol):
 
     def middleware_of(self, spec: OnSpec | RpcSpec) -> tuple[upward.Middleware, ...]:
         """Returns the middleware of the node and of a behavior, with the outermost first."""
+        ...
+
+    @property
+    def turn_middleware(self) -> dict[str, TurnMiddleware]:
+        """The middleware of each durable method that has any, by the method's name."""
         ...
 
     def worker_of(self, spec: OnSpec | RpcSpec) -> BehaviorWorker:

@@ -25,7 +25,7 @@ from .._lowlevel.telemetry import ProblemReporter
 from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop
 from ..agents._handler_context import Context
-from ..agents._middleware import Handler, Middleware
+from ..agents._middleware import Handler, Middleware, Observer
 from ..agents._supervision import Supervision
 from ..errors import AgentBusError, Closed, ConfigurationError, DeadlineExceeded, LedgerInvalid
 from ..faults import Fault, PeerEvent
@@ -272,7 +272,7 @@ class Ledger(Agent):
 
             return recorded
 
-        return wrap
+        return Observer(wrap)
 
     def _note(self, kind: Kind, ctx: Context, message: Message, *, outcome: str = "") -> None:
         type_name = full_name(message)

@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 from ...agents._agent import Agent
 from ...agents._decorators import rpc
 from ...agents._handler_context import Context
-from ...agents._middleware import Handler
+from ...agents._middleware import Handler, built_in
 from ...errors import ModelRefused, Unauthorized
 from .._chat_types import DEFAULTS, AnswerProgress, Extra, Options, Provider, Said, Scale, ToolDefinition, request_size
 from .._context_window import CERTAINLY, ContextWindow
@@ -24,6 +24,7 @@ AT_ONCE = 256
 """Maximum concurrent questions per handler. The model's `rate=` limits the request rate."""
 
 
+@built_in
 def _of_the_asker(handler: Handler) -> Handler:
     """Middleware that keeps a caller from reading or replacing the durable question of another caller."""
 

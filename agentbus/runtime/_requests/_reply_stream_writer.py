@@ -283,10 +283,15 @@ class PlainStreamWriter(ReplyStreamWriter):
 
 
 class JoiningStreamWriter(ReplyStreamWriter):
-    """Collects the chunks, and joins them into one reply for a requester that does not stream."""
+    """Collects the chunks, and joins them into one reply for a requester that does not stream.
+
+    Attributes:
+        joined: the reply that replaces the joined chunks, if the middleware of a durable turn has returned one.
+    """
 
     def __init__(self, host: AgentView, spec: RpcSpec, inbound: Inbound, index: int, handling: HandlerTask) -> None:
         super().__init__(host, spec, inbound, index, handling)
+        self.joined: Message | None = None
         self._chunks: list[Message] = []
         self._size = 0
         self._heartbeat_sent_s = float("-inf")
@@ -294,6 +299,10 @@ class JoiningStreamWriter(ReplyStreamWriter):
     async def give(self, parts: AsyncIterator[Message]) -> Message | StreamedResult:
         self._chunks, self._size = [], 0
         await super().give(parts)
+        return self.join() if self.joined is None else self.joined
+
+    def join(self) -> Message:
+        """Joins the chunks so far."""
         assert self.spec.join is not None
         return self.spec.join(self._chunks)
 

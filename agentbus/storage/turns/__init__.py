@@ -12,8 +12,9 @@ repeated.
 * `TurnState` is the result of `Node.turn_state`.
 * `TurnCancelled`, `TurnInterrupted`, `TurnLost` and `TurnNotFound` are the errors of durable turns.
 
-The request is stored as a durable event, so any node that hosts the agent can run the turn. The behavior's middleware,
-`approval` and `rate` apply before the request is stored. After a takeover, `ctx.sender` is still the original
+The request is stored as a durable event, so any node that hosts the agent can run the turn. The behavior's `approval`
+and `rate` apply before the request is stored. Middleware checks the caller then, and wraps each run of the turn.
+After a takeover, `ctx.sender` is still the original
 requester. A turn does not inherit the caller's deadline, so `ctx.deadline_s` is None. Steps can be nested.
 
 Callers that use `stream` or `stream_all` read the rest of the reply from the journal after a takeover. A caller that

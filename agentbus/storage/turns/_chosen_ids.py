@@ -42,10 +42,11 @@ async def reserve_turn(
     scope: CallerScope,
     on_found: Callable[[], None] = lambda: None,
     admit: Callable[[], Awaitable[None]] | None = None,
+    admission: bytes = b"",
 ) -> str:
     """Create or find a caller's journal for a chosen id, and return the id of its turn.
 
-    `admit` is called before a journal is created, and may raise an error.
+    `admit` is called before a journal is created, and may raise an error. For `admission`, see `TurnJournal`.
     """
 
     async def found(turn: str) -> str:
@@ -70,7 +71,8 @@ async def reserve_turn(
         if admit is not None:
             await admit()
         for turn in (chosen, derived) if owner is None else (derived,):
-            if await TurnJournal(bucket, key_of(agent, turn), turn, bus.shared(JournalFeeds)).reserve(scope):
+            journal = TurnJournal(bucket, key_of(agent, turn), turn, bus.shared(JournalFeeds), admission)
+            if await journal.reserve(scope):
                 return turn
 
 

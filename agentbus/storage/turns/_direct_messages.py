@@ -63,6 +63,7 @@ class DirectMessages:
     """The `CallRecorder` of a turn's handler."""
 
     def __init__(self, steps: StepRunner) -> None:
+        self.stream_count = 0  # the streaming requests of this run, which are no steps
         self._steps = steps
         self._facts = steps.facts
         self._ordinals: defaultdict[bytes, set[int]] = defaultdict(set)  # those of calls that have not failed
@@ -153,6 +154,7 @@ class DirectMessages:
 
             return opened._replace(on_failure=on_failure)
 
+        self.stream_count += 1
         if not self._facts.waits.has_ended:
             self._facts.raise_if_over()
             self._facts.record_effect()

@@ -11,7 +11,6 @@ from ...agents._cross_thread_calls import in_loop
 from ...agents._request_and_gather import Speaker
 from ...agents._streamed_replies import Answer
 from ...errors import SubjectError
-from ...messaging._encoding._caller_scope import NO_SCOPE, CallerScope
 from ...messaging._ports._sending_port import Port
 from . import _cancelling
 from ._durable_rpc import DurableRpc
@@ -21,9 +20,9 @@ from ._model import TurnState
 __all__ = ["DurableRpc", "cancel", "follow", "turn_state"]
 
 
-def follow[R: Message](port: Port, turn: str, kind: type[R], after: int, scope: CallerScope = NO_SCOPE) -> Answer[R]:
+def follow[R: Message](speaker: Speaker, turn: str, kind: type[R], after: int) -> Answer[R]:
     """See `Node.follow`."""
-    return FollowedAnswer(port, _checked(turn), kind, after, scope)
+    return FollowedAnswer(speaker, _checked(turn), kind, after)
 
 
 async def cancel(speaker: Speaker, port: Port, turn: str) -> None:
@@ -31,9 +30,10 @@ async def cancel(speaker: Speaker, port: Port, turn: str) -> None:
     await _cancelling.cancel(speaker, port, _checked(turn))
 
 
-async def turn_state[R: Message](port: Port, turn: str, kind: type[R], scope: CallerScope = NO_SCOPE) -> TurnState[R]:
+async def turn_state[R: Message](speaker: Speaker, turn: str, kind: type[R]) -> TurnState[R]:
     """See `Node.turn_state`."""
-    return await in_loop(port, partial(read_state, port, _checked(turn), kind, scope))
+    port = speaker._port()  # pyright: ignore[reportPrivateUsage]
+    return await in_loop(port, partial(read_state, speaker, _checked(turn), kind))
 
 
 def _checked(turn: str) -> str:

@@ -9,14 +9,18 @@ from ..._support._repeatable_errors import HANDLER_STARTED
 from ...errors import HandlerFailed
 from ._machine import CALLED_TOOLS, HAD_EFFECT, TurnEnded
 from ._outage_waits import has_given_up
-from ._reopening import has_stopped
+from ._reopening import has_own_step, has_stopped
 from ._replay_state import ReplayState
 from ._step_outcomes import ChangedResultType
 from ._step_runner import StepRunner
 
 
-def end_of(steps: StepRunner, error: Exception | None) -> TurnEnded:
-    """Return the journal's last entry for a handler that has ended with this error."""
+def end_of(steps: StepRunner, error: Exception | None, *, is_overdue: bool = False) -> TurnEnded:
+    """Return the journal's last entry for a handler that has ended with this error.
+
+    Args:
+        is_overdue: Whether the middleware `deadline` has cancelled the handler.
+    """
     cause = steps.errors.step_of(error)
     is_answer = error is None or is_deliberate(TurnEnded(error, cause), error)
     if is_answer and steps.facts.stop_error is None:
@@ -24,6 +28,8 @@ def end_of(steps: StepRunner, error: Exception | None) -> TurnEnded:
             steps.lookup.check_end(steps.root)
     if steps.facts.stop_error is not None:  # Any retry makes the same checks again.
         return TurnEnded(steps.facts.stop_error, is_final=False)
+    if error is not None and is_overdue and has_own_step(steps.facts.replay):
+        return TurnEnded(error, cause, is_final=True)  # Each repeated request would start the slow step again.
     if error is not None and not steps.errors.is_stored(error) and has_given_up(error):
         return TurnEnded(error, is_final=False)  # A framework has called a model or a tool outside all steps.
     return TurnEnded(error, cause)

@@ -45,6 +45,6 @@ class JournalStore:
                 )
             return self._bucket
 
-    async def journal(self, agent: str, turn: str) -> TurnJournal:
-        """The journal of a turn of that agent."""
-        return TurnJournal(await self.bucket(), key_of(agent, turn), turn, self._bus.shared(JournalFeeds))
+    async def journal(self, agent: str, turn: str, admission: bytes = b"") -> TurnJournal:
+        """The journal of a turn of that agent. For `admission`, see `TurnJournal`."""
+        return TurnJournal(await self.bucket(), key_of(agent, turn), turn, self._bus.shared(JournalFeeds), admission)

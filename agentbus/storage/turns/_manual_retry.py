@@ -25,6 +25,7 @@ from ...messaging._encoding._serialization import Cause
 from ...messaging._encoding._user_statements import LIFETIME_S, expiry_s
 from .._key_value_bucket import Bucket
 from .._store_access import read_confirmed
+from ._caller_checks import admission_of
 from ._codec import RETRY_FORMAT, FailedTurn, FailedTurnData, RetryStarted, RetryTurn, TurnAsked, TurnReceipt
 from ._failed_turns import read_data, read_failed, unlist
 from ._journal_store import JournalStore
@@ -77,7 +78,8 @@ async def _retry_turn(_: object, request: RetryTurn, ctx: Context) -> RetryStart
     cause = _verified_cause(ctx, data, request.user)
     asked = _new_turn(ctx, data, request)
     revision = await _receipt_revision(bucket, asked.receipt) if asked.receipt.place else None
-    await (await journals.journal(ctx.me, asked.id)).begin(data.owner, receipt_key=asked.receipt.place)
+    journal = await journals.journal(ctx.me, asked.id, admission_of(ctx, failed.behavior, asked))
+    await journal.begin(data.owner, receipt_key=asked.receipt.place)
     if revision is not None:  # The caller's next repetition joins the new turn.
         await bucket.update(asked.receipt.place, asked.receipt.SerializeToString(), revision)
     topic = f"{ctx.me}.{failed.behavior}"

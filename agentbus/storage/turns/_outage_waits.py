@@ -7,6 +7,7 @@ attempt adds to the journal, so the pauses keep growing, and a day takes about a
 from __future__ import annotations
 
 import asyncio
+from contextlib import nullcontext
 from dataclasses import replace
 
 from ..._concurrency._tasks import wait_for_event
@@ -165,7 +166,8 @@ class OutageWait:
         revision = None
         while not self._interrupted.is_set() and (left_s := self.last.due_s - self._ctx.clock()) > 0.001:
             if facts is None or not may_park:
-                await wait_for_event(self._interrupted, left_s)
+                with nullcontext() if facts is None else facts.waits.pausing():
+                    await wait_for_event(self._interrupted, left_s)
                 continue
             revision = await facts.waits.wait(revision, left_s, is_timer=self._is_step, is_long=left_s > LONG_S)
             if question and await was_answered(self._ctx, facts.turn, question):

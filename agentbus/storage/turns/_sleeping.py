@@ -103,7 +103,8 @@ class TurnSleeps:
             if may_park:
                 revision = await self._waits.wait(revision, left_s, is_timer=True, is_long=left_s > LONG_S)
             else:
-                await asyncio.sleep(left_s)
+                with self._waits.pausing():
+                    await asyncio.sleep(left_s)
 
 
 def _sleep_name(path: str, last_failure: StepId | None) -> str:

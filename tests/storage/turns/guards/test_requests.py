@@ -91,7 +91,7 @@ async def test_a_request_is_refused_if_another_caller_has_chosen_its_message_id(
     node, _, ctx = await start(sim)
     await (await journal_of(node)).reserve(CallerScope("bob"))
     with pytest.raises(Conflict, match="another caller has taken the id"):
-        await _begin(ctx, node.bus.shared(JournalStore), "t", "ann")
+        await _begin(ctx, "t", "ann", b"")
 
 
 @pytest.mark.parametrize(

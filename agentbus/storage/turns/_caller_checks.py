@@ -1,0 +1,239 @@
+"""Lets the middleware of a durable method check a caller, before a turn is stored or its reply is read.
+
+The turn may run much later and in another process, so a check cannot wait for it. The check cancels the middleware
+where that calls its handler, as parking does. The middleware therefore runs again when the turn starts. That run counts
+as a repetition of the check, with the same keys and ids, so that the middleware's messages take effect once.
+
+`follow` reads a journal without the agent. If custom middleware has admitted a turn, the journal's first value holds
+the request, and a reader first asks the agent to check the reader with that request.
+"""
+
+# pyright: reportPrivateUsage=false
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable
+from copy import deepcopy
+from inspect import isawaitable
+from typing import Any, NamedTuple
+
+from google.protobuf.message import Message
+
+from ..._support._storage_defaults import STORAGE_S
+from ...agents._attempts import AutomaticIds
+from ...agents._behavior_specs import RpcSpec
+from ...agents._handler_context import Context, bus_of, host_of
+from ...agents._request_and_gather import Speaker
+from ...agents._turn_middleware import MiddlewareCall, TurnMiddleware
+from ...errors import AgentBusError, Refused
+from ...messaging._encoding._idempotency import Attempt, WorkOrigin
+from ...wire.v1.turn_admission_pb2 import TurnAdmission
+from .._key_value_bucket import Bucket
+from .._store_access import get_confirmed
+from ._chosen_ids import FoundTurn
+from ._codec import JoinTurn, TurnAsked, TurnJoined, decode_outcome
+from ._journal_store import JournalStore
+from ._journal_writer import key_of
+from ._machine import FINAL_REPLY, StepId
+from ._step_scope import StepScope, current_scope
+
+LARGEST_REQUEST = 256 << 10
+"""The most bytes of a request that are kept for the checks of readers."""
+
+
+class CheckContext(Context):
+    """A copy of a request's context, for a call of the middleware outside a run."""
+
+    __slots__ = ("middleware_call",)
+
+    def __init__(self, ctx: Context) -> None:
+        super().__init__(ctx._host, ctx._inbound, ctx._index, ctx._attempt)
+        self._trace = ctx._trace
+        self.middleware_call: MiddlewareCall | None = None
+
+
+class RequestCheckContext(CheckContext):
+    """The context for the check of a request. It has the keys and ids of the turn with the origin `origin`."""
+
+    __slots__ = ("_root", "_step_counts")
+
+    def __init__(self, ctx: Context, origin: WorkOrigin) -> None:
+        super().__init__(ctx)
+        self._keys = Attempt(origin)
+        self._root = StepScope("", "", self._keys, None)
+        self._step_counts: Counter[str] = Counter()
+
+    @property
+    def idempotency_key(self) -> str:
+        return self._keys.key(self._step_path(), "")
+
+    def _key_source(self) -> Attempt:
+        return self._keys
+
+    def _durable_attempt(self) -> Attempt:
+        return (current_scope() or self._root).current_attempt()
+
+    def _automatic_ids(self) -> AutomaticIds:
+        return AutomaticIds(self._durable_attempt(), self._step_path(), shares_keys=True)
+
+    def _step_path(self) -> str:
+        return (current_scope() or self._root).key_path
+
+    def _shares_keys(self) -> bool:
+        return False
+
+    async def step(  # pyright: ignore[reportIncompatibleMethodOverride]
+        self, name: str, function: Callable[..., Any], *args: Any, patience_s: float | None = None
+    ) -> Any:
+        """Call the function once, with the key that the step has in the turn. Nothing is stored."""
+        del patience_s
+        outer = current_scope() or self._root
+        name = outer.path + name
+        step = StepId(name, self._step_counts[name])
+        self._step_counts[name] += 1
+        with outer.inner(step.path).entered():
+            result = function(*args)
+            return await result if isawaitable(result) else result
+
+
+class Verdict(NamedTuple):
+    """The outcome of a check that has raised no error.
+
+    Attributes:
+        admitted: The message that the middleware has passed to its handler, or None if it has replied by itself.
+        reply: That reply.
+    """
+
+    admitted: Any
+    reply: object
+
+
+async def _check(middleware: TurnMiddleware, request: Message, ctx: CheckContext, *, is_request: bool) -> Verdict:
+    admitted: list[Message] = []
+
+    async def admit(message: Message, _ctx: Context) -> None:
+        admitted.append(message)
+        raise asyncio.CancelledError
+
+    ctx.middleware_call = MiddlewareCall(admit, is_request=is_request)
+    task = asyncio.current_task()
+    assert task is not None
+    cancellations = task.cancelling()
+    reply = None
+    try:
+        reply = await middleware.handler(deepcopy(request), ctx)  # The turn stores the original request.
+    except Exception, asyncio.CancelledError:
+        if not admitted:
+            raise
+    if task.cancelling() > cancellations:  # The request itself was cancelled meanwhile.
+        raise asyncio.CancelledError
+    return Verdict(admitted[0] if admitted else None, reply)
+
+
+async def check_request(middleware: TurnMiddleware, request: Message, ctx: Context, origin: WorkOrigin) -> Verdict:
+    """Check a request that would start or join the turn with this origin. Raises the middleware's refusal."""
+    return await _check(middleware, request, RequestCheckContext(ctx, origin), is_request=True)
+
+
+def checked_reply(spec: RpcSpec, reply: object) -> Message:
+    """Raise `TypeError` unless a middleware has returned a reply."""
+    if not isinstance(reply, spec.reply):
+        what = "nothing" if reply is None else f"a {type(reply).__name__}"
+        raise TypeError(
+            f"the middleware of {spec.name} returned {what}. Write `return await handler(message, ctx)`, or return a "
+            f"{spec.reply.__name__}."
+        )
+    return reply
+
+
+# -- stored replies ----------------------------------------------------------------------------------------------------
+
+
+async def read_final_reply(ctx: Context, turn: str) -> tuple[bool, bytes | None]:
+    """Return whether custom middleware has wrapped a completed turn, and the reply that replaces its joined chunks."""
+    replay = await (await bus_of(ctx).shared(JournalStore).journal(ctx.me, turn)).read()
+    outcome = replay.outcomes.get(FINAL_REPLY)
+    return (False, None) if outcome is None else (True, decode_outcome(outcome, f"turn {turn}"))
+
+
+async def final_reply(
+    middleware: TurnMiddleware, spec: RpcSpec, request: Message, ctx: Context, turn: str, joined: Message
+) -> Message:
+    """Return the reply of a completed turn for a caller that does not stream."""
+    was_wrapped, replaced = await read_final_reply(ctx, turn)
+    if was_wrapped:
+        return joined if replaced is None else spec.reply.FromString(replaced)
+
+    async def stored(_message: Message, _ctx: Context) -> Message:
+        return joined
+
+    check = CheckContext(ctx)  # An earlier release has stored the reply without the middleware.
+    check.middleware_call = MiddlewareCall(stored)
+    return checked_reply(spec, await middleware.handler(request, check))
+
+
+# -- readers -----------------------------------------------------------------------------------------------------------
+
+
+def encode_admission(ctx: Context, behavior: str, sender: str, request: bytes) -> bytes:
+    """Return the bytes that a new journal appends to its first value. Without custom middleware, there are none."""
+    middleware = host_of(ctx).turn_middleware.get(behavior)
+    if middleware is None or not middleware.is_custom:
+        return b""
+    kept = request if len(request) <= LARGEST_REQUEST else None
+    return TurnAdmission(behavior=behavior, sender=sender, request=kept).SerializeToString()
+
+
+def admission_of(ctx: Context, behavior: str, asked: TurnAsked) -> bytes:
+    """Like `encode_admission`, for a stored request. Up to version 0.5.0, that was not the caller's original."""
+    return encode_admission(ctx, behavior, asked.sender, asked.request) if asked.receipt.began_in_format_8 else b""
+
+
+async def read_admission(bucket: Bucket, agent: str, turn: str) -> TurnAdmission | None:
+    """Return None unless custom middleware has admitted a turn."""
+    key = f"{key_of(agent, turn)}.0"
+    first = await bucket.get(key) or await get_confirmed(bucket, key)
+    admission = TurnAdmission.FromString(first.value if first is not None else b"")
+    return admission if admission.behavior else None
+
+
+async def ask_to_read(speaker: Speaker, bucket: Bucket, turn: FoundTurn) -> None:
+    """Raise the refusal of a turn's middleware, before `speaker` reads the journal."""
+    if (admission := await read_admission(bucket, turn.agent, turn.id)) is None:
+        return
+    is_requester = admission.sender == speaker._port().source
+    if is_requester and turn.owner and not speaker._caller_scope().owner:
+        return  # A gateway continues to read for its user, whom the middleware has checked.
+    try:
+        await speaker.request(JoinTurn(id=turn.id), TurnJoined, to=turn.agent, timeout_s=STORAGE_S)
+    except AgentBusError as error:
+        if not (is_requester and error.retryable):  # The requester can read its reply while the agent is down.
+            raise
+
+
+async def check_reader(ctx: Context, turn: str, *, trusts_requester: bool) -> None:
+    """Raise an error unless the middleware admits the sender of `ctx` to an existing turn."""
+    admission = await read_admission(await bus_of(ctx).shared(JournalStore).bucket(), ctx.me, turn)
+    if admission is None:
+        return
+    host, is_requester = host_of(ctx), admission.sender == ctx.sender
+    spec = next((each for each in host.behaviors.rpc if each.name == admission.behavior), None)
+    if spec is None or not admission.HasField("request"):
+        if not is_requester:
+            reason = "its method is gone" if spec is None else f"its request has over {LARGEST_REQUEST >> 10} KiB"
+            raise Refused(
+                f"the middleware cannot check {ctx.sender!r} for the turn {turn!r}, because {reason}. Make this call "
+                f"as {admission.sender!r}, which has requested the turn."
+            )
+        return
+    middleware = host.turn_middleware.get(spec.name)
+    if middleware is None or (is_requester and trusts_requester):
+        return
+    request = spec.type.FromString(admission.request)
+    verdict = await _check(middleware, request, CheckContext(ctx), is_request=False)
+    if verdict.admitted is None and not is_requester:
+        raise Refused(
+            f"the middleware of {ctx.me}.{spec.name} does not admit {ctx.sender!r} to the turn {turn!r}. Send the "
+            "request instead, to get the middleware's reply."
+        )
