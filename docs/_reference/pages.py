@@ -181,7 +181,7 @@ PAGES: Mapping[str, Page] = {
             f"agentbus.middleware:{name}"
             for name in ("deadline", "retry", "limit", "dedupe", "trace", "Middleware", "Handler")
         ),
-        "`Node(middleware=[...])` wraps all handlers of a node, and `@on(..., middleware=(...,))` wraps one handler. "
+        "`Node(middleware=[...])` wraps your handlers on a node, and `@on(..., middleware=(...,))` wraps one handler. "
         "The first middleware in the list is the outermost.",
     ),
     "peers": Page(

@@ -61,6 +61,7 @@ class WrappedRun(MiddlewareCall):
         self._is_joined = False  # whether the middleware gets the joined chunks of a streaming reply
         self._chunk_count = 0
         self._has_called = False
+        self._is_unwrapped = False  # whether the method runs without the middleware
         self._unfinished_since: int | None = None  # the `progress` at the start of a call that has not returned
         self._error: Exception | None = None  # of that call
         self._result: object = None  # what a streaming method has returned to the middleware
@@ -106,7 +107,7 @@ class WrappedRun(MiddlewareCall):
                 reply = await self._without_method(reply, is_replay=is_replay)
         ctx.steps.raise_if_interrupted()  # The middleware may have caught a cancellation.
         replaced = await self._store_reply(reply)
-        if middleware.is_custom:
+        if middleware.is_custom and not self._is_unwrapped:
             ctx.facts.add(StepFinished(FINAL_REPLY, encode_outcome(replaced)))
 
     def _request(self) -> Message:
@@ -119,6 +120,7 @@ class WrappedRun(MiddlewareCall):
         if is_error and classify(outcome).kind is FailureKind.OUTAGE and not ctx.steps.errors.is_stored(outcome):
             await self._start_again(outcome)
         if self._is_converted:  # The middleware has already accepted the original request.
+            self._is_unwrapped = True
             return await self._call_method(self._request(), ctx)
         if is_replay:
             what = f"raised {type(outcome).__name__}: {error_text(outcome)}" if is_error else "replied by itself"

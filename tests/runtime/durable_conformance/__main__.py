@@ -3,9 +3,11 @@
 import sys
 from collections import Counter
 
-from .columns import COLUMNS, PROMISES
-from .kinds import ROWS
-from .table import CELLS
+from .columns import PROMISES
+from .kinds import ROWS, direct
+from .middleware_columns import PROMISE
+from .middleware_kinds import FURTHER_KINDS
+from .table import ALL_COLUMNS, CELLS
 
 MEANINGS = {"ok": "right", "inh": "inherent"}
 
@@ -16,11 +18,12 @@ def mark_of(cell):
 
 def table_lines():
     marks = {(cell.row, cell.column.name): mark_of(cell) for cell in CELLS}
-    width = max(len(row.name) for row in ROWS) + 2
-    for position, column in enumerate(COLUMNS):
-        yield " " * width + "|   " * position + f"{column.name}: {PROMISES[column.promise]}"
-    for row in ROWS:
-        yield row.name.ljust(width) + "".join(marks.get((row, column.name), "-").ljust(4) for column in COLUMNS)
+    rows = ROWS + direct(*FURTHER_KINDS)
+    width = max(len(row.name) for row in rows) + 2
+    for position, column in enumerate(ALL_COLUMNS):
+        yield " " * width + "|   " * position + f"{column.name}: {PROMISES.get(column.promise, PROMISE)}"
+    for row in rows:
+        yield row.name.ljust(width) + "".join(marks.get((row, column.name), "-").ljust(4) for column in ALL_COLUMNS)
 
 
 def count_lines():

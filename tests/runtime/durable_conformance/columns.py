@@ -46,6 +46,7 @@ class Outcome(Enum):
     CONTAINED = "only the bad work fails, and the failure is visible and can be retried"
     AT_CAPACITY = "the worker keeps delivering results"
     SAME_KEY = "each piece of work has one key of its own"
+    WRAPPED = "all six kinds of middleware have their effects"
 
     # The other outcomes.
     NOT_SHARED = "the backlog stays with the first workers"
@@ -60,12 +61,19 @@ class Outcome(Enum):
     NEW_KEY = "a repetition has a new key"
     NEW_SENDER_KEY = "the repeated sender has a new key or message id"
     SHARED_KEY = "two pieces of work have the same key"
+    FOREIGN_MESSAGE = "middleware gets a message of agentbus itself"
+    CONTEXT_LOST = "the handler does not see the context variable that its middleware has set"
+    CALLER_MISJUDGED = "a refused caller starts work or leaves a record"
+    MESSAGE_UNCHANGED = "the handler does not get the message that its middleware has passed on"
+    RESULT_UNCHANGED = "the result is not the one that the middleware has returned or raised"
+    NOT_RETRIED = "an error inside the middleware `retry` is not retried"
+    NOT_CANCELLED = "the handler is not cancelled at its deadline"
 
 
 @dataclass(frozen=True)
 class Column:
     scenario: Callable
-    promise: int
+    promise: int | None  # None for the columns of `middleware_columns`
     expected: Outcome
     rows: tuple
 

@@ -21,7 +21,7 @@ TURN = ContextVar("turn")
 
 
 class Reply(Message, package="conformance"):
-    pass
+    text: str = ""
 
 
 class Tally(Message, package="conformance"):

@@ -9,6 +9,7 @@ from .columns import COLUMNS, Column
 from .entries import ENTRIES
 from .fleet import Fleet
 from .kinds import Row
+from .middleware_columns import MIDDLEWARE_COLUMNS
 
 
 @dataclass(frozen=True)
@@ -46,4 +47,5 @@ class Cell:
         Simulation(signed=signed).run(scenario)
 
 
-CELLS = [Cell(column, row) for column in COLUMNS for row in column.rows]
+ALL_COLUMNS = [*COLUMNS, *MIDDLEWARE_COLUMNS]
+CELLS = [Cell(column, row) for column in ALL_COLUMNS for row in column.rows]

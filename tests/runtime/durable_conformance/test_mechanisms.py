@@ -12,12 +12,16 @@ from agentbus.entities._model import PARTITIONS
 from agentbus.entities._placement import CopyView
 from agentbus.messaging._durable import _delivery_attempt_store, _retry_policy
 from agentbus.messaging._encoding._idempotency import Attempt
+from agentbus.runtime._lifecycle import _agent_view
+from agentbus.storage.turns._wrapped_run import WrappedRun
 from agentbus.testing import Simulation
 
 from . import columns
-from .columns import COLUMNS, Outcome
+from .columns import Outcome
 from .kinds import ENTITY_EVENT, EVENT, REMINDER, REQUEST, SINGLETON_EVENT, STEP, Row
-from .table import Cell
+from .middleware_columns import method_middleware, node_middleware
+from .middleware_kinds import TURN
+from .table import ALL_COLUMNS, Cell
 
 
 def node_options(**options):
@@ -35,6 +39,8 @@ NO_BACKLOG_IN_THE_LOG = node_options(durable=StreamLimits(max_messages=2, drop_u
 NO_STABLE_KEYS = (Attempt, "key", lambda self, *labels: randbytes(16).hex())
 NO_STABLE_IDS = (Attempt, "_take", lambda self, *message: randbytes(16))
 NO_ROLLBACK = (Transaction, "roll_back", lambda self, *savepoint: None)
+NO_WRAPPED_RUNS = (WrappedRun, "run", lambda self, _, request: self._store(self._method(request, self._ctx)))
+NO_OWN_HANDLERS = (_agent_view, "is_application_work", lambda method, message_type: True)
 
 PROOFS = {
     columns.added_worker: (Row(ENTITY_EVENT), NO_REBALANCING, Outcome.NOT_SHARED),
@@ -49,11 +55,13 @@ PROOFS = {
     columns.lost_response: (Row(EVENT), NO_STABLE_KEYS, Outcome.NEW_KEY),
     columns.sender_takeover: (Row(REQUEST, sender=STEP), NO_STABLE_IDS, Outcome.NEW_KEY),
     columns.retry_middleware: (Row(EVENT, sender=ENTITY_EVENT), NO_ROLLBACK, Outcome.NEW_KEY),
+    method_middleware: (Row(TURN), NO_WRAPPED_RUNS, Outcome.CONTEXT_LOST),
+    node_middleware: (Row(TURN), NO_OWN_HANDLERS, Outcome.FOREIGN_MESSAGE),
 }
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("column", COLUMNS, ids=lambda column: column.name)
+@pytest.mark.parametrize("column", ALL_COLUMNS, ids=lambda column: column.name)
 def test_column_detects_a_disabled_mechanism(column, monkeypatch):
     row, patch, outcome = PROOFS[column]
     cell = Cell(column, row)

@@ -11,6 +11,8 @@ from . import kinds
 from .columns import COLUMNS, PROMISES, added_worker, crash, large_batch
 from .entries import ENTRIES
 from .kinds import ENTITY_EVENT, ENTITY_REQUEST, EVENT, JOB, REQUEST, STEP, Row, direct
+from .middleware_columns import MIDDLEWARE_COLUMNS
+from .middleware_kinds import FURTHER_KINDS
 from .table import CELLS, Cell
 
 GUIDES = Path(__file__).parents[3] / "docs" / "guides"
@@ -22,6 +24,8 @@ def cases():
         for mode, quick_rows in QUICK_ROWS.items():
             is_quick = cell.row in quick_rows and cell.column not in (crash, large_batch)
             marks = [] if is_quick else [pytest.mark.slow]
+            if mode == "signed" and cell.column in MIDDLEWARE_COLUMNS and cell.row.kind not in FURTHER_KINDS:
+                marks.append(pytest.mark.extended)
             yield pytest.param(cell, mode == "signed", id=f"{cell.name}-{mode}", marks=marks)
 
 
