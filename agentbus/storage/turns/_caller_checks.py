@@ -28,11 +28,10 @@ from ...agents._request_and_gather import Speaker
 from ...agents._turn_middleware import MiddlewareCall, TurnMiddleware
 from ...errors import AgentBusError, Refused
 from ...messaging._encoding._idempotency import Attempt, WorkOrigin
-from ...wire.v1.turn_admission_pb2 import TurnAdmission
 from .._key_value_bucket import Bucket
 from .._store_access import get_confirmed
 from ._chosen_ids import FoundTurn
-from ._codec import JoinTurn, TurnAsked, TurnJoined, decode_outcome
+from ._codec import JoinTurn, TurnAdmission, TurnAsked, TurnJoined, decode_outcome
 from ._journal_store import JournalStore
 from ._journal_writer import key_of
 from ._machine import FINAL_REPLY, StepId

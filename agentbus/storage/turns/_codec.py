@@ -15,6 +15,7 @@ from ...agents._repetition._model import Arguments
 from ...errors import AgentBusError, CheckpointInvalid
 from ...messaging._encoding._serialization import as_error, full_name, to_failure
 from ...wire.v1.failure_pb2 import Failure
+from ...wire.v1.turn_admission_pb2 import TurnAdmission
 from ...wire.v1.turns_pb2 import (
     CancelTurn,
     FailedTurn,
@@ -64,6 +65,7 @@ __all__ = [
     "RetryStarted",
     "RetryTurn",
     "StepOutcome",
+    "TurnAdmission",
     "TurnAsked",
     "TurnCancelled",
     "TurnJoined",

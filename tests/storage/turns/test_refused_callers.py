@@ -7,7 +7,7 @@ import pytest
 from agentbus import Agent, NoResponders, Refused
 from agentbus.errors import TurnCancelled
 from agentbus.storage.turns._caller_checks import LARGEST_REQUEST
-from agentbus.storage.turns._codec import JoinTurn, TurnJoined
+from agentbus.storage.turns._codec import JoinTurn, TurnAdmission, TurnJoined, TurnRecord
 from agentbus.storage.turns._journal_store import JournalStore
 from agentbus.testing import Simulation
 from tests.entities.journal import simulated
@@ -124,6 +124,10 @@ async def test_only_the_requester_can_follow_a_large_request(sim):
     assert await follow(web, turn) == ["sold"]
     with pytest.raises(Refused, match="over 256 KiB"):
         await follow(await sim.node("web2"), turn)
+
+
+def test_admission_shares_no_field_number_with_the_record_to_which_it_is_appended():
+    assert set(TurnAdmission.DESCRIPTOR.fields_by_number).isdisjoint(TurnRecord.DESCRIPTOR.fields_by_number)
 
 
 def test_refused_identity_cannot_cancel_a_turn():
