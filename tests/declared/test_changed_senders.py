@@ -172,6 +172,25 @@ class Chunk(Work):
         return await only_chunk(node.stream(change.sent, change.new, to="receiver"))
 
 
+class FollowedTurn(Work):
+    """The new class reads the journal that an old agent has written."""
+
+    def method(self, change):
+        return rpc(change.old, change.old, durable=lambda _: change.new.__name__)(echo(change))
+
+    async def send(self, node, change):
+        await node.request(change.sent, change.old, to="receiver")
+        return await self.read_journal(node, change)
+
+    async def read_journal(self, node, change):
+        return await only_chunk(node.follow(change.new.__name__, change.new))
+
+
+class StateOfTurn(FollowedTurn):
+    async def read_journal(self, node, change):
+        return (await node.turn_state(change.new.__name__, change.new)).parts[0]
+
+
 class Job(Work):
     def method(self, change):
         return bidding(change.new, Empty, self.receiving(change, Empty()))
@@ -245,6 +264,7 @@ KINDS = [
     Reply,
     GatheredReply,
     Chunk,
+    FollowedTurn,
     Job,
     JobResult,
     LiveEvent,
@@ -365,6 +385,40 @@ def test_job_that_is_offered_to_a_sample_of_the_bidders_is_refused():
 
     Simulation(seed=1).run(scenario)
     assert [each.body for each in work.read[RENAMED.new]] == ["x"] * 3
+
+
+def test_state_of_a_turn_refuses_changed_chunks():
+    StateOfTurn(TWO).run()
+
+
+def test_copies_of_two_releases_never_misread_the_request_or_the_reply_of_a_turn():
+    """The broker chooses one copy to accept each request, and one copy to run its turn."""
+    seen = []
+
+    def copy(kind, name):
+        async def turn(_, request, ctx):
+            seen.append(getattr(request, name))
+            return kind(**{name: "x"})
+
+        async def answer(_, request, ctx):
+            return kind(**{name: "x"})
+
+        methods = {"turn": rpc(kind, kind, durable=True)(turn), "answer": rpc(Empty, kind, durable=True)(answer)}
+        return type("Receiver", (Agent,), methods)()
+
+    async def scenario(sim: Simulation) -> set[str]:
+        await sim.node("new", agents=[copy(RENAMED.new, "body")])
+        await sim.node("old", agents=[copy(RENAMED.old, "text")])
+        node, outcomes = await sim.node("caller"), set()
+        for request in [RENAMED.sent, Empty()] * 20:
+            try:
+                outcomes.add((await node.request(request, RENAMED.new, to="receiver")).body)
+            except SchemaMismatch:
+                outcomes.add("refused")
+        return outcomes
+
+    assert Simulation(seed=1).run(scenario) == {"x", "refused"}
+    assert set(seen) == {"x"}
 
 
 def test_job_with_a_refused_result_is_not_repeated():

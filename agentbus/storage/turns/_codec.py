@@ -102,6 +102,7 @@ def encode(entry: Entry) -> bytes:
             wire.taken.reader_inbox = entry.reader_inbox
             wire.taken.caller_inbox = entry.caller_inbox
             wire.taken.behavior = entry.behavior
+            wire.taken.declaration = entry.declaration
         case PartEntry():
             wire.part = entry.payload
         case StepStarted():
@@ -324,7 +325,9 @@ def _entry(wire: TurnRecord.Entry, what: str) -> Entry:
             return ToolCalled(*(getattr(wire.tool_called, field.name) for field in fields(ToolCalled)))
         case "taken":
             taken = wire.taken
-            return TurnClaimed(taken.event, taken.node, taken.reader_inbox, taken.caller_inbox, taken.behavior)
+            return TurnClaimed(
+                taken.event, taken.node, taken.reader_inbox, taken.caller_inbox, taken.behavior, taken.declaration
+            )
         case "part":
             return PartEntry(wire.part)
         case "begun":

@@ -9,6 +9,7 @@ from ...agents._agent import Agent
 from ...agents._decorators import rpc
 from ...agents._handler_context import Context, host_of
 from ...agents._instance_behaviors import definition_of
+from ...declared._codec import declaration_of
 from ...errors import SchemaMismatch, Unauthorized
 from ...runtime._durable._durable_consumer import OPERATOR
 from ._caller_checks import check_reader, read_final_reply
@@ -76,8 +77,8 @@ async def _join_turn(agent: Agent, asked: JoinTurn, ctx: Context) -> TurnJoined:
     if spec.name in host_of(ctx).turn_middleware and not spec.single_reply:
         _, replaced = await read_final_reply(ctx, asked.id)
         if replaced is not None:
-            return TurnJoined(answer=replaced)
-    return TurnJoined(answer=spec.join(found).SerializeToString())
+            return TurnJoined(answer=replaced, declaration=declaration_of(spec.reply))
+    return TurnJoined(answer=spec.join(found).SerializeToString(), declaration=declaration_of(spec.reply))
 
 
 CONTROL_HANDLERS = (_cancel_turn, _withdraw_turn, _join_turn, _wake_turn, RETRY_HANDLER)

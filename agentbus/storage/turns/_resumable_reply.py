@@ -20,6 +20,7 @@ from functools import partial
 from google.protobuf.message import Message
 
 from ..._support._storage_defaults import STORAGE_S
+from ...declared._sender_conflicts import identified
 from ...errors import AgentBusError, Busy, DeadlineExceeded, NoResponders, NotConnected, StorageFailed
 from ...messaging._bus import Bus
 from ...messaging._encoding._serialization import Pace, Signs
@@ -122,7 +123,7 @@ class _ResumingReader:
                     return self._interrupted(f"its parts could not be joined ({error})")
             else:
                 assert isinstance(joined, TurnJoined)
-                return joined.answer
+                return identified(joined.answer, joined.declaration)
 
     async def _follow(self, deliver: Callable[[bytes], None] | None) -> AgentBusError | None:
         bucket = await self._port.bus.shared(JournalStore).bucket()

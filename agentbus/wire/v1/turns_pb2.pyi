@@ -9,7 +9,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class TurnAsked(_message.Message):
-    __slots__ = ("format", "id", "request", "sender", "sender_key", "sender_epoch", "request_prefix", "request_blob", "confirms_errors", "inherited", "key_origin", "first_stored_s", "receipt", "reader_inbox", "caller_inbox", "from_turn")
+    __slots__ = ("format", "id", "request", "sender", "sender_key", "sender_epoch", "request_prefix", "request_blob", "confirms_errors", "inherited", "key_origin", "first_stored_s", "receipt", "reader_inbox", "caller_inbox", "from_turn", "declaration")
     FORMAT_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     REQUEST_FIELD_NUMBER: _ClassVar[int]
@@ -26,6 +26,7 @@ class TurnAsked(_message.Message):
     READER_INBOX_FIELD_NUMBER: _ClassVar[int]
     CALLER_INBOX_FIELD_NUMBER: _ClassVar[int]
     FROM_TURN_FIELD_NUMBER: _ClassVar[int]
+    DECLARATION_FIELD_NUMBER: _ClassVar[int]
     format: int
     id: str
     request: bytes
@@ -42,7 +43,8 @@ class TurnAsked(_message.Message):
     reader_inbox: str
     caller_inbox: str
     from_turn: bool
-    def __init__(self, format: _Optional[int] = ..., id: _Optional[str] = ..., request: _Optional[bytes] = ..., sender: _Optional[str] = ..., sender_key: _Optional[bytes] = ..., sender_epoch: _Optional[int] = ..., request_prefix: _Optional[str] = ..., request_blob: _Optional[str] = ..., confirms_errors: bool = ..., inherited: _Optional[bytes] = ..., key_origin: _Optional[str] = ..., first_stored_s: _Optional[float] = ..., receipt: _Optional[_Union[TurnReceipt, _Mapping]] = ..., reader_inbox: _Optional[str] = ..., caller_inbox: _Optional[str] = ..., from_turn: bool = ...) -> None: ...
+    declaration: bytes
+    def __init__(self, format: _Optional[int] = ..., id: _Optional[str] = ..., request: _Optional[bytes] = ..., sender: _Optional[str] = ..., sender_key: _Optional[bytes] = ..., sender_epoch: _Optional[int] = ..., request_prefix: _Optional[str] = ..., request_blob: _Optional[str] = ..., confirms_errors: bool = ..., inherited: _Optional[bytes] = ..., key_origin: _Optional[str] = ..., first_stored_s: _Optional[float] = ..., receipt: _Optional[_Union[TurnReceipt, _Mapping]] = ..., reader_inbox: _Optional[str] = ..., caller_inbox: _Optional[str] = ..., from_turn: bool = ..., declaration: _Optional[bytes] = ...) -> None: ...
 
 class TurnReceipt(_message.Message):
     __slots__ = ("place", "turn", "content", "key", "reopens", "first_event", "began_in_format_8", "decision", "used_decision", "request_id")
@@ -213,18 +215,20 @@ class TurnRecord(_message.Message):
         id_salt: str
         def __init__(self, own_key: _Optional[str] = ..., path: _Optional[str] = ..., digest: _Optional[bytes] = ..., first_key: _Optional[str] = ..., awaits_retry: bool = ..., arguments: _Optional[str] = ..., id_salt: _Optional[str] = ...) -> None: ...
     class Taken(_message.Message):
-        __slots__ = ("event", "node", "reader_inbox", "caller_inbox", "behavior")
+        __slots__ = ("event", "node", "reader_inbox", "caller_inbox", "behavior", "declaration")
         EVENT_FIELD_NUMBER: _ClassVar[int]
         NODE_FIELD_NUMBER: _ClassVar[int]
         READER_INBOX_FIELD_NUMBER: _ClassVar[int]
         CALLER_INBOX_FIELD_NUMBER: _ClassVar[int]
         BEHAVIOR_FIELD_NUMBER: _ClassVar[int]
+        DECLARATION_FIELD_NUMBER: _ClassVar[int]
         event: str
         node: str
         reader_inbox: str
         caller_inbox: str
         behavior: str
-        def __init__(self, event: _Optional[str] = ..., node: _Optional[str] = ..., reader_inbox: _Optional[str] = ..., caller_inbox: _Optional[str] = ..., behavior: _Optional[str] = ...) -> None: ...
+        declaration: bytes
+        def __init__(self, event: _Optional[str] = ..., node: _Optional[str] = ..., reader_inbox: _Optional[str] = ..., caller_inbox: _Optional[str] = ..., behavior: _Optional[str] = ..., declaration: _Optional[bytes] = ...) -> None: ...
     class Step(_message.Message):
         __slots__ = ("name", "number")
         NAME_FIELD_NUMBER: _ClassVar[int]
@@ -338,10 +342,12 @@ class JoinTurn(_message.Message):
     def __init__(self, id: _Optional[str] = ..., behavior: _Optional[str] = ...) -> None: ...
 
 class TurnJoined(_message.Message):
-    __slots__ = ("answer",)
+    __slots__ = ("answer", "declaration")
     ANSWER_FIELD_NUMBER: _ClassVar[int]
+    DECLARATION_FIELD_NUMBER: _ClassVar[int]
     answer: bytes
-    def __init__(self, answer: _Optional[bytes] = ...) -> None: ...
+    declaration: bytes
+    def __init__(self, answer: _Optional[bytes] = ..., declaration: _Optional[bytes] = ...) -> None: ...
 
 class WakeTurn(_message.Message):
     __slots__ = ("id", "awaited_by", "question")
