@@ -43,6 +43,7 @@ from ._changes import save_changes
 from ._consumer_positions import durable_consumers
 from ._damage_check import DamageCheck, Finding
 from ._file import BackupOrigin, BackupWriter, DamagedData
+from ._trimming_pause import removed_messages, trimming_paused
 
 LOG_CONSUMERS = "the consumers of the log"
 STATES = "KV_{realm}_(checkpoints|" + ENTITY_PREFIX + ".+)"
@@ -69,6 +70,10 @@ NEW_AGENT = (
     "the backup may lack the effects of the requests of the agent {}, because that agent began to use its bucket after "
     "the states of the other agents were saved. Take another backup."
 )
+TRIMMED = (
+    "the backup may lack events, because the log ran out of room and removed finished events while it was being saved. "
+    "Take another backup on a computer near the servers or when the load is lower, or enlarge the log."
+)
 type Progress = Callable[[str, int], AbstractContextManager[Callable[[int], None]]]
 """Takes a stream's name and size, and yields a function that receives the size of each transferred part."""
 
@@ -94,7 +99,8 @@ async def save(
         StorageFailed, NotConnected, Unauthorized.
     """
     origin = BackupOrigin(realm, account, transport.domain, transport.server_version, transport.clustered)
-    return await _Backup(transport, realm, BackupWriter(file, origin), progress, warn).run()
+    async with trimming_paused(transport, realm):
+        return await _Backup(transport, realm, BackupWriter(file, origin), progress, warn).run()
 
 
 class _Backup:
@@ -123,6 +129,7 @@ class _Backup:
             if not is_outbox(realm, name):
                 await self._check.of_leader(name)
         commits = await _last_commits(transport, realm)
+        removed = await removed_messages(transport, realm)
         for pattern in ORDER:
             if pattern == STATES:
                 await self._save_states()
@@ -136,7 +143,8 @@ class _Backup:
                     await self._save_stream(stream)
         if not self._saved:
             raise ConfigurationError(f"realm {realm!r} has no stored data at {transport.url}. Check --realm and --url.")
-        await self._finish(await _last_commits(transport, realm) - commits)
+        was_trimmed = await removed_messages(transport, realm) > removed
+        await self._finish(await _last_commits(transport, realm) - commits, was_trimmed=was_trimmed)
         return self._saved
 
     async def _save_states(self) -> None:
@@ -172,7 +180,7 @@ class _Backup:
         self._findings.update(findings)
         return end
 
-    async def _finish(self, new_commits: set[_Commit]) -> None:
+    async def _finish(self, new_commits: set[_Commit], *, was_trimmed: bool) -> None:
         """Report the findings, and end the file. Raises `DamagedData`."""
         for agent in sorted({commit.agent for commit in new_commits}):
             self._warn(
@@ -181,6 +189,8 @@ class _Backup:
                 "first."
             )
         doubts = [] if self._has_common_moment else [NO_COMMON_MOMENT]
+        if was_trimmed:
+            doubts.append(TRIMMED)
         saved_later = {*self._saved} - self._states.keys()
         doubts += sorted({NEW_AGENT.format(each.agent) for each in new_commits if each.stream in saved_later})
         for text in (*(finding.text for finding in sorted(self._findings)), *doubts):

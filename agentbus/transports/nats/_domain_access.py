@@ -87,6 +87,12 @@ class DomainAccess:
         found = await self._stream.listed(f"CONSUMER.LIST.{stream}", "consumers", deadline)
         return {each["name"]: position_of(each) for each in found if each["config"].get("durable_name")}
 
+    async def _consumer_descriptions(self, stream: str) -> set[str]:
+        """Return the descriptions of all consumers of a stream, including the temporary ones."""
+        deadline = asyncio.get_running_loop().time() + STORAGE_S
+        found = await self._stream.listed(f"CONSUMER.LIST.{stream}", "consumers", deadline)
+        return {each["config"].get("description", "") for each in found}
+
     async def _origin_of(self, stream: str, sequence: int) -> str:
         """Return a name for the source from which a stream has copied a message, or an empty string."""
         try:

@@ -10,6 +10,7 @@ from typing import cast
 
 from ...._support._subjects import ALL
 from ....errors import StorageFailed
+from ....transports._backup_notice import is_being_backed_up
 from ....transports._interface import Inspecting, StreamLimits, StreamState, Transport
 from ....transports._stream_specs import is_missing_stream
 from ..._ports._room_gate import WARN_AT, ceiling
@@ -119,7 +120,10 @@ class Trimmer:
         try:
             holds = await self._read_holds(states)
             log = states[self._log]
+            postponed = await self._postponed(states, wanted)
             for stream, state in states.items():
+                if stream in postponed:
+                    continue
                 marks = _with_room(self._marks[stream], wanted.get(stream, 0.0))
                 dropping = _with_room(USUAL, wanted.get(stream, 0.0))
                 if stream == self._content:
@@ -137,6 +141,12 @@ class Trimmer:
         states = await self.read_states()
         is_filling = self._log in states and any(state.fullest[1] >= WARN_AT for state in states.values())
         await self._measure(states, await self._read_holds(states) if is_filling else {})
+
+    async def _postponed(self, states: Mapping[str, StreamState], wanted: Mapping[str, float]) -> set[str]:
+        """Return the streams that a running backup needs whole. A backup never makes publishers fail."""
+        saved = {self._log, self._content} & states.keys()
+        is_urgent = any(wanted.get(each) or states[each].fullest[1] >= ceiling(0) - SURVEY_STEP for each in saved)
+        return saved if not is_urgent and await is_being_backed_up(self._transport, self._log) else set()
 
     async def _state(self, stream: str) -> StreamState:
         return await cast("Inspecting", self._transport).stream_state(stream)
