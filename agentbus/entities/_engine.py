@@ -27,6 +27,7 @@ from ..errors import DeadlineExceeded
 from ..messaging._encoding._inbound_message import Inbound
 from ..messaging._encoding._serialization import NotStarted, as_interruption
 from ..observability._counters import EntityStatistics
+from ..storage._pending_write import REFUSALS
 from ._codec import EntityPartition, EntityTypes, RemoveEntityType
 from ._commits import CommitAbandoned, Committer
 from ._compaction import Compactor
@@ -120,7 +121,7 @@ class PartitionEngine(ABC):
         )
         self.scheduler = Scheduler(host, store, decoder, pages, held, self.transactions, requests, self._progressed)
         self._intake = LogIntake(
-            host, store, decoder, pages, self.scheduler, held, self._drop_all, self._confirm, self.has_one_key
+            host, store, decoder, pages, self.scheduler, held, self._drop_all, self._confirm, self._pause, self.has_one_key
         )
         self._refiller = LaneRefiller(host, store, self._intake, self.scheduler, held)
         self._status = CopyStatus(host, store, self.types, view, held)
@@ -232,6 +233,16 @@ class PartitionEngine(ABC):
             await self._store.persist(self.types.refresh)  # A release can record a type without taking a partition.
             self.rebalance()
         self._read_s = self._now()
+
+    async def _pause(self, entries: Sequence[str]) -> None:
+        """Record the use of types that this release lacks, so that it gives up its partitions."""
+        for entry in entries:
+            self.types.note_use(entry)
+        try:
+            await self.types.record_uses()
+        except REFUSALS as error:  # The reader stays in front of the event, and tries again.
+            self._host.log.error("an entity cannot record that it needs another release", error=str(error))
+        self.rebalance()
 
     def _commit_ended(
         self, partitions: Sequence[Partition], outcomes: Sequence[Outcome], error: Exception | None

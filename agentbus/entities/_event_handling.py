@@ -16,10 +16,11 @@ from ._events import EventDecoder, LogEvent
 from ._lane_tasks import LaneTasks
 from ._machine import Lane
 from ._model import NO_KEY, Reminder
+from ._placement import RESTART_S
 from ._replays import ReplayPages
 from ._retries import AttemptRunner
 from ._store import EntityStore
-from ._workers import KeyedEventWorker, RemovedMethod
+from ._workers import AWAITED_REMEDY, KeyedEventWorker, RemovedMethod
 
 RECHECK_S = 1.0
 
@@ -46,6 +47,7 @@ class EventScreening:
         self._tasks = tasks
         self._attempts = attempts
         self._letters = letters
+        self._warned_s = 0.0  # the broker's time of the last warning of an awaited method
 
     async def handle(self, lane: Lane, event: LogEvent) -> None:
         """Handle the lane's first event."""
@@ -92,11 +94,24 @@ class EventScreening:
 
     async def _handle_removed(self, lane: Lane, event: LogEvent, worker: RemovedMethod) -> None:
         # A returning release can continue only an event that waits under its own key.
-        if lane.key != NO_KEY and self._store.clock.now() < self._decoder.waits_until_s(event.stored.subject):
+        if lane.key != NO_KEY and self._decoder.is_awaited(event.stored.subject):
+            self._warn_of_awaited_method(lane, event)
             self._tasks.retry_after(lane, RECHECK_S)
             return
         reason = "this release has no method for the event. Retry the letter when a release handles it again."
         await self._letters.give_up(lane, event, worker, SchemaMismatch(reason))
+
+    def _warn_of_awaited_method(self, lane: Lane, event: LogEvent) -> None:
+        """Log a key that has waited for longer than a restart takes. Such a warning follows at most each minute."""
+        now_s = self._store.clock.now()
+        if now_s - max(event.time_s, self._warned_s) >= RESTART_S:
+            self._warned_s = now_s
+            self._log.warning(
+                "a key is blocked by an event that only a stopped release handles",
+                key=lane.key,
+                subject=event.stored.subject,
+                remedy=AWAITED_REMEDY,
+            )
 
     async def _retry_reminder(self, lane: Lane, letter: LogEvent, worker: KeyedEventWorker) -> None:
         assert letter.inbound is not None

@@ -78,6 +78,7 @@ class LogEvent:
         returned: Whether the event is a dead letter that keeps its `letter_headers` if it fails again.
         former: The handlers that may have begun the event, by the methods that have taken their places.
         consumers: If only the successors of some former handlers receive the event, the consumers of those handlers.
+        pausing_entries: If there are any, no partition may pass the event. See `_rollback`.
     """
 
     stored: StoredMessage
@@ -94,6 +95,7 @@ class LogEvent:
     returned: bool = False
     former: Mapping[KeyedEventWorker, FormerHandler] | None = None
     consumers: Collection[str] = ()
+    pausing_entries: Sequence[str] = ()
 
 
 class EventDecoder:
@@ -109,7 +111,7 @@ class EventDecoder:
         self._targets = targets
         self.has_events = targets.has_events
         self.filters = targets.filters
-        self.waits_until_s = targets.waits_until_s
+        self.is_awaited = targets.is_awaited
 
     async def decode(self, stored: StoredMessage, ignored: Collection[int] = ()) -> LogEvent:
         """Decode a message. Raises an `AgentBusError` if a part of it cannot be fetched now.
@@ -126,6 +128,7 @@ class EventDecoder:
             self._targets.owner_of_letter(stored.subject.rpartition(".")[2], stored) if kind == RETURNED else None
         )
         targets = () if returned else self._targets.of_event(kind, stored.subject, stored)
+        event.pausing_entries = self._targets.pausing_entries(stored.subject, targets)
         if targets and self._targets.former is not None:
             targets = self._continue_former(event, targets)
         if not targets and not returned:

@@ -2,10 +2,13 @@
 
 A release records its types when it starts, so that no older copy skips their events. Each added type is also listed as
 *unused* until just before the first commit that depends on it. When no copy of the later release is left, a copy of an
-earlier release removes the unused types as ``agentbus entity rm-type --keep`` would. The later release may only be
-restarting, so for `RESTART_S`, an event of those types waits and blocks its own key. It then becomes a dead letter.
+earlier release removes the unused types, and takes over. Nothing shows whether the later release is only restarting, so
+its methods stay *awaited* until that release returns, or until an operator removes their types.
 
-A used type is never removed in this way. Its release may only have crashed, and its events must keep their order.
+An event of an awaited method waits under its own key. That is impossible if only the method can compute the key, or if
+the running release has a method for the event too. No partition then passes the event, and its type counts as used.
+
+A used type is never removed automatically. Its release may only have crashed, and its events must keep their order.
 """
 
 from __future__ import annotations
@@ -70,4 +73,8 @@ class AutomaticRollback:
         except Refused as error:  # `CopyStatus` warns if no other copy takes over.
             self._log.info("the rollback needs an operator", cause=str(error))
         if not self._types.missing:
-            self._log.info("the rollback has removed types that were never used", types=missing)
+            self._log.info(
+                "the rollback has removed types that were never used",
+                types=missing,
+                remedy="Their events will wait for the later release. To end that, run `agentbus entity rm-type`.",
+            )

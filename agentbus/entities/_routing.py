@@ -30,7 +30,7 @@ from ._machine import Partition
 from ._model import bucket_name, partition_of
 from ._placement import CopyView, RunningCopy
 from ._reads import CommittedReads
-from ._workers import KeyedRequest, KeyedRequestWorker
+from ._workers import AWAITED_REMEDY, KeyedRequest, KeyedRequestWorker, RemovedMethod
 
 CLOCK_SKEW_S = 2.0
 EXPLAIN_S = 0.5
@@ -219,7 +219,14 @@ class RequestRouter:
             return None
         key = request.key
         partition = self._held.get(partition_of(key))
-        if not partition or not (lane := partition.lanes.get(key)) or not lane.history.begun or lane.history.running:
+        if not partition or not (lane := partition.lanes.get(key)):
+            return None
+        if lane.events and isinstance(lane.events[0].targets[key][0], RemovedMethod):
+            return DeadlineExceeded(
+                f"the request did not run, because key {key!r} of {self._host.name!r} is blocked by an event that only "
+                f"a stopped release handles. {AWAITED_REMEDY}"
+            )
+        if not lane.history.begun or lane.history.running:
             return None
         return DeadlineExceeded(
             f"the request did not run, because key {key!r} of {self._host.name!r} is blocked by an event or a reminder "

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
+from math import inf
 from typing import NamedTuple
 
 from .._support._subjects import type_token
@@ -59,6 +60,7 @@ class EventTargets:
         self._cutovers: list[EntityCutover] = []
         self._last_cutover = 0
         self._kept: list[EntityMethod] = []
+        self._awaited_methods: list[EntityMethod] = []
         self.former: FormerHandlers | None = None
         self.has_events = bool(self._by_type)
         self.filters: list[str] = []
@@ -71,6 +73,7 @@ class EventTargets:
         self._cutovers = list(record.cutovers)
         self._last_cutover = max((each.sequence for each in record.cutovers), default=0)
         self._kept = [each for each in record.methods if each.kept]
+        self._awaited_methods = [each for each in self._kept if each.waits_until_s == inf]
         kinds = dict.fromkeys([*self._by_type, *(type_of(each.entry) for each in self._kept)])
         self.filters[:] = [
             *self._subjects.durables(RETURNED, "*"),
@@ -109,10 +112,23 @@ class EventTargets:
             return [EventTarget(worker, partial(recorded_key, each)) for each in kept]
         return [EventTarget(worker, _no_key)]  # `TypeRemoval` has checked that no key is ahead of another.
 
-    def waits_until_s(self, subject: str) -> float:
-        """Return the broker's time until which an event of a removed method waits for that method to return."""
-        methods = (each for each in self._kept if receives(each.entry, subject, self._subjects))
-        return max((each.waits_until_s for each in methods), default=0.0)
+    def _awaited(self, subject: str) -> list[EntityMethod]:
+        return [each for each in self._awaited_methods if receives(each.entry, subject, self._subjects)]
+
+    def is_awaited(self, subject: str) -> bool:
+        """Return whether a method that receives a subject may return. See `_rollback`."""
+        return bool(self._awaited(subject))
+
+    def pausing_entries(self, subject: str, targets: Sequence[EventTarget]) -> Sequence[str]:
+        """Return the entries of the awaited methods for which an event cannot wait under its own key."""
+        if not self._awaited_methods:
+            return ()
+        running = {each.worker.spec.name for each in targets if not isinstance(each.worker, RemovedMethod)}
+        # A method with the same name has only changed its topic, unless its entry shows that it was one of several.
+        absent = [each for each in self._awaited(subject) if each.name not in running or "#" in each.entry]
+        if not running and all(each.key_path for each in absent):
+            return ()
+        return [each.entry for each in absent]
 
     def _with_key_of(self, earlier: EntityMethod, target: EventTarget) -> EventTarget:
         worker = target.worker

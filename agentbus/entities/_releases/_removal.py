@@ -142,7 +142,7 @@ class TypeRemoval:
     def apply(self, record: EntityTypes, waits_until_s: float = 0.0) -> None:
         """Remove the entries from a record. See `EntityMethod.waits_until_s`."""
         removed = self.entries(record)
-        events = [entry for each in removed if is_event(entry := each.removeprefix(KEPT))]
+        events = list({entry: None for each in removed if is_event(entry := each.removeprefix(KEPT))})
         keep = self.request.keep
         record.types[:] = sorted({*record.types} - {*removed} | {KEPT + each for each in events if keep})
         for methods in record.methods, record.active_methods:

@@ -6,11 +6,11 @@ import pytest
 
 from agentbus import Agent, on, rpc
 from agentbus.entities import reminder
-from agentbus.errors import Busy
+from agentbus.errors import Busy, DeadlineExceeded
 from agentbus.testing import Simulation
 from tests.entities.journal import simulated
 
-from .shop import BOUGHT, KEYS, PAID, Bought, Paid, Raw, alarms, handled, release, remove, retry_letters, send, stored
+from .shop import BOUGHT, KEYS, PAID, Bought, Paid, Raw, Shop, alarms, handled, release, remove, retry_letters, send, stored
 
 pytestmark = pytest.mark.slow
 
@@ -48,27 +48,81 @@ async def test_a_rollback_fails_no_request_and_logs_no_warning(sim, added):
         for key in KEYS * 5:
             tasks.create_task(stored(web, key))
             await sim.sleep(0.002)
+    if added == "second method":  # Its first event would pause the entity.
+        await sim.sleep(2)
+        await remove(web, type="releases.Bought#2", discard=True)
     await send(web, Bought, range(12))
     await sim.sleep(5)
     assert await handled(web, "buy") == [*range(12)]
     assert alarms(sim) == []
 
 
-@pytest.mark.parametrize("added", ["event", "key function", "topic"])
+@pytest.mark.parametrize("added", ["event", "key function", "topic", "second method"])
 @simulated
-async def test_an_event_after_the_rollback_is_kept_for_the_next_release(sim, added):
+async def test_events_keep_their_order_however_long_the_later_release_is_absent(sim, added):
+    runs = []
+
+    def method(name):
+        async def handle(self, event, ctx):
+            runs.append((name, event.number))
+
+        handle.__name__ = name
+        return handle
+
+    old = {"buy": BOUGHT(method("buy"))}
+    new = old | {"added": ADDED[added](method("added"))}
+    if added == "key function":
+        new["added"] = on(Paid, key=lambda paid: paid.email.lower())(method("added"))
+    web = await sim.node("web")
+    await sim.node("old", agents={"shop": type("Old", (Shop,), old)()})
+    await sim.node("new", agents={"shop": type("New", (Shop,), new)()})
+    await sim.stop("new")
+    await sim.sleep(3)
+    await send(web, Paid, [0], topic="eu")
+    await send(web, Bought, [12])
+    await sim.sleep(70)
+    assert runs == []
+    assert "rm-type" in alarms(sim)[0]["remedy"]
+    await sim.restart("new")
+    await sim.sleep(2)
+    assert runs == ([("buy", 12), ("added", 12)] if added == "second method" else [("added", 0), ("buy", 12)])
+    assert not await web.dead_letters.ls()
+
+
+@pytest.mark.parametrize(
+    ("added", "error"), [("event", DeadlineExceeded), ("topic", DeadlineExceeded), ("key function", Busy)]
+)
+@simulated
+async def test_an_operator_turns_the_events_after_a_rollback_into_dead_letters(sim, added, error):
     web = await upgrade(sim, extended(added))
-    sim.crash("second")
-    await sim.node("rollback", agents=release())
-    await sim.sleep(8)
+    await roll_back(sim)
+    await sim.sleep(2)
     await send(web, Paid, range(3), topic="eu")
-    await stored(web, "k5")
-    await sim.sleep(60)
+    await sim.sleep(1)
+    with pytest.raises(error, match="rm-type"):
+        await web.request(Raw(key="k0"), Raw, to="shop", timeout_s=4)
+    await remove(web, type="releases.Paid", keep=True)
+    await sim.sleep(2)
     await stored(web, "k0")
     await sim.node("fixed", agents=extended(added))
     assert await retry_letters(web) == 3
     await sim.sleep(1)
     assert await handled(web, "added") == [0, 1, 2]
+
+
+@simulated
+async def test_a_second_method_with_an_overlapping_topic_misses_no_event(sim):
+    methods = {"buy": on(Bought, key="email", topic="eu")}
+    web = await sim.node("web")
+    await sim.node("old", agents=release(methods))
+    await sim.node("new", agents=release(methods | {"added": on(Bought, key="email", topic="*")}))
+    await sim.stop("new")
+    await sim.sleep(3)
+    await send(web, Bought, range(6), topic="eu")
+    await sim.sleep(3)
+    await sim.restart("new")
+    await sim.sleep(2)
+    assert (await handled(web, "buy"), await handled(web, "added")) == ([*range(6)], [*range(6)])
 
 
 @pytest.mark.parametrize("use", ["handled event", "waiting event", "reminder"])
@@ -165,14 +219,3 @@ def test_events_wait_while_the_only_upgraded_copy_restarts(added, signed):
         assert alarms(sim) == []
 
     Simulation(signed=signed).run(scenario)
-
-
-@simulated
-async def test_an_operator_ends_the_wait_for_the_later_release(sim):
-    web = await upgrade(sim, extended("event"))
-    await roll_back(sim)
-    await sim.sleep(2)
-    await send(web, Paid, [0])
-    await remove(web, type="releases.Paid", keep=True)
-    await stored(web, "k0")
-    assert len(await web.dead_letters.ls()) == 1
