@@ -51,7 +51,7 @@ def after_first_reminder(entry: KeyEntry) -> KeyEntry:
 def without_reminders(entry: KeyEntry, name: str | None, time_s: float) -> KeyEntry:
     """Cancel the reminders of one name, or all reminders if `name` is None.
 
-    After downtime, a call covers occurrences beyond the key's time, and waiting events can cancel the series and set it
+    A call can cover occurrences beyond the key's time, and its handler or a later one can cancel the series and set it
     again. A tombstone therefore stays until the key's time has caught up, so that no occurrence counts twice.
     """
     rest = entry.with_reminders(each for each in entry.reminders if name not in (None, each.name))

@@ -2,6 +2,7 @@
 
 import asyncio
 from datetime import UTC, datetime
+from itertools import pairwise
 
 import pytest
 
@@ -74,7 +75,7 @@ async def test_missed_occurrences_cause_one_call_even_if_it_sets_the_series_agai
 @pytest.mark.parametrize("options", [{"every_s": 3600}, {"cron": "0 * * * *"}])
 @pytest.mark.parametrize("events", ["cancel start", "delete start", "cancel once start", "start2", "cancel", "delete"])
 @simulated
-async def test_series_that_is_paused_during_downtime_counts_no_occurrence_twice(sim, options, events):
+async def test_series_counts_only_the_downtime_before_the_event_that_changes_it(sim, options, events):
     script = {
         "start": series(**options),
         "start2": series(cron="10 * * * *", timezone="Europe/Paris"),
@@ -93,7 +94,74 @@ async def test_series_that_is_paused_during_downtime_counts_no_occurrence_twice(
     await sim.restart("a")
     await lines(web, "k")
     await sim.skip(3600)
-    assert [count for _, _, count in calls] == ([10, 1] if "start" in events else [10])
+    later = {"start2": [9, 1], "cancel": [], "delete": []}.get(events, [8, 1])
+    assert [count for _, _, count in calls] == [2, *later]
+
+
+@pytest.mark.parametrize("end", [{"after_s": 3.5 * 3600}, {"every_s": 3.5 * 3600}], ids=["single", "series"])
+@simulated
+async def test_series_counts_only_the_downtime_before_the_reminder_that_cancels_it(sim, end):
+    script = {
+        "start": series(every_s=3600),
+        "limit": lambda ctx: ctx.remind("end", Ring(text="end"), **end),
+        "end 1": lambda ctx: ctx.delete(),
+    }
+    node, _ = await start(sim, Billing(calls := [], **script))
+    for text in "start", "limit":
+        await lines(node, "k", text)
+    await sim.stop("a")
+    await sim.skip(10.5 * 3600)
+    await lines(await sim.restart("a"), "k")
+    assert [count for _, _, count in calls] == [3, 1]
+
+
+@simulated
+async def test_new_interval_with_its_own_start_counts_no_downtime_twice(sim):
+    def change(ctx):
+        ctx.remind("bill", Ring(text="double"), every_s=7200, after_s=7200)
+
+    await start(sim, Billing([], start=series(every_s=3600), change=change))
+    web = await sim.node("web")
+    await lines(web, "k", "start")
+    await sim.stop("a")
+    await sim.skip(2.1 * 3600)
+    await note(web, "k", "change")
+    await sim.skip(8.4 * 3600)
+    await sim.restart("a")
+    assert await lines(web, "k") == ["start", "bill 2", "change", "double 4"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_cancelled", [False, True])
+@simulated
+async def test_count_waits_for_the_events_behind_a_long_backlog_of_other_keys(sim, monkeypatch, is_cancelled):
+    monkeypatch.setattr("agentbus.entities._intake.CHUNK", 2)
+    await start(sim, Billing(calls := [], start=series(every_s=3600), cancel=lambda ctx: ctx.cancel_reminder("bill")))
+    web = await sim.node("web")
+    await lines(web, "k", "start")
+    await sim.stop("a")
+    for hour in range(10):
+        await sim.skip(3610)
+        for number in range(4):
+            await note(web, f"other{hour}.{number}", "x")
+        if is_cancelled and hour == 6:
+            await note(web, "k", "cancel")
+    sim.link(delay_s=(0.002, 0.002))
+    await sim.restart("a")
+    await lines(web, "k")
+    assert [count for _, _, count in calls] == [7 if is_cancelled else 10]
+
+
+@pytest.mark.slow
+@simulated
+async def test_slow_series_does_not_starve_the_events_of_its_key(sim):
+    node, _ = await start(sim, Billing(calls := [], 1.3, start=series(every_s=0.25)))
+    await lines(node, "k", "start")
+    for _ in range(160):
+        await note(node, "k", "event")
+        await sim.sleep(0.25)
+    assert (await lines(node, "k", timeout_s=20)).count("event") == 160
+    assert all(later[0] == pytest.approx(each[0] + 0.25 * each[2], abs=1e-4) for each, later in pairwise(calls))
 
 
 @pytest.mark.parametrize("down_s", [2.5, 9])
