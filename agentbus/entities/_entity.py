@@ -66,26 +66,26 @@ class Entity(Agent):
     the busiest copy holds two of the 16 partitions. A frozen copy that resumes cannot commit changes to the keys that
     it has lost.
 
-    A cancelled handler is rolled back, even if it catches the `CancelledError`. agentbus cancels a handler if its key
-    moves, if its agent stops or restarts, if healing detects that it is stuck, or if its request times out or is
-    cancelled. A healthy copy interrupts an event or a reminder for a move only if the handler has run for over 10 s.
-    If `drain_s` is longer, the limit is `drain_s`, up to four minutes. The limit stays at 10 s if the new copy adds an
-    event or request type. The handler's own `asyncio.timeout` causes no rollback if the handler catches the
-    `TimeoutError`.
+    A cancelled handler is rolled back, even if it catches the `CancelledError`. agentbus cancels a handler if its agent
+    stops or restarts, if healing detects that it is stuck, or if its request times out or is cancelled. The handler's
+    own `asyncio.timeout` causes no rollback if the handler catches the `TimeoutError`.
+
+    A copy that joins cancels no handler. A partition stays where it is while a long handler runs, and stays for good if
+    handlers of over a minute always overlap in it. A release that adds a type, or changes the state's version or a key,
+    takes all keys at once. As in a stop, the running handlers then get `drain_s`, and the entity pauses meanwhile.
 
     A failing or slow key delays no other key, up to these limits. A method runs for 1,024 keys at once unless it sets
     `concurrency`. A copy pauses reading while one of the 16 partitions has 1,024 unfinished keys, or while its
     unfinished keys take 256 MiB. If the handlers that fill a method's `concurrency` wait for keys that need the same
     method, the requested keys exceed the limit after about a second. This deadlock, like a cycle, is found only if
-    the requests go directly from entity to entity. While a copy stops or joins, a slow handler delays the other
-    keys in the same partition for up to `drain_s`.
+    the requests go directly from entity to entity. A slow handler delays the other keys of its partition for up to
+    `drain_s` while its copy stops, and for up to a minute while another copy joins.
 
     A key is blocked between retries, and its requests wait for up to five minutes by default. To avoid overloading a
     slow service, lower the method's `concurrency`.
 
-    `max_deliver` also counts an attempt that a stop or a full bucket ends. If a copy joins, a running last attempt gets
-    at least four minutes before its key moves, or 25 s if the new copy adds a type. The other keys of its partition may
-    have to wait meanwhile.
+    `max_deliver` also counts an attempt that a stop or a full bucket ends. A running last attempt gets at least 25 s
+    before a new release takes its key.
 
     An event that kills the process becomes a dead letter after up to about nine crashes. Meanwhile, the keys that ran
     beside it are retried in ever smaller groups. A copy waits at most ten minutes for each suspected event, so a

@@ -1,16 +1,18 @@
 """The states of a partition at one copy, and the decision when it moves to another copy. Does no I/O.
 
 A handover must neither interrupt handlers needlessly, nor let one slow handler block the partition's other keys. The
-holder therefore first waits for a quiet moment, then stops starting handlers, and only then cancels the remaining ones.
+holder therefore first waits for a quiet moment, and then stops starting handlers. If one of the remaining handlers
+turns out to be long, the partition resumes its work, and tries again later. Only a copy that may not keep the partition
+cancels handlers.
 
 ::
 
-                          REOPENED
-                             ^
-                             v
-    ACTIVE <-> SURPLUS -> DRAINING -> RELEASING -> RELEASED
-      |           |          |            |
-      +-----------+----------+------------+------> LOST
+                           REOPENED
+                              ^
+                              v
+    ACTIVE <-> SURPLUS <-> DRAINING -> RELEASING -> RELEASED
+      |           |           |            |
+      +-----------+-----------+------------+------> LOST
 
 `next_phase` and `may_reopen` decide the steps up to RELEASING. Commits decide the two final states. A partition that
 returns to the copy is loaded from its record again, as a new object.
@@ -24,15 +26,13 @@ from enum import Enum, auto
 from math import inf
 
 HANDOVER_S = 2.0
-"""Seconds that running handlers get before their partition moves to another copy."""
+"""Seconds that running tasks get at least before their partition moves to another copy."""
 SHORT_HANDLER_S = 10.0
-"""A healthy copy cancels no handler that has run for less time. Waiting longer would delay the other keys too much."""
+"""A running copy cancels no handler that has run for less time. A move may always delay the other keys for this long."""
 REQUEST_HANDOVER_S = 25.0
-"""`HANDOVER_S` for a request, which is not repeated. A new release waits `STORAGE_S` for older copies' partitions."""
-LAST_ATTEMPT_HANDOVER_S = 240.0
-"""`HANDOVER_S` for the last attempt of `max_deliver`. It is below the five minutes for which other requests wait."""
-POSTPONE_S = 10.0
-"""Seconds for which a healthy holder waits for a moment without running handlers, before it stops starting new ones."""
+"""`HANDOVER_S` for work that is not repeated, which is a request or the last attempt of `max_deliver`."""
+MAX_PATIENCE_S = 60.0
+"""The longest time for which a move that is not urgent may delay the other keys of a partition."""
 
 
 class PartitionState(Enum):
@@ -62,7 +62,12 @@ TRANSITIONS: Mapping[PartitionState, tuple[PartitionState, ...]] = {
         PartitionState.DRAINING,
         PartitionState.LOST,
     ),
-    PartitionState.DRAINING: (PartitionState.REOPENED, PartitionState.RELEASING, PartitionState.LOST),
+    PartitionState.DRAINING: (
+        PartitionState.SURPLUS,
+        PartitionState.REOPENED,
+        PartitionState.RELEASING,
+        PartitionState.LOST,
+    ),
     PartitionState.REOPENED: (PartitionState.DRAINING, PartitionState.LOST),
     PartitionState.RELEASING: (PartitionState.RELEASED, PartitionState.LOST),
     PartitionState.RELEASED: (),
@@ -72,33 +77,40 @@ TRANSITIONS: Mapping[PartitionState, tuple[PartitionState, ...]] = {
 
 @dataclass(frozen=True, slots=True)
 class Phase:
-    """A state, and the loop time from which its time limit counts."""
+    """A state, the loop time from which its time limit counts, and the time since which the partition should move."""
 
     state: PartitionState
     since_s: float
+    unassigned_s: float = -inf
+
+    def followed_by(self, state: PartitionState, since_s: float) -> Phase:
+        return Phase(state, since_s, since_s if self.state is PartitionState.ACTIVE else self.unassigned_s)
+
+    def patience_s(self, now: float) -> float:
+        """Return the age from which a handler is long. It grows, so that a partition with slow handlers moves too."""
+        return min(max(SHORT_HANDLER_S, (now - self.unassigned_s) / 2), MAX_PATIENCE_S)
 
 
 @dataclass(frozen=True, slots=True)
 class RunningWork:
-    """What a handover would interrupt. Each time is a loop time, and is infinite if there is no such handler.
+    """What a handover would interrupt.
 
     Attributes:
         has_tasks: Whether any lane has a task, which may also be waiting for a slot or a commit.
-        latest_start_s: The start of the newest handler.
-        oldest_request_s: The arrival of the oldest running request.
-        oldest_last_attempt_s: The start of the oldest attempt after which `max_deliver` allows no other.
+        oldest_start_s, latest_start_s: The loop times at which those handlers began. They are infinite without one.
+        is_repeatable: Whether each handler would run again after a cancellation.
         is_full: Whether the partition has no room for more events. If it were reopened, it would block the reader.
     """
 
     has_tasks: bool = False
+    oldest_start_s: float = inf
     latest_start_s: float = -inf
-    oldest_request_s: float = inf
-    oldest_last_attempt_s: float = inf
+    is_repeatable: bool = True
     is_full: bool = False
 
-    def has_short_handler(self, now: float) -> bool:
-        """Return whether a handler has run for less than `SHORT_HANDLER_S`."""
-        return now - self.latest_start_s < SHORT_HANDLER_S
+    @property
+    def has_handlers(self) -> bool:
+        return self.oldest_start_s < inf
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,13 +120,10 @@ class CopyCondition:
     Attributes:
         willing: Whether its agent is running, and is not quarantined.
         eligible: Whether it may also keep partitions. It may not if it lacks a type, or has stepped back.
-        handover_s: How long ordinary handlers may delay a release.
+        handover_s: How long ordinary handlers may delay a release if the copy is not eligible.
         nested_s: How long after the start of its drain a partition may serve nested requests.
         keeps_idle: Whether idle partitions stay for that time too. Another release takes no partition before it can
             take all of them, so nobody else could serve the nested requests for their keys.
-        grace_s: How long each handler may run before a move to a new copy cancels it, if that is longer than
-            `SHORT_HANDLER_S`. A deployment starts the new copy before it stops the old copy, so handlers would
-            otherwise be cancelled without getting the node's drain time.
     """
 
     willing: bool
@@ -122,54 +131,52 @@ class CopyCondition:
     handover_s: float
     nested_s: float = 0.0
     keeps_idle: bool = False
-    grace_s: float = 0.0
 
 
 def next_phase(phase: Phase, work: RunningWork, copy: CopyCondition, now: float, *, assigned: bool) -> Phase:
     """Return the next phase of a partition, or `phase` if it must wait. `assigned` means that it should stay here."""
     match phase.state:
         case PartitionState.ACTIVE if not assigned:
-            return Phase(PartitionState.SURPLUS, now)
+            return phase.followed_by(PartitionState.SURPLUS, now)
         case PartitionState.SURPLUS if assigned:
-            return Phase(PartitionState.ACTIVE, now)
-        case PartitionState.SURPLUS:
-            return _after_surplus(phase, work, copy, now)
-        # Even if it is assigned again, a draining partition does not return, because its lanes have stopped.
+            return phase.followed_by(PartitionState.ACTIVE, now)
+        case PartitionState.SURPLUS | PartitionState.DRAINING if _has_long_handler(phase, work, copy, now):
+            # Draining would block the other keys until this handler ends, so the wait starts again.
+            return phase.followed_by(PartitionState.SURPLUS, now)
+        case PartitionState.SURPLUS if _may_drain(phase, work, copy, now):
+            return phase.followed_by(PartitionState.DRAINING, now)
         case PartitionState.DRAINING if _may_release(phase, work, copy, now):
-            return Phase(PartitionState.RELEASING, now)
+            return phase.followed_by(PartitionState.RELEASING, now)
         case PartitionState.REOPENED if not may_reopen(phase, work, copy, now):
-            return Phase(PartitionState.DRAINING, phase.since_s)
+            return phase.followed_by(PartitionState.DRAINING, phase.since_s)
         case _:
             return phase
 
 
 def may_reopen(phase: Phase, work: RunningWork, copy: CopyCondition, now: float) -> bool:
     """Return whether a draining partition may serve nested requests."""
-    return now - phase.since_s < copy.nested_s and not work.is_full and not _may_release(phase, work, copy, now)
+    if now - phase.since_s >= copy.nested_s or work.is_full:
+        return False
+    return not _has_long_handler(phase, work, copy, now) and not _may_release(phase, work, copy, now)
 
 
-def _after_surplus(phase: Phase, work: RunningWork, copy: CopyCondition, now: float) -> Phase:
-    unrepeatable_s = min(work.oldest_request_s, work.oldest_last_attempt_s)
-    quiet = unrepeatable_s == inf and not work.has_short_handler(now)
-    if quiet or not copy.eligible:
-        return Phase(PartitionState.DRAINING, now)
-    if unrepeatable_s <= now - POSTPONE_S:
-        # Draining would block the other keys until this long handler ends, so the wait starts again.
-        return Phase(PartitionState.SURPLUS, now)
-    return Phase(PartitionState.DRAINING, now) if phase.since_s <= now - POSTPONE_S else phase
+def _has_long_handler(phase: Phase, work: RunningWork, copy: CopyCondition, now: float) -> bool:
+    """Return whether the move should wait for a better moment."""
+    return copy.eligible and now - work.oldest_start_s >= phase.patience_s(now)
+
+
+def _may_drain(phase: Phase, work: RunningWork, copy: CopyCondition, now: float) -> bool:
+    return not work.has_handlers or not copy.eligible or now - phase.since_s >= phase.patience_s(now)
 
 
 def _may_release(phase: Phase, work: RunningWork, copy: CopyCondition, now: float) -> bool:
+    drained_s = now - phase.since_s
     if not work.has_tasks:
-        return not copy.keeps_idle or now - phase.since_s >= copy.nested_s
-    if copy.willing and (work.has_short_handler(now) or now - work.latest_start_s < copy.grace_s):
-        return False
-    return now - phase.since_s >= _drain_limit_s(work, copy)
-
-
-def _drain_limit_s(work: RunningWork, copy: CopyCondition) -> float:
+        return not copy.keeps_idle or drained_s >= copy.nested_s
     if not copy.willing:
-        return copy.handover_s
-    if work.oldest_last_attempt_s < inf:
-        return LAST_ATTEMPT_HANDOVER_S if copy.eligible else REQUEST_HANDOVER_S
-    return REQUEST_HANDOVER_S if work.oldest_request_s < inf else copy.handover_s
+        return drained_s >= copy.handover_s
+    if not work.has_handlers:
+        return drained_s >= HANDOVER_S
+    if copy.eligible or now - work.latest_start_s < SHORT_HANDLER_S:
+        return False
+    return drained_s >= max(copy.handover_s, 0.0 if work.is_repeatable else REQUEST_HANDOVER_S)

@@ -46,6 +46,7 @@ class PartitionHeader:
         phase: The state, which `_handover` describes.
         active: Whether the partition reads events and starts handlers in that state.
         draining: Whether it waits for its running handlers. It then starts only the lanes that have a request.
+        clears_backlog: Whether it starts all lanes while it is reopened, to make room for a nested request.
         held: Whether it still takes part in commits.
         dirty: Whether the next commit writes the record even without outcomes.
     """
@@ -69,15 +70,17 @@ class PartitionHeader:
     phase: Phase = _TAKEN
     active: bool = True
     draining: bool = False
+    clears_backlog: bool = False
     held: bool = True
     dirty: bool = False
 
     def enter(self, state: PartitionState, now: float) -> None:
         """Change the state."""
         assert state in TRANSITIONS[self.state], f"{self.state} cannot become {state}"
-        self.phase = Phase(state, now)
+        self.phase = self.phase.followed_by(state, now)
         self.active = state in _SERVING
         self.draining = state in _DRAINING
+        self.clears_backlog = False
         self.held = state not in _ENDED
         if state is PartitionState.RELEASING:
             self.dirty = True
@@ -85,6 +88,10 @@ class PartitionHeader:
     @property
     def state(self) -> PartitionState:
         return self.phase.state
+
+    def set_clears_backlog(self, clears_backlog: bool) -> None:
+        """Change `clears_backlog`, until the next change of the state."""
+        self.clears_backlog = clears_backlog
 
     def mark_dirty(self) -> None:
         """Have the next commit write the record."""

@@ -526,33 +526,18 @@ class Unhurried(Journal):
         await super().write(text, ctx)
 
 
-@pytest.mark.parametrize(("events", "remind_s", "takes_s"), [(1, 0, 4), (1, 1, 8), (6, 0, 4), (1, 0, 30)])
+@pytest.mark.parametrize(("events", "remind_s", "takes_s"), [(1, 0, 4), (1, 1, 8), (6, 0, 4), (1, 1, 15)])
 @simulated
-async def test_a_new_copy_repeats_only_long_handlers(sim, events, remind_s, takes_s):
+async def test_a_new_copy_repeats_no_handler(sim, events, remind_s, takes_s):
     begun = []
     a = await sim.node("a", agents={"journal": Unhurried(begun, takes_s)})
     for key in KEYS * events:
         await note(a, key, "x", remind_s=remind_s)
     b = await sim.node("b", agents={"journal": Unhurried(begun, takes_s)})
-    await sim.until(lambda: shares(a, b) == [8, 8], timeout_s=20, every_s=1)
+    await sim.until(lambda: shares(a, b) == [8, 8], timeout_s=20 if takes_s < 10 else 35, every_s=1)
     await sim.sleep(31)
     assert await published(a) == {key: ["x"] * events + ["ring x"] * remind_s for key in KEYS}
-    assert (len(begun) > len(KEYS) * (events + remind_s)) == (takes_s > 10)
-
-
-@pytest.mark.parametrize(("remind_s", "takes_s"), [(0, 40), (1, 40), (0, 70)])
-@simulated
-async def test_a_new_copy_repeats_no_handler_that_ends_within_the_drain_time(sim, remind_s, takes_s):
-    begun = []
-    a = await sim.node("a", agents={"journal": Unhurried(begun, takes_s)}, drain_s=60)
-    for key in KEYS:
-        await note(a, key, "x", remind_s=remind_s)
-    await sim.sleep(remind_s * (takes_s + 2))
-    b = await sim.node("b", agents={"journal": Unhurried(begun, takes_s)})
-    await sim.until(lambda: shares(a, b) == [8, 8], timeout_s=65, every_s=1)
-    await sim.sleep(takes_s + 1)
-    assert await published(a) == {key: ["x"] + ["ring x"] * remind_s for key in KEYS}
-    assert (len(begun) > len(KEYS) * (1 + remind_s)) == (takes_s > 60)
+    assert len(begun) == len(KEYS) * (events + remind_s)
 
 
 @pytest.mark.parametrize("work", ["request", "event", "reminder"])

@@ -8,8 +8,7 @@ from hypothesis import strategies as st
 
 from agentbus.entities._handover import (
     HANDOVER_S,
-    LAST_ATTEMPT_HANDOVER_S,
-    POSTPONE_S,
+    MAX_PATIENCE_S,
     REQUEST_HANDOVER_S,
     SHORT_HANDLER_S,
     TRANSITIONS,
@@ -27,22 +26,22 @@ QUARANTINED = CopyCondition(willing=False, eligible=False, handover_s=HANDOVER_S
 STOPPING = CopyCondition(willing=False, eligible=False, handover_s=inf)
 
 seeded = settings(max_examples=150, derandomize=True, deadline=None, database=None)
-past = st.sampled_from([0, -1, -2, -9, -10, -24, -25, -239, -240])  # on both sides of each limit
+past = st.sampled_from([0, -1, -2, -9, -10, -24, -25, -59, -60])  # on both sides of each limit
 copies = st.sampled_from([HEALTHY, OUTDATED, QUARANTINED, STOPPING])
-handlers = st.lists(st.tuples(st.sampled_from(["event", "request", "last attempt"]), past), max_size=3)
+handlers = st.lists(st.tuples(st.sampled_from(["event", "request"]), past), max_size=3)
 
 
 def phases(*states):
-    return st.builds(Phase, st.sampled_from(states), past)
+    return st.builds(Phase, st.sampled_from(states), past, st.sampled_from([-60, -200]))
 
 
 def settle(phase, running, copy, now=0, *, assigned=False):
     """Return the phase in which a partition waits, and check each step on the way."""
     work = RunningWork(
         bool(running),
+        min((at_s for _, at_s in running), default=inf),
         max((at_s for _, at_s in running), default=-inf),
-        min((at_s for kind, at_s in running if kind == "request"), default=inf),
-        min((at_s for kind, at_s in running if kind == "last attempt"), default=inf),
+        all(kind == "event" for kind, _ in running),
     )
     for _ in PartitionState:
         following = next_phase(phase, work, copy, now, assigned=assigned)
@@ -56,9 +55,10 @@ def settle(phase, running, copy, now=0, *, assigned=False):
 @pytest.mark.slow
 @seeded
 @given(phases(*PartitionState), handlers, copies, st.booleans())
-def test_a_partition_is_active_only_if_it_is_assigned_and_has_not_begun_to_drain(phase, running, copy, assigned):
+def test_a_partition_is_active_only_if_it_is_assigned(phase, running, copy, assigned):
     state = settle(phase, running, copy, assigned=assigned).state
-    assert (state is ACTIVE) == (assigned and phase.state in (ACTIVE, SURPLUS))
+    assert assigned or state is not ACTIVE
+    assert state is ACTIVE or not (assigned and phase.state in (ACTIVE, SURPLUS))
     assert copy.eligible or state is not SURPLUS
 
 
@@ -73,11 +73,11 @@ def test_an_idle_partition_is_released_at_once(phase, copy):
 @given(phases(DRAINING), handlers, copies)
 def test_a_draining_partition_is_released_exactly_when_each_handler_has_had_its_time(phase, running, copy):
     def protected_until_s(kind, began_s):
+        if copy.eligible:
+            return inf
         if not copy.willing:
             return phase.since_s + copy.handover_s
-        last_attempt_s = LAST_ATTEMPT_HANDOVER_S if copy.eligible else REQUEST_HANDOVER_S
-        limit_s = {"event": HANDOVER_S, "request": REQUEST_HANDOVER_S, "last attempt": last_attempt_s}[kind]
-        return max(phase.since_s + limit_s, began_s + SHORT_HANDLER_S)
+        return max(phase.since_s + (HANDOVER_S if kind == "event" else REQUEST_HANDOVER_S), began_s + SHORT_HANDLER_S)
 
     released = settle(phase, running, copy).state is RELEASING
     assert released == all(protected_until_s(*each) <= 0 for each in running)
@@ -85,16 +85,17 @@ def test_a_draining_partition_is_released_exactly_when_each_handler_has_had_its_
 
 @pytest.mark.slow
 @seeded
-@given(phases(ACTIVE, SURPLUS), handlers, st.sampled_from(["request", "last attempt"]))
-def test_a_long_handler_that_cannot_be_repeated_does_not_block_the_other_keys(phase, running, kind):
-    assert settle(phase, [*running, (kind, -POSTPONE_S)], HEALTHY) == Phase(SURPLUS, 0)
+@given(phases(ACTIVE, SURPLUS, DRAINING, REOPENED), handlers)
+def test_a_long_handler_does_not_block_the_other_keys(phase, running):
+    settled = settle(phase, [*running, ("event", -MAX_PATIENCE_S)], HEALTHY)
+    assert (settled.state, settled.since_s) == (SURPLUS, 0)
 
 
-@pytest.mark.slow
-@seeded
-@given(st.lists(st.sampled_from(["event", "request", "last attempt"]), min_size=15, max_size=15))
-def test_a_stream_of_short_handlers_postpones_a_handover_only_for_a_limited_time(kinds):
+@pytest.mark.parametrize(("takes_s", "drains_s"), [(1, 10), (30, 116), (100, None)])
+def test_overlapping_handlers_postpone_a_handover_according_to_their_length(takes_s, drains_s):
     phase = Phase(ACTIVE, -inf)
-    for now, kind in enumerate(kinds):
-        phase = settle(phase, [(kind, now)], HEALTHY, now)
-    assert phase == Phase(DRAINING, POSTPONE_S)
+    for now in range(1000):
+        phase = settle(phase, [("event", now + 1 - takes_s), ("event", now)], HEALTHY, now)
+        if phase.state is DRAINING:
+            break
+    assert (phase.since_s if phase.state is DRAINING else None) == drains_s

@@ -142,14 +142,16 @@ class SingletonEntityRunner(KeyedRunner[SingletonService], SingletonRunner):
 
     async def node_started(self) -> None:
         if self._next_service is not None:
-            await self._standby_release().record_new_events()
+            await self._standby_release().record_new_events(self._node.drain_s)
         elif self._service is not None:
             await self._service.types.save_early_events()
         self._has_started = True
 
     def _step_down(self) -> None:
-        """Give up the lease, so that a later release can take over."""
-        self.restart((), lambda: False)
+        """Give up the lease, so that a later release can take over. Running handlers get the node's drain time."""
+        now = self.port.bus.loop.time
+        deadline_s = now() + self._node.drain_s
+        self.restart((), lambda: now() < deadline_s)
 
     def _lose_state(self) -> None:
         self._end_term("another process has taken over its state")

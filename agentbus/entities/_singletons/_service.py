@@ -220,3 +220,6 @@ class SingletonService(PartitionEngine):
         if self._is_out_of_touch() and self._catching_up is not None and self._catching_up.done():
             self._catching_up = None  # A backlog has built up during the stall.
         await super()._confirm()
+        # While its last handler runs, an excluded copy must not read past the events of the later release.
+        while self.types.missing and self._host.state == "restarting":  # noqa: ASYNC110
+            await asyncio.sleep(TICK_S)

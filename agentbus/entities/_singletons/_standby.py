@@ -53,8 +53,8 @@ class StandbyRelease:
                 self._types.refuse(incompatible_copy(self._types, "the running copy"))
             await asyncio.sleep(POLL_S)
 
-    async def record_new_events(self) -> None:
-        """Wait until no older holder can skip an event of this release's types."""
+    async def record_new_events(self, drain_s: float) -> None:
+        """Wait until no older holder can skip an event of this release's types. Its handlers may take `drain_s`."""
         types = self._types
         await types.refresh()
         if not types.has_record or not types.unrecorded_events:
@@ -63,7 +63,7 @@ class StandbyRelease:
             await types.reserve()
             return
         await types.register()
-        deadline_s = self._now() + STORAGE_S
+        deadline_s = self._now() + STORAGE_S + drain_s
         while await outdated_partitions(self._store, types.recorded) and self._now() < deadline_s:  # noqa: ASYNC110
             await asyncio.sleep(TAKEOVER_POLL_S)
         await types.refresh()
