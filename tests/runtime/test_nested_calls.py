@@ -1,10 +1,10 @@
-"""A draining singleton or checkpointed agent answers the requests for which draining handlers wait, and no others."""
+"""A draining singleton or checkpointed agent does the work for which draining handlers wait, and no other work."""
 
 import asyncio
 
 import pytest
 
-from agentbus import Agent, Message, every, on, rpc
+from agentbus import Agent, Message, cooperative, every, on, rpc
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Simulation
 
@@ -109,3 +109,83 @@ def test_agent_answers_its_own_handler_and_leaves_other_requests_to_its_successo
         assert [line for line in sim.logs if line["level"] in ("warning", "error")] == []
 
     Simulation(seed=1).run(scenario)
+
+
+class Think(Message, package="tests.nested_calls"):
+    pass
+
+
+class Office(Agent):
+    singleton = True
+
+    @rpc(Call, Count)
+    async def call(self, call, ctx):
+        await asyncio.sleep(0.5)
+        return await ctx.request(Think(), Count, to=call.to, timeout_s=30)
+
+    @rpc(Think, Count, durable=True, concurrency=1)
+    async def think(self, think, ctx):
+        for name in "ab":
+            await ctx.step(name, lambda: asyncio.sleep(0.4))
+        return Count(node=ctx.node)
+
+
+class ThinkRelay(Agent):
+    @rpc(Think, Count)
+    async def relay(self, think, ctx):
+        return await ctx.request(think, Count, to="office", timeout_s=30)
+
+
+@pytest.mark.parametrize(("to", "is_queued"), [("office", False), ("relay", False), ("office", True)])
+def test_singleton_runs_the_turn_for_which_its_own_handler_waits(to, is_queued):
+    async def scenario(sim):
+        web = await sim.node("web", agents={"relay": ThinkRelay()})
+        for name in "old", "new":
+            await sim.node(name, agents={"office": Office()})
+        async with asyncio.TaskGroup() as tasks:
+            reply = tasks.create_task(web.request(Call(to=to), Count, to="office", timeout_s=30))
+            if is_queued:  # This turn has the only slot when the stop begins.
+                tasks.create_task(web.request(Think(), Count, to="office", timeout_s=30))
+            await sim.sleep(0.6 if is_queued else 0.1)
+            tasks.create_task(sim.stop("old"))
+            await sim.sleep(0.5)
+            other = tasks.create_task(web.request(Think(), Count, to="office", timeout_s=30))
+        assert (reply.result().node, other.result().node) == ("old", "new")
+        assert [line for line in sim.logs if line["level"] in ("warning", "error")] == []
+
+    Simulation(seed=1).run(scenario)
+
+
+class Depot(Office):
+    @cooperative(Count, Count)
+    async def count(self, count, ctx):
+        await asyncio.sleep(0.4)
+        return Count(node=ctx.node)
+
+    @count.cost
+    def effort(self, count):
+        return 1.0
+
+
+class Buyer(Agent):
+    @rpc(Think, Count)
+    async def buy(self, think, ctx):
+        return await ctx.delegate(Count(), Count, deadline_s=30)
+
+
+@pytest.mark.parametrize("stop_s", [0.1, 0.49])
+def test_singleton_does_the_job_for_which_its_own_handler_waits(stop_s):
+    async def scenario(sim):
+        web = await sim.node("web", agents=[Buyer()])
+        for name in "old", "new":
+            await sim.node(name, agents={"office": Depot()})
+        reply = asyncio.ensure_future(web.request(Call(to="buyer"), Count, to="office", timeout_s=30))
+        await sim.sleep(stop_s)
+        stopping = asyncio.ensure_future(sim.stop("old"))
+        await sim.sleep(0.3)
+        other = asyncio.ensure_future(web.delegate(Count(), Count, deadline_s=30))
+        assert (await reply).node == "old"
+        await stopping
+        assert (await other).node == "new"
+
+    Simulation(seed=1, signed=stop_s > 0.1).run(scenario)

@@ -6,6 +6,8 @@ agentbus, the agent therefore accepts two kinds of requests:
 
 * The request comes later in the causal chain of one of the agent's running handlers or timers.
 * The sender is an agent without a subscription, such as another draining singleton.
+
+`_nested_work` runs the durable turns and the jobs of the first kind.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from ...messaging._requests._ping import PingCall
 from ...messaging._requests._redelivery import STANDBY_S
 from .._behaviors._behavior_worker import BehaviorWorker
 from .._behaviors._running_handlers import RunningHandlers
+from ._nested_work import NestedTurns, bidding_for_nested_jobs
 from ._singleton_runner import SingletonRunner
 
 POLL_S = 0.25
@@ -57,14 +60,18 @@ class _NestedCalls:
 
     async def serve(self) -> None:
         redirector = self._runner.redirector
+        turns = NestedTurns(self._runner, self._continues_own_chain)
         try:
-            while True:
-                await asyncio.sleep(POLL_S)
-                if await self._may_deadlock():
-                    redirector.intercept = self._take
-                    redirector.open()  # The successor may have appeared after the start of the stop.
+            with bidding_for_nested_jobs(self._runner, self._continues_own_chain):
+                while True:
+                    await asyncio.sleep(POLL_S)
+                    if await self._may_deadlock():
+                        redirector.intercept = self._take
+                        redirector.open()  # The successor may have appeared after the start of the stop.
+                    await turns.update()
         finally:
             redirector.intercept = None
+            turns.close()
 
     async def _may_deadlock(self) -> bool:
         """Without a successor, a nested request fails at once."""
@@ -74,8 +81,8 @@ class _NestedCalls:
 
     def _take(self, worker: BehaviorWorker, inbound: Inbound) -> bool:
         runner = self._runner
-        if TURNS_OF + worker.spec.name in runner.workers:  # A draining agent starts no durable turn.
-            return False
+        if TURNS_OF + worker.spec.name in runner.workers and not self._continues_own_chain(inbound):
+            return False  # The successor can start this turn, which may be long.
         if not (inbound.reply and runner.running and runner.tasks() and self._is_awaited(inbound)):
             return False
         reserved_for = worker.reserved_for
