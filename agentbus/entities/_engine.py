@@ -121,7 +121,16 @@ class PartitionEngine(ABC):
         )
         self.scheduler = Scheduler(host, store, decoder, pages, held, self.transactions, requests, self._progressed)
         self._intake = LogIntake(
-            host, store, decoder, pages, self.scheduler, held, self._drop_all, self._confirm, self._pause, self.has_one_key
+            host,
+            store,
+            decoder,
+            pages,
+            self.scheduler,
+            held,
+            self._drop_all,
+            self._confirm,
+            self._pause,
+            self.has_one_key,
         )
         self._refiller = LaneRefiller(host, store, self._intake, self.scheduler, held)
         self._status = CopyStatus(host, store, self.types, view, held)

@@ -131,8 +131,9 @@ class Entity(Agent):
             names a list or a map without an index. A key loses these values when one of its handlers next succeeds.
             Keep the names here until you increase `state_version`.
         former_keys: Allows a change of ``@on(key=...)``, as in ``{Purchase: "email"}``. Each value is the earlier field
-            or function, or a tuple of them. All keys switch at one event, and no state moves. Functions are compared
-            on a sample event, so a change goes unnoticed if they fail on that event or return the same key.
+            or function, or a tuple of them. All keys switch at one event, and no state moves. A release tests
+            its functions on a made-up event, and on some recent and waiting events. If only real events reveal a
+            change, keep the earlier keys listed permanently, oldest first.
         start_from: Where the entity starts in the log when it runs for the first time: ``"oldest"``, ``"new"``, or the
             durable name of a stopped agent whose position it continues from. By default, it starts at the oldest event,
             but refuses to start if it would repeat the work of an agent or entity that it replaces.

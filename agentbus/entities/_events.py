@@ -79,6 +79,7 @@ class LogEvent:
         former: The handlers that may have begun the event, by the methods that have taken their places.
         consumers: If only the successors of some former handlers receive the event, the consumers of those handlers.
         pausing_entries: If there are any, no partition may pass the event. See `_rollback`.
+        has_computed_keys: See `EventTargets.has_computed_keys`.
     """
 
     stored: StoredMessage
@@ -96,6 +97,7 @@ class LogEvent:
     former: Mapping[KeyedEventWorker, FormerHandler] | None = None
     consumers: Collection[str] = ()
     pausing_entries: Sequence[str] = ()
+    has_computed_keys: bool = False
 
 
 class EventDecoder:
@@ -129,6 +131,7 @@ class EventDecoder:
         )
         targets = () if returned else self._targets.of_event(kind, stored.subject, stored)
         event.pausing_entries = self._targets.pausing_entries(stored.subject, targets)
+        event.has_computed_keys = self._targets.has_computed_keys(kind, stored)
         if targets and self._targets.former is not None:
             targets = self._continue_former(event, targets)
         if not targets and not returned:

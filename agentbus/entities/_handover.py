@@ -28,7 +28,7 @@ from math import inf
 HANDOVER_S = 2.0
 """Seconds that running tasks get at least before their partition moves to another copy."""
 SHORT_HANDLER_S = 10.0
-"""A running copy cancels no handler that has run for less time. A move may always delay the other keys for this long."""
+"""A running copy cancels no handler that has run for less time. Any move may delay the other keys for this long."""
 REQUEST_HANDOVER_S = 25.0
 """`HANDOVER_S` for work that is not repeated, which is a request or the last attempt of `max_deliver`."""
 MAX_PATIENCE_S = 60.0

@@ -14,6 +14,7 @@ from ._codec import (
     encode_chunks,
     encode_outbox,
 )
+from ._key_samples import KeySamples
 from ._machine import Partition
 from ._model import Tick
 from ._partition_header import CommitFence
@@ -44,6 +45,8 @@ def encode_record(partition: Partition, holder: EntityPartition) -> bytes:
             added.charged = attempts.charged
             added.first_attempt_s = attempts.first_s
             added.sent = lane.history.sent
+    if samples := partition.key_samples.to_store(partition.lanes.values()):
+        wire.key_samples.extend(samples)
     for name, tick in partition.ticks.items():
         wire.ticks[name].CopyFrom(EntityTick(**tick._asdict()))
     if partition.loose:
@@ -70,6 +73,7 @@ def decode_record(number: int, wire: EntityPartition, revision: int = 0, *, cras
         loose=dict(wire.loose),
         restores=tuple(wire.restores),
         ticks={name: Tick(each.id, each.began_s, each.attempts, each.running) for name, each in wire.ticks.items()},
+        key_samples=KeySamples(wire.key_samples),
         fence=CommitFence(revision=revision),
         recovering=crashed,
     )

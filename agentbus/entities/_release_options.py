@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from inspect import iscoroutinefunction
-from typing import Any, cast
+from typing import Any
 
 from google.protobuf.message import Message
 
@@ -12,7 +12,7 @@ from ..declared._field_lists import fields_of
 from ..errors import DefinitionError
 from ..messaging._encoding._serialization import full_name, is_message_type
 from ._releases._declaration import EntityRelease
-from ._releases._keys import KeyFunction, describe_key
+from ._releases._keys import KeyFunction, describe_key, former_keys_of, sample_digest
 from ._workers import KeyedEventWorker
 
 MAX_VERSION = 2**32 - 1
@@ -51,9 +51,17 @@ def _problems(cls: Any) -> Iterator[str]:
 
 
 def _former_keys(cls: Any) -> Iterator[tuple[type[Message], str | KeyFunction]]:
-    for kind, keys in cls.former_keys.items():
-        for key in cast("Sequence[Any]", keys) if isinstance(keys, tuple | list) else [keys]:
-            yield kind, key
+    return ((kind, key) for kind in cls.former_keys for key in former_keys_of(cls, kind))
+
+
+def _functions_by_digest(cls: Any) -> dict[tuple[str, bytes], KeyFunction]:
+    found: dict[tuple[str, bytes], KeyFunction] = {}
+    for kind, key in _former_keys(cls):
+        if callable(key):
+            method = describe_key(kind, key, former_keys_of(cls, kind))
+            found[full_name(kind), method.key_digest] = key
+            found[full_name(kind), sample_digest(method)] = key
+    return found
 
 
 def release_of(agent: Any, workers: Sequence[KeyedEventWorker]) -> EntityRelease:
@@ -69,8 +77,6 @@ def release_of(agent: Any, workers: Sequence[KeyedEventWorker]) -> EntityRelease
         upgrade=agent.upgrade_state if _has_converter(cls) else None,
         retired_fields=tuple(sorted(cls.retired_fields)),
         former_fields=frozenset((full_name(kind), key) for kind, key in former if isinstance(key, str) and key),
-        former_functions={
-            (full_name(kind), describe_key(kind, key).key_digest): key for kind, key in former if callable(key)
-        },
+        former_functions=_functions_by_digest(cls),
         start_from=cls.start_from if isinstance(cls.start_from, str) else "",
     )

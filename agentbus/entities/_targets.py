@@ -18,7 +18,7 @@ from ._former_handlers import FormerHandlers
 from ._model import NO_KEY
 from ._releases._cutovers import cutover_after, predecessors
 from ._releases._declaration import EntityRelease
-from ._releases._keys import has_recorded_key, recorded_key
+from ._releases._keys import has_recorded_key, keys_differ, recorded_key
 from ._type_entries import receives, type_of
 from ._workers import KeyedEventWorker, RemovedMethod, message_key
 
@@ -54,6 +54,9 @@ class EventTargets:
         for worker in workers:
             if not worker.is_reminder:
                 self._by_type.setdefault(full_name(worker.spec.type), []).append(EventTarget(worker, worker.key_of))
+        self._computed = {
+            kind for kind, each in self._by_type.items() if not all(has_recorded_key(one.worker.method) for one in each)
+        }
         self._receivers = lru_cache(CACHED_SUBJECTS)(self._find_receivers)
         self._by_consumer = {each.consumer: each for each in workers}
         self._removed: dict[str, RemovedMethod] = {}
@@ -112,6 +115,10 @@ class EventTargets:
             return [EventTarget(worker, partial(recorded_key, each)) for each in kept]
         return [EventTarget(worker, _no_key)]  # `TypeRemoval` has checked that no key is ahead of another.
 
+    def has_computed_keys(self, kind: str, stored: StoredMessage) -> bool:
+        """Return whether the current methods find the keys of an event, and any of them has a key function."""
+        return kind in self._computed and stored.sequence > self._last_cutover
+
     def _awaited(self, subject: str) -> list[EntityMethod]:
         return [each for each in self._awaited_methods if receives(each.entry, subject, self._subjects)]
 
@@ -134,7 +141,9 @@ class EventTargets:
         worker = target.worker
         if earlier.key_path and earlier.key_path != worker.method.key_path:
             find = partial(recorded_key, earlier)
-        elif function := self._former_functions.get((type_of(earlier.entry), earlier.key_digest)):
+        elif keys_differ(earlier, worker.method) and (
+            function := self._former_functions.get((type_of(earlier.entry), earlier.key_digest))
+        ):
             find = partial(message_key, worker.spec, function)
         else:
             return target

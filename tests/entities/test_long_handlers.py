@@ -189,7 +189,9 @@ async def test_a_moving_partition_with_a_full_backlog_serves_a_nested_request(si
     await sim.sleep(2)
     moving = key_in(status(first).partitions)
     inner, *others = keys_beside(moving, 17)
-    reply = asyncio.ensure_future(web.request(Hop(key=moving, then=inner, pause_s=0.4), Hop, to="journal", timeout_s=60))
+    reply = asyncio.ensure_future(
+        web.request(Hop(key=moving, then=inner, pause_s=0.4), Hop, to="journal", timeout_s=60)
+    )
     await sim.sleep(0.1)
     for key in others:
         await web.publish(Added(key=key), durable=True)

@@ -27,7 +27,7 @@ from .._store import EntityStore
 from .._type_entries import is_event, patterns_of, type_of
 from ._declaration import EntityRelease
 from ._durable_owners import durable_owners
-from ._keys import keys_differ
+from ._keys import keys_differ, sample_digest
 from ._lookups import bucket_value, has_events, is_active
 from ._replaced_agents import ReplacedAgents, ReplacedHandler
 
@@ -213,6 +213,6 @@ class EarlierReaders:
         """Group the methods by a digest of the state's type and their key."""
         groups: dict[str, list[EntityMethod]] = {}
         for method in self._release.methods:
-            digest = blake2b(full_name(self._release.state).encode() + method.key_digest, digest_size=8)
+            digest = blake2b(full_name(self._release.state).encode() + sample_digest(method), digest_size=8)
             groups.setdefault(f"{digest.hexdigest()}-", []).append(method)
         return groups

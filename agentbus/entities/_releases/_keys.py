@@ -2,6 +2,10 @@
 
 Comparing the source code of functions is unreliable, because refactoring changes it. Two functions instead count as
 equal if they find the same key in a sample event, in which each field has a value of its own.
+
+Different functions can fail on that event, or find the same key in it. `_key_check` then notices the change on real
+events, and the user lists the earlier function in `former_keys`. Functions with the same digest are numbered by their
+order in that list, which gives each of them an identity of its own.
 """
 
 from __future__ import annotations
@@ -9,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import lru_cache
 from hashlib import blake2b
+from itertools import takewhile
 from operator import attrgetter
 from typing import Any, NoReturn, cast
 from zlib import crc32
@@ -28,6 +33,7 @@ from .._model import ONE_KEY, checked_key, one_key
 
 KeyFunction = Callable[[Any], object]
 SAMPLE_DEPTH = 4
+DIGEST_BYTES = 8
 _UNKNOWN_FIELD = b"\xc0\xa3\x09\x01"
 """The value 1 under the number 19000, which protobuf reserves."""
 _INTEGERS = (
@@ -38,11 +44,35 @@ _INTEGERS = (
 )
 
 
-def describe_key(kind: type[Message], function: KeyFunction) -> EntityMethod:
-    """Return a method that has only the description of a key."""
+def describe_key(kind: type[Message], function: KeyFunction, former: Sequence[KeyFunction | str] = ()) -> EntityMethod:
+    """Return a method that has only the description of a key. `former` has the type's earlier keys, oldest first."""
+    digest = _digest(kind, function)
+    earlier = takewhile(lambda each: each is not function, former)
+    number = sum(_has_digest(kind, each, digest) for each in earlier)
     return EntityMethod(
-        key_digest=_digest(kind, function), key_path=_path(kind, function), has_one_key=function is one_key
+        key_digest=digest + bytes([number]), key_path=_path(kind, function), has_one_key=function is one_key
     )
+
+
+def _has_digest(kind: type[Message], key: KeyFunction | str, digest: bytes) -> bool:
+    if isinstance(key, str):  # A field without a digest has been removed from the class.
+        return bool(digest) and _digest(kind, attrgetter(key)) == digest
+    return _digest(kind, key) == digest
+
+
+def former_keys_of(cls: type[Any], kind: type[Message]) -> Sequence[KeyFunction | str]:
+    """Return the fields and functions that a class lists for a type in `former_keys`."""
+    listed: Any = getattr(cls, "former_keys", {}).get(kind, ())
+    return cast("Sequence[Any]", listed) if isinstance(listed, tuple | list) else [listed]
+
+
+def _has_number(method: EntityMethod) -> bool:
+    return len(method.key_digest) in (1, DIGEST_BYTES + 1)
+
+
+def sample_digest(method: EntityMethod) -> bytes:
+    """Return a method's `key_digest` without its number, as agentbus 0.5.0 has stored it."""
+    return method.key_digest[:-1] if _has_number(method) else method.key_digest
 
 
 def key_name(method: EntityMethod) -> str:
@@ -55,11 +85,13 @@ def has_recorded_key(method: EntityMethod) -> bool:
     return bool(method.key_path) or method.has_one_key
 
 
-def keys_differ(one: EntityMethod, other: EntityMethod) -> bool:
+def keys_differ(old: EntityMethod, new: EntityMethod) -> bool:
     """Return whether two methods are known to find different keys."""
-    if one.key_path and other.key_path:
-        return [each.number for each in one.key_path] != [each.number for each in other.key_path]
-    return bool(one.key_digest and other.key_digest) and one.key_digest != other.key_digest
+    if old.key_path and new.key_path:
+        return [each.number for each in old.key_path] != [each.number for each in new.key_path]
+    if _has_number(old) and _has_number(new):
+        return old.key_digest != new.key_digest
+    return bool(sample_digest(old) and sample_digest(new)) and sample_digest(old) != sample_digest(new)
 
 
 def _digest(kind: type[Message], function: KeyFunction) -> bytes:
@@ -71,7 +103,7 @@ def _digest(kind: type[Message], function: KeyFunction) -> bytes:
             key = checked_key(function(kind()))
     except Exception:  # The function needs real values, so it cannot be compared.
         return b""
-    return blake2b(key.encode(), digest_size=8).digest()
+    return blake2b(key.encode(), digest_size=DIGEST_BYTES).digest()
 
 
 def _with_unknown_fields(sample: Any) -> Message:

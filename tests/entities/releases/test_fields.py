@@ -99,7 +99,7 @@ def test_a_generated_state_is_compared_by_its_numbers(fields, cause):
         (lambda event: event.buyer.name, "buyer.name", False),
         (lambda event: f"{event.buyer.name}", "", False),
         (lambda event: event.buyer.name or event.tags[0], "", False),
-        (lambda event: {}[event.buyer.name], "", False),
+        (lambda event: {}[event.buyer.name], "", True),
         (lambda event: event.buyer.name.lower(), "", True),
         (lambda event: event.tags[0], "", True),
         (attrgetter("buyer.card"), "buyer.card", True),

@@ -10,7 +10,22 @@ from agentbus.errors import Busy, DeadlineExceeded
 from agentbus.testing import Simulation
 from tests.entities.journal import simulated
 
-from .shop import BOUGHT, KEYS, PAID, Bought, Paid, Raw, Shop, alarms, handled, release, remove, retry_letters, send, stored
+from .shop import (
+    BOUGHT,
+    KEYS,
+    PAID,
+    Bought,
+    Paid,
+    Raw,
+    Shop,
+    alarms,
+    handled,
+    release,
+    remove,
+    retry_letters,
+    send,
+    stored,
+)
 
 pytestmark = pytest.mark.slow
 
