@@ -8,6 +8,7 @@ import pytest
 
 from agentbus.entities import PendingReminder, _dead_reminders, _occurrences, _schedules, reminder
 from agentbus.entities._codec import EntityTypes
+from agentbus.entities._intake import LogIntake
 from agentbus.entities._model import PARTITIONS, TYPES_KEY
 from agentbus.storage import Bucket
 
@@ -135,7 +136,11 @@ async def test_new_interval_with_its_own_start_counts_no_downtime_twice(sim):
 @pytest.mark.parametrize("is_cancelled", [False, True])
 @simulated
 async def test_count_waits_for_the_events_behind_a_long_backlog_of_other_keys(sim, monkeypatch, is_cancelled):
-    monkeypatch.setattr("agentbus.entities._intake.CHUNK", 2)
+    async def read_slowly(*arguments, read=LogIntake.read):
+        await asyncio.sleep(0.05)
+        return (await read(*arguments))[:2]
+
+    monkeypatch.setattr(LogIntake, "read", read_slowly)
     await start(sim, Billing(calls := [], start=series(every_s=3600), cancel=lambda ctx: ctx.cancel_reminder("bill")))
     web = await sim.node("web")
     await lines(web, "k", "start")
@@ -146,7 +151,6 @@ async def test_count_waits_for_the_events_behind_a_long_backlog_of_other_keys(si
             await note(web, f"other{hour}.{number}", "x")
         if is_cancelled and hour == 6:
             await note(web, "k", "cancel")
-    sim.link(delay_s=(0.002, 0.002))
     await sim.restart("a")
     await lines(web, "k")
     assert [count for _, _, count in calls] == [7 if is_cancelled else 10]
