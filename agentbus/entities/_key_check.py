@@ -11,21 +11,21 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 from itertools import product
 
-from ..._support._subjects import Subjects
-from ...errors import SchemaMismatch
-from ...messaging._encoding._inbound_message import Inbound
-from ...messaging._sites._site_streams import ContentPending
-from ...storage._declarations import Refusal
-from ...transports._interface import StoredMessage
-from .._codec import EntityKeySample, EntityMethod, EntityPartition, EntityTypes
-from .._events import EventDecoder
-from .._key_samples import key_checksum
-from .._model import NO_KEY, PARTITIONS, TYPES_KEY, record_key
-from .._store import EntityStore
-from .._type_entries import patterns_of, type_of
-from .._workers import KeyedEventWorker, message_key
-from ._cutovers import cutover_after, predecessors, settled_position
-from ._keys import key_name, keys_differ, recorded_key
+from .._support._subjects import Subjects
+from ..errors import SchemaMismatch
+from ..messaging._encoding._inbound_message import Inbound
+from ..messaging._sites._site_streams import ContentPending
+from ..storage._declarations import Refusal
+from ..transports._interface import StoredMessage
+from ._codec import EntityKeySample, EntityMethod, EntityPartition, EntityTypes
+from ._events import EventDecoder
+from ._key_samples import key_checksum
+from ._model import NO_KEY, PARTITIONS, TYPES_KEY, record_key
+from ._releases._cutovers import cutover_after, predecessors, settled_position
+from ._releases._keys import key_name, keys_differ, recorded_key
+from ._store import EntityStore
+from ._type_entries import patterns_of, type_of
+from ._workers import KeyedEventWorker, message_key
 
 FIELD_SAMPLES = 32
 """A function that replaces a field is tested on this many of the oldest events, and as many waiting events."""
