@@ -62,7 +62,7 @@ class EntitySeries(_message.Message):
     def __init__(self, start_s: _Optional[float] = ..., every_s: _Optional[float] = ..., cron: _Optional[str] = ..., timezone: _Optional[str] = ..., id: _Optional[bytes] = ..., next_s: _Optional[float] = ..., counted_s: _Optional[float] = ...) -> None: ...
 
 class EntityPartition(_message.Message):
-    __slots__ = ("holder", "position", "time_s", "open", "commit", "outbox", "types", "restores", "epoch", "position_s", "oldest", "oldest_s", "handled_s", "outbox_chunks", "loose", "is_only", "ticks")
+    __slots__ = ("holder", "position", "time_s", "open", "commit", "outbox", "types", "restores", "epoch", "position_s", "oldest", "oldest_s", "handled_s", "outbox_chunks", "loose", "is_only", "ticks", "key_samples")
     class LooseEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -94,6 +94,7 @@ class EntityPartition(_message.Message):
     LOOSE_FIELD_NUMBER: _ClassVar[int]
     IS_ONLY_FIELD_NUMBER: _ClassVar[int]
     TICKS_FIELD_NUMBER: _ClassVar[int]
+    KEY_SAMPLES_FIELD_NUMBER: _ClassVar[int]
     holder: str
     position: int
     time_s: float
@@ -111,7 +112,27 @@ class EntityPartition(_message.Message):
     loose: _containers.ScalarMap[str, int]
     is_only: bool
     ticks: _containers.MessageMap[str, EntityTick]
-    def __init__(self, holder: _Optional[str] = ..., position: _Optional[int] = ..., time_s: _Optional[float] = ..., open: _Optional[_Iterable[_Union[EntityOpenKey, _Mapping]]] = ..., commit: _Optional[int] = ..., outbox: _Optional[_Iterable[_Union[EntityEvent, _Mapping]]] = ..., types: _Optional[_Iterable[str]] = ..., restores: _Optional[_Iterable[float]] = ..., epoch: _Optional[int] = ..., position_s: _Optional[float] = ..., oldest: _Optional[int] = ..., oldest_s: _Optional[float] = ..., handled_s: _Optional[float] = ..., outbox_chunks: _Optional[_Union[EntityChunks, _Mapping]] = ..., loose: _Optional[_Mapping[str, int]] = ..., is_only: bool = ..., ticks: _Optional[_Mapping[str, EntityTick]] = ...) -> None: ...
+    key_samples: _containers.RepeatedCompositeFieldContainer[EntityKeySample]
+    def __init__(self, holder: _Optional[str] = ..., position: _Optional[int] = ..., time_s: _Optional[float] = ..., open: _Optional[_Iterable[_Union[EntityOpenKey, _Mapping]]] = ..., commit: _Optional[int] = ..., outbox: _Optional[_Iterable[_Union[EntityEvent, _Mapping]]] = ..., types: _Optional[_Iterable[str]] = ..., restores: _Optional[_Iterable[float]] = ..., epoch: _Optional[int] = ..., position_s: _Optional[float] = ..., oldest: _Optional[int] = ..., oldest_s: _Optional[float] = ..., handled_s: _Optional[float] = ..., outbox_chunks: _Optional[_Union[EntityChunks, _Mapping]] = ..., loose: _Optional[_Mapping[str, int]] = ..., is_only: bool = ..., ticks: _Optional[_Mapping[str, EntityTick]] = ..., key_samples: _Optional[_Iterable[_Union[EntityKeySample, _Mapping]]] = ...) -> None: ...
+
+class EntityKeySample(_message.Message):
+    __slots__ = ("subject", "sequence", "time_s", "keys")
+    class Key(_message.Message):
+        __slots__ = ("function", "checksum")
+        FUNCTION_FIELD_NUMBER: _ClassVar[int]
+        CHECKSUM_FIELD_NUMBER: _ClassVar[int]
+        function: bytes
+        checksum: int
+        def __init__(self, function: _Optional[bytes] = ..., checksum: _Optional[int] = ...) -> None: ...
+    SUBJECT_FIELD_NUMBER: _ClassVar[int]
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    TIME_S_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    subject: str
+    sequence: int
+    time_s: float
+    keys: _containers.RepeatedCompositeFieldContainer[EntityKeySample.Key]
+    def __init__(self, subject: _Optional[str] = ..., sequence: _Optional[int] = ..., time_s: _Optional[float] = ..., keys: _Optional[_Iterable[_Union[EntityKeySample.Key, _Mapping]]] = ...) -> None: ...
 
 class EntityTick(_message.Message):
     __slots__ = ("id", "began_s", "attempts", "running")
