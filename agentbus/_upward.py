@@ -28,20 +28,21 @@ _EXPORTS = {
     "agentbus.conversations.sessions._open_and_list": ("release_session",),
     "agentbus.conversations.tools._remote_tools": ("ToolQuery", "wanted"),
     "agentbus.detection._accusation_checks": ("Reproducer",),
-    "agentbus.entities._changed_events": ("warn_of_changed_event",),
+    "agentbus.entities._releases._fields": ("message_changes",),
     "agentbus.entities._singletons._definition": ("give_one_key",),
     "agentbus.entities._singletons._checkpoint_runner": ("CheckpointRunner",),
     "agentbus.entities._singletons._stored_state": ("StoredState",),
     "agentbus.healing._settings": ("Healing",),
     "agentbus.monitoring._tracing": ("spans",),
     "agentbus.security._environment_identity": ("identity_source",),
-    "agentbus.storage._declarations": ("ReleaseRefused",),
+    "agentbus.storage._declarations": ("Refusal", "ReleaseRefused"),
     "agentbus.storage.leases._rpc_key_locks": ("RealmLocks",),
     "agentbus.storage.leases._singleton_lease": ("SingletonLease",),
     "agentbus.storage.leases._singleton_schedule": ("SingletonSchedule",),
     "agentbus.storage.turns._entry_points": ("DurableRpc", "cancel", "follow", "turn_state"),
     "agentbus.storage.turns._model": ("TurnState",),
     "agentbus.storage.turns._resumable_reply": ("read_on",),
+    "agentbus.storage.turns._stored_turns": ("StoredTurn", "stored_replies"),
     "agentbus.storage.turns._turn_runner": ("start_parking",),
     # Annotations of the decorators. These modules depend on the decorators' own modules.
     "agentbus.agents._bidding_policies": ("Strategy",),
@@ -72,13 +73,14 @@ if TYPE_CHECKING:
     from .conversations.tools._remote_tools import ToolQuery as ToolQuery
     from .conversations.tools._remote_tools import wanted as wanted
     from .detection._accusation_checks import Reproducer as Reproducer
-    from .entities._changed_events import warn_of_changed_event as warn_of_changed_event
+    from .entities._releases._fields import message_changes as message_changes
     from .entities._singletons._checkpoint_runner import CheckpointRunner as CheckpointRunner
     from .entities._singletons._definition import give_one_key as give_one_key
     from .entities._singletons._stored_state import StoredState as StoredState
     from .healing._settings import Healing as Healing
     from .monitoring._tracing import spans as spans
     from .security._environment_identity import identity_source as identity_source
+    from .storage._declarations import Refusal as Refusal
     from .storage._declarations import ReleaseRefused as ReleaseRefused
     from .storage.leases._rpc_key_locks import RealmLocks as RealmLocks
     from .storage.leases._singleton_lease import SingletonLease as SingletonLease
@@ -89,6 +91,8 @@ if TYPE_CHECKING:
     from .storage.turns._entry_points import turn_state as turn_state
     from .storage.turns._model import TurnState as TurnState
     from .storage.turns._resumable_reply import read_on as read_on
+    from .storage.turns._stored_turns import StoredTurn as StoredTurn
+    from .storage.turns._stored_turns import stored_replies as stored_replies
     from .storage.turns._turn_runner import start_parking as start_parking
 else:
     _import = lazy_exports(__name__, _EXPORTS)

@@ -9,7 +9,7 @@ from functools import cached_property
 from google.protobuf.message import Message
 
 from ..._support._subjects import ALL
-from ...declared._field_lists import EventFields, fields_of
+from ...declared._field_lists import fields_of
 from ...declared._type_description_replies import described
 from ...messaging._encoding._serialization import full_name
 from ...storage._declarations import (
@@ -95,19 +95,12 @@ class EntityRelease:
         if not record.state:
             return bool(self.start_from)  # If the node fails to start, the replaced agent continues.
         adds = any(each not in record.types for each in self.handled(record))
-        return self._retires(record) or adds or not self.has_started(record) or bool(self.changed_events(record))
+        return self._retires(record) or adds or not self.has_started(record) or self._changes_events(record)
 
-    def changed_events(self, record: EntityTypes) -> list[type[Message]]:
-        """Return the classes that may misread the events of the last recorded release."""
+    def _changes_events(self, record: EntityTypes) -> bool:
+        """Return whether a class may misread the events of the last recorded release."""
         known = (each for each in self.events if full_name(each) in record.events)
-        return [each for each in known if any(message_changes(record.events[full_name(each)].fields, each.DESCRIPTOR))]
-
-    def narrowed_events(self, record: EntityTypes) -> list[type[Message]]:
-        """Return the other classes that lack a field of the last recorded release, or whose fields are not recorded."""
-        changed = self.changed_events(record)
-        known = {type_of(each) for each in record.types}
-        others = (each for each in dict.fromkeys(self.events) if full_name(each) in known and each not in changed)
-        return [each for each in others if _may_lack_fields(each, record)]
+        return any(any(message_changes(record.events[full_name(each)].fields, each.DESCRIPTOR)) for each in known)
 
     def has_started(self, record: EntityTypes) -> bool:
         """Return whether this release has run before."""
@@ -238,19 +231,11 @@ class EntityRelease:
             history=encode_history(with_started(history, self._declaration)),
             first_version=self.first_version(record),
             fields=fields,
-            events={full_name(each): EventFields(fields=fields_of(each.DESCRIPTOR)) for each in self.events},
             methods=[*self.methods, *kept],
         )
-        for name in "types", "fields", "methods", "unused", "events":
+        for name in "types", "fields", "methods", "unused":
             record.ClearField(name)
         record.MergeFrom(changed)
-
-
-def _may_lack_fields(kind: type[Message], record: EntityTypes) -> bool:
-    if full_name(kind) not in record.events:
-        return True
-    declared = {tuple(each.numbers) for each in fields_of(kind.DESCRIPTOR)}
-    return any(tuple(each.numbers) not in declared for each in record.events[full_name(kind)].fields)
 
 
 def _reader(entry: str) -> Reader:

@@ -26,6 +26,7 @@ from ...errors import (
 from ...limits import Watcher
 from ...messaging._durable._realm_event_history import MAX_NAMES, HistoryWriter
 from ...peers import PeerProvider
+from .._durable._event_fields import HandlerRecords
 from .._node_state import nodes
 from ._agent_runner import AgentRunner
 from ._agent_statistics import StatisticsSources
@@ -182,6 +183,7 @@ class AgentRegistry:
         for cell in cells:
             if not cell.ended and cell.state != "stopping":
                 await outages.run(cell.node_started)
+        await self._node.bus.shared(HandlerRecords).store()
 
     def _new_runner(self, agent: Agent, name: str, supervision: Supervision | None) -> AgentRunner:
         runner = agent.__agentbus_runner__ or (SingletonRunner if is_singleton(agent) else AgentRunner)

@@ -46,6 +46,7 @@ from .._behaviors._mistake_warnings import is_built_in
 from .._behaviors._running_handlers import RunningHandler
 from .._behaviors._task_errors import failure_of, settle
 from .._durable._durable_worker import DurableWorker
+from .._durable._release_check import check_release
 from .._work._work_executor import ExecutorRegistry
 from ._agent_statistics import snapshot
 from ._agent_view import AgentHost, State, source_of
@@ -166,6 +167,7 @@ class AgentRunner(AgentHost):
         try:
             for worker in self.workers.values():
                 await worker.prepare()
+            await check_release(self, self._node.streams)
             self._still_starting()
             await self._bring_up(rebuild=False)
             self._still_starting()

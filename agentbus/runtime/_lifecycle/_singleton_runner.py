@@ -33,6 +33,7 @@ from ...transports._interface import Subscription, has_custom_permissions
 from .._behaviors._background_tasks import PeriodicTask
 from .._behaviors._behavior_worker import answer
 from .._behaviors._mistake_warnings import is_built_in
+from .._durable._release_check import check_release
 from ._agent_runner import AgentRunner
 from ._catch_up import CatchUp
 from ._dispatcher import WorkKind
@@ -179,6 +180,7 @@ class SingletonRunner(AgentRunner):
 
     async def _check_release(self, *, has_lease: bool) -> bool:
         """Returns whether this release may run the agent now. Raises `ReleaseRefused` if it never may."""
+        await check_release(self, self._node.streams)
         return True
 
     async def _wait_for_release(self) -> None:

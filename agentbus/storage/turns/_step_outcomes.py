@@ -17,7 +17,7 @@ from ...errors import CheckpointInvalid
 from ._codec import StepOutcome, decode_outcome, encode_outcome
 from ._declared_classes import DeclaredClasses, needs_declaration
 from ._error_classes import describe_error, restore_error
-from ._renamed_fields import check_field_numbers, with_field_numbers
+from ._renamed_fields import misread_outcome, with_fields
 from ._tagged_values import from_tagged, to_tagged
 
 _SAMPLED_VALUES = 64
@@ -34,11 +34,11 @@ def encode_typed(value: Any, source: CallSource) -> bytes:
     try:
         outcome = encode_outcome(value)
     except TypeError:
-        return _encode_tagged(value, source)
+        return with_fields(_encode_tagged(value, source), value)
     if isinstance(value, BaseException):
         description = describe_error(value, decode_outcome(outcome, "a step"))
         return outcome + StepOutcome(error_class=description).SerializeToString()
-    return with_field_numbers(outcome, value)
+    return with_fields(outcome, value)
 
 
 def _encode_tagged(value: Any, source: CallSource) -> bytes:
@@ -76,12 +76,15 @@ def decode_typed(
     outcome: bytes, what: str, source: CallSource, original: BaseException | None, on_lost: Callable[[str], None]
 ) -> Any:
     """Like `decode_outcome`, but may raise `ChangedResultType`. `restore_error` describes the last two arguments."""
+    if refusal := misread_outcome(outcome):
+        raise ChangedResultType(
+            f"the stored result of {what} does not fit this release, because {refusal.cause}. {refusal.remedy}"
+        )
     value = decode_outcome(outcome, what)
     stored = StepOutcome.FromString(outcome)
     if stored.error_class:
         return restore_error(value, stored.error_class, original, on_lost)
     try:
-        check_field_numbers(stored, value)
         return from_tagged(value, DeclaredClasses.of_call(*source)) if stored.HasField("tagged") else value
     except Exception as error:
         raise ChangedResultType(

@@ -24,9 +24,8 @@ from zoneinfo import ZoneInfo
 
 from google.protobuf.message import Message
 
-from ._codec import StepOutcome, decode_outcome, encode_outcome
+from ._codec import decode_outcome, encode_outcome
 from ._declared_classes import DeclaredClasses, is_model, needs_declaration
-from ._renamed_fields import check_field_numbers, with_field_numbers
 
 _COLLECTIONS: Mapping[str, Any] = {"tuple": tuple, "set": set, "frozenset": frozenset}
 _STRING_FORMS: Mapping[str, tuple[Any, Callable[[str], Any]]] = {
@@ -43,7 +42,7 @@ def to_tagged(value: Any, declared: DeclaredClasses) -> Any:
     """Return the tagged form of a value. Raises `TypeError` with a remedy if it has none."""
     kind: Any = value.__class__
     if issubclass(kind, Message | bytes):
-        return {"binary": b64encode(with_field_numbers(encode_outcome(value), value)).decode()}
+        return {"binary": b64encode(encode_outcome(value)).decode()}
     is_scalar = issubclass(kind, str | int | float | NoneType)  # An `IntEnum` may stand for a plain number.
     if needs_declaration(kind) and (not is_scalar or kind in declared.classes):
         return {"instance": _encode_instance(value, declared)}
@@ -82,10 +81,7 @@ def from_tagged(data: Any, declared: DeclaredClasses) -> Any:
     ((tag, content),) = data.items()
     match tag:
         case "binary":
-            outcome = b64decode(content)
-            value = decode_outcome(outcome, "it")
-            check_field_numbers(StepOutcome.FromString(outcome), value)
-            return value
+            return decode_outcome(b64decode(content), "it")
         case "instance":
             return _decode_instance(content, declared)
         case "dict":

@@ -197,8 +197,15 @@ class EntityMarker(_message.Message):
     def __init__(self, commit: _Optional[int] = ..., sent: _Optional[int] = ...) -> None: ...
 
 class EntityTypes(_message.Message):
-    __slots__ = ("types", "state", "files", "history", "first_version", "fields", "methods", "active_methods", "cutovers", "unused", "events", "replaced_consumers", "former")
+    __slots__ = ("types", "state", "files", "history", "first_version", "fields", "methods", "active_methods", "cutovers", "unused", "events", "replies", "replaced_consumers", "former")
     class EventsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: EventFields
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[EventFields, _Mapping]] = ...) -> None: ...
+    class RepliesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
         VALUE_FIELD_NUMBER: _ClassVar[int]
@@ -216,6 +223,7 @@ class EntityTypes(_message.Message):
     CUTOVERS_FIELD_NUMBER: _ClassVar[int]
     UNUSED_FIELD_NUMBER: _ClassVar[int]
     EVENTS_FIELD_NUMBER: _ClassVar[int]
+    REPLIES_FIELD_NUMBER: _ClassVar[int]
     REPLACED_CONSUMERS_FIELD_NUMBER: _ClassVar[int]
     FORMER_FIELD_NUMBER: _ClassVar[int]
     types: _containers.RepeatedScalarFieldContainer[str]
@@ -229,15 +237,52 @@ class EntityTypes(_message.Message):
     cutovers: _containers.RepeatedCompositeFieldContainer[EntityCutover]
     unused: _containers.RepeatedScalarFieldContainer[str]
     events: _containers.MessageMap[str, EventFields]
+    replies: _containers.MessageMap[str, EventFields]
     replaced_consumers: _containers.RepeatedScalarFieldContainer[str]
     former: bytes
-    def __init__(self, types: _Optional[_Iterable[str]] = ..., state: _Optional[str] = ..., files: _Optional[bytes] = ..., history: _Optional[bytes] = ..., first_version: _Optional[int] = ..., fields: _Optional[_Iterable[_Union[EntityField, _Mapping]]] = ..., methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., active_methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., cutovers: _Optional[_Iterable[_Union[EntityCutover, _Mapping]]] = ..., unused: _Optional[_Iterable[str]] = ..., events: _Optional[_Mapping[str, EventFields]] = ..., replaced_consumers: _Optional[_Iterable[str]] = ..., former: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, types: _Optional[_Iterable[str]] = ..., state: _Optional[str] = ..., files: _Optional[bytes] = ..., history: _Optional[bytes] = ..., first_version: _Optional[int] = ..., fields: _Optional[_Iterable[_Union[EntityField, _Mapping]]] = ..., methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., active_methods: _Optional[_Iterable[_Union[EntityMethod, _Mapping]]] = ..., cutovers: _Optional[_Iterable[_Union[EntityCutover, _Mapping]]] = ..., unused: _Optional[_Iterable[str]] = ..., events: _Optional[_Mapping[str, EventFields]] = ..., replies: _Optional[_Mapping[str, EventFields]] = ..., replaced_consumers: _Optional[_Iterable[str]] = ..., former: _Optional[bytes] = ...) -> None: ...
 
 class EventFields(_message.Message):
-    __slots__ = ("fields",)
+    __slots__ = ("fields", "earlier", "replaced_s")
     FIELDS_FIELD_NUMBER: _ClassVar[int]
+    EARLIER_FIELD_NUMBER: _ClassVar[int]
+    REPLACED_S_FIELD_NUMBER: _ClassVar[int]
     fields: _containers.RepeatedCompositeFieldContainer[EntityField]
-    def __init__(self, fields: _Optional[_Iterable[_Union[EntityField, _Mapping]]] = ...) -> None: ...
+    earlier: _containers.RepeatedCompositeFieldContainer[EventFields]
+    replaced_s: float
+    def __init__(self, fields: _Optional[_Iterable[_Union[EntityField, _Mapping]]] = ..., earlier: _Optional[_Iterable[_Union[EventFields, _Mapping]]] = ..., replaced_s: _Optional[float] = ...) -> None: ...
+
+class AgentHandlers(_message.Message):
+    __slots__ = ("consumers", "former_consumers", "results")
+    class ResultsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: EventFields
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[EventFields, _Mapping]] = ...) -> None: ...
+    CONSUMERS_FIELD_NUMBER: _ClassVar[int]
+    FORMER_CONSUMERS_FIELD_NUMBER: _ClassVar[int]
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
+    consumers: _containers.RepeatedScalarFieldContainer[str]
+    former_consumers: _containers.RepeatedScalarFieldContainer[str]
+    results: _containers.MessageMap[str, EventFields]
+    def __init__(self, consumers: _Optional[_Iterable[str]] = ..., former_consumers: _Optional[_Iterable[str]] = ..., results: _Optional[_Mapping[str, EventFields]] = ...) -> None: ...
+
+class OutcomeFields(_message.Message):
+    __slots__ = ("fields", "raw_type")
+    class FieldsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: bytes
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[bytes] = ...) -> None: ...
+    FIELDS_FIELD_NUMBER: _ClassVar[int]
+    RAW_TYPE_FIELD_NUMBER: _ClassVar[int]
+    fields: _containers.ScalarMap[str, bytes]
+    raw_type: str
+    def __init__(self, fields: _Optional[_Mapping[str, bytes]] = ..., raw_type: _Optional[str] = ...) -> None: ...
 
 class EntityField(_message.Message):
     __slots__ = ("numbers", "path", "type", "oneof", "members", "retired", "inherited")

@@ -84,27 +84,6 @@ def test_an_entity_is_refused_while_an_event_would_lose_a_value(signed, event, c
 
 
 @pytest.mark.parametrize("base", [Shop, Agent, Checkpointed, Singleton])
-@pytest.mark.parametrize("signed", [False, True])
-def test_a_renamed_field_causes_one_warning(signed, base):
-    async def scenario(sim):
-        web = await sim.node("web")
-        await sim.node("old", agents=release(base, OLD))
-        await web.publish(OLD(cents=5), durable=True)
-        await sim.sleep(1)
-        await sim.stop("old")
-        await web.publish(top_up(amount=2, fee=3)(amount=5, fee=1), durable=True)
-        for name in "new", "again":
-            await sim.node(name, agents=release(base, RENAMED))
-            await sim.sleep(1)
-            await sim.stop(name)
-        (warning,) = alarms(sim)
-        assert warning["type"] == "releases.TopUp"
-        assert "field(number=1)" in warning["remedy"]
-
-    Simulation(signed=signed).run(scenario)
-
-
-@pytest.mark.parametrize("base", [Shop, Agent, Checkpointed, Singleton])
 @pytest.mark.parametrize("changed", [top_up(cents=1, fee=2), top_up(amount=1)], ids=["added", "same number"])
 @simulated
 async def test_a_compatible_release_with_a_new_handler_and_its_rollback_log_no_warning(sim, base, changed):
@@ -129,34 +108,3 @@ async def test_a_compatible_release_with_a_new_handler_and_its_rollback_log_no_w
     await retry_letters(web)
     await sim.sleep(1)
     assert received == [7]
-
-
-@simulated
-async def test_the_fields_of_a_running_handler_do_not_expire(sim):
-    await sim.node("old", agents=release(Agent, OLD))
-    await sim.skip(40 * 86400)
-    await sim.node("new", agents=release(Agent, RENAMED))
-    assert [each["type"] for each in alarms(sim)] == ["releases.TopUp"]
-
-
-@pytest.mark.parametrize("is_recorded", [True, False], ids=["second step", "no recorded fields"])
-@pytest.mark.parametrize(
-    ("values", "warnings"),
-    [
-        ({"cents": 5}, 1),
-        ({"lines": [{"cents": 5}]}, 1),
-        ({"amount": 5}, 0),
-        ({"lines": [{"cents": 5, "amount": 5}]}, 0),
-    ],
-)
-@simulated
-async def test_an_entity_warns_if_a_waiting_event_has_only_the_removed_field(sim, is_recorded, values, warnings):
-    both = top_up(cents=1, amount=2)
-    web = await sim.node("web")
-    old = await sim.node("old", agents=release(Shop, both))
-    if not is_recorded:
-        await old.cells["wallets"].service.types._change(lambda record: record.ClearField("events"))
-    await sim.stop("old")
-    await web.publish(both(**values), durable=True)
-    await sim.node("new", agents=release(Shop, RENAMED))
-    assert ["field(number=1)" in each["remedy"] for each in alarms(sim)] == [True] * warnings

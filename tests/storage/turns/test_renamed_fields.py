@@ -1,15 +1,17 @@
-"""A replay fails if a release has renamed a field of a message that a step has returned."""
+"""A replay fails if a release would misread a message that a step has returned."""
 
 import json
-from base64 import b64decode, b64encode
+from types import SimpleNamespace
 
 import pytest
+from google.protobuf import descriptor_pool
 
 from agentbus import Message, field
 from agentbus.declared._class_parser import number_of
-from agentbus.storage.turns._codec import encode_outcome
+from agentbus.runtime._durable import _event_fields
+from agentbus.storage.turns import _codec
+from agentbus.storage.turns._codec import StepOutcome, encode_outcome
 from agentbus.storage.turns._step_outcomes import ChangedResultType, decode_typed, encode_typed
-from agentbus.storage.turns._tagged_values import from_tagged, to_tagged
 
 SOURCE = (json.loads, ())
 
@@ -45,36 +47,59 @@ class OfferV2(Message, package="renamed_fields"):
     by_seller: dict[str, QuoteV2]
 
 
+class SumV1(Message, package="renamed_fields"):
+    price: int
+    last: QuoteV2
+
+
+class SumV2(Message, package="renamed_fields"):
+    total: int
+    last: QuoteV2
+
+
 QUOTE = QuoteV1(price=700)
+REMEDY = rf"field\(number={number_of('price')}\)"
 
 
-def replay(outcome, version):
-    """One process cannot have two types of one name, so this changes the name in the stored result."""
-    return decode_typed(outcome.replace(b"V1", version), "step 'quote'", SOURCE, None, pytest.fail)
+@pytest.fixture
+def replay(monkeypatch):
+    """One process cannot have two types of one name, so this changes which class a name leads to."""
+
+    def replay(outcome, version):
+        def find(name):
+            return descriptor_pool.Default().FindMessageTypeByName(name.replace("V1", version))
+
+        pools = SimpleNamespace(Default=lambda: SimpleNamespace(FindMessageTypeByName=find))
+        for module in _codec, _event_fields:
+            monkeypatch.setattr(module, "descriptor_pool", pools)
+        return decode_typed(outcome, "step 'quote'", SOURCE, None, pytest.fail)
+
+    return replay
 
 
 @pytest.mark.parametrize(
-    "value", [QUOTE, OfferV1(best=QUOTE), OfferV1(others=[QUOTE]), OfferV1(by_seller={"a": QUOTE})]
+    "value",
+    [QUOTE, [QUOTE], OfferV1(best=QUOTE), OfferV1(others=[QUOTE]), OfferV1(by_seller={"a": QUOTE}), SumV1(price=7)],
+    ids=["plain", "list", "nested", "repeated", "map", "name occurs elsewhere"],
 )
-def test_renamed_field_is_refused(value):
-    with pytest.raises(ChangedResultType, match=rf"'total' instead of.*field\(number={number_of('price')}\)"):
-        replay(encode_typed(value, SOURCE), b"V2")
+def test_renamed_field_is_refused(replay, value):
+    with pytest.raises(ChangedResultType, match=f"replaced their field.*{REMEDY}"):
+        replay(encode_typed(value, SOURCE), "V2")
 
 
-def test_renamed_field_is_refused_inside_a_list():
-    (tagged,) = to_tagged([QUOTE], None)
-    renamed = b64decode(tagged["binary"]).replace(b"V1", b"V2")
-    with pytest.raises(TypeError, match="'total' instead of"):
-        from_tagged([{"binary": b64encode(renamed)}], None)
+def test_renamed_field_is_refused_in_a_result_of_version_0_5(replay):
+    numbers = StepOutcome(derived_numbers=[number_of("price"), number_of("note")])
+    with pytest.raises(ChangedResultType, match=f"'total' instead of.*{REMEDY}"):
+        replay(encode_outcome(QUOTE) + numbers.SerializeToString(), "V2")
 
 
-def test_field_that_keeps_its_number_keeps_its_value():
-    assert replay(encode_typed(QUOTE, SOURCE), b"V3").total == 700
+def test_field_that_keeps_its_number_keeps_its_value(replay):
+    assert replay(encode_typed(QuoteV1(price=700), SOURCE), "V3").total == 700
 
 
-def test_field_can_be_removed():
-    assert replay(encode_typed(QuoteV1(price=700, note="net"), SOURCE), b"V4").note == "net"
+def test_field_can_be_removed(replay):
+    assert replay(encode_typed(QuoteV1(price=700, note="net"), SOURCE), "V4").note == "net"
 
 
-def test_result_without_field_numbers_is_restored():
-    assert replay(encode_outcome(QUOTE), b"V1") == QUOTE
+def test_result_without_fields_is_restored(replay):
+    assert replay(encode_outcome(QUOTE), "V1") == QUOTE

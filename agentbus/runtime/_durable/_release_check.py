@@ -1,0 +1,132 @@
+"""Refuses a release whose durable handlers would misread, repeat or skip the work of the previous release.
+
+The check runs before the agent's start hooks, and writes nothing. It reads the waiting work only if a class conflicts
+with the records of `_event_fields`. Entities have their own records, and use the same comparison.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from math import inf
+
+from google.protobuf.message import DecodeError
+
+from ... import _upward as upward
+from ...agents._agent_and_node_views import AgentView
+from ...errors import Unauthorized
+from ...messaging._durable._durable_streams import DurableStreams
+from ...messaging._encoding._serialization import full_name
+from ...transports._format_version import migration_time_s
+from ...transports._stream_specs import DetailedPosition
+from ._codec import AgentHandlers, EventFields
+from ._event_fields import DurableHandler, durable_handlers, known_descriptor, read_record
+from ._field_history import FieldChanges, can_change
+from ._waiting_events import misread_payload, payload_of, position_of, unfinished_events, while_waiting
+
+
+async def check_release(host: AgentView, streams: DurableStreams) -> None:
+    """Raise `ReleaseRefused` unless the agent can continue with what is stored. Raises the errors of the storage."""
+    if not (handlers := durable_handlers(host)):
+        return
+    bus = host.port.bus
+    await streams.ensure()
+    with suppress(Unauthorized):  # The consumer reports a missing permission, with its remedy.
+        record = await read_record(bus, streams, f"handlers.{host.name}", AgentHandlers)
+        checks = [_HandlerCheck(host, streams, each, record).refusal() for each in handlers]
+        for outcome in await asyncio.gather(*checks, return_exceptions=True):
+            if outcome is not None:
+                raise outcome if isinstance(outcome, BaseException) else outcome.error(host.name, bus.transport.url)
+
+
+class _HandlerCheck:
+    def __init__(
+        self, host: AgentView, streams: DurableStreams, handler: DurableHandler, record: AgentHandlers | None
+    ) -> None:
+        self._host = host
+        self._bus = host.port.bus
+        self._streams = streams
+        self._handler = handler
+        self._record = record
+
+    async def refusal(self) -> upward.Refusal | None:
+        handler = self._handler
+        position = await position_of(self._bus.transport, self._streams.log, handler.consumer)
+        if position is None:
+            return None
+        if handler.method is None:
+            return await self._misread_events(handler.consumer, position)
+        return (
+            await self._misread_events(handler.consumer, position)
+            or await self._misread_results(position)
+            or await self._misread_replies()
+        )
+
+    async def _misread_events(self, consumer: str, position: DetailedPosition) -> upward.Refusal | None:
+        handler = self._handler
+        descriptor = handler.kind.DESCRIPTOR
+        if not can_change(descriptor) or not (position.unsettled or position.waiting):
+            return None
+        history = await read_record(self._bus, self._streams, f"fields.{consumer}", EventFields)
+        # Only an earlier version of agentbus can have run a release without recording its fields.
+        until_s = (
+            migration_time_s(self._bus.transport) if history is None else FieldChanges(history, descriptor).until_s
+        )
+        if not until_s:
+            return None
+        if handler.method is None:
+            subject = f"events of {descriptor.full_name} are waiting"
+            payloads = self._payloads(consumer, position, until_s)
+        else:
+            subject = f"unfinished turns of {handler.method.name} have requests of {descriptor.full_name}"
+            payloads = self._requests(position, until_s)
+        return while_waiting(subject, await misread_payload(history, descriptor, payloads))
+
+    async def _payloads(
+        self, consumer: str, position: DetailedPosition, until_s: float
+    ) -> AsyncIterator[tuple[bytes | None, float]]:
+        async for event in unfinished_events(self._bus, self._streams, consumer, position, until_s):
+            yield payload_of(self._bus, event, full_name(self._handler.spec.type)), event.time_s
+
+    # -- durable turns ---------------------------------------------------------------------------------------------
+
+    async def _turns(self, position: DetailedPosition, until_s: float) -> AsyncIterator[upward.StoredTurn]:
+        async for payload, stored_s in self._payloads(self._handler.consumer, position, until_s):
+            if payload != b"":
+                with suppress(DecodeError):
+                    yield upward.StoredTurn(self._bus, self._host.name, payload, stored_s)
+
+    async def _requests(self, position: DetailedPosition, until_s: float) -> AsyncIterator[tuple[bytes | None, float]]:
+        async for turn in self._turns(position, until_s):
+            if not await turn.has_ended():
+                yield turn.request, turn.stored_s
+
+    async def _misread_results(self, position: DetailedPosition) -> upward.Refusal | None:
+        if self._record is None:  # An earlier version of agentbus has not recorded the types of results.
+            until_s = migration_time_s(self._bus.transport)
+        else:
+            known = ((history, known_descriptor(name)) for name, history in self._record.results.items())
+            until_s = inf if any(FieldChanges(history, each) for history, each in known if each is not None) else 0.0
+        if until_s:
+            async for turn in self._turns(position, until_s):
+                if refusal := await turn.misread_result():
+                    return while_waiting("an unfinished turn has stored the result of a step", refusal)
+        return None
+
+    async def _misread_replies(self) -> upward.Refusal | None:
+        method = self._handler.method
+        assert method is not None
+        descriptor = method.reply.DESCRIPTOR
+        if not can_change(descriptor):
+            return None
+        history = await read_record(self._bus, self._streams, f"reply.{self._handler.consumer}", EventFields)
+        if history is None:
+            return None
+        replies = upward.stored_replies(self._bus, self._host.name, method.name)
+        if refusal := await misread_payload(history, descriptor, replies):
+            return upward.Refusal(
+                f"turns of {method.name} have stored replies of {descriptor.full_name}, and {refusal.cause}",
+                f"{refusal.remedy} The reply to a request with an id is stored for a day after its turn.",
+            )
+        return None
