@@ -9,6 +9,7 @@ from google.protobuf.wrappers_pb2 import Int64Value, StringValue
 
 from agentbus import Context, on_start, rpc
 from agentbus.errors import (
+    AgentBusError,
     CheckpointInvalid,
     ConfigurationError,
     Conflict,
@@ -233,14 +234,54 @@ class TextCounter(Counter):
 
 
 class Upgraded(TextCounter):
-    def upgrade_checkpoint(self, state: bytes, version: int) -> bytes | None:
+    def upgrade_checkpoint(self, state: bytes, version: int) -> bytes:
         assert version == 1
         return b"count=%d" % Int64Value.FromString(state).value
 
 
 class Anew(TextCounter):
-    def upgrade_checkpoint(self, state: bytes, version: int) -> bytes | None:
-        return None
+    def upgrade_checkpoint(self, state: bytes, version: int) -> bytes:
+        return TextCounter().snapshot()
+
+
+class Forgetful(TextCounter):
+    def upgrade_checkpoint(self, state: bytes, version: int) -> None:
+        pass
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+def test_a_conversion_that_returns_nothing_fails_the_start_and_keeps_the_state(is_running: bool) -> None:
+    async def scenario(sim: Simulation) -> None:
+        class Old(Counter):
+            singleton = True
+
+        class New(Forgetful):
+            singleton = True
+
+        old, again = Old(), Old()
+        old.count = 3
+        await sim.node("a", agents={"counter": old})
+        await sim.stop("a")
+        if is_running:
+            await sim.node("b", agents={"counter": again})
+        with pytest.raises(AgentBusError, match="upgrade_checkpoint returned None"):
+            await sim.node("c", agents={"counter": New()})
+        if not is_running:
+            await sim.node("b", agents={"counter": again})
+        assert again.count == 3
+
+    Simulation(seed=3).run(scenario)
+
+
+@pytest.mark.parametrize(("version", "argument"), [(3, "upgrade"), (1, "downgrade")])
+def test_load_refuses_a_conversion_that_returns_nothing(version: int, argument: str) -> None:
+    async def scenario(sim: Simulation) -> None:
+        bucket = await Bucket.open((await sim.node("a")).transport, "checkpoints", realm="test")
+        await Checkpoints(bucket, version=2).save("model", b"weights")
+        with pytest.raises(ConfigurationError, match=f"{argument}= returned None"):
+            await Checkpoints(bucket, version=version, **{argument: lambda *_: None}).load("model")
+
+    Simulation().run(scenario)
 
 
 @pytest.mark.parametrize(("release", "count"), [(Upgraded, 3), (Anew, 0)])

@@ -27,7 +27,7 @@ class LaterDiary(Diary):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("converted", "text"), [(b"rain", b"rain"), (None, b"")])
+@pytest.mark.parametrize(("converted", "text"), [(b"rain", b"rain"), (b"", b"")])
 async def test_a_rollback_names_the_method_that_converts_or_drops_the_state(url, converted, text):
     class RolledBack(Diary):
         def downgrade_checkpoint(self, state, version):

@@ -63,7 +63,7 @@ def trial_refusal(agent: CheckpointedAgent, entry: KeyEntry) -> Refusal | None:
         return None
     method = _conversion(agent, entry.version)
     try:
-        getattr(copy, method)(entry.state, entry.version)
+        _converted(copy, entry)
     except Exception as error:
         if isinstance(error, AttributeError) and error.obj is copy and hasattr(agent, error.name or ""):
             return None
@@ -84,4 +84,14 @@ def converted_state(agent: CheckpointedAgent, name: str, entry: KeyEntry) -> byt
         return None
     if entry.version == agent.checkpoint_version:
         return entry.state
-    return getattr(agent, _conversion(agent, entry.version))(entry.state, entry.version)
+    return _converted(agent, entry)
+
+
+def _converted(agent: CheckpointedAgent, entry: KeyEntry) -> bytes:
+    method = _conversion(agent, entry.version)
+    if (state := getattr(agent, method)(entry.state, entry.version)) is None:
+        raise CheckpointInvalid(
+            f"{method} returned None for the state of version {entry.version}. Return the converted state, or the "
+            "snapshot of an empty state to start again."
+        )
+    return state

@@ -113,14 +113,6 @@ class CheckpointRunner(SingletonEntityRunner):
             self._transactions.keep_replaced_state = self._keep_replaced_state
         if state is not None:
             self.log.info("checkpoint restored", size=len(state))
-        elif entry.size:
-            bucket = self._agent.checkpoint_bucket
-            option = "" if bucket == "checkpoints" else f" --bucket {bucket}"
-            command = self._node.subjects.command(f"checkpoint restore {self.name} v{entry.version}{option}")
-            self.log.warning(
-                f"the conversion returned None for version {entry.version}, so the agent starts without its state",
-                remedy=f"if this is a mistake, stop the agent, correct the method, and run `{command}`",
-            )
 
     async def _bring_up(self, *, rebuild: bool) -> None:
         assert self._live is not None

@@ -18,6 +18,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from math import inf
+from typing import cast
 
 from ... import _upward as upward
 from ..._support._subjects import check_name
@@ -31,7 +32,7 @@ from ._codec import NO_LINEAGE, ReleaseLineage, read_head, slot_contents, split
 from ._kept_checkpoints import KeptCheckpoints, read_state
 from ._positions import Progress
 
-Upgrade = Callable[[bytes, int], bytes | None]
+Upgrade = Callable[[bytes, int], bytes]
 CLAIMS = 5
 """Maximum attempts of `Checkpoints.claim`."""
 
@@ -103,7 +104,7 @@ class Checkpoints:
     Args:
         store: Needs room for `keep` copies of each name's largest state, and for one more copy during a save.
         version: The format's version. Other versions need `upgrade` or `downgrade`.
-        upgrade: Takes an older state and its version, and returns the converted state, or None to drop it.
+        upgrade: Takes an older state and its version, and returns the converted state.
         keep: The checkpoints kept for each name, at least 2.
         max_bytes: The maximum size of a state.
         downgrade: Like `upgrade`, for a newer state after a rollback.
@@ -288,18 +289,18 @@ class Checkpoints:
         if (saved := await upward.StoredState(stream_of(bucket), name).committed()) is None:
             return None
         state = self._converter(name, saved.head.version, f"the state of the agent {name!r}")(saved.state)
-        return None if state is None else Checkpoint(name=name, number=saved.head.number, state=state)
+        return Checkpoint(name=name, number=saved.head.number, state=state)
 
-    async def _read(self, name: str, index: int, value: bytes) -> Checkpoint | None:
+    async def _read(self, name: str, index: int, value: bytes) -> Checkpoint:
         what = f"checkpoint {name!r} in slot {index}"
         head = read_head(value, what)
         convert = self._converter(name, head.version, what)
         state = convert(await read_state(self._backend, f"{name}.{index}", head, what))
         self._writers[name].progress = head.progress
         self._writers[name].lineage = head.lineage
-        return None if state is None else Checkpoint(name=name, number=head.number, state=state)
+        return Checkpoint(name=name, number=head.number, state=state)
 
-    def _converter(self, name: str, version: int, what: str) -> Callable[[bytes], bytes | None]:
+    def _converter(self, name: str, version: int, what: str) -> Callable[[bytes], bytes]:
         if version == self._version:
             return bytes
         argument, convert = ("upgrade", self._upgrade) if version < self._version else ("downgrade", self._downgrade)
@@ -308,7 +309,17 @@ class Checkpoints:
                 f"{what}: it is of version {version}, this program reads {self._version}. Convert it with "
                 f"Checkpoints({argument}=...), or delete it with Checkpoints.forget({name!r})"
             )
-        return lambda state: convert(state, version)
+
+        def converted(state: bytes) -> bytes:
+            # This is no `CheckpointInvalid`, after which `load` would return an older checkpoint.
+            if (result := cast("bytes | None", convert(state, version))) is None:
+                raise ConfigurationError(
+                    f"{argument}= returned None for {what}, which has version {version}. Return the converted state, "
+                    f"or delete the state with Checkpoints.forget({name!r})."
+                )
+            return result
+
+        return converted
 
 
 def _is_moved(heads: list[Version | None]) -> bool:

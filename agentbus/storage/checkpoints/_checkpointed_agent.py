@@ -134,26 +134,26 @@ class CheckpointedAgent(Agent):
             f"{type(self).__name__} is a CheckpointedAgent, so it must implement snapshot and restore"
         )
 
-    def upgrade_checkpoint(self, state: bytes, version: int) -> bytes | None:
-        """Convert a state of an older `checkpoint_version`, or return None to drop it with a warning.
+    def upgrade_checkpoint(self, state: bytes, version: int) -> bytes:
+        """Convert a state of an older `checkpoint_version`. To drop it, return the snapshot of an empty state.
 
-        In both cases, ``agentbus checkpoint restore`` can recover the unconverted state. The method must have no side
-        effects, because a new copy also calls it in a dry run if another copy is running. The dry run is skipped if
-        the conversion might need a ``@lifespan``, or an attribute that cannot be copied.
+        ``agentbus checkpoint restore`` can recover the unconverted state. The method must have no side effects, because
+        a new copy also calls it in a dry run if another copy is running. The dry run is skipped if the conversion might
+        need a ``@lifespan``, or an attribute that cannot be copied.
         """
         raise CheckpointInvalid(
             f"the stored state has version {version}, but {type(self).__name__} has "
             f"checkpoint_version={self.checkpoint_version}. Write upgrade_checkpoint(self, state, version), which "
-            "returns the state in its new format, or None to drop the state."
+            "returns the state in its new format."
         )
 
-    def downgrade_checkpoint(self, state: bytes, version: int) -> bytes | None:
-        """Convert a state of a newer `checkpoint_version` after a rollback, or return None to drop it."""
+    def downgrade_checkpoint(self, state: bytes, version: int) -> bytes:
+        """Convert a state of a newer `checkpoint_version` after a rollback."""
         raise CheckpointInvalid(
             f"the stored state has version {version}, but {type(self).__name__} has "
             f"checkpoint_version={self.checkpoint_version}. To roll back, write downgrade_checkpoint(self, state, "
-            "version), which returns the state in this release's format, or None to drop the state. To use an earlier "
-            "state instead, run `agentbus checkpoint restore`."
+            "version), which returns the state in this release's format. To use an earlier state instead, "
+            "run `agentbus checkpoint restore`."
         )
 
     @on_start

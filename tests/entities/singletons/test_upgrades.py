@@ -87,14 +87,12 @@ def test_each_version_is_kept_also_if_it_is_dropped_or_returns(base):
     async def scenario(sim):
         web = await first_release(sim, base)
         for step, version in enumerate([2, 1, 3, 3]):
-            await start(sim, f"n{step}", release(base, version, lambda _: None)())
+            await start(sim, f"n{step}", release(base, version)())
             await pay(web, [10 + step])
             await sim.sleep(1)
             await sim.stop(f"n{step}")
         kept = [(version, Booked.FromString(state).numbers) for version, state in await kept_states(web)]
         assert kept == [(1, [0, 1, 2]), (2, [10]), (1, [11])]
-        remedies = [entry["remedy"].split("`")[1] for entry in sim.logs if entry["level"] == "warning"]
-        assert remedies == [f"agentbus checkpoint restore till v{version} --realm city" for version in (1, 2, 1)]
         await Checkpoints(await Bucket.open(web.transport, "checkpoints", realm="city")).forget("till")
         assert await kept_states(web) == []
 
