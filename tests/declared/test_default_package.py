@@ -1,4 +1,4 @@
-"""Types without ``package=`` cause one warning over NATS, and the project's own pages and examples have none."""
+"""A type without ``package=`` cannot be durable, and otherwise causes one warning over NATS."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ import pytest
 from structlog.testing import capture_logs
 
 from agentbus import Agent, Context, Message, Node, on, rpc
+from agentbus.entities import Entity, reminder
+from agentbus.errors import DefinitionError, HandlerFailed
 from tests.cli.conftest import server  # noqa: F401
+from tests.entities.journal import simulated
 
 ROOT = Path(__file__).resolve().parents[2]
 _numbers = count()
@@ -30,11 +33,6 @@ async def publish(url, kind):
     async with Node(url) as node:
         await node.publish(kind(number=1))
         await node.publish(kind(number=2), topic="other")
-
-
-async def store(url, kind):
-    async with Node(url) as node:
-        await node.publish(kind(number=1), durable=True)
 
 
 async def subscribe(url, kind):
@@ -58,7 +56,7 @@ async def reply(url, kind):
         await node.request(request(), kind, to="desk")
 
 
-@pytest.mark.parametrize("use", [publish, store, subscribe, reply])
+@pytest.mark.parametrize("use", [publish, subscribe, reply])
 async def test_the_first_use_over_nats_logs_one_warning(server, use):  # noqa: F811
     kind = declare()
     with capture_logs() as logs:
@@ -70,6 +68,41 @@ async def test_the_first_use_over_nats_logs_one_warning(server, use):  # noqa: F
     (warning,) = warnings(logs)
     assert f"type test_default_package.{kind.__name__} " in warning
     assert f'class {kind.__name__}(Message, package="test_default_package")' in warning
+
+
+REMEDY = r'Write `class Placed\d+\(Message, package="test_default_package"\)`'
+
+
+@pytest.mark.parametrize(
+    "decorate", [lambda kind: on(kind, durable="mail"), lambda kind: on(kind, key="number"), reminder]
+)
+def test_durable_handler_needs_a_package(decorate):
+    async def mail(self, placed, ctx): ...
+
+    with pytest.raises(DefinitionError, match=REMEDY):
+        decorate(declare())(mail)
+
+
+@simulated
+async def test_durable_event_needs_a_package_and_the_suggested_one_keeps_its_name(sim):
+    kind, request = declare(), declare(package="shop")
+
+    class Desk(Entity):
+        state = request
+
+        @rpc(request, request, key="number")
+        async def place(self, asked, ctx):
+            await ctx.publish(kind(), durable=True)
+            return asked
+
+    node = await sim.node("desk", agents=[Desk()])
+    with pytest.raises(DefinitionError, match=REMEDY):
+        await node.publish(kind(), durable=True)
+    with pytest.raises(HandlerFailed, match=REMEDY):
+        await node.request(request(number=1), request, to="desk")
+    body = {"__module__": __name__, "__qualname__": kind.__name__, "__annotations__": {"number": int}}
+    assert type(Message)(kind.__name__, (Message,), body, package="test_default_package") is kind
+    assert not (await node.publish(kind(), durable=True)).duplicate
 
 
 def test_every_page_example_and_generated_project_gives_a_package():
