@@ -28,6 +28,7 @@ _EXPORTS = {
     "agentbus.conversations.sessions._open_and_list": ("release_session",),
     "agentbus.conversations.tools._remote_tools": ("ToolQuery", "wanted"),
     "agentbus.detection._accusation_checks": ("Reproducer",),
+    "agentbus.entities._releases._durable_owners": ("durable_owners",),
     "agentbus.entities._releases._fields": ("message_changes",),
     "agentbus.entities._singletons._definition": ("give_one_key",),
     "agentbus.entities._singletons._checkpoint_runner": ("CheckpointRunner",),
@@ -73,6 +74,7 @@ if TYPE_CHECKING:
     from .conversations.tools._remote_tools import ToolQuery as ToolQuery
     from .conversations.tools._remote_tools import wanted as wanted
     from .detection._accusation_checks import Reproducer as Reproducer
+    from .entities._releases._durable_owners import durable_owners as durable_owners
     from .entities._releases._fields import message_changes as message_changes
     from .entities._singletons._checkpoint_runner import CheckpointRunner as CheckpointRunner
     from .entities._singletons._definition import give_one_key as give_one_key

@@ -7,6 +7,7 @@ delivered after the job and left unsettled, so its redelivery would come after t
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 
 from ..errors import StorageFailed
 from ..transports._interface import ConsumerSpec, Job, StreamSpec, Transport
@@ -229,6 +230,18 @@ async def unsettled_at_close(ground: CheckContext) -> None:
     require({job.attempt for job in got.items} == {2}, f"attempts {[job.attempt for job in got.items]}, not 2")
 
 
+@promise("a new consumer starts after start_after, and an existing consumer keeps its position")
+async def chosen_start(ground: CheckContext) -> None:
+    link = await ground.link()
+    stream = await ground.stream(link)
+    await store(link, ground.subject("log", "a"), numbered(3))
+    got = ground.worker(ack)
+    await consume(ground, link, replace(consumer(stream), start_after=2), got)
+    await got.wait(1, "the job after start_after")
+    await consume(ground, link, consumer(stream), got)
+    require(got.bodies == numbered(3)[2:], f"delivered {got.bodies}")
+
+
 @promise("consume raises StorageFailed if the stream is missing, or if the consumer has other filters")
 async def consume_refused(ground: CheckContext) -> None:
     link = await ground.link()
@@ -246,6 +259,7 @@ async def consume_refused(ground: CheckContext) -> None:
 JOBS: tuple[Check, ...] = (
     filters,
     independent_consumers,
+    chosen_start,
     redelivery,
     settled_for_good,
     retry,

@@ -66,6 +66,8 @@ def _is_transaction(cls: type[Agent], spec: OnSpec | RpcSpec) -> bool:
 
 
 def _problem(cls: type[Agent], spec: OnSpec | RpcSpec) -> str:
+    if isinstance(spec, OnSpec) and spec.start_from is not None:
+        return "an agent with stored state keeps one position for all its methods. Remove start_from=."
     if spec.key is not None and not has_checkpoints(cls):
         return "a singleton has only one key. Remove key=, or remove `singleton = True`."
     if spec.concurrency == 1 or is_default(spec.concurrency) or (isinstance(spec, RpcSpec) and spec.read_only):

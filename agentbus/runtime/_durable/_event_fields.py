@@ -99,13 +99,14 @@ def _parsed[T: Message](stored: StoredMessage | None, kind: type[T]) -> T | None
 
 
 class HandlerRecords:
-    """The state that the recorders of one node share. Get it with `Bus.shared`.
+    """The state that the checks and the recorders of one node share. Get it with `Bus.shared`.
 
     Attributes:
         node_started: Is set when all agents of the node have started.
         due_s: The loop time of each agent's next write. It outlasts a recorder, so that a restart writes nothing.
         results: The descriptors of the messages that each agent's steps have returned in this process.
         recorders: The running recorders, by the agent's name.
+        start_after: The start of each consumer that does not exist yet. The check of the release sets it.
     """
 
     def __init__(self, _: Bus) -> None:
@@ -113,6 +114,7 @@ class HandlerRecords:
         self.due_s: dict[str, float] = {}
         self.results: dict[str, dict[str, Any]] = {}
         self.recorders: dict[str, HandlerRecorder] = {}
+        self.start_after: dict[str, int] = {}
 
     async def store(self) -> None:
         """Let the recorders write, because the node has started."""

@@ -21,8 +21,16 @@ from ...messaging._encoding._serialization import full_name
 from ...transports._format_version import migration_time_s
 from ...transports._stream_specs import DetailedPosition
 from ._codec import AgentHandlers, EventFields
-from ._event_fields import DurableHandler, durable_handlers, known_descriptor, read_record
+from ._event_fields import (
+    DurableHandler,
+    HandlerRecords,
+    consumer_name,
+    durable_handlers,
+    known_descriptor,
+    read_record,
+)
 from ._field_history import FieldChanges, can_change
+from ._replaced_handlers import NEW, OLDEST, ReplacedHandlers
 from ._waiting_events import misread_payload, payload_of, position_of, unfinished_events, while_waiting
 
 
@@ -53,15 +61,31 @@ class _HandlerCheck:
     async def refusal(self) -> upward.Refusal | None:
         handler = self._handler
         position = await position_of(self._bus.transport, self._streams.log, handler.consumer)
+        if handler.method is None:
+            return await self._refusal_of_events(position)
         if position is None:
             return None
-        if handler.method is None:
-            return await self._misread_events(handler.consumer, position)
         return (
             await self._misread_events(handler.consumer, position)
             or await self._misread_results(position)
             or await self._misread_replies()
         )
+
+    async def _refusal_of_events(self, position: DetailedPosition | None) -> upward.Refusal | None:
+        handler = self._handler
+        replaced = ReplacedHandlers(self._host, self._streams, handler, self._record)
+        if position is not None:
+            refusal = await replaced.refusal_of_existing(position)
+            return refusal or await self._misread_events(handler.consumer, position)
+        start = await replaced.start_of_new()
+        if not isinstance(start, int):
+            return start
+        self._bus.shared(HandlerRecords).start_after[handler.consumer] = start
+        if handler.spec.start_from in (None, OLDEST, NEW):
+            return None
+        inherited = consumer_name(handler.spec.start_from, full_name(handler.kind))
+        position = await position_of(self._bus.transport, self._streams.log, inherited)
+        return None if position is None else await self._misread_events(inherited, position)
 
     async def _misread_events(self, consumer: str, position: DetailedPosition) -> upward.Refusal | None:
         handler = self._handler

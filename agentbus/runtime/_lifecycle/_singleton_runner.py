@@ -146,6 +146,7 @@ class SingletonRunner(AgentRunner):
         try:
             for worker in self.workers.values():
                 await worker.prepare()
+            await check_release(self, self._node.streams)
             free = await self._lease.open()
             self._still_starting()
             self._offer_to_stand_by(True)
@@ -180,7 +181,6 @@ class SingletonRunner(AgentRunner):
 
     async def _check_release(self, *, has_lease: bool) -> bool:
         """Returns whether this release may run the agent now. Raises `ReleaseRefused` if it never may."""
-        await check_release(self, self._node.streams)
         return True
 
     async def _wait_for_release(self) -> None:
@@ -226,6 +226,7 @@ class SingletonRunner(AgentRunner):
                 await self._wait_for_release()
             await self._lease.acquire()
             try:
+                await check_release(self, self._node.streams)  # More work may be waiting than at the start.
                 if not (may_hold := await self._check_release(has_lease=True)):
                     delay_s = 0.0
                     continue

@@ -94,12 +94,13 @@ class Checkpointed(Handler):
 
 
 class TurnRequest(Work):
+    base = Agent
     message = None
 
     def agent(self, kind):
         work = self
 
-        class Shop(Agent):
+        class Shop(self.base):
             @rpc(kind, Buy, durable=True)
             async def buy(self, request, ctx):
                 await ctx.sleep(100)
@@ -119,6 +120,10 @@ class TurnRequest(Work):
 
     def request(self):
         return self.message
+
+
+class CheckpointedTurn(TurnRequest):
+    base = _Checkpointed
 
 
 class StepResult(TurnRequest):
@@ -206,4 +211,4 @@ class EntityReply(TurnReply):
 
 
 KINDS = [Handler, EntityEvent, Checkpointed, TurnRequest, StepResult]
-FURTHER_KINDS = [Singleton, NestedStepResult, ReplyInTurn, TurnReply, EntityReply]
+FURTHER_KINDS = [Singleton, CheckpointedTurn, NestedStepResult, ReplyInTurn, TurnReply, EntityReply]

@@ -1,0 +1,194 @@
+"""A handler that changes its durable name or its topic states where to begin, or its release does not start."""
+
+import asyncio
+
+import pytest
+
+from agentbus import Agent, Message, Node, on
+from agentbus.errors import ConfigurationError, DefinitionError
+from agentbus.storage import CheckpointedAgent
+from agentbus.testing import Simulation
+from tests.cli.conftest import server  # noqa: F401
+from tests.entities.journal import simulated
+
+from .changes import OLD, RENAMED
+
+
+class Sale(Message, package="replaced_handlers"):
+    number: int
+
+
+def billing(seen, durable="billing", kind=Sale, *, is_singleton=False, is_failing=False, **options):
+    class Billing(Agent):
+        singleton = is_singleton
+
+        @on(kind, durable=durable, **options)
+        async def bill(self, sale, ctx):
+            if is_failing:
+                raise ConnectionError
+            seen.append(getattr(sale, "number", None))
+
+    return {"billing": Billing()}
+
+
+async def sell(web, *numbers, topic="eu"):
+    for number in numbers:
+        await web.publish(Sale(number=number), topic=topic, durable=True)
+
+
+async def first_release(sim, **options):
+    """Let a release handle the sales 1 and 2, and leave the sale 3 waiting."""
+    web = await sim.node("web")
+    await sim.node("old", agents=billing([], **options))
+    await sell(web, 1, 2)
+    await sim.sleep(1)
+    await sim.stop("old")
+    await sell(web, 3)
+    return web
+
+
+@pytest.mark.parametrize(("signed", "is_singleton"), [(False, False), (True, False), (False, True)])
+@pytest.mark.parametrize(("start", "expected"), [("billing", [3, 4]), ("oldest", [1, 2, 3, 4]), ("new", [4])])
+def test_new_durable_name_starts_only_where_it_is_told(signed, is_singleton, start, expected):
+    async def scenario(sim):
+        web, seen = await first_release(sim, is_singleton=is_singleton), []
+        with pytest.raises(ConfigurationError, match=r'would repeat events.*write `start_from="billing"`'):
+            await sim.node("refused", agents=billing(seen, "invoices", is_singleton=is_singleton))
+        await sim.node("new", agents=billing(seen, "invoices", is_singleton=is_singleton, start_from=start))
+        await sim.sleep(1)
+        await sim.stop("new")
+        await sell(web, 4)
+        await sim.node("again", agents=billing(seen, "invoices", is_singleton=is_singleton, start_from=start))
+        await sim.sleep(1)
+        assert seen == expected
+
+    Simulation(signed=signed).run(scenario)
+
+
+@simulated
+async def test_new_topic_is_refused_with_the_line_that_continues(sim):
+    web, seen = await first_release(sim, topic="eu"), []
+    await sell(web, 4, topic="us")
+    with pytest.raises(ConfigurationError, match='write `durable="billing-2", start_from="billing"`'):
+        await sim.node("refused", agents=billing(seen))
+    await sim.node("new", agents=billing(seen, "billing-2", start_from="billing"))
+    await sim.sleep(1)
+    assert seen == [3, 4]
+
+
+@simulated
+async def test_new_name_and_topic_do_not_skip_waiting_events(sim):
+    await first_release(sim, topic="eu")
+    with pytest.raises(ConfigurationError, match="would skip events"):
+        await sim.node("new", agents=billing([], "invoices", topic="us"))
+
+
+@simulated
+async def test_new_name_starts_if_nothing_would_be_repeated(sim):
+    web, seen = await sim.node("web"), []
+    await sim.node("old", agents=billing([]))
+    with pytest.raises(ConfigurationError, match="would repeat"):
+        await sim.node("beside", agents=billing(seen, "invoices"))
+    await sim.stop("old")
+    await sell(web, 1)
+    await sim.node("new", agents=billing(seen, "invoices"))
+    await sim.sleep(1)
+    assert seen == [1]
+
+
+@simulated
+async def test_new_subscribers_start_with_the_oldest_event(sim):
+    await first_release(sim)
+    added, other = [], []
+
+    class Extended(type(billing([])["billing"])):
+        @on(Sale, durable="audit")
+        async def audit(self, sale, ctx):
+            added.append(sale.number)
+
+    await sim.node("new", agents={"billing": Extended(), "mail": billing(other, "mail", start_from="gone")["billing"]})
+    await sim.sleep(1)
+    assert added == other == [1, 2, 3]
+
+
+@simulated
+async def test_position_is_not_taken_from_a_handler_that_runs_or_has_begun_an_event(sim):
+    web = await sim.node("web")
+    await sim.node("old", agents=billing([], is_failing=True))
+    await sell(web, 1)
+    await sim.sleep(1)
+    with pytest.raises(ConfigurationError, match="Stop all copies"):
+        await sim.node("beside", agents=billing([], "invoices", start_from="billing"))
+    await sim.stop("old")
+    with pytest.raises(ConfigurationError, match="without finishing them"):
+        await sim.node("new", agents=billing([], "invoices", start_from="billing"))
+
+
+@simulated
+async def test_rollback_to_the_former_name_is_refused_once_it_would_repeat(sim):
+    await first_release(sim)
+    await sim.node("new", agents=billing([], "invoices", start_from="billing"))
+    await sim.sleep(1)
+    await sim.stop("new")
+    with pytest.raises(ConfigurationError, match='Keep `durable="invoices"`'):
+        await sim.node("back", agents=billing([]))
+
+
+@simulated
+async def test_fields_are_compared_across_a_new_name(sim):
+    web = await sim.node("web")
+    await sim.node("old", agents=billing([], kind=OLD))
+    await sim.stop("old")
+    await web.publish(OLD(cents=5), durable=True)
+    with pytest.raises(ConfigurationError, match="number=1"):
+        await sim.node("new", agents=billing([], "invoices", RENAMED, start_from="billing"))
+
+
+@simulated
+async def test_name_of_an_earlier_agentbus_is_found_without_a_record(sim, monkeypatch):
+    with monkeypatch.context() as earlier:
+        earlier.setattr("agentbus.runtime._durable._event_fields.HandlerRecorder._writes", lambda _: ())
+        await first_release(sim)
+    monkeypatch.setattr("agentbus.runtime._durable._replaced_handlers.migration_time_s", lambda _: 1.0)
+    with pytest.raises(ConfigurationError, match='start_from="billing"'):
+        await sim.node("new", agents=billing([], "invoices"))
+
+
+def test_start_from_needs_a_consumer():
+    with pytest.raises(DefinitionError, match="start_from= needs durable="):
+        billing([], None, start_from="new")
+    with pytest.raises(DefinitionError, match="start_from="):
+
+        class Till(CheckpointedAgent):
+            @on(Sale, durable="till", start_from="new")
+            async def book(self, sale, ctx): ...
+
+
+class Inbox(asyncio.Queue):
+    append = asyncio.Queue.put_nowait
+
+
+@pytest.mark.slow
+async def test_new_name_continues_on_a_real_server(server):  # noqa: F811
+    seen = Inbox()
+    async with asyncio.timeout(120), Node(server.url, realm="names") as web:
+        async with Node(server.url, realm="names", agents=billing(seen)):
+            await sell(web, 1)
+            assert await seen.get() == 1
+        await sell(web, 2)
+        with pytest.raises(ConfigurationError, match="would repeat"):
+            await Node(server.url, realm="names", agents=billing(seen, "invoices")).start()
+        for number in 2, 3:
+            async with Node(server.url, realm="names", agents=billing(seen, "invoices", start_from="billing")):
+                assert await seen.get() == number
+            await sell(web, number + 1)
+
+
+@pytest.mark.slow
+async def test_large_waiting_event_refuses_a_rename(server):  # noqa: F811
+    async with Node(server.url, realm="large", agents=billing([], kind=OLD)):
+        pass
+    async with Node(server.url, realm="large") as web:
+        await web.publish(OLD(cents=5, note="x" * 2 * web.transport.max_payload), durable=True)
+        with pytest.raises(ConfigurationError, match="number=1"):
+            await Node(server.url, realm="large", agents=billing([], kind=RENAMED)).start()
