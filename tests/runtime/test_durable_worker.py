@@ -12,6 +12,7 @@ from agentbus import Agent, Backoff, Context, Delivery, Node, StreamLimits, Supe
 from agentbus._support._message_limits import MAX_MESSAGE_BYTES
 from agentbus.errors import (
     Closed,
+    ConfigurationError,
     NotConnected,
     PayloadTooLarge,
     Refused,
@@ -446,7 +447,7 @@ async def test_a_consumer_that_can_not_begin_is_said_to_whoever_added_it(url: st
         async def bill(self, event: StringValue, ctx: Context) -> None: ...
 
     async with Node(url, agents={"b": Billing([])}) as node:
-        with pytest.raises(StorageFailed, match="billing"):
+        with pytest.raises(ConfigurationError, match="another topic than the durable name 'billing'"):
             await node.add(Other())
         assert set(node.cells) == {"b"}
         alarm = Alarm()

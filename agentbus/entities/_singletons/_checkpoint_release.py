@@ -8,6 +8,7 @@ the state to a lower version.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import cast
 
 from ...errors import CheckpointInvalid, error_text
 from ...storage._declarations import Refusal
@@ -63,7 +64,7 @@ def trial_refusal(agent: CheckpointedAgent, entry: KeyEntry) -> Refusal | None:
         return None
     method = _conversion(agent, entry.version)
     try:
-        _converted(copy, entry)
+        _converted(cast("CheckpointedAgent", copy), entry)
     except Exception as error:
         if isinstance(error, AttributeError) and error.obj is copy and hasattr(agent, error.name or ""):
             return None
