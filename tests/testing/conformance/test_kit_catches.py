@@ -502,6 +502,7 @@ BROKEN: dict[str, type[Broken]] = {
     "max-in-flight": consuming(lambda spec: {"max_in_flight": 256}),
     "position-survives-stop": NeverStops,
     "unsettled-at-close": AcknowledgesAtClose,
+    "chosen-start": consuming(lambda _: {"start_after": 0}),
     "consume-refused": consuming(lambda spec: {"name": f"{spec.name}-{abs(hash(spec.filters))}"}),
     "nothing-is-buffered": BuffersWithoutLink,
     "subscriptions-outlive-the-link": ForgetsSubscriptions,
