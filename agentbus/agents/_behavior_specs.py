@@ -125,6 +125,7 @@ class OnSpec(Spec):
         ack_wait_s: seconds without a progress report after which a durable event goes to another consumer.
         backoff: the delay before a failed durable event is retried.
         key: in an entity, returns the key of an event.
+        start_from: where a new durable name starts. See `on`.
     """
 
     topic: str = ALL
@@ -135,6 +136,7 @@ class OnSpec(Spec):
     ack_wait_s: float = 30.0
     backoff: Backoff = DEFAULT_BACKOFF
     key: Callable[[Any], Hashable] | None = None
+    start_from: str | None = None
 
 
 class Meter(Protocol):

@@ -16,6 +16,7 @@ from .. import _upward as upward
 from .._support._message_limits import STREAMING_CONCURRENCY
 from .._support._storage_defaults import ONE, default
 from .._support._subjects import ALL, check_topic
+from ..declared._stored_names import require_package
 from ..errors import DefinitionError, SubjectError
 from ..limits import Rate
 from ._behavior_collection import MARK, Answer, Rpc, add, specs_of
@@ -83,6 +84,7 @@ def on[T: Message, A, C: upward.Context](
     unsigned: Unsigned = "refuse",
     key: str | Callable[[T], str | int] | None = None,
     stuck_after_s: float | None = None,
+    start_from: str | None = None,
 ) -> Callable[[_EventMethod[A, T, C]], _EventMethod[A, T, C]]:
     """Marks a method that receives events: ``async def name(self, message, ctx)``.
 
@@ -145,6 +147,9 @@ def on[T: Message, A, C: upward.Context](
             attempt. ``math.inf`` means never. By default, the limit is five times the longest earlier run and at least
             30 s. Before the first successful run, the normal duration is unknown, so the limit is an hour. A run that
             blocks other events is still reported after 30 s.
+        start_from: where a new `durable` name starts: ``"oldest"``, ``"new"``, or the durable name that it replaces. By
+            default it starts with the oldest event, unless its agent would then repeat or skip events. An entity or a
+            checkpointed agent keeps its position with its state, and does not accept this option.
     """
     # agentbus counts the attempts itself, and stores the count on the broker. It does not use JetStream's delivery
     # limit, which would silently stop delivering an event that crashes the process every time, without making it a dead
@@ -156,13 +161,15 @@ def on[T: Message, A, C: upward.Context](
 
     check_brackets(kind, "on", "@on(MessageType)")
 
-    names = (("queue", queue), ("durable", durable))
+    names = (("queue", queue), ("durable", durable), ("start_from", start_from))
     if key is not None and durable is None:
         durable = "{agent}"
 
     def mark(function: _EventMethod[A, T, C]) -> _EventMethod[A, T, C]:
         where = check_method(function, "on", 2, "async def name(self, message, ctx) -> None")
         check_type(kind, f"@on at {where}")
+        if durable is not None:
+            require_package(kind)
         policy: Overflow = overflow or ("reject" if durable is None else "block")
         if policy not in ("reject", "drop_oldest", "block"):
             raise DefinitionError(f"@on at {where}: overflow={policy!r}: use 'reject' or 'drop_oldest'")
@@ -170,6 +177,11 @@ def on[T: Message, A, C: upward.Context](
             raise DefinitionError(
                 f"@on at {where}: overflow={policy!r} with durable={durable!r}: a durable behavior blocks, a live one "
                 "rejects or drops the oldest"
+            )
+        if start_from is not None and (durable is None or key is not None):
+            raise DefinitionError(
+                f"@on at {where}: start_from= needs durable=, and does not work with key=. In an entity, set "
+                "`start_from` in the class."
             )
         if durable is not None and rate is not None:
             raise DefinitionError(f"@on at {where}: rate= does not apply to durable events. Remove it.")
@@ -207,6 +219,7 @@ def on[T: Message, A, C: upward.Context](
             backoff=backoff or (Backoff() if exact else DEFAULT_BACKOFF),
             key=key_function(f"@on at {where}", kind, key),
             stuck_after_s=check_stuck_after(where, "on", stuck_after_s),
+            start_from=start_from,
         )
         add(function, spec)
         return function

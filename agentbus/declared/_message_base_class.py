@@ -26,6 +26,7 @@ from ._annotation_to_protobuf import MESSAGE, field
 from ._class_parser import drafted
 from ._field_access import KEPT, access, wrap_constructor
 from ._field_type_changes import check_when_parsing
+from ._stored_names import without_package
 
 unreported: set[str] = set()
 """The full names of types with a default package. The first use of a type over NATS warns, and removes its name."""
@@ -142,6 +143,8 @@ def _declare(name: str, body: Mapping[str, Any], package: str | None, frame: Fra
     if before is not None:
         if before[0] != description:
             raise DefinitionError(_differs(full_name, package, before))
+        if not by_default:
+            without_package.discard(before[1])
         return before[1]
     descriptor = _described(description, full_name)
     made: Any = GeneratedProtocolMessageType(
@@ -164,6 +167,7 @@ def _declare(name: str, body: Mapping[str, Any], package: str | None, frame: Fra
     _declared[full_name] = description, made
     if by_default:
         unreported.add(full_name)
+        without_package.add(made)
     return made
 
 

@@ -203,7 +203,7 @@ def warn_of_default_package(transport: Transport, type_name: str) -> None:
     unreported.discard(type_name)
     package, _, name = type_name.rpartition(".")
     get_logger("agentbus").warning(
-        f"The message type {type_name} is named after its file. Moving the class would leave its stored events "
-        "unhandled, and another service with the same file name would share the type. "
+        f"The message type {type_name} is named after its file. Moving the class would change its name, "
+        "and another service with the same file name would share the type. "
         f'Write `class {name}(Message, package="{package}")` to keep the present name.'
     )

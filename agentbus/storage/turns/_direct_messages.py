@@ -33,6 +33,7 @@ from ...messaging._requests._gather_call import Replies, Reply
 from ...peers import PeerId
 from ...transports._interface import Stored
 from ._model import TurnLost
+from ._renamed_fields import SerializedReply
 from ._step_attempts import StepAttempt
 from ._step_matching import Match
 from ._step_runner import StepRunner
@@ -196,7 +197,7 @@ def _plain_result(result: Any) -> Any:
         winners = [_values(each, peer=[each.peer.name, each.peer.epoch]) for each in deal.winners]
         errors = {"refusals": _plain_errors(deal.refusals), "failures": _plain_errors(deal.failures)}
         return _values(deal, winners=winners, **errors)
-    return serialize(result)
+    return SerializedReply.of(result)
 
 
 def _restored_result(value: Any, outgoing: OutgoingCall[Any]) -> Any:
