@@ -223,10 +223,10 @@ async def test_turns_that_have_filled_the_log_can_publish(sim):
 
     sent = []
     office = await sim.node("office", agents=[Invoicing(), mailing(sent)], durable=LIMITS)
-    for number in range(17):
+    for number in range(16):
         with suppress(AgentBusError):
             await office.request(Order(number=number, data=bytes(10_000)), Click, id=str(number), timeout_s=1)
-    await sim.until(lambda: sorted(sent) == invoices_of(range(17), 1), timeout_s=300, every_s=1)
+    await sim.until(lambda: sorted(sent) == invoices_of(range(16), 1), timeout_s=300, every_s=1)
 
 
 @pytest.mark.parametrize("base", [Agent, Entity])

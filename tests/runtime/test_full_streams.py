@@ -129,7 +129,7 @@ async def test_retried_letters_leave_room_for_the_events_of_their_handler(sim):
     with suppress(StorageFull):
         for letter in await web.dead_letters.ls():
             await web.dead_letters.retry(letter.number)
-    assert 7 / 8 < (await web.transport.stream_state(web.streams.log)).fullest[1] <= 29 / 32
+    assert 7 / 8 < (await web.transport.stream_state(web.streams.log)).fullest[1] < 59 / 64
 
 
 @pytest.mark.slow

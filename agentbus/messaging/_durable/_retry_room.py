@@ -11,29 +11,30 @@ from contextlib import suppress
 
 from ...errors import AgentBusError, StorageFull
 from ...transports._interface import Inspecting, Transport
-from .._ports._room_gate import OVERHEAD_BYTES, ceiling
-
-RETRY_CEILING = (ceiling(0) + ceiling(1)) / 2
+from .._ports._room_gate import ceiling
 
 
 async def write_with_reserve(
-    transport: Transport, stream: str, size: int, write: Callable[[int], Awaitable[object]]
+    transport: Transport, stream: str, hops: int, write: Callable[[int], Awaitable[object]]
 ) -> None:
-    """Call `write` with the number of hops that decides how much of `stream` its `size` bytes may fill."""
-    if not await _fits(transport, stream, size):
+    """Call `write` with the number of hops that decides how much of `stream` it may fill.
+
+    Args:
+        hops: The hops of the letter's event. Events like it may have filled the stream up to their own ceiling.
+    """
+    if not await _has_room(transport, stream, hops):
         try:
             await write(0)
             return
         except StorageFull:  # The handlers may have finished the earlier letters meanwhile.
-            if not await _fits(transport, stream, size):
+            if not await _has_room(transport, stream, hops):
                 raise
-    await write(1)
+    await write(hops + 1)
 
 
-async def _fits(transport: Transport, stream: str, size: int) -> bool:
+async def _has_room(transport: Transport, stream: str, hops: int) -> bool:
     if isinstance(transport, Inspecting):
         with suppress(AgentBusError):
             state = await transport.stream_state(stream)
-            cost = max((size + OVERHEAD_BYTES) / state.limits.max_bytes, 1 / state.limits.max_messages)
-            return state.fullest[1] + cost <= RETRY_CEILING
+            return state.fullest[1] / state.lent <= (ceiling(hops) + ceiling(hops + 1)) / 2
     return False

@@ -108,7 +108,7 @@ class DurableEventPort(PortBase):
         self._check(lane, payload, cause, live=False)
         queue, size = self.bus.shared(PublishQueue), len(payload)
         # The queue can be full of events that wait for the room that this event's handler is about to make.
-        if queue.admits() or (lane.hops and self.bus.shared(RoomGate).is_blocking):
+        if queue.admits() or (_reserve_level(lane.hops, cause) and self.bus.shared(RoomGate).is_blocking):
             queue.enter(size)
             left_s = timeout_s
         else:  # The header of a record promises that the write ends in time.
@@ -132,13 +132,14 @@ class DurableEventPort(PortBase):
         chosen: ChosenEvent | None,
         headers: Headers | None,
     ) -> Stored:
-        if not (gate := self.bus.shared(RoomGate)).admits(len(payload), lane.hops):
-            timeout_s = await gate.wait(len(payload), lane.hops, timeout_s)
+        hops = _reserve_level(lane.hops, cause)
+        if not (gate := self.bus.shared(RoomGate)).admits(len(payload), hops):
+            timeout_s = await gate.wait(len(payload), hops, timeout_s)
         try:
             return await self._write(lane, payload, cause, stable_id, chosen, headers, timeout_s)
         except StorageFull:
             write = partial(self._write, lane, payload, cause, stable_id, chosen, headers)
-            return await gate.repeat(write, len(payload), lane.hops, timeout_s)
+            return await gate.repeat(write, len(payload), hops, timeout_s)
 
     async def _write(
         self,
@@ -203,10 +204,15 @@ class DurableEventPort(PortBase):
         await self._ensure_streams()
         warn_of_default_package(self.bus.transport, full_name(message))
         payload = serialize(message, bool(stable_id))
-        large = await self.bus.departures.keep(full_name(message), payload, timeout_s, hops=hops)
+        large = await self.bus.departures.keep(full_name(message), payload, timeout_s, hops=_reserve_level(hops, cause))
         large.declaration = declaration_of(type(message))
         lane = self.lane(subject, LARGE_TYPE, hops)
         return await self.store_payload(lane, serialize(large), cause, timeout_s, stable_id, chosen)
+
+
+def _reserve_level(hops: int, cause: Cause | str) -> int:
+    """Return the hops that count at the `RoomGate`. The event of a new request is no different from a direct one."""
+    return hops if isinstance(cause, Cause) and cause.from_stored_work else 0
 
 
 async def _store(

@@ -2,6 +2,8 @@
 
 The broker refuses events only when a stream is completely full. By then, no handler could publish, and so no reader
 could finish its events. Each node therefore stops earlier, at the `ceiling` for the event's number of hops.
+Hops count only for the events of stored work, and of the requests for which it waits. All other work is new, and stops
+first, because finishing it frees no room.
 
 A publisher can fill a stream in less than a second, so no timer would be early enough. A node instead uses at most a
 part of the room that it has last seen, and then reads the stream's state again. An event without room waits for as
@@ -204,6 +206,11 @@ class RoomGate:
         if not has_room:
             raise await self._full_error()
         return max(timeout_s / 2, timeout_s - (self._loop.time() - began_s))
+
+    async def wait_as_new_work(self, timeout_s: float) -> None:
+        """Wait until the stream has room for new work, whose events are counted later. Raises as `wait` does."""
+        if not self.admits(0, count=0):
+            await self.wait(0, 0, timeout_s, count=0)
 
     async def _follow_resuming(self) -> None:
         """Let the events that have just been admitted continue first. They do so within one loop iteration."""
