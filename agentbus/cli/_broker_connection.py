@@ -6,12 +6,14 @@ import os
 import secrets
 from argparse import Namespace
 from collections.abc import AsyncGenerator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Any
 
+from agentbus._inspection._cluster_state import list_streams
 from agentbus._inspection._queries import CommandConnection
+from agentbus.errors import ConfigurationError, StorageFailed
 from agentbus.observability._log_setup import configure as configure_logs
-from agentbus.runtime._command_connection import connecting, refuse_embedded_fallback
+from agentbus.runtime._command_connection import IDENTITY_REMEDY, connecting, refuse_embedded_fallback
 from agentbus.runtime._node import Node
 from agentbus.runtime._node_identity_interface import NodeIdentity, follow_keys, unfollow_keys
 from agentbus.transports import open_transport
@@ -35,9 +37,27 @@ def connect_s(transport: Transport) -> float:
     return START_S if transport.url.startswith("embedded:") else CONNECT_S
 
 
+def _uses_default_broker(url: str | None, identity: NodeIdentity | None) -> bool:
+    return not url and identity is None and not os.environ.get("AGENTBUS_URL")
+
+
+async def _refuse_absent_realm(link: CommandConnection, realm: str) -> None:
+    """Raise `ConfigurationError` if the embedded server has none of the realm's streams.
+
+    The user has probably left out the broker or the identity. An empty result would describe the wrong server.
+    """
+    with suppress(StorageFailed):  # The command itself reports a storage that does not work.
+        if not await list_streams(link, realm, START_S):
+            raise ConfigurationError(
+                f"the realm {realm} has no data on the embedded server of this computer, which the command uses "
+                f"because no broker was given. For another broker, pass --url. The realm may also have identities. "
+                f"{IDENTITY_REMEDY}"
+            )
+
+
 def note_default_broker(url: str | None, identity: NodeIdentity | None, options: str) -> None:
     """Print a note if the embedded server is used by default. `options` lists the ways to select another broker."""
-    if not url and identity is None and not os.environ.get("AGENTBUS_URL"):
+    if _uses_default_broker(url, identity):
         refuse_embedded_fallback(url)
         note(f"This command uses the embedded server of this computer. For another broker, pass {options}.")
 
@@ -69,7 +89,7 @@ class CommandNode(Node):
 
 @asynccontextmanager
 async def linked(
-    url: str | None, realm: str, identity: NodeIdentity | None = None
+    url: str | None, realm: str, identity: NodeIdentity | None = None, *, stored_data: bool = False
 ) -> AsyncGenerator[CommandConnection]:
     """Connect to a broker for the duration of the block. Report lost and restored connections on standard error.
 
@@ -77,9 +97,10 @@ async def linked(
         url: the broker's address.
         realm: the realm's name.
         identity: the identity to connect with.
+        stored_data: whether the command reads or changes stored data. It then needs a broker that has the realm's data.
 
     Raises:
-        UnknownScheme, NotConnected, Unauthorized, ServerFailed, SubjectError.
+        ConfigurationError, UnknownScheme, NotConnected, Unauthorized, ServerFailed, SubjectError.
     """
     configure_logs("error")
     name = own_name()
@@ -91,6 +112,8 @@ async def linked(
         await transport.connect(timeout_s=connect_s(transport), watcher=link_watcher())
     try:
         await follow_keys(identity, transport)
+        if stored_data and _uses_default_broker(url, identity):
+            await _refuse_absent_realm(link, realm)
         yield link
     finally:
         await unfollow_keys(identity, transport)
@@ -98,13 +121,16 @@ async def linked(
 
 
 @asynccontextmanager
-async def a_node(arguments: Namespace) -> AsyncGenerator[Node]:
-    """Run a node without agents for one command, in the realm of its arguments or its identity."""
+async def a_node(arguments: Namespace, *, stored_data: bool = True) -> AsyncGenerator[Node]:
+    """Run a node without agents for one command, in the realm of its arguments or its identity. See `linked`."""
     configure_logs("error")
     realm, name = (None, None) if arguments.identity else (arguments.realm, own_name())
     node = CommandNode(arguments.url, realm=realm, name=name, identity=arguments.identity)
     await node.start()
     try:
+        if stored_data and _uses_default_broker(arguments.url, arguments.identity):
+            link = CommandConnection(node.transport, own_name(), arguments.realm)
+            await _refuse_absent_realm(link, arguments.realm)
         yield node
     finally:
         await node.stop()

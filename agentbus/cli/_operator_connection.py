@@ -65,7 +65,9 @@ async def operator_link(
     """
     if arguments.folder is None:
         note_default_broker(arguments.url, arguments.identity, "the realm's folder, --identity or --url")
-        async with linked(arguments.url, arguments.realm, arguments.identity) as link:
+        # Without a realm's name, `doctor` and `cluster` also serve to check the embedded server itself.
+        is_named = "--realm" in arguments.link
+        async with linked(arguments.url, arguments.realm, arguments.identity, stored_data=is_named) as link:
             yield link, arguments.realm, arguments.identity.credentials.realm.urls if arguments.identity else ()
         return
     configure_logs("error")

@@ -26,7 +26,7 @@ GREETING_S = 1.5
 """The time after which a server that has not accepted the connection is asked for its certificate."""
 _AUTHORITY = b"agentbus realm "
 """The start of the name of every realm's certificate authority."""
-_REMEDY = (
+IDENTITY_REMEDY = (
     "To reach the realm, pass --identity FILE, or the realm's folder if the command accepts a folder. "
     "Create an identity with: agentbus identity enroll FILE --realm-dir DIR --node NAME --role operator"
 )
@@ -63,7 +63,7 @@ def refuse_embedded_fallback(url: str | None) -> None:
         if os.environ.get(variable, "").strip():
             raise ConfigurationError(
                 f"{variable} names a realm that needs an identity, but this command cannot use that variable. To use "
-                f"the embedded server instead, pass --url embedded://. {_REMEDY}"
+                f"the embedded server instead, pass --url embedded://. {IDENTITY_REMEDY}"
             )
 
 
@@ -86,7 +86,8 @@ async def _detecting_secure_realm(transport: Transport) -> AsyncGenerator[None]:
     except TimeoutError:
         if not found:
             raise
-        raise Unauthorized(f"the server at {found[0].where} needs an identity, and none was given. {_REMEDY}") from None
+        cause = f"the server at {found[0].where} needs an identity, and none was given"
+        raise Unauthorized(f"{cause}. {IDENTITY_REMEDY}") from None
     finally:
         await cancel_and_wait(*probes)
 

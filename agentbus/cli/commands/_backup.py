@@ -116,7 +116,7 @@ async def _connected(arguments: Namespace) -> AsyncGenerator[tuple[NatsTransport
     else:
         identity = arguments.identity
         note_default_broker(arguments.url, identity, "--realm-dir, --identity or --url")
-        async with linked(arguments.url, arguments.realm, identity) as link:
+        async with linked(arguments.url, arguments.realm, identity, stored_data=True) as link:
             yield (
                 nats_transport(link.transport),
                 arguments.realm,

@@ -117,7 +117,10 @@ async def serve(arguments: Namespace) -> None:
     names = "identity", "host", "port", "tls_cert", "tls_key", "read_only", "notify", "notify_resolved"
     options = {name: getattr(arguments, name) for name in names}
     options |= _approval_options(arguments)
-    async with a_node(arguments) as node, Dashboard(node, public_url=arguments.public_url, **options) as dashboard:
+    async with (
+        a_node(arguments, stored_data=False) as node,
+        Dashboard(node, public_url=arguments.public_url, **options) as dashboard,
+    ):
         if arguments.json:
             addresses = {"url": dashboard.url, "link": dashboard.link, "listens_on": dashboard.local_url}
             output.record(addresses | {"metrics_token_file": str(dashboard.metrics_token_file)})

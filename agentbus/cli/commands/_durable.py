@@ -106,7 +106,7 @@ async def _read(
 
 
 async def _list(arguments: Namespace) -> None:
-    async with linked(arguments.url, arguments.realm, arguments.identity) as link:
+    async with linked(arguments.url, arguments.realm, arguments.identity, stored_data=True) as link:
         durables = await _read(link, arguments.realm, needs_subscribers=False)
     rows: list[list[str]] = []
     for each, agents in durables:
@@ -126,7 +126,7 @@ async def _list(arguments: Namespace) -> None:
 
 async def _remove(arguments: Namespace, *, dry_run: bool) -> DurableStatus:
     name = arguments.name
-    async with linked(arguments.url, arguments.realm, arguments.identity) as link:
+    async with linked(arguments.url, arguments.realm, arguments.identity, stored_data=True) as link:
         found = {each.name: (each, agents) for each, agents in await _read(link, arguments.realm)}
         if name not in found:
             listing = again(arguments, "durable", "ls")

@@ -156,7 +156,7 @@ def _no_such_key(home: Home, key: str) -> Refused:
 
 
 async def _list(arguments: Namespace) -> None:
-    async with linked(arguments.url, arguments.realm, arguments.identity) as link:
+    async with linked(arguments.url, arguments.realm, arguments.identity, stored_data=True) as link:
         allow_for_election(link)
         try:
             streams = [each["config"]["name"] for each in await list_streams(link, arguments.realm, TIMEOUT_S)]

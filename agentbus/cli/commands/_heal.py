@@ -106,7 +106,7 @@ class _LogLine:
 
 async def show_log(arguments: Namespace) -> int:
     """Print the stored log, and return the exit status. With ``--follow``, continue until the task is cancelled."""
-    async with linked(arguments.url, arguments.realm, arguments.identity) as link:
+    async with linked(arguments.url, arguments.realm, arguments.identity, stored_data=True) as link:
         if arguments.follow:
             await _follow(link, arguments)
         steps, complete = await _stored(link, arguments)

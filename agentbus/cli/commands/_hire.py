@@ -48,7 +48,7 @@ async def ls(arguments: Namespace) -> None:
     """Print one line for each priced behavior."""
     from agentbus.hire import listings
 
-    async with a_node(arguments) as node:
+    async with a_node(arguments, stored_data=False) as node:
         found = [asdict(each) for each in await listings(node, timeout_s=arguments.timeout)]
     if arguments.json:
         for each in found:

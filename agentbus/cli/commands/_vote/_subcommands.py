@@ -54,7 +54,7 @@ async def _in_force(clerk: ClerkClient, charter: Charter) -> Charter:
 
 
 async def _list(arguments: Namespace, charter: Charter, known: KnownTypes) -> None:
-    async with a_node(arguments) as node:
+    async with a_node(arguments, stored_data=False) as node:
         clerk = ClerkClient(node, charter, arguments.timeout)
         _, found = await clerk.open_proposals()
         charter = await _in_force(clerk, charter)
@@ -98,7 +98,7 @@ async def _vote(arguments: Namespace, charter: Charter, known: KnownTypes) -> No
         key = arguments.identity.credentials.pair
     if key is None:
         raise UsageError("no signing key was given. Use --key FILE, or set AGENTBUS_SEED.")
-    async with a_node(arguments) as node:
+    async with a_node(arguments, stored_data=False) as node:
         clerk = ClerkClient(node, charter, arguments.timeout)
         ballot = await clerk.proposal(arguments.id)
         charter = await _in_force(clerk, charter)
