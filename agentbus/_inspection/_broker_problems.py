@@ -9,13 +9,14 @@ from typing import Protocol
 
 from .._support._subjects import Subjects
 from .._text._strings import abbreviated_list
-from ..messaging._durable._retention import Holder, is_turn_queue
+from ..messaging._durable._retention import is_turn_queue
 from ._broker_observer import BrokerObserver
 from ._discovery import Service
 from ._durable_names import DurableStatus
 from ._entity_problems import copy_problems, unheld_problem
 from ._problem_definitions import RESTARTS_REMEDY
 from ._problem_tracking import Problem
+from ._storage_problems import dead_letter_remedy, is_dead_letter_queue, is_nearly_full
 
 NOTICE_S = 30 * 86400
 """An expiry is a problem this many seconds before its date."""
@@ -58,7 +59,7 @@ def broker_problems(broker: BrokerObserver, services: Collection[Service], now_s
     for durable in broker.durables:
         yield from _backlog(durable, durable.name in subscribed, now_s, broker.realm)
         yield from _stalled(durable, subscribed.get(durable.name, []), now_s)
-    yield from _at_risk(broker.holders)
+    yield from _at_risk(broker)
     yield from _singletons(broker, services, now_s)
     outages = (MAJORITY, "unavailable/")
     yield from copy_problems(services, outages, broker.realm, {each.name: each.home.bucket for each in broker.entities})
@@ -69,11 +70,16 @@ def broker_problems(broker: BrokerObserver, services: Collection[Service], now_s
     for uplink in broker.uplinks:
         if uplink.link == "down":
             waiting = {"the site": uplink.at_site, "the hub": uplink.at_hub}
+            counts = (
+                f"Events that wait at {place}: {count:,} since the last contact, and any that were not copied by then."
+                for place, count in waiting.items()
+                if count
+            )
             yield Problem(
                 key=f"uplink/{uplink.site}",
                 title=f"The uplink of site {uplink.site} is down",
                 since_s=0.0 if uplink.silent_s == inf else now_s - uplink.silent_s,
-                error=" ".join(f"Events that wait at {place}: {count:,}." for place, count in waiting.items() if count),
+                error=" ".join(counts),
             )
 
 
@@ -144,10 +150,16 @@ def _subscriber_remedy(name: str, realm: str, remove: str) -> str:
     return f"Start an agent with this durable name. If the name is no longer used, run {remove}."
 
 
-def _at_risk(holders: Iterable[Holder]) -> Iterator[Problem]:
+def _at_risk(broker: BrokerObserver) -> Iterator[Problem]:
     """These problems have no parent cause, so that they are reported in a separate notification."""
-    for each in {each.reader: each for each in sorted(holders, key=lambda each: each.used)}.values():
-        yield Problem(key=_risk_key(*each.reader), title=each.title, error=each.detail, own_remedy=each.remedy)
+    realm = broker.realm
+    has_many_letters = any(is_nearly_full(each) for each in broker.cluster.streams if is_dead_letter_queue(each, realm))
+    for each in {each.reader: each for each in sorted(broker.holders, key=lambda each: each.used)}.values():
+        detail, remedy = each.detail, each.remedy
+        if has_many_letters and each.reader.has_dead_letters:
+            detail += " Failed events cannot leave the log while the dead letter queue is full."
+            remedy = f"{dead_letter_remedy(realm)} {remedy}"
+        yield Problem(key=_risk_key(*each.reader), title=each.title, error=detail, own_remedy=remedy)
 
 
 def _risk_key(kind: str, name: str) -> str:

@@ -24,6 +24,7 @@ from ..transports.nats._api_calls import list_all
 from ..transports.nats._jetstream import ApiError
 from ..transports.nats._quorum import peer_id, responsive_servers
 from ..transports.nats._snapshots import until_replicated
+from ..transports.nats._stream_configuration import lent_factor
 from ..transports.nats._transport import NatsTransport
 from ._queries import CommandConnection
 
@@ -61,6 +62,7 @@ class StreamStatus:
 
     Attributes:
         max_bytes, max_messages: The limits, or -1 if there is none.
+        lent: The factor by which the limits include room that only handlers may use. See `StreamState.lent`.
         refuses_when_full: Whether the stream refuses new messages at a limit, instead of dropping old ones.
         replicas: The configured number of replicas, or 0 if no server that holds the stream answers.
         leader: The server that accepts writes, or an empty string if there is none.
@@ -75,6 +77,7 @@ class StreamStatus:
     bytes: int = 0
     max_bytes: int = -1
     max_messages: int = -1
+    lent: float = 1.0
     refuses_when_full: bool = False
     replicas: int = 0
     leader: str = ""
@@ -204,6 +207,7 @@ def _stream_status(info: Mapping[str, Any], own_server: str, offline_servers: Co
         bytes=info["state"]["bytes"],
         max_bytes=config["max_bytes"],
         max_messages=config.get("max_msgs", -1),
+        lent=lent_factor(config),
         refuses_when_full=config.get("discard") == "new",
         replicas=config["num_replicas"],
         leader=leader,

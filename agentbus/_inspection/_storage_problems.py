@@ -8,8 +8,10 @@ from dataclasses import replace
 
 from .._support._subjects import Subjects
 from .._text._terminal_escaping import shell_word
+from ..messaging._durable._durable_streams import dead_spec
 from ..messaging._durable._retention import NEARLY_FULL
 from ..runtime._discovery_protocol import NodeProblem
+from ..transports._stream_specs import StreamLimits
 from ._cluster_state import StreamStatus
 from ._discovery import Service
 from ._problem_tracking import Problem
@@ -43,26 +45,50 @@ def with_disk_causes(problems: Collection[Problem], servers: int) -> Iterator[Pr
         yield replace(each, causes=(*disks, *each.causes)) if explained and 2 * len(disks) >= servers else each
 
 
+def _shares(stream: StreamStatus) -> tuple[float, float]:
+    """Return the used fractions of the limits on bytes and on messages, in the way of `StreamState.fullest`."""
+    of_bytes = stream.bytes / stream.max_bytes if stream.max_bytes > 0 else 0.0
+    of_messages = stream.messages / stream.max_messages if stream.max_messages > 0 else 0.0
+    return of_bytes * stream.lent, of_messages * stream.lent
+
+
+def is_nearly_full(stream: StreamStatus) -> bool:
+    """Return whether a stream will soon refuse writes."""
+    return stream.refuses_when_full and max(_shares(stream)) >= NEARLY_FULL
+
+
+def is_dead_letter_queue(stream: StreamStatus, realm: str) -> bool:
+    return stream.name == dead_spec(realm, StreamLimits()).name
+
+
+def dead_letter_remedy(realm: str) -> str:
+    """Return the sentence that explains how to empty the dead letter queue without a loss."""
+    command = Subjects(realm).command
+    return f"Fix the failing handler, and repeat `{command('dead retry --all')}` until no dead letter is left."
+
+
 def full_streams(streams: Iterable[StreamStatus], others: Collection[Problem], realm: str) -> Iterator[Problem]:
     """Yield the streams that will soon refuse writes. A report of failing writes in `others` is more urgent."""
     failing = [each for each in others if each.kind in ("entity_storage", "cannot_store")]
-    for stream in streams:
-        of_bytes = stream.bytes / stream.max_bytes if stream.max_bytes > 0 else 0.0
-        of_messages = stream.messages / stream.max_messages if stream.max_messages > 0 else 0.0
-        if not stream.refuses_when_full or max(of_bytes, of_messages) < NEARLY_FULL:
-            continue
+    for stream in filter(is_nearly_full, streams):
+        of_bytes, of_messages = _shares(stream)
         if of_bytes >= of_messages:
-            usage = f"{of_bytes:.0%} of its {stream.max_bytes:,} bytes"
+            limit, unit = stream.max_bytes, "bytes"
             command = Subjects(realm).command(f"cluster --max-bytes {shell_word(stream.name)}=SIZE")
         else:
-            usage = f"{of_messages:.0%} of its {stream.max_messages:,} messages"
+            limit, unit = stream.max_messages, "messages"
             command = f"nats stream edit {shell_word(stream.name)} --max-msgs COUNT"
+        usage = f"{max(of_bytes, of_messages):.0%} of its {int(limit / stream.lent):,} {unit}"
+        added = f" It has grown to {limit:,} {unit}, but only handlers may use the added space." * (stream.lent > 1)
+        remedy = f"Enlarge the stream with {command}, or delete the data that you do not need."
+        if is_dead_letter_queue(stream, realm):
+            remedy = f"{dead_letter_remedy(realm)} You can also enlarge the stream with {command}."
         name = re.compile(rf"{re.escape(stream.name.removeprefix('KV_'))}(?![\w-])")
         yield Problem(
             key=f"stream_full/{stream.name}",
             title=f"Stream {stream.name} is nearly full",
-            error=f"It has used {usage}, and refuses writes when it is full.",
-            own_remedy=f"Delete the data that you do not need, or enlarge the stream with {command}.",
+            error=f"It has used {usage}, and refuses writes when it is full.{added}",
+            own_remedy=remedy,
             causes=tuple(each.key for each in failing if name.search(each.error)),
         )
 

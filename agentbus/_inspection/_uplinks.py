@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from math import inf
-from time import time
 
 from ..errors import StorageFailed
 from ..messaging._sites._site_placement import Placement, in_domain, outbox_name, site_of
@@ -36,13 +35,17 @@ class UplinkStatus:
 async def uplink_status(transport: Transport, realm: str, place: Placement, other: str) -> UplinkStatus:
     """Return the state of the uplink between the transport's place and the domain `other`."""
     log = f"agentbus_{realm}_log"
+    try:
+        far, is_reachable = await _layout(transport, other, log), True
+    except StorageFailed:
+        far, is_reachable = None, False
+    # The other end can take seconds to time out, so the time since the last contact is read afterwards.
     own = await _layout(transport, place.domain, log)
     incoming = own.sources.get(other, _NEVER) if own is not None else _NEVER
-    try:
-        far = await _layout(transport, other, log)
-    except StorageFailed:
+    if not is_reachable:
         link, there = "down", None
-        here = await _waiting(transport, realm, place.domain, SourceState(0, incoming.silent_s), reachable=False)
+        now_s = own.state.time_s if own is not None else None
+        here = await _stored_since(transport, realm, place.domain, incoming.silent_s, now_s)
     else:
         outgoing = far.sources.get(place.domain, _NEVER) if far is not None else _NEVER
         link = "up" if incoming.active and outgoing.active else "resuming"
@@ -68,22 +71,32 @@ async def _layout(transport: Transport, domain: str, stream: str) -> StreamLayou
     return await there.stream_layout(stream, timeout_s=5.0 if domain == site_of(transport) else ASK_S)
 
 
-async def _waiting(
-    transport: Transport, realm: str, domain: str, copy: SourceState, *, reachable: bool = True
-) -> int | None:
+async def _waiting(transport: Transport, realm: str, domain: str, copy: SourceState) -> int | None:
     """Return the number of events in a place's outbox that the other end has not copied.
 
     nats-server knows the number only while it copies. Otherwise, the events since the last contact are counted.
     """
-    if reachable and copy.active:
+    if copy.active:
         return copy.lag
-    outbox, there, since_s = outbox_name(realm), in_domain(transport, domain), time() - copy.silent_s
+    newer = await _stored_since(transport, realm, domain, copy.silent_s)
+    return None if newer is None else copy.lag + newer
+
+
+async def _stored_since(
+    transport: Transport, realm: str, domain: str, silent_s: float, now_s: float | None = None
+) -> int | None:
+    """Count the events that a place's outbox has stored since the last contact, or return None if that is unknown.
+
+    `now_s` is the time at which `silent_s` was measured, by the clock of that place. The default is the present.
+    """
+    outbox, there = outbox_name(realm), in_domain(transport, domain)
     try:
         layout = await _layout(transport, domain, outbox)
         if layout is None or not layout.state.messages:
             return 0
-        if copy.silent_s == inf:
+        if silent_s == inf:
             return None
+        since_s = (now_s or layout.state.time_s) - silent_s
         low, high = layout.state.first, layout.state.last + 1
         while low < high:  # Find the first event that was stored after the last contact.
             middle = (low + high) // 2
@@ -91,4 +104,4 @@ async def _waiting(
             low, high = (middle + 1, high) if event is not None and event.time_s < since_s else (low, middle)
     except StorageFailed:
         return None
-    return copy.lag + layout.state.last + 1 - low
+    return layout.state.last + 1 - low

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable
+from contextvars import ContextVar
 from functools import lru_cache
 from itertools import zip_longest
 
@@ -177,6 +178,10 @@ def type_name(token: str) -> str:
     return token.replace("-", ".")
 
 
+COMMAND_OPTIONS = ContextVar("command_options", default="")
+"""The text that `Subjects.command` appends. `agentbus doctor` sets it, so that its remedies reach the same broker."""
+
+
 class Subjects:
     """Builds the subjects of one realm.
 
@@ -194,7 +199,8 @@ class Subjects:
 
     def command(self, words: str) -> str:
         """Return an ``agentbus`` command line for this realm, to be shown in errors and logs."""
-        return f"agentbus {words}" if self.realm == DEFAULT_REALM else f"agentbus {words} --realm {self.realm}"
+        realm = "" if self.realm == DEFAULT_REALM else f" --realm {self.realm}"
+        return f"agentbus {words}{realm}{COMMAND_OPTIONS.get()}"
 
     def event(self, type_name: str, topic: str = "") -> str:
         """Return the subject of a live event."""

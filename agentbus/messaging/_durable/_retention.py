@@ -52,6 +52,11 @@ class Reader(NamedTuple):
     def has_turns(self) -> bool:
         return self.kind == "durable name" and is_turn_queue(self.name)
 
+    @property
+    def has_dead_letters(self) -> bool:
+        """Whether the reader's failed events go to the dead letter queue."""
+        return not (self.has_turns or self.kind in ("uplink", "log"))
+
     def encode(self) -> str:
         return ":".join(self)
 
@@ -135,7 +140,7 @@ def full_error(realm: str, stream: str, limit: str, reader: Reader | None) -> St
     cause = "" if reader is None else f" of the unfinished events of the {reader}"
     advice = remedy(realm, stream, limit, reader)
     # A member may not read the state of the dead letter queue.
-    if reader is None or not (reader.has_turns or reader.kind in ("uplink", "log")):
+    if reader is None or reader.has_dead_letters:
         command = Subjects(realm).command
         advice += (
             " If the dead letter queue is full too, failed events cannot leave the log. In that case, fix the handler "

@@ -10,7 +10,8 @@ sites, and the certificates and long-lived identities that expire within 30 days
 With identities, the command reports streams that allow rollups, because one member could empty them. It also lists
 the nodes that are behind after a rotation or a revocation.
 
-The exit status is 1 if a problem is found.
+The exit status is 1 if a problem is found. With DIR, a remedy may contain OPERATOR_FILE, which stands for the identity
+file of an operator.
 
 For the embedded server, and with DIR, the command reports a server that acknowledges writes before they are on disk,
 unless AGENTBUS_SYNC_INTERVAL allows that. Other servers do not show this setting to their clients.
@@ -40,6 +41,8 @@ from agentbus._inspection._discovery import Census, Service, read_services
 from agentbus._inspection._problem_collector import current_problems, read_once
 from agentbus._inspection._problem_tracking import Problem, setup_problem
 from agentbus._inspection._queries import CommandConnection
+from agentbus._support._subjects import COMMAND_OPTIONS
+from agentbus._text._terminal_escaping import shell_word
 from agentbus.errors import ConnectionFailed, DeadlineExceeded, NoResponders, StorageFailed, Unauthorized
 from agentbus.messaging._durable._durable_streams import content_spec, dead_spec, log_spec
 from agentbus.messaging._durable._realm_event_history import history_spec
@@ -124,6 +127,7 @@ def execute(arguments: Namespace) -> int:
 
 async def diagnose(arguments: Namespace) -> int:
     """Print all findings, and return the exit status."""
+    COMMAND_OPTIONS.set(_connection_options(arguments))
     findings = _check_folder(arguments) if arguments.folder else _check_link(arguments)
     printed: set[str] = set()
     async for problem in findings:
@@ -138,6 +142,14 @@ async def diagnose(arguments: Namespace) -> int:
     if not printed:
         note(f"The checks of agentbus {__version__} found nothing wrong.")
     return 1 if printed else 0
+
+
+def _connection_options(arguments: Namespace) -> str:
+    """Return the options with which other commands reach the same broker. Most commands do not accept a folder."""
+    options = dict(zip(arguments.link[::2], arguments.link[1::2], strict=True))
+    if arguments.folder:
+        options["--identity"] = "OPERATOR_FILE"
+    return "".join(f" {name} {shell_word(value)}" for name, value in options.items() if name != "--realm")
 
 
 def _area(problem: Problem) -> str:

@@ -19,7 +19,7 @@ answer for 8 s, so a node whose event loop is blocked for that long has to recon
 disconnects the site. Without identities, the site can exchange live messages until you stop its server.
 
 'ls' works at the hub and at a site. While an uplink is down, it shows '?' for the events that wait at the other end. At
-a site, it then counts the events that were published since the last contact.
+a site, it then counts the events that were published since the last contact. Earlier events may be waiting too.
 """
 
 from __future__ import annotations
