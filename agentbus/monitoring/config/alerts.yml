@@ -238,7 +238,7 @@ groups:
         annotations:
           summary: "{{ $labels.title }} (realm {{ $labels.realm }})."
           description: "At the limit, the stream keeps its data, and new writes fail."
-          remedy: "Delete the data that you do not need, or enlarge the stream with agentbus cluster --max-bytes."
+          remedy: "Enlarge the stream with agentbus cluster --max-bytes, or delete the data that you do not need."
       - alert: AgentbusReplicasNotCompared
         expr: "max by (realm, kind, title) (last_over_time(agentbus_realm_problem{kind=\"uncompared\"}[2m]))"
         labels: {"severity": "warning", "scope": "realm"}
