@@ -79,7 +79,7 @@ def replacement(old: EntityField) -> Difference:
     return Difference(
         f"another field has replaced their field {old.path!r}",
         f"If you have renamed it, keep its number with `field(number={old.numbers[-1]})` or in the .proto file. "
-        "Otherwise, keep the old field until the next release.",
+        "Otherwise, keep the old field until no message has a value only in that field.",
     )
 
 

@@ -91,6 +91,12 @@ def parser_for[M: Message](kind: type[M], declaration: bytes) -> Callable[[bytes
     return parsers_of(kind)[declaration]
 
 
+def is_generated(kind: Any) -> bool:
+    """Whether a class comes from a `.proto` file, and therefore follows protobuf's own rules."""
+    # A gateway or a command builds its classes from the descriptors of declared classes, whose files keep their names.
+    return not kind.DESCRIPTOR.file.name.startswith(FOLDER)
+
+
 def is_unfamiliar(type_name: str, declaration: bytes) -> bool:
     """Whether a sender has a declaration, and it is not the one that this process has imported."""
     return bool(declaration) and declaration != _imported_declaration(type_name)
@@ -136,9 +142,7 @@ def _imported_declaration(type_name: str) -> bytes:
 
 
 def _new_parser(kind: Any, declaration: bytes) -> Callable[[bytes], Any]:
-    # A gateway or a command builds its classes from the descriptors of declared classes, whose files keep their names.
-    is_generated = not kind.DESCRIPTOR.file.name.startswith(FOLDER)
-    if is_generated or not declaration or declaration == declaration_of(kind):
+    if is_generated(kind) or not declaration or declaration == declaration_of(kind):
         return kind.FromString
     accepted = (*CONVERTED, *CHECKED) if issubclass(kind, DeclaredMessage) else ()
     try:

@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from struct import Struct
 
+from google.protobuf.message import DecodeError
+
+from ..declared._sender_conflicts import identified
 from ..wire.v1.checkpoints_pb2 import FormerProgress
 from ..wire.v1.entities_pb2 import (
     AgentSnapshot,
@@ -136,23 +139,39 @@ def _decode_series(wire: EntitySeries) -> Series:
     return Series(Schedule(wire.start_s, wire.every_s, wire.cron, wire.timezone), wire.id, wire.next_s, wire.counted_s)
 
 
-def encode_receipts(receipts: Iterable[Receipt]) -> bytes:
-    """Serialize a page of receipts."""
+def encode_receipts(receipts: Iterable[Receipt], declarations: list[bytes]) -> bytes:
+    """Serialize receipts, to be appended to a page that has these `declarations`. New ones are added to that list."""
     page = ReceiptPage()
     for each in receipts:
         added = page.receipts.add(digest=each.digest, content=each.content, reply=each.reply, failed=each.failed)
         if each.parts:
             added.parts = each.parts
+        if each.declaration:
+            if each.declaration not in declarations:
+                declarations.append(each.declaration)
+                page.declarations.append(each.declaration)
+            added.declaration = declarations.index(each.declaration) + 1
     return page.SerializeToString()
 
 
 def decode_receipts(value: bytes) -> list[Receipt]:
-    """Parse the result of `encode_receipts`. Raises `DecodeError`."""
+    """Parse a page. Raises `DecodeError`."""
     page = ReceiptPage.FromString(value)
-    return [Receipt(each.digest, each.content, each.reply, each.failed, each.parts) for each in page.receipts]
+    declarations = [b"", *page.declarations]
+    if any(each.declaration >= len(declarations) for each in page.receipts):
+        raise DecodeError("a receipt refers to a declaration that its page lacks")
+    return [
+        Receipt(each.digest, each.content, each.reply, each.failed, each.parts, declarations[each.declaration])
+        for each in page.receipts
+    ]
+
+
+def page_declarations(value: bytes) -> list[bytes]:
+    """Return the declarations of a page's replies. Raises `DecodeError`."""
+    return list(ReceiptPage.FromString(value).declarations)
 
 
 def reminder_message(reminder: Reminder | EntityReminder) -> tuple[str, bytes]:
-    """Return the type name and the payload of a reminder's message."""
+    """Return the type name and the `identified` payload of a reminder's message."""
     frame = Frame.FromString(reminder.frame)
-    return frame.type, frame.payloads[0]
+    return frame.type, identified(frame.payloads[0], frame.declaration)

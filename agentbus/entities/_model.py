@@ -173,7 +173,8 @@ class Receipt:
             `delivery_mark` of a checkpointed agent's event.
         reply: The serialized reply to a request, which is a `Failure` if the request has `failed`.
         parts: The number of separate entries that hold a large reply, whose hash is then in `reply`.
-        size: An upper bound of the serialized size.
+        declaration: How the reply's writer has declared its type. The receipts of a page share one copy.
+        size: An upper bound of the serialized size, without that copy.
     """
 
     digest: bytes
@@ -181,10 +182,13 @@ class Receipt:
     reply: bytes = b""
     failed: bool = False
     parts: int = 0
+    declaration: bytes = b""
     size: int = field(init=False)
 
     def __post_init__(self) -> None:
         self.size = len(self.digest) + len(self.content) + len(self.reply) + (18 if self.parts else 14)
+        if self.declaration:
+            self.size += 2
 
 
 @dataclass(slots=True)

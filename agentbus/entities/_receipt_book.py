@@ -21,7 +21,7 @@ from typing import NamedTuple
 from ..messaging._durable._rewinds import CLOCK_TOLERANCE_S
 from ..storage import Put
 from ..storage._bucket_reserve import OVERHEAD_BYTES
-from ._codec import ReceiptDirectory, decode_receipts, encode_receipts
+from ._codec import ReceiptDirectory, decode_receipts, encode_receipts, page_declarations
 from ._model import Receipt
 
 PREFIX_BYTES = 5
@@ -110,6 +110,7 @@ class ReceiptBook:
         self._uncommitted: dict[bytes, Receipt] = {}
         self._open_page = b""
         self._open_count = 0
+        self._open_declarations: list[bytes] = []
         self._unexpired_until_s = -inf  # spares most lookups a visit to the directory
 
     def _page_key(self, page: int) -> str:
@@ -136,6 +137,7 @@ class ReceiptBook:
             self._open_count = len(receipts)
             for receipt in receipts:
                 self._index.add(receipt.digest, page)
+        self._open_declarations = page_declarations(self._open_page)
 
     def locate(self, digest: bytes, now_s: float) -> Receipt | list[str]:
         """Return an uncommitted receipt, or else the keys of the pages that may contain it, newest first."""
@@ -203,7 +205,7 @@ class ReceiptBook:
 
     def _append(self, receipts: Sequence[Receipt], now_s: float) -> Put:
         page = self._directory.open_page
-        self._open_page += encode_receipts(receipts)  # Concatenation merges protobuf messages.
+        self._open_page += encode_receipts(receipts, self._open_declarations)  # Concatenation merges protobuf messages.
         self._open_count += len(receipts)
         for receipt in receipts:
             self._index.add(receipt.digest, page)
@@ -219,6 +221,7 @@ class ReceiptBook:
         self._directory.open_page += 1
         self._open_page = b""
         self._open_count = 0
+        self._open_declarations = []
 
     def _expire(self, now_s: float) -> None:
         """Forget the expired blocks, which need not be the oldest."""

@@ -5,8 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from math import inf
 
-from google.protobuf.message import Message
+from google.protobuf.message import DecodeError, Message
 
+from ..declared._sender_conflicts import ConflictingDeclaration, parse_identified
 from ..messaging._encoding._idempotency import derived_id
 from ..messaging._encoding._serialization import decode_frame, encode_frame, full_name
 from ._codec import reminder_message
@@ -68,8 +69,15 @@ def has_series(entry: KeyEntry, name: str, message: Message, schedule: Schedule,
         if each.name == name and each.series is not None and not each.cancelled:
             running = each.series.schedule if has_start else each.series.schedule._replace(start_s=schedule.start_s)
             type_name, payload = reminder_message(each)
-            return running == schedule and type_name == full_name(message) and message.FromString(payload) == message
+            return running == schedule and type_name == full_name(message) and _reads_as(payload, message)
     return False
+
+
+def _reads_as(payload: bytes, message: Message) -> bool:
+    try:
+        return parse_identified(type(message), payload) == message
+    except ConflictingDeclaration, DecodeError:
+        return False
 
 
 def counted_until_s(entry: KeyEntry, name: str, schedule: Schedule, *, has_first_call: bool) -> float:

@@ -1,5 +1,6 @@
 """The layout of receipts, compared with a dictionary through takeovers and expiry."""
 
+from collections import defaultdict
 from math import inf
 from random import Random
 
@@ -18,6 +19,7 @@ def test_book_finds_each_receipt_for_its_retention_and_reads_nothing_otherwise(s
     limits = PageLimits(keep_s=320.0, page_bytes=200, block_bytes=1500)
     bucket = {}
     written = []
+    declarations = [b"", b"old", b"new"]
     now_s = 1000.0
 
     def read(key):
@@ -27,7 +29,8 @@ def test_book_finds_each_receipt_for_its_retention_and_reads_nothing_otherwise(s
     book = ReceiptBook(0, ReceiptDirectory())
     for _ in range(300):
         receipts = [
-            Receipt(rng.randbytes(16), reply=rng.randbytes(rng.randrange(40))) for _ in range(rng.randint(1, 5))
+            Receipt(rng.randbytes(16), reply=rng.randbytes(rng.randrange(40)), declaration=rng.choice(declarations))
+            for _ in range(rng.randint(1, 5))
         ]
         book.add(receipts)
         writes = book.changes(receipts, now_s, limits)
@@ -48,6 +51,20 @@ def test_book_finds_each_receipt_for_its_retention_and_reads_nothing_otherwise(s
                 assert receipt in decode_receipts(read(pages[0]))
             elif now_s > at_s + 330:
                 assert pages == []
+
+
+def test_receipts_of_a_page_share_their_declaration_also_after_a_takeover():
+    def page_size(declaration):
+        directory, bucket = ReceiptDirectory(), defaultdict(bytes)
+        for number in range(20):
+            book = ReceiptBook(0, directory)
+            book.load(bucket)
+            receipt = Receipt(bytes([number]) * 16, reply=b"reply", declaration=declaration)
+            bucket |= {each.key: each.value for each in book.changes([receipt], 0.0, PageLimits(30.0, 2048, 4096))}
+        assert decode_receipts(bucket["receipts.0.page.0"])[-1] == receipt
+        return len(bucket["receipts.0.page.0"])
+
+    assert page_size(bytes(100)) - page_size(b"") == 102 + 2 * 20
 
 
 def test_newest_receipt_with_a_digest_is_found_first():

@@ -13,6 +13,7 @@ from google.protobuf.message import DecodeError
 from ...errors import StorageFailed
 from ...wire.v1 import calls_pb2
 from ...wire.v1.calls_pb2 import CallResolution, StoredCallRecord, WorkCalls
+from ._comparison import is_digest
 from ._model import CallRecord, Period, RecordedCall, Resolution, Route
 from ._work_records import WorkRecords
 
@@ -73,6 +74,8 @@ def _encode(record: CallRecord, calls: Iterable[RecordedCall]) -> StoredCallReco
             answered_s=call.answered_s,
             stream=call.stream,
             sequence=call.sequence,
+            declaration=b"" if is_digest(call.payload) else call.declaration,
+            reply_declaration=b"" if call.reply is None else call.reply_declaration,
         )
     return wire
 
@@ -117,6 +120,8 @@ def _decode_call(wire: StoredCallRecord.Call) -> RecordedCall:
         answered_s=wire.answered_s,
         stream=wire.stream,
         sequence=wire.sequence,
+        declaration=wire.declaration,
+        reply_declaration=wire.reply_declaration,
     )
 
 

@@ -14,6 +14,7 @@ from typing import Any
 from google.protobuf.message import DecodeError, Message
 
 from ..._support._simulation_hooks import system_time_spans
+from ...declared._sender_conflicts import ConflictingDeclaration, parser_for
 from ._model import Period, RecordedCall
 
 TOLERANCE_S = 1.0
@@ -50,6 +51,11 @@ def payload_digest(payload: bytes) -> bytes:
     return b"\x00" + blake2b(payload, digest_size=32).digest()
 
 
+def is_digest(payload: bytes) -> bool:
+    """Return whether a recorded payload is a result of `payload_digest`."""
+    return payload.startswith(b"\x00")
+
+
 def _holds_time(value: Any, period: Period) -> bool:
     if isinstance(value, Message):
         if value.DESCRIPTOR.full_name == "google.protobuf.Timestamp":
@@ -66,8 +72,8 @@ def _holds_time(value: Any, period: Period) -> bool:
 def recorded_message(call: RecordedCall, like: Message) -> Message | None:
     """Parse the content of a call, or return None if it is a digest, or if a release has changed its type too much."""
     try:
-        return type(like).FromString(call.payload)
-    except DecodeError:
+        return parser_for(type(like), call.declaration)(call.payload)
+    except ConflictingDeclaration, DecodeError:
         return None
 
 

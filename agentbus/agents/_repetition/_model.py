@@ -69,6 +69,7 @@ class RecordedCall:
         receiver: The agent that has received a request, if that is known.
         answered_s: The Unix time of the latest reply, which may have renewed the request's receipt.
         stream, sequence: Where the broker has stored an event, if it has acknowledged that. A retry then skips it.
+        declaration, reply_declaration: How the release that has stored `payload` or `reply` declares its type.
     """
 
     number: int
@@ -84,6 +85,8 @@ class RecordedCall:
     answered_s: float = 0.0
     stream: str = ""
     sequence: int = 0
+    declaration: bytes = b""
+    reply_declaration: bytes = b""
 
     @property
     def must_be_repeated(self) -> bool:
@@ -118,9 +121,9 @@ class CallRecord:
         """Whether an attempt has read the key, or has made a call that may have had an effect."""
         return self.has_read_key or any(call.has_effect for call in self.calls)
 
-    def add(self, route: Route, payload: bytes, period: Period) -> RecordedCall:
+    def add(self, route: Route, payload: bytes, period: Period, declaration: bytes = b"") -> RecordedCall:
         """Append a call."""
-        call = RecordedCall(len(self.calls), route, payload, period)
+        call = RecordedCall(len(self.calls), route, payload, period, declaration=declaration)
         self.calls.append(call)
         self.changed.add(call)
         return call

@@ -22,13 +22,15 @@ from functools import partial
 from itertools import count
 from typing import Any, cast
 
-from google.protobuf.message import Message
+from google.protobuf.message import DecodeError, Message
 
 from ..._support._failure_classification import FailureKind, classify
 from ..._support._repeatable_errors import never_began
 from ..._support._unknown_outcomes import has_led_to
 from ..._support._variable_block import VariableBlock
 from ..._text._strings import clip
+from ...declared._codec import declaration_of
+from ...declared._sender_conflicts import ConflictingDeclaration, parser_for
 from ...errors import NotConnected, StorageFailed, error_text
 from ...messaging._encoding._serialization import as_error, serialize, to_failure
 from ...messaging._requests._sent_call import SENT_CALL, ReplyEffect, SentCall
@@ -36,7 +38,15 @@ from ...transports._interface import Stored
 from ._comparison import closest_call, differs_only_in_time, payload_digest, recorded_message, recorded_payload
 from ._model import Period, RecordedCall, Resolution, Route
 from ._running import RUNNING, OutgoingCall
-from ._stop_errors import differing_call, dropped_call, skipped_call, undone_call, undone_work, unreadable_call
+from ._stop_errors import (
+    differing_call,
+    dropped_call,
+    skipped_call,
+    undone_call,
+    undone_work,
+    unreadable_call,
+    unreadable_reply,
+)
 from ._stores import RecordStore
 
 WAIT_S = 10.0
@@ -299,7 +309,8 @@ class RecordedAttempt:
         # The message is copied, because its sender may change it while the record is being stored.
         content = message if route.id else type(message).FromString(payload)
         period = self._period()
-        return self.record.add(route, recorded_payload(content, payload, period), period), content
+        declaration = b"" if route.id else declaration_of(type(message))
+        return self.record.add(route, recorded_payload(content, payload, period), period, declaration), content
 
     def _take_repeated(self, route: Route, payload: bytes, message: Message) -> tuple[RecordedCall, Message] | None:
         """Remove the recorded call that a message repeats from `_repeatable`, and return it with its content."""
@@ -320,7 +331,7 @@ class RecordedAttempt:
             return None
         call, first = closest_call(standing, message)
         if first is None:
-            self.stop(unreadable_call(call))
+            self.stop(unreadable_call(call, message))
             return None
         calls.remove(call)
         self._replaced[route] = message
@@ -356,7 +367,10 @@ class RecordedAttempt:
         assert outgoing.reply_type is not None
         if outgoing.skip is not None:
             outgoing.skip(content)
-        return cast("T", outgoing.reply_type.FromString(call.reply))
+        try:
+            return cast("T", parser_for(outgoing.reply_type, call.reply_declaration)(call.reply))
+        except (ConflictingDeclaration, DecodeError) as error:
+            raise self.stop(unreadable_reply(call, error)) from None
 
     async def _record_start(self, call: RecordedCall) -> None:
         if not call.has_effect:
@@ -395,4 +409,5 @@ class RecordedAttempt:
         call.has_effect = False
         if effect is ReplyEffect.NONE and isinstance(result, Message):
             call.reply = serialize(result)
+            call.reply_declaration = declaration_of(type(result))
             await self._store.save(self.record)  # The next effect may be a read of the key, which cannot wait.

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import cast
 
-from google.protobuf.message import Message
+from google.protobuf.message import DecodeError, Message
 from google.protobuf.text_format import MessageToString
 
 from ..._support._failure_classification import FATAL
 from ..._support._simulation_hooks import report_stop
 from ..._text._secret_masking import abbreviate_tokens
 from ..._text._strings import clip
+from ...declared._codec import declaration_of
+from ...declared._sender_conflicts import ConflictingDeclaration, parser_for
+from ...declared._sender_view import as_written
 from ...errors import AllFailed, HandlerFailed
 from ...messaging._durable._records._letters import Stop
 from ._comparison import recorded_message
@@ -49,10 +53,15 @@ def undone_call(route: Route) -> HandlerFailed:
 
 def differing_call(recorded: RecordedCall, route: Route, message: Message) -> HandlerFailed:
     """A retry makes a new call before it has repeated a recorded one."""
-    earlier = recorded_message(recorded, message) if recorded.route.name == route.name else None
+    earlier = None
+    remedy = "Send the same content in each attempt, or pass id= if the call is new work."
+    if recorded.route.name == route.name:
+        earlier = _as_recorded(recorded, message)
+        if conflict := _conflict(recorded, message):
+            remedy = f"The calls cannot be compared, as {conflict}"
     return cannot_repeat(
         f"the retry makes a new call before it has repeated a recorded one. Recorded: {_shown(recorded.route, earlier)}"
-        f". New: {_shown(route, message)}. Send the same content in each attempt, or pass id= if the call is new work."
+        f". New: {_shown(route, message)}. {remedy}"
     )
 
 
@@ -72,12 +81,19 @@ def dropped_call(route: Route, message: Message) -> HandlerFailed:
     )
 
 
-def unreadable_call(recorded: RecordedCall) -> HandlerFailed:
-    """An operator has chosen a recorded call that cannot be sent again."""
+def unreadable_call(recorded: RecordedCall, message: Message) -> HandlerFailed:
+    """An operator has chosen a recorded call that cannot be sent again in place of `message`."""
+    if conflict := _conflict(recorded, message):
+        return cannot_repeat(f"the recorded call {recorded.route} cannot replace the new call, as {conflict}")
     return cannot_repeat(
         f"the recorded call {recorded.route} cannot replace the new call, because it was too large to be stored whole, "
         "or its type has changed. Let the handler send the earlier content, or make the new call as new work."
     )
+
+
+def unreadable_reply(recorded: RecordedCall, error: Exception) -> HandlerFailed:
+    """A retry must get the reply that another release has recorded. No decision of an operator can help."""
+    return cannot_repeat(f"the retry needs the recorded reply to {recorded.route}, but {error}", "SchemaMismatch")
 
 
 def expired_receipt(call: str) -> HandlerFailed:
@@ -120,6 +136,23 @@ def stop_of(error: BaseException) -> Stop:
         members = cast("BaseExceptionGroup[BaseException]", each).exceptions if isinstance(each, ExceptionGroup) else ()
         failures = each.failures.values() if isinstance(each, AllFailed) else ()
         found += (other for other in (each.__cause__, *members, *failures) if other is not None and other not in found)
+    return ""
+
+
+def _as_recorded(recorded: RecordedCall, like: Message) -> Message | None:
+    """Return the content of a call with all its values, although this release may lack some of their fields."""
+    if recorded.declaration in (b"", declaration_of(type(like))):
+        return recorded_message(recorded, like)
+    return as_written(recorded.declaration, recorded.payload)
+
+
+def _conflict(recorded: RecordedCall, like: Message) -> str:
+    """Return why this release would misread a recorded call, with the remedy, or an empty string."""
+    with suppress(DecodeError):
+        try:
+            parser_for(type(like), recorded.declaration)(recorded.payload)
+        except ConflictingDeclaration as conflict:
+            return str(conflict)
     return ""
 
 

@@ -18,7 +18,7 @@ CALL_RESOLUTION_NEW: CallResolution
 class StoredCallRecord(_message.Message):
     __slots__ = ("path", "calls", "call_count", "has_read_key", "undo", "generation")
     class Call(_message.Message):
-        __slots__ = ("number", "verb", "name", "to", "id", "payload", "started_s", "called_s", "has_no_effect", "reply", "refusal", "is_undone", "resolution", "receiver", "answered_s", "stream", "sequence")
+        __slots__ = ("number", "verb", "name", "to", "id", "payload", "started_s", "called_s", "has_no_effect", "reply", "refusal", "is_undone", "resolution", "receiver", "answered_s", "stream", "sequence", "declaration", "reply_declaration")
         NUMBER_FIELD_NUMBER: _ClassVar[int]
         VERB_FIELD_NUMBER: _ClassVar[int]
         NAME_FIELD_NUMBER: _ClassVar[int]
@@ -36,6 +36,8 @@ class StoredCallRecord(_message.Message):
         ANSWERED_S_FIELD_NUMBER: _ClassVar[int]
         STREAM_FIELD_NUMBER: _ClassVar[int]
         SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+        DECLARATION_FIELD_NUMBER: _ClassVar[int]
+        REPLY_DECLARATION_FIELD_NUMBER: _ClassVar[int]
         number: int
         verb: str
         name: str
@@ -53,7 +55,9 @@ class StoredCallRecord(_message.Message):
         answered_s: float
         stream: str
         sequence: int
-        def __init__(self, number: _Optional[int] = ..., verb: _Optional[str] = ..., name: _Optional[str] = ..., to: _Optional[str] = ..., id: _Optional[bytes] = ..., payload: _Optional[bytes] = ..., started_s: _Optional[float] = ..., called_s: _Optional[float] = ..., has_no_effect: bool = ..., reply: _Optional[bytes] = ..., refusal: _Optional[bytes] = ..., is_undone: bool = ..., resolution: _Optional[_Union[CallResolution, str]] = ..., receiver: _Optional[str] = ..., answered_s: _Optional[float] = ..., stream: _Optional[str] = ..., sequence: _Optional[int] = ...) -> None: ...
+        declaration: bytes
+        reply_declaration: bytes
+        def __init__(self, number: _Optional[int] = ..., verb: _Optional[str] = ..., name: _Optional[str] = ..., to: _Optional[str] = ..., id: _Optional[bytes] = ..., payload: _Optional[bytes] = ..., started_s: _Optional[float] = ..., called_s: _Optional[float] = ..., has_no_effect: bool = ..., reply: _Optional[bytes] = ..., refusal: _Optional[bytes] = ..., is_undone: bool = ..., resolution: _Optional[_Union[CallResolution, str]] = ..., receiver: _Optional[str] = ..., answered_s: _Optional[float] = ..., stream: _Optional[str] = ..., sequence: _Optional[int] = ..., declaration: _Optional[bytes] = ..., reply_declaration: _Optional[bytes] = ...) -> None: ...
     PATH_FIELD_NUMBER: _ClassVar[int]
     CALLS_FIELD_NUMBER: _ClassVar[int]
     CALL_COUNT_FIELD_NUMBER: _ClassVar[int]

@@ -23,20 +23,24 @@ class ReceiptDirectory(_message.Message):
     def __init__(self, blocks: _Optional[_Iterable[_Union[ReceiptDirectory.Block, _Mapping]]] = ..., open_page: _Optional[int] = ...) -> None: ...
 
 class ReceiptPage(_message.Message):
-    __slots__ = ("receipts",)
+    __slots__ = ("receipts", "declarations")
     class Receipt(_message.Message):
-        __slots__ = ("digest", "content", "reply", "failed", "parts")
+        __slots__ = ("digest", "content", "reply", "failed", "parts", "declaration")
         DIGEST_FIELD_NUMBER: _ClassVar[int]
         CONTENT_FIELD_NUMBER: _ClassVar[int]
         REPLY_FIELD_NUMBER: _ClassVar[int]
         FAILED_FIELD_NUMBER: _ClassVar[int]
         PARTS_FIELD_NUMBER: _ClassVar[int]
+        DECLARATION_FIELD_NUMBER: _ClassVar[int]
         digest: bytes
         content: bytes
         reply: bytes
         failed: bool
         parts: int
-        def __init__(self, digest: _Optional[bytes] = ..., content: _Optional[bytes] = ..., reply: _Optional[bytes] = ..., failed: bool = ..., parts: _Optional[int] = ...) -> None: ...
+        declaration: int
+        def __init__(self, digest: _Optional[bytes] = ..., content: _Optional[bytes] = ..., reply: _Optional[bytes] = ..., failed: bool = ..., parts: _Optional[int] = ..., declaration: _Optional[int] = ...) -> None: ...
     RECEIPTS_FIELD_NUMBER: _ClassVar[int]
+    DECLARATIONS_FIELD_NUMBER: _ClassVar[int]
     receipts: _containers.RepeatedCompositeFieldContainer[ReceiptPage.Receipt]
-    def __init__(self, receipts: _Optional[_Iterable[_Union[ReceiptPage.Receipt, _Mapping]]] = ...) -> None: ...
+    declarations: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, receipts: _Optional[_Iterable[_Union[ReceiptPage.Receipt, _Mapping]]] = ..., declarations: _Optional[_Iterable[bytes]] = ...) -> None: ...
