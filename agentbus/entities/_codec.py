@@ -151,6 +151,8 @@ def encode_receipts(receipts: Iterable[Receipt], declarations: list[bytes]) -> b
                 declarations.append(each.declaration)
                 page.declarations.append(each.declaration)
             added.declaration = declarations.index(each.declaration) + 1
+        if each.final_for is not None:
+            added.final_for = each.final_for
     return page.SerializeToString()
 
 
@@ -160,10 +162,12 @@ def decode_receipts(value: bytes) -> list[Receipt]:
     declarations = [b"", *page.declarations]
     if any(each.declaration >= len(declarations) for each in page.receipts):
         raise DecodeError("a receipt refers to a declaration that its page lacks")
-    return [
-        Receipt(each.digest, each.content, each.reply, each.failed, each.parts, declarations[each.declaration])
-        for each in page.receipts
-    ]
+    return [_receipt(each, declarations[each.declaration]) for each in page.receipts]
+
+
+def _receipt(wire: ReceiptPage.Receipt, declaration: bytes) -> Receipt:
+    final_for = wire.final_for if wire.HasField("final_for") else None
+    return Receipt(wire.digest, wire.content, wire.reply, wire.failed, wire.parts, declaration, final_for)
 
 
 def page_declarations(value: bytes) -> list[bytes]:

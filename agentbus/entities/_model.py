@@ -174,7 +174,9 @@ class Receipt:
         reply: The serialized reply to a request, which is a `Failure` if the request has `failed`.
         parts: The number of separate entries that hold a large reply, whose hash is then in `reply`.
         declaration: How the reply's writer has declared its type. The receipts of a page share one copy.
-        size: An upper bound of the serialized size, without that copy.
+        final_for: The only sender that gets `reply` without the middleware's changes, because `reply` has them already.
+            It is empty if `reply` is the handler's own, and None if every sender gets `reply` unchanged.
+        size: An upper bound of the serialized size, without the declaration itself.
     """
 
     digest: bytes
@@ -183,12 +185,15 @@ class Receipt:
     failed: bool = False
     parts: int = 0
     declaration: bytes = b""
+    final_for: str | None = None
     size: int = field(init=False)
 
     def __post_init__(self) -> None:
         self.size = len(self.digest) + len(self.content) + len(self.reply) + (18 if self.parts else 14)
         if self.declaration:
             self.size += 2
+        if self.final_for is not None:
+            self.size += len(self.final_for.encode()) + 3
 
 
 @dataclass(slots=True)

@@ -13,7 +13,6 @@ from google.protobuf.message import DecodeError
 from ...errors import StorageFailed
 from ...wire.v1 import calls_pb2
 from ...wire.v1.calls_pb2 import CallResolution, StoredCallRecord, WorkCalls
-from ._comparison import is_digest
 from ._model import CallRecord, Period, RecordedCall, Resolution, Route
 from ._work_records import WorkRecords
 
@@ -74,7 +73,7 @@ def _encode(record: CallRecord, calls: Iterable[RecordedCall]) -> StoredCallReco
             answered_s=call.answered_s,
             stream=call.stream,
             sequence=call.sequence,
-            declaration=b"" if is_digest(call.payload) else call.declaration,
+            declaration=b"" if call.has_digest else call.declaration,
             reply_declaration=b"" if call.reply is None else call.reply_declaration,
         )
     return wire

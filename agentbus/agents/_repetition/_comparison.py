@@ -51,11 +51,6 @@ def payload_digest(payload: bytes) -> bytes:
     return b"\x00" + blake2b(payload, digest_size=32).digest()
 
 
-def is_digest(payload: bytes) -> bool:
-    """Return whether a recorded payload is a result of `payload_digest`."""
-    return payload.startswith(b"\x00")
-
-
 def _holds_time(value: Any, period: Period) -> bool:
     if isinstance(value, Message):
         if value.DESCRIPTOR.full_name == "google.protobuf.Timestamp":

@@ -94,6 +94,11 @@ class RecordedCall:
         return self.has_effect and not self.route.id and self.resolution is None
 
     @property
+    def has_digest(self) -> bool:
+        """Whether `payload` is a result of `payload_digest`, which cannot be read."""
+        return self.payload.startswith(b"\x00")
+
+    @property
     def has_answer(self) -> bool:
         return self.reply is not None or self.refusal is not None
 

@@ -25,20 +25,22 @@ class ReceiptDirectory(_message.Message):
 class ReceiptPage(_message.Message):
     __slots__ = ("receipts", "declarations")
     class Receipt(_message.Message):
-        __slots__ = ("digest", "content", "reply", "failed", "parts", "declaration")
+        __slots__ = ("digest", "content", "reply", "failed", "parts", "declaration", "final_for")
         DIGEST_FIELD_NUMBER: _ClassVar[int]
         CONTENT_FIELD_NUMBER: _ClassVar[int]
         REPLY_FIELD_NUMBER: _ClassVar[int]
         FAILED_FIELD_NUMBER: _ClassVar[int]
         PARTS_FIELD_NUMBER: _ClassVar[int]
         DECLARATION_FIELD_NUMBER: _ClassVar[int]
+        FINAL_FOR_FIELD_NUMBER: _ClassVar[int]
         digest: bytes
         content: bytes
         reply: bytes
         failed: bool
         parts: int
         declaration: int
-        def __init__(self, digest: _Optional[bytes] = ..., content: _Optional[bytes] = ..., reply: _Optional[bytes] = ..., failed: bool = ..., parts: _Optional[int] = ..., declaration: _Optional[int] = ...) -> None: ...
+        final_for: str
+        def __init__(self, digest: _Optional[bytes] = ..., content: _Optional[bytes] = ..., reply: _Optional[bytes] = ..., failed: bool = ..., parts: _Optional[int] = ..., declaration: _Optional[int] = ..., final_for: _Optional[str] = ...) -> None: ...
     RECEIPTS_FIELD_NUMBER: _ClassVar[int]
     DECLARATIONS_FIELD_NUMBER: _ClassVar[int]
     receipts: _containers.RepeatedCompositeFieldContainer[ReceiptPage.Receipt]

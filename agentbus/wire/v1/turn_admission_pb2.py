@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n%agentbus/wire/v1/turn_admission.proto\x12\x10\x61gentbus.wire.v1\"S\n\rTurnAdmission\x12\x10\n\x08\x62\x65havior\x18\x64 \x01(\t\x12\x0e\n\x06sender\x18\x65 \x01(\t\x12\x14\n\x07request\x18\x66 \x01(\x0cH\x00\x88\x01\x01\x42\n\n\x08_requestb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n%agentbus/wire/v1/turn_admission.proto\x12\x10\x61gentbus.wire.v1\"h\n\rTurnAdmission\x12\x10\n\x08\x62\x65havior\x18\x64 \x01(\t\x12\x0e\n\x06sender\x18\x65 \x01(\t\x12\x14\n\x07request\x18\x66 \x01(\x0cH\x00\x88\x01\x01\x12\x13\n\x0b\x64\x65\x63laration\x18g \x01(\x0c\x42\n\n\x08_requestb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,5 +32,5 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'agentbus.wire.v1.turn_admis
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_TURNADMISSION']._serialized_start=59
-  _globals['_TURNADMISSION']._serialized_end=142
+  _globals['_TURNADMISSION']._serialized_end=163
 # @@protoc_insertion_point(module_scope)
