@@ -12,9 +12,11 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
 from ..._concurrency._retry import retry
+from ...transports._backup_notice import BACKUP_NOTICE
 from ...transports.nats._jetstream import CONSUMER_MISSING, ApiError
 from ...transports.nats._paging import list_entries
 from ...transports.nats._snapshots import READY_S, Json, call
@@ -63,6 +65,11 @@ def _summary(info: Json) -> Json:
 async def restore_consumers(transport: NatsTransport, stream: str, saved: list[Json]) -> None:
     """Give a restored stream exactly the consumers that `durable_consumers` has returned. Raises `StorageFailed`."""
     wanted = {each["name"]: each for each in saved}
+    consumers, _ = await list_entries(partial(call, transport, f"CONSUMER.LIST.{stream}"), "consumers")
+    for each in consumers:
+        if each["config"].get("description") == BACKUP_NOTICE:  # A single server's snapshot contains it.
+            with suppress(ApiError):  # It may have expired meanwhile.
+                await call(transport, f"CONSUMER.DELETE.{stream}.{each['name']}")
     for restored in await durable_consumers(transport, stream, lambda _: None):
         name = restored["name"]
         if name in wanted and all(restored[key] == wanted[name][key] for key in ("position", "delivered", "open")):
