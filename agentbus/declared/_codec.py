@@ -31,7 +31,8 @@ _RAW_DEFLATE = -15
 @lru_cache(4096)
 def declaration_of(kind: Any) -> bytes:
     """Return the declaration that accompanies the messages of a class. It is empty if there is nothing to compare."""
-    return encode(kind.DESCRIPTOR)
+    # The sender reports a value that is no message when it serializes that value.
+    return encode(kind.DESCRIPTOR) if hasattr(kind, "DESCRIPTOR") else b""
 
 
 def encode(root: Any) -> bytes:

@@ -117,3 +117,10 @@ async def test_publish_on_a_node_that_has_not_started_fails_where_it_is_awaited(
     publishing = Node("memory://").publish(Int64Value(), **options)
     with pytest.raises(Closed):
         await publishing
+
+
+async def test_a_class_instead_of_a_message_gets_a_clear_error_when_it_is_sent_alone() -> None:
+    async with Node("memory://") as node:
+        for sending in (node.send(Int64Value, to="anybody"), node.publish(Int64Value, spread=True)):
+            with pytest.raises(DefinitionError, match="is not a protobuf message"):
+                await sending

@@ -66,7 +66,8 @@ class FrameDecoder:
         try:
             return self._decoded(subject, body, reply, headers, type_name, ear, None)
         except (SchemaMismatch, Unauthorized) as error:
-            if body == PLAIN:  # This empty frame only tests whether anybody subscribes. See `_live_event_check`.
+            # An empty frame with a reply subject only tests whether anybody subscribes. See `_live_event_check`.
+            if body == PLAIN and subject.split(".")[1:2] == ["ev"] and reply.split(".")[1:2] == ["in"]:
                 return None
             self._refuse(subject, error)
             if reply and (self._guard is None or body[:2] != SEALED):
