@@ -5,7 +5,7 @@ import pytest
 from agentbus import Agent, Node, on, rpc
 from agentbus.entities import Entity, EntityContext, reminder
 from agentbus.entities._model import entry_key
-from agentbus.errors import DefinitionError
+from agentbus.errors import DefinitionError, NoResponders
 from tests.entities.journal import Journal, Lines, Note, Read, Ring, simulated
 
 
@@ -85,7 +85,7 @@ def test_the_state_is_not_an_attribute_of_the_instance():
 async def test_events_that_are_not_durable_are_reported(sim):
     client, _ = await sim.node("client"), await sim.node("a", agents=[Journal()])
     await client.send(Note(key="k"), to="journal")
-    for _ in range(2):
+    with pytest.raises(NoResponders, match="durable=True"):
         await client.publish(Note(key="k"))
-        await sim.sleep(2)
-    assert sum("durable=True" in str(entry) for entry in sim.logs) == 2
+    await sim.sleep(2)
+    assert sum("durable=True" in str(entry) for entry in sim.logs) == 1

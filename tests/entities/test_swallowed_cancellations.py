@@ -79,14 +79,19 @@ async def test_a_stop_rolls_back_a_handler_that_catches_its_cancellation(sim, ki
 @pytest.mark.parametrize("ending", ENDINGS)
 @pytest.mark.parametrize("kind", ["event", "reminder"])
 @simulated
-async def test_a_move_rolls_back_a_handler_that_catches_its_cancellation(sim, kind, ending):
+async def test_a_release_with_a_new_type_rolls_back_a_handler_that_catches_its_cancellation(sim, kind, ending):
+    class Extended(Journal):
+        @on(Read, key="key")
+        async def audit(self, read: Read, ctx) -> None:
+            ctx.state.lines.append("audited")
+
     web = await sim.node("web")
     keys = [f"k{number}" for number in range(6)]
     await start(sim, Stubborn(ending, {(key, "ring x") for key in keys}))
     for key in keys:
         await send(web, kind, key)
     await sim.sleep(1)
-    await start(sim, name="b")
+    await start(sim, Extended(), name="b")
     await sim.sleep(30)
     moved = [key for key, texts in (await published(web)).items() if texts != ["x"]]
     assert moved
