@@ -7,7 +7,7 @@ from ..agents._behavior_collection import ADDED_BEHAVIORS, METER, NEEDS, Rpc, ad
 from ..agents._behavior_specs import OnSpec, RpcSpec
 from ..agents._decorator_validation import check_approval, check_brackets, check_method, usage_example
 from ..agents._instance_behaviors import definition_of, set_definition
-from ..agents._middleware import BehaviorMiddleware
+from ..agents._middleware import BehaviorMiddleware, Observer, built_in
 
 __all__ = [
     "ADDED_BEHAVIORS",
@@ -15,10 +15,12 @@ __all__ = [
     "NEEDS",
     "AgentView",
     "BehaviorMiddleware",
+    "Observer",
     "OnSpec",
     "Rpc",
     "RpcSpec",
     "add_final_start_hook",
+    "built_in",
     "check_approval",
     "check_brackets",
     "definition_of",

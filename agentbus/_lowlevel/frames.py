@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from ..bidding._decision_history import DecisionRecord
+from ..declared._descriptor_compatibility import fields_by_json_name
 from ..messaging._encoding._budget_references import Payment, PaymentFactory
 from ..messaging._encoding._inbound_message import Inbound
 from ..messaging._encoding._serialization import FAILURE_TYPE, Cause, Frame, LargeMessage, as_error
@@ -12,6 +13,7 @@ from ..messaging._sites._site_streams import ContentPending
 from ._speakers import UserSpeaker
 
 __all__ = [
+    "fields_by_json_name",
     "refuses_id",
     "FAILURE_TYPE",
     "ON_WAIT",

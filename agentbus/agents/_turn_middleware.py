@@ -15,7 +15,9 @@ from typing import Any, NamedTuple
 from google.protobuf.message import Message
 
 from ..errors import HandlerFailed
-from ._handler_context import Context
+
+type TurnHandler = Callable[[Any, Any], Awaitable[Message | None]]
+"""Takes the request and the `Context`, whose module depends on this one."""
 
 
 class MiddlewareCall:
@@ -27,9 +29,7 @@ class MiddlewareCall:
         is_overdue: Whether the middleware `deadline` has cancelled a run.
     """
 
-    def __init__(
-        self, handler: Callable[[Any, Context], Awaitable[Message | None]], *, is_request: bool = False
-    ) -> None:
+    def __init__(self, handler: TurnHandler, *, is_request: bool = False) -> None:
         self.handler = handler
         self.is_request = is_request
         self.is_overdue = False
@@ -53,7 +53,7 @@ class TurnMiddleware(NamedTuple):
             replies.
     """
 
-    handler: Callable[[Any, Context], Awaitable[Message | None]]
+    handler: TurnHandler
     is_custom: bool
 
 
@@ -63,7 +63,7 @@ def middleware_call_of(ctx: object) -> MiddlewareCall | None:
     return call if isinstance(call, MiddlewareCall) else None
 
 
-async def innermost(message: Message, ctx: Context) -> Message | None:
+async def innermost(message: Message, ctx: object) -> Message | None:
     """The handler that the middleware of a durable method wraps."""
     if (call := middleware_call_of(ctx)) is None:
         raise HandlerFailed(

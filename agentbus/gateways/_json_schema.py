@@ -11,8 +11,8 @@ from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor as Field
 
+from .._lowlevel.frames import fields_by_json_name
 from ..conversations.sessions._image_attachments import MEDIA_TYPES
-from ..declared._descriptor_compatibility import fields_by_json_name
 
 Schema = dict[str, Any]
 

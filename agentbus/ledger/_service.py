@@ -20,12 +20,13 @@ from google.protobuf.message import Message
 from .._concurrency._retry import OutageLog, retry
 from .._concurrency._tasks import cancel_and_wait, shielded, spawn, wait_for_event
 from .._lowlevel import Handling, bus_of, current_instance, full_name, is_from_own_node, last_save, node_local
+from .._lowlevel.decorators import Observer
 from .._lowlevel.frames import Cause, Frame
 from .._lowlevel.telemetry import ProblemReporter
 from ..agents._agent import Agent
 from ..agents._decorators import every, on, on_start, on_stop
 from ..agents._handler_context import Context
-from ..agents._middleware import Handler, Middleware, Observer
+from ..agents._middleware import Handler, Middleware
 from ..agents._supervision import Supervision
 from ..errors import AgentBusError, Closed, ConfigurationError, DeadlineExceeded, LedgerInvalid
 from ..faults import Fault, PeerEvent

@@ -10,10 +10,11 @@ from typing import Any
 
 from google.protobuf.message import Message
 
+from ..._lowlevel.decorators import built_in
 from ...agents._agent import Agent
 from ...agents._decorators import rpc
 from ...agents._handler_context import Context
-from ...agents._middleware import Handler, built_in
+from ...agents._middleware import Handler
 from ...errors import ModelRefused, Unauthorized
 from .._chat_types import DEFAULTS, AnswerProgress, Extra, Options, Provider, Said, Scale, ToolDefinition, request_size
 from .._context_window import CERTAINLY, ContextWindow

@@ -17,7 +17,7 @@ OutcomeObserver = Callable[[str, str, bool], None]
 
 
 @dataclass(frozen=True, slots=True)
-class _Observed:
+class _ObservedHandler:
     handler: Handler
     name: str
     observer: OutcomeObserver
@@ -34,5 +34,5 @@ class _Observed:
 
 def observed(handler: Handler, name: str, observer: OutcomeObserver | None) -> Handler:
     """Return a handler that reports only to this observer, or to none."""
-    plain = handler.handler if isinstance(handler, _Observed) else handler
-    return plain if observer is None else _Observed(plain, name, observer)
+    plain = handler.handler if isinstance(handler, _ObservedHandler) else handler
+    return plain if observer is None else _ObservedHandler(plain, name, observer)
