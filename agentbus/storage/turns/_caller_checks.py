@@ -31,14 +31,14 @@ from ...messaging._encoding._idempotency import Attempt, WorkOrigin
 from .._key_value_bucket import Bucket
 from .._store_access import get_confirmed
 from ._chosen_ids import FoundTurn
-from ._codec import JoinTurn, TurnAdmission, TurnAsked, TurnJoined, decode_outcome
+from ._codec import JoinTurn, TurnAdmission, TurnAsked, TurnJoined
 from ._journal_store import JournalStore
 from ._journal_writer import key_of
-from ._machine import FINAL_REPLY, StepId
+from ._machine import StepId
 from ._step_scope import StepScope, current_scope
 
 LARGEST_REQUEST = 256 << 10
-"""The most bytes of a request that are kept for the checks of readers."""
+"""The most bytes of a request, or of a method's own reply, that are kept for other senders."""
 
 
 class CheckContext(Context):
@@ -146,32 +146,6 @@ def checked_reply(spec: RpcSpec, reply: object) -> Message:
     return reply
 
 
-# -- stored replies ----------------------------------------------------------------------------------------------------
-
-
-async def read_final_reply(ctx: Context, turn: str) -> tuple[bool, bytes | None]:
-    """Return whether custom middleware has wrapped a completed turn, and the reply that replaces its joined chunks."""
-    replay = await (await bus_of(ctx).shared(JournalStore).journal(ctx.me, turn)).read()
-    outcome = replay.outcomes.get(FINAL_REPLY)
-    return (False, None) if outcome is None else (True, decode_outcome(outcome, f"turn {turn}"))
-
-
-async def final_reply(
-    middleware: TurnMiddleware, spec: RpcSpec, request: Message, ctx: Context, turn: str, joined: Message
-) -> Message:
-    """Return the reply of a completed turn for a caller that does not stream."""
-    was_wrapped, replaced = await read_final_reply(ctx, turn)
-    if was_wrapped:
-        return joined if replaced is None else spec.reply.FromString(replaced)
-
-    async def stored(_message: Message, _ctx: Context) -> Message:
-        return joined
-
-    check = CheckContext(ctx)  # An earlier release has stored the reply without the middleware.
-    check.middleware_call = MiddlewareCall(stored)
-    return checked_reply(spec, await middleware.handler(request, check))
-
-
 # -- readers -----------------------------------------------------------------------------------------------------------
 
 
@@ -197,18 +171,30 @@ async def read_admission(bucket: Bucket, agent: str, turn: str) -> TurnAdmission
     return admission if admission.behavior else None
 
 
-async def ask_to_read(speaker: Speaker, bucket: Bucket, turn: FoundTurn) -> None:
-    """Raise the refusal of a turn's middleware, before `speaker` reads the journal."""
+async def name_requester(bucket: Bucket, agent: str, turn: str, sender: str) -> None:
+    """Replace the sender in the admission of a new journal. Protobuf reads the last value of a field."""
+    key = f"{key_of(agent, turn)}.0"
+    if (first := await get_confirmed(bucket, key)) is not None:
+        await bucket.put(key, first.value + TurnAdmission(sender=sender).SerializeToString())
+
+
+async def ask_to_read(speaker: Speaker, bucket: Bucket, turn: FoundTurn) -> TurnJoined | None:
+    """Raise the refusal of a turn's middleware, before the program of `speaker` gets anything from the journal.
+
+    Return the agent's verdict if `speaker` is not the requester, whose reply may differ.
+    """
     if (admission := await read_admission(bucket, turn.agent, turn.id)) is None:
-        return
+        return None
     is_requester = admission.sender == speaker._port().source
     if is_requester and turn.owner and not speaker._caller_scope().owner:
-        return  # A gateway continues to read for its user, whom the middleware has checked.
+        return None  # A gateway continues to read for its user, whom the middleware has checked.
     try:
-        await speaker.request(JoinTurn(id=turn.id), TurnJoined, to=turn.agent, timeout_s=STORAGE_S)
+        verdict = await speaker.request(JoinTurn(id=turn.id), TurnJoined, to=turn.agent, timeout_s=STORAGE_S)
     except AgentBusError as error:
         if not (is_requester and error.retryable):  # The requester can read its reply while the agent is down.
             raise
+        return None
+    return None if is_requester else verdict
 
 
 async def check_reader(ctx: Context, turn: str, *, trusts_requester: bool) -> None:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from google.protobuf.message import Message
-
 from ..._support._message_limits import STREAMING_CONCURRENCY
 from ...agents._agent import Agent
 from ...agents._decorators import rpc
@@ -12,15 +10,14 @@ from ...agents._instance_behaviors import definition_of
 from ...declared._codec import declaration_of
 from ...errors import SchemaMismatch, Unauthorized
 from ...runtime._durable._durable_consumer import OPERATOR
-from ._caller_checks import check_reader, read_final_reply
+from ._caller_checks import check_reader
 from ._codec import CancelTurn, JoinTurn, TurnCancelled, TurnJoined, TurnWoken, WakeTurn, WithdrawTurn
 from ._end_notices import write_end_notice
 from ._held_sessions import release_sessions
-from ._journal_feed import JournalFeeds
-from ._journal_reader import BEGUN_S, JournalReader
 from ._journal_store import JournalStore
 from ._manual_retry import RETRY_HANDLER
 from ._parked_turns import ParkedTurnsByBehavior, wake_turn
+from ._sender_replies import check_stored_reply, joined_reply
 from ._waiting_callers import store_answer
 
 
@@ -64,21 +61,11 @@ async def _join_turn(agent: Agent, asked: JoinTurn, ctx: Context) -> TurnJoined:
     """Join the chunks of a turn. Without a behavior, only check whether the sender may read them."""
     await check_reader(ctx, asked.id, trusts_requester=bool(asked.behavior))
     if not asked.behavior:
-        return TurnJoined()
+        return TurnJoined(is_provisional=not await check_stored_reply(ctx, asked.id))
     spec = next((spec for spec in definition_of(agent).behaviors.rpc if spec.name == asked.behavior), None)
     if spec is None or spec.join is None:
         raise SchemaMismatch(f"agent {ctx.me!r} has no behavior {asked.behavior!r} with join=")
-    bus = host_of(ctx).port.bus
-    feeds, bucket = bus.shared(JournalFeeds), await bus.shared(JournalStore).bucket()
-    found: list[Message] = []
-    async with JournalReader(feeds, bucket, asked.id, spec.reply, agent=ctx.me, begun_s=BEGUN_S) as parts:
-        while (part := await parts.next()) is not None:
-            found.append(part)
-    if spec.name in host_of(ctx).turn_middleware and not spec.single_reply:
-        _, replaced = await read_final_reply(ctx, asked.id)
-        if replaced is not None:
-            return TurnJoined(answer=replaced, declaration=declaration_of(spec.reply))
-    return TurnJoined(answer=spec.join(found).SerializeToString(), declaration=declaration_of(spec.reply))
+    return TurnJoined(answer=await joined_reply(ctx, spec, asked.id), declaration=declaration_of(spec.reply))
 
 
 CONTROL_HANDLERS = (_cancel_turn, _withdraw_turn, _join_turn, _wake_turn, RETRY_HANDLER)

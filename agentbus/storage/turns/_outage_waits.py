@@ -27,7 +27,7 @@ from ._step_scope import current_scope, step_path
 from ._stop_errors import label_of
 from ._turn_facts import JournaledContext, TurnFacts
 from ._waiting import LONG_S, SHORT_S, is_within_work
-from ._waiting_callers import wait_for_answer, was_answered
+from ._waiting_callers import BEFORE_ERROR, wait_for_answer, was_answered
 
 MARGIN_S = 600.0
 """The last attempt starts this long before the receipts of the first attempt expire."""
@@ -132,7 +132,7 @@ class OutageWait:
                 latest_s = min(latest_s, first_s + self._awaited_patience_s)
         due_s = min(latest_s, now_s + self._pause_s(state, error, is_bounded))
         last_error = clip(" ".join(f"{type(error).__name__}: {error_text(error)}".split()), 200)
-        status = f"{self._label} waits out an outage, after {last_error}".encode(errors="replace").decode()
+        status = f"{self._label}{BEFORE_ERROR}{last_error}".encode(errors="replace").decode()
         if count := bus_of(self._ctx).shared(_Warnings).due(("outage", self._ctx.me, self._ctx.topic)):
             turn = {} if self._facts is None else {"turn": self._facts.turn}
             self._ctx.log.warning("a call waits out an outage", call=self._label, error=last_error, count=count, **turn)

@@ -28,6 +28,7 @@ from ...messaging._ports._reply_stream_reader import ResponderStream, StreamingC
 from ...messaging._ports._sending_port import Port
 from ...messaging._requests._request_call import RequestCall, Responder
 from .._key_value_bucket import Bucket
+from ._caller_checks import read_admission
 from ._codec import JoinTurn, TurnCancelled, TurnJoined, TurnWoken, WakeTurn, WithdrawTurn
 from ._journal_feed import JournalFeed, JournalFeeds
 from ._journal_reader import JournalReader
@@ -100,6 +101,7 @@ class _ResumingReader:
         self._lost = lost
         self._now = port.bus.loop.time
         self._alive_s = self._now()
+        self._must_check_chunk = True
         self.parts = 0
         self.interruption = lost
 
@@ -136,6 +138,9 @@ class _ResumingReader:
                 entry = await _next(journal, min(PING_S, max(RETRY_S, left_s)))
                 if entry is not None:
                     self._alive_s = self._now()
+                may_be_reply = isinstance(entry, PartEntry) and deliver is not None and self._must_check_chunk
+                if may_be_reply or (isinstance(entry, TurnEnded) and entry.failure is not None):
+                    await self._check_other_sender(bucket)
                 if isinstance(entry, TurnEnded):
                     assert entry.failure is None or isinstance(entry.failure, AgentBusError)
                     return entry.failure
@@ -145,6 +150,17 @@ class _ResumingReader:
                         deliver(entry.payload)
                 elif (error := await self._check(journal.values)) is not None:
                     return error
+
+    async def _check_other_sender(self, bucket: Bucket) -> None:
+        """Raise `Refused` if the journal has a result for another sender, which the middleware would change."""
+        admission = await read_admission(bucket, self._agent, self._turn)
+        if admission is None or admission.sender == self._port.source:
+            self._must_check_chunk = False
+            return
+        port, asked = self._port, JoinTurn(id=self._turn)
+        verdict = await port.request(port.route_to(asked, TurnJoined, self._agent, 0), asked, STORAGE_S, "")
+        assert isinstance(verdict, TurnJoined)
+        self._must_check_chunk = verdict.is_provisional
 
     async def _feed_if_parked(self, bucket: Bucket) -> JournalFeed | None:
         """Thousands of callers may wait for parked turns. The next run sends them updates, which saves reads."""

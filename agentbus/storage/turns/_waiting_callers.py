@@ -30,6 +30,8 @@ LEAVING_ROUND_TRIPS = 4
 """A caller that leaves after a chunk gets this much time to do so, because the next step can fail at once."""
 ANSWER_PAUSES_S = (0.3, 0.3, 0.6, 0.8)
 """The pauses between the checks for an answer."""
+BEFORE_ERROR = " waits out an outage, after "
+"""Separates the call from its error in `CallOutage.status`. Journals contain it, so it must never change."""
 
 
 def serving_caller(ctx: Context, reader: JournalReader[Any]) -> AbstractAsyncContextManager[None]:
@@ -65,7 +67,7 @@ async def watching_outages(
     def on_outage(outage: CallOutage) -> None:
         outages.pop(outage.name, None)
         if outage.attempts:
-            outages[outage.name] = outage.status
+            outages[outage.name] = _without_error_text(outage.status)
         report(next(reversed(outages.values()), ""))
         cancel(tasks.pop(outage.name, None))
         if outage.question:
@@ -77,6 +79,12 @@ async def watching_outages(
     finally:
         reader.on_outage = None
         cancel(*tasks.values())
+
+
+def _without_error_text(status: str) -> str:
+    """Keep only the error's class. Its text is for operators, because it has not passed the middleware."""
+    call, separator, error = status.partition(BEFORE_ERROR)
+    return call + separator + error.partition(":")[0]
 
 
 async def store_answer(ctx: Context, turn: str, question: int) -> None:

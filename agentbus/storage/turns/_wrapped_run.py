@@ -26,9 +26,9 @@ from ...agents._turn_middleware import MiddlewareCall, TurnMiddleware
 from ...errors import HandlerFailed, error_text
 from ...runtime._requests._async_generator_cancellation import drive
 from ...runtime._requests._reply_stream_writer import StreamedResult
-from ._caller_checks import checked_reply
+from ._caller_checks import LARGEST_REQUEST, checked_reply
 from ._codec import encode_outcome
-from ._machine import FINAL_REPLY, INHERITED, StepFinished
+from ._machine import FINAL_REPLY, INHERITED, METHOD_REPLY, StepFinished
 from ._replaying_context import TurnContext
 
 RESTART = Backoff(first_s=1.0, max_s=60.0)
@@ -58,13 +58,14 @@ class WrappedRun(MiddlewareCall):
         self._method = method
         self._store = store
         self._is_converted = is_converted
-        self._is_joined = False  # whether the middleware gets the joined chunks of a streaming reply
         self._chunk_count = 0
         self._has_called = False
         self._is_unwrapped = False  # whether the method runs without the middleware
         self._unfinished_since: int | None = None  # the `progress` at the start of a call that has not returned
         self._error: Exception | None = None  # of that call
         self._result: object = None  # what a streaming method has returned to the middleware
+        self._method_reply: Message | None = None  # what any other method has returned
+        self._is_custom = False
 
     def progress(self) -> int:
         return self._ctx.facts.replay.steps_within("") + self._ctx.messages.stream_count + self._chunk_count
@@ -94,7 +95,7 @@ class WrappedRun(MiddlewareCall):
         """Run the middleware and the method, and store the reply."""
         ctx, replay = self._ctx, self._ctx.facts.replay
         is_replay = bool(replay.outcomes.keys() - {INHERITED} or replay.calls)
-        self._is_joined = middleware.is_custom and self._spec.join is not None
+        self._is_custom = middleware.is_custom
         ctx.middleware_call = self
         try:
             reply = await middleware.handler(request, ctx)
@@ -106,9 +107,26 @@ class WrappedRun(MiddlewareCall):
             if not self._has_called:
                 reply = await self._without_method(reply, is_replay=is_replay)
         ctx.steps.raise_if_interrupted()  # The middleware may have caught a cancellation.
-        replaced = await self._store_reply(reply)
-        if middleware.is_custom and not self._is_unwrapped:
-            ctx.facts.add(StepFinished(FINAL_REPLY, encode_outcome(replaced)))
+        if self._spec.single_reply:  # A reader that has the reply must find the facts, with which it is checked.
+            self._store_facts(checked_reply(self._spec, reply), None)
+            await self._store_reply(reply)
+        else:
+            self._store_facts(reply, await self._store_reply(reply))
+
+    def _store_facts(self, reply: object, replaced: bytes | None) -> None:
+        """Record what custom middleware has done. It may make another reply of the method's for another sender."""
+        if not self._is_custom or self._is_unwrapped:
+            return
+        if self._method_reply is not None and self._method_reply != reply:
+            own = self._method_reply.SerializeToString()
+            kept = own if len(own) <= LARGEST_REQUEST else None
+            self._ctx.facts.add(StepFinished(METHOD_REPLY, encode_outcome(kept)))
+        self._ctx.facts.add(StepFinished(FINAL_REPLY, encode_outcome(replaced)))
+
+    @property
+    def _is_joined(self) -> bool:
+        """Whether the middleware gets the joined chunks of a streaming reply."""
+        return self._is_custom and self._spec.join is not None
 
     def _request(self) -> Message:
         return self._spec.type.FromString(self._ctx.request_bytes)
@@ -159,8 +177,11 @@ class WrappedRun(MiddlewareCall):
             self._error = error
             raise
         self._unfinished_since = None
-        if self._spec.single_reply:
+        if self._spec.single_reply and not self._is_custom:
             return chunks[-1]
+        if self._spec.single_reply:  # The middleware may change its reply, which may be a part of the agent's state.
+            self._method_reply = deepcopy(chunks[-1])
+            return deepcopy(chunks[-1])
         self._result = StreamedResult(self._chunk_count)
         if self._is_joined and self._spec.join is not None:
             with suppress(Exception):  # Only a caller that asks for the joined reply gets the error of `join`.

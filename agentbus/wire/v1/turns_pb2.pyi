@@ -47,7 +47,7 @@ class TurnAsked(_message.Message):
     def __init__(self, format: _Optional[int] = ..., id: _Optional[str] = ..., request: _Optional[bytes] = ..., sender: _Optional[str] = ..., sender_key: _Optional[bytes] = ..., sender_epoch: _Optional[int] = ..., request_prefix: _Optional[str] = ..., request_blob: _Optional[str] = ..., confirms_errors: bool = ..., inherited: _Optional[bytes] = ..., key_origin: _Optional[str] = ..., first_stored_s: _Optional[float] = ..., receipt: _Optional[_Union[TurnReceipt, _Mapping]] = ..., reader_inbox: _Optional[str] = ..., caller_inbox: _Optional[str] = ..., from_turn: bool = ..., declaration: _Optional[bytes] = ...) -> None: ...
 
 class TurnReceipt(_message.Message):
-    __slots__ = ("place", "turn", "content", "key", "reopens", "first_event", "began_in_format_8", "decision", "used_decision", "request_id")
+    __slots__ = ("place", "turn", "content", "key", "reopens", "first_event", "began_in_format_8", "decision", "used_decision", "sender", "sender_key", "sender_epoch", "request_id")
     PLACE_FIELD_NUMBER: _ClassVar[int]
     TURN_FIELD_NUMBER: _ClassVar[int]
     CONTENT_FIELD_NUMBER: _ClassVar[int]
@@ -57,6 +57,9 @@ class TurnReceipt(_message.Message):
     BEGAN_IN_FORMAT_8_FIELD_NUMBER: _ClassVar[int]
     DECISION_FIELD_NUMBER: _ClassVar[int]
     USED_DECISION_FIELD_NUMBER: _ClassVar[int]
+    SENDER_FIELD_NUMBER: _ClassVar[int]
+    SENDER_KEY_FIELD_NUMBER: _ClassVar[int]
+    SENDER_EPOCH_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     place: str
     turn: str
@@ -67,8 +70,11 @@ class TurnReceipt(_message.Message):
     began_in_format_8: bool
     decision: str
     used_decision: str
+    sender: str
+    sender_key: bytes
+    sender_epoch: int
     request_id: bytes
-    def __init__(self, place: _Optional[str] = ..., turn: _Optional[str] = ..., content: _Optional[bytes] = ..., key: _Optional[str] = ..., reopens: _Optional[str] = ..., first_event: _Optional[str] = ..., began_in_format_8: bool = ..., decision: _Optional[str] = ..., used_decision: _Optional[str] = ..., request_id: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, place: _Optional[str] = ..., turn: _Optional[str] = ..., content: _Optional[bytes] = ..., key: _Optional[str] = ..., reopens: _Optional[str] = ..., first_event: _Optional[str] = ..., began_in_format_8: bool = ..., decision: _Optional[str] = ..., used_decision: _Optional[str] = ..., sender: _Optional[str] = ..., sender_key: _Optional[bytes] = ..., sender_epoch: _Optional[int] = ..., request_id: _Optional[bytes] = ...) -> None: ...
 
 class TurnRecord(_message.Message):
     __slots__ = ("format", "entries", "owner", "chosen", "id", "joined", "reader_inbox", "receipt_key", "refused")
@@ -342,12 +348,14 @@ class JoinTurn(_message.Message):
     def __init__(self, id: _Optional[str] = ..., behavior: _Optional[str] = ...) -> None: ...
 
 class TurnJoined(_message.Message):
-    __slots__ = ("answer", "declaration")
+    __slots__ = ("answer", "declaration", "is_provisional")
     ANSWER_FIELD_NUMBER: _ClassVar[int]
     DECLARATION_FIELD_NUMBER: _ClassVar[int]
+    IS_PROVISIONAL_FIELD_NUMBER: _ClassVar[int]
     answer: bytes
     declaration: bytes
-    def __init__(self, answer: _Optional[bytes] = ..., declaration: _Optional[bytes] = ...) -> None: ...
+    is_provisional: bool
+    def __init__(self, answer: _Optional[bytes] = ..., declaration: _Optional[bytes] = ..., is_provisional: bool = ...) -> None: ...
 
 class WakeTurn(_message.Message):
     __slots__ = ("id", "awaited_by", "question")

@@ -259,7 +259,7 @@ def test_timeout_of_a_waiting_caller_names_the_step_and_its_error(retry_after, s
         web = await sim.node("web")
         await sim.node("office", agents=[office(pay_both, bank)])
         for _ in range(2):
-            with pytest.raises(DeadlineExceeded, match=r"step 'b' waits out an outage, after HTTPError: .* 503"):
+            with pytest.raises(DeadlineExceeded, match=r"step 'b' waits out an outage, after HTTPError\)"):
                 await web.request(Payout(), Payout, to="office", id="may", timeout_s=10)
 
     bank = Bank(takes_s=0, b=[http_error(503, retry_after)] * 99)
