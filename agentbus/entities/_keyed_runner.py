@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from ..agents._behavior_specs import OnSpec, RpcSpec
-from ..agents._middleware import Handler
+from ..agents._middleware import Handler, Middleware, has_custom
 from ..messaging._encoding._serialization import full_name
 from ..observability._counters import AgentStatistics
 from ..runtime._behaviors._behavior_worker import BehaviorWorker
@@ -17,7 +17,7 @@ from ._codec import EntityWaits, SkipEntityWork
 from ._engine import PartitionEngine
 from ._machine import Lane
 from ._reads import refusing_changes
-from ._undoing import rolling_back
+from ._undoing import noting_reply, rolling_back
 from ._workers import KeyedEventWorker, KeyedRequest, KeyedRequestWorker
 
 HUNG_KEYS = 3
@@ -40,6 +40,12 @@ class KeyedRunner[E: PartitionEngine](AgentRunner):
     @abstractmethod
     def _route(self, request: KeyedRequest) -> None:
         """Pass an accepted request to the service."""
+
+    def middleware_of(self, spec: OnSpec | RpcSpec) -> tuple[Middleware, ...]:
+        middleware = super().middleware_of(spec)
+        if isinstance(spec, RpcSpec) and rolling_back in middleware and has_custom(middleware):
+            return (*middleware[:-1], noting_reply, rolling_back)
+        return middleware
 
     def _worker(self, spec: OnSpec | RpcSpec, handler: Handler) -> BehaviorWorker:
         if spec.key is None or rolling_back not in spec.middleware:
