@@ -143,13 +143,20 @@ def encode_receipts(receipts: Iterable[Receipt]) -> bytes:
         added = page.receipts.add(digest=each.digest, content=each.content, reply=each.reply, failed=each.failed)
         if each.parts:
             added.parts = each.parts
+        if each.final_for is not None:
+            added.final_for = each.final_for
     return page.SerializeToString()
 
 
 def decode_receipts(value: bytes) -> list[Receipt]:
     """Parse the result of `encode_receipts`. Raises `DecodeError`."""
     page = ReceiptPage.FromString(value)
-    return [Receipt(each.digest, each.content, each.reply, each.failed, each.parts) for each in page.receipts]
+    return [_receipt(each) for each in page.receipts]
+
+
+def _receipt(wire: ReceiptPage.Receipt) -> Receipt:
+    final_for = wire.final_for if wire.HasField("final_for") else None
+    return Receipt(wire.digest, wire.content, wire.reply, wire.failed, wire.parts, final_for=final_for)
 
 
 def reminder_message(reminder: Reminder | EntityReminder) -> tuple[str, bytes]:

@@ -173,6 +173,8 @@ class Receipt:
             `delivery_mark` of a checkpointed agent's event.
         reply: The serialized reply to a request, which is a `Failure` if the request has `failed`.
         parts: The number of separate entries that hold a large reply, whose hash is then in `reply`.
+        final_for: The only sender that gets `reply` without the middleware's changes, because `reply` has them already.
+            It is empty if `reply` is the handler's own, and None if every sender gets `reply` unchanged.
         size: An upper bound of the serialized size.
     """
 
@@ -181,10 +183,13 @@ class Receipt:
     reply: bytes = b""
     failed: bool = False
     parts: int = 0
+    final_for: str | None = None
     size: int = field(init=False)
 
     def __post_init__(self) -> None:
         self.size = len(self.digest) + len(self.content) + len(self.reply) + (18 if self.parts else 14)
+        if self.final_for is not None:
+            self.size += len(self.final_for.encode()) + 3
 
 
 @dataclass(slots=True)

@@ -25,18 +25,20 @@ class ReceiptDirectory(_message.Message):
 class ReceiptPage(_message.Message):
     __slots__ = ("receipts",)
     class Receipt(_message.Message):
-        __slots__ = ("digest", "content", "reply", "failed", "parts")
+        __slots__ = ("digest", "content", "reply", "failed", "parts", "final_for")
         DIGEST_FIELD_NUMBER: _ClassVar[int]
         CONTENT_FIELD_NUMBER: _ClassVar[int]
         REPLY_FIELD_NUMBER: _ClassVar[int]
         FAILED_FIELD_NUMBER: _ClassVar[int]
         PARTS_FIELD_NUMBER: _ClassVar[int]
+        FINAL_FOR_FIELD_NUMBER: _ClassVar[int]
         digest: bytes
         content: bytes
         reply: bytes
         failed: bool
         parts: int
-        def __init__(self, digest: _Optional[bytes] = ..., content: _Optional[bytes] = ..., reply: _Optional[bytes] = ..., failed: bool = ..., parts: _Optional[int] = ...) -> None: ...
+        final_for: str
+        def __init__(self, digest: _Optional[bytes] = ..., content: _Optional[bytes] = ..., reply: _Optional[bytes] = ..., failed: bool = ..., parts: _Optional[int] = ..., final_for: _Optional[str] = ...) -> None: ...
     RECEIPTS_FIELD_NUMBER: _ClassVar[int]
     receipts: _containers.RepeatedCompositeFieldContainer[ReceiptPage.Receipt]
     def __init__(self, receipts: _Optional[_Iterable[_Union[ReceiptPage.Receipt, _Mapping]]] = ...) -> None: ...
