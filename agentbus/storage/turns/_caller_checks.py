@@ -41,7 +41,7 @@ LARGEST_REQUEST = 256 << 10
 """The most bytes of a request, or of a method's own reply, that are kept for other senders."""
 
 
-class CheckContext(Context):
+class CallerCheckContext(Context):
     """A copy of a request's context, for a call of the middleware outside a run."""
 
     __slots__ = ("middleware_call",)
@@ -52,7 +52,7 @@ class CheckContext(Context):
         self.middleware_call: MiddlewareCall | None = None
 
 
-class RequestCheckContext(CheckContext):
+class RequestCheckContext(CallerCheckContext):
     """The context for the check of a request. It has the keys and ids of the turn with the origin `origin`."""
 
     __slots__ = ("_root", "_step_counts")
@@ -108,7 +108,7 @@ class Verdict(NamedTuple):
     reply: object
 
 
-async def _check(middleware: TurnMiddleware, request: Message, ctx: CheckContext, *, is_request: bool) -> Verdict:
+async def _check(middleware: TurnMiddleware, request: Message, ctx: CallerCheckContext, *, is_request: bool) -> Verdict:
     admitted: list[Message] = []
 
     async def admit(message: Message, _ctx: Context) -> None:
@@ -216,7 +216,7 @@ async def check_reader(ctx: Context, turn: str, *, trusts_requester: bool) -> No
     if middleware is None or (is_requester and trusts_requester):
         return
     request = spec.type.FromString(admission.request)
-    verdict = await _check(middleware, request, CheckContext(ctx), is_request=False)
+    verdict = await _check(middleware, request, CallerCheckContext(ctx), is_request=False)
     if verdict.admitted is None and not is_requester:
         raise Refused(
             f"the middleware of {ctx.me}.{spec.name} does not admit {ctx.sender!r} to the turn {turn!r}. Send the "

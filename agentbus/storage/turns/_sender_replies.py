@@ -16,7 +16,7 @@ from ...agents._behavior_specs import RpcSpec
 from ...agents._handler_context import Context, bus_of, host_of
 from ...agents._turn_middleware import MiddlewareCall, TurnMiddleware
 from ...errors import Refused, TurnCancelled
-from ._caller_checks import LARGEST_REQUEST, CheckContext, checked_reply, read_admission
+from ._caller_checks import LARGEST_REQUEST, CallerCheckContext, checked_reply, read_admission
 from ._codec import decode_outcome
 from ._journal_feed import JournalFeeds
 from ._journal_reader import BEGUN_S, JournalReader
@@ -31,7 +31,7 @@ class SenderReplies(NamedTuple):
     middleware: TurnMiddleware
     spec: RpcSpec
     request: Message
-    ctx: CheckContext
+    ctx: CallerCheckContext
     turn: str
 
     async def for_requester(self, joined: Message) -> Message:
@@ -98,7 +98,7 @@ async def _replies_for_reader(ctx: Context, turn: str) -> SenderReplies | None:
     if middleware is None or not middleware.is_custom:
         return None
     spec = next(each for each in host.behaviors.rpc if each.name == admission.behavior)
-    return SenderReplies(middleware, spec, spec.type.FromString(admission.request), CheckContext(ctx), turn)
+    return SenderReplies(middleware, spec, spec.type.FromString(admission.request), CallerCheckContext(ctx), turn)
 
 
 async def _chunks(ctx: Context, spec: RpcSpec, turn: str) -> list[Message]:
