@@ -8,6 +8,9 @@ A restore therefore records an offset in the stream's metadata, and a revision i
 applied when the message was stored. The offset is the time of the restore in microseconds. It thus exceeds the lost
 revisions, even those that an earlier restore of the same backup has given out.
 
+A bucket that the backup lacks may have given out revisions too. The restore therefore also records an offset in the
+realm's stream of seen events, and each bucket that is created later copies that offset.
+
 The buckets of agentbus's own features have no offsets, because those features also read their streams directly.
 """
 
@@ -16,10 +19,12 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from .._support._storage_defaults import ENTITY_PREFIX, GATEWAY_BUCKET, IMPOSSIBLE_SEQUENCE
+from .._support._storage_defaults import ENTITY_PREFIX, GATEWAY_BUCKET, IMPOSSIBLE_SEQUENCE, STORAGE_S
 from ..errors import StorageFailed
+from ..messaging._durable._durable_streams import seen_spec
+from ..transports._interface import StreamSpec, Transport, makes_streams
 
 KEY = "agentbus-revision-offsets"
 _OWN_BUCKET = re.compile(rf"checkpoints|{GATEWAY_BUCKET}|{ENTITY_PREFIX}.+|escrow-.+|shard-.+-leases")
@@ -52,8 +57,14 @@ class Revisions:
 
     def metadata_after_restore(self, end: int, now_s: float) -> dict[str, str]:
         """Return the metadata for a restore that has left the stream at the sequence number `end`."""
-        offset = max([int(now_s * 1e6), *(earlier + 1 for _, earlier in self.offsets)])
-        return {KEY: json.dumps([*self.offsets, (end, offset)])}
+        return {KEY: json.dumps([*self.offsets, (end, self._next_offset(now_s))])}
+
+    def metadata_for_new_buckets(self, now_s: float) -> dict[str, str]:
+        """Return the metadata that replaces these offsets of a realm after a restore, and that new buckets copy."""
+        return {KEY: json.dumps([(0, self._next_offset(now_s))])}
+
+    def _next_offset(self, now_s: float) -> int:
+        return max([int(now_s * 1e6), *(earlier + 1 for _, earlier in self.offsets)])
 
     def of(self, sequence: int) -> int:
         """Return the revision of a message."""
@@ -71,3 +82,18 @@ class Revisions:
 
 
 NEVER_RESTORED = Revisions()
+
+
+async def with_realm_offset(
+    transport: Transport, realm: str, spec: StreamSpec, timeout_s: float = STORAGE_S
+) -> StreamSpec:
+    """Add the offset of a restored realm to a bucket's spec. An existing bucket keeps its own offsets.
+
+    The spec of any other stream is returned unchanged. Raises `StorageFailed`.
+    """
+    read_metadata = getattr(transport, "_stream_metadata", None)  # Only NATS has backups.
+    bucket = spec.name.removeprefix(f"KV_{realm}_")
+    if read_metadata is None or not makes_streams(transport) or bucket == spec.name or not has_offsets(bucket):
+        return spec
+    metadata = await read_metadata(seen_spec(realm, 1).name, timeout_s)
+    return replace(spec, metadata={**spec.metadata, KEY: metadata[KEY]}) if KEY in metadata else spec

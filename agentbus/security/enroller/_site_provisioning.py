@@ -18,6 +18,7 @@ from ...messaging._durable._stream_growth import StreamGrowth
 from ...messaging._sites._site_placement import Placement, in_domain, locate
 from ...messaging._sites._site_server_config import site_limits
 from ...runtime._migration import migrate, outdated_streams
+from ...storage._revisions import with_realm_offset
 from ...transports._domains import DomainTransport
 from ...transports._interface import StreamState, Transport
 from ...transports._stream_specs import StreamLimits, StreamSource, StreamSpec
@@ -47,7 +48,7 @@ async def set_up_site(transport: Transport, state: RealmState, site: str) -> Non
     realm, there = state.public.realm, in_domain(transport, site)
     await set_up_streams(transport, realm, Placement(site), site_limits(state.public.sites[site]))
     for spec in _site_specs(state, site):
-        await there.ensure_stream(spec)
+        await there.ensure_stream(await with_realm_offset(there, realm, spec))
     await forbid_rollups(transport, state, site)  # The site may have been offline during ``realm push``.
     await StreamGrowth(there, realm, StreamLimits()).check(Placement(site))
 

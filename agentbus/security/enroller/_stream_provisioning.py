@@ -13,6 +13,7 @@ from ...messaging._durable._durable_streams import ensure_content_streams
 from ...messaging._durable._realm_event_history import history_spec
 from ...messaging._durable._stream_growth import StreamGrowth
 from ...messaging._sites._site_placement import Placement, site_of
+from ...storage._revisions import with_realm_offset
 from ...transports._interface import StreamLimits
 from ..realm._register_stream import register_spec
 from ..realm._state_file import RealmState
@@ -67,7 +68,7 @@ class StreamProvisioner:
         if is_hub(ctx, state):
             await set_up_hub(ctx.transport, state, limits)
         for spec in stream_specs(state, limits, self._bucket_bytes):
-            await ctx.transport.ensure_stream(spec)
+            await ctx.transport.ensure_stream(await with_realm_offset(ctx.transport, state.public.realm, spec))
         place = Placement(HUB) if is_hub(ctx, state) else None
         await ctx.transport.ensure_stream(marker_spec(state.public.realm, limits, place))
         await self.ensure_optional(ctx, state)

@@ -4,7 +4,8 @@
 2. `fill` restores each stream under a *staging subject* instead of its own subjects, so nothing else is stored in it.
    The stream's metadata names the backup. When all streams are complete, they get their own subjects. Empty
    placeholders stand in for the streams that nodes check, so that no node starts (see `_restore_check`).
-3. `finish` removes the backup's name from the metadata, and deletes the remaining placeholders.
+3. `finish` records the offset for new buckets (see `_revisions`), removes the backup's name from the metadata, and
+   deletes the remaining placeholders.
 
 A repeated restore deletes only streams that name the same backup and still have nothing but their staging subject. It
 keeps the streams that already have their own subjects, because nodes may have written to those.
@@ -22,13 +23,16 @@ from functools import partial
 from math import ceil
 from typing import NamedTuple
 
+from ..._support._storage_defaults import REPLICAS, STORAGE_S
 from ...errors import ConfigurationError, StorageFailed
+from ...messaging._durable._durable_streams import seen_spec
 from ...messaging._durable._realm_streams import realm_streams
 from ...messaging._durable._restore_marks import with_mark
 from ...messaging._sites._site_streams import first_outbox_sequence
 from ...transports._format_version import refuse_newer_format
 from ...transports._restore_check import RESTORING, sentinels
 from ...transports._stream_specs import TTL, own_headers
+from ...transports.nats._domain_access import jetstream_of
 from ...transports.nats._jetstream import STREAM_MISSING, ApiError
 from ...transports.nats._paging import list_entries
 from ...transports.nats._protocol_parser import encode_headers
@@ -157,12 +161,31 @@ async def fill(transport: NatsTransport, backup: BackupReader, replicas: int | N
 
 async def finish(transport: NatsTransport, backup: BackupReader) -> None:
     """Mark the restore as complete, so that it is refused if it is run again."""
+    await _record_realm_offset(transport, backup)
     for config in _sentinels_last(backup, [stream["config"] for stream in await list_streams(transport)]):
         if config.get("metadata", {}).pop(RESTORING, None) == backup.id:
             if config.get("subjects") == [_staging(backup, config["name"]) + ">"]:
                 await _delete(transport, config["name"])
             else:
                 await call(transport, f"STREAM.UPDATE.{config['name']}", config)
+
+
+async def _record_realm_offset(transport: NatsTransport, backup: BackupReader) -> None:
+    """Record the offset for new buckets in the stream of seen events, which is created if the backup lacks it."""
+    seen = seen_spec(backup.origin.realm, REPLICAS)
+    if all(stream.name != seen.name for stream in backup.streams):
+        placeholder = await transport.stream_layout(seen.name, timeout_s=STORAGE_S)
+        if placeholder is not None and RESTORING in placeholder.metadata:
+            await _delete(transport, seen.name)  # The other sentinel still keeps nodes away.
+            await asyncio.sleep(CLEAN_UP_S)
+        await transport.ensure_stream(seen)
+
+    def with_offset(config: Json) -> Json:
+        metadata = config.get("metadata", {})
+        earlier = Revisions.from_metadata(seen.name, metadata)
+        return config | {"metadata": metadata | earlier.metadata_for_new_buckets(max(time.time(), backup.ended_s))}
+
+    await jetstream_of(transport).change(seen.name, with_offset, STORAGE_S)
 
 
 async def _create_placeholders(transport: NatsTransport, backup: BackupReader, todo: Plan) -> tuple[list[str], float]:

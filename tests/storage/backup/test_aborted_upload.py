@@ -41,7 +41,7 @@ async def test_restore_on_a_cluster_can_be_repeated_after_half_an_upload(old, re
         with pytest.raises(Interrupted):
             await restore(cluster.url, file, interrupt_after_a_chunk)
         await restore(cluster.url, file)
-        assert [each["state"]["messages"] for each in (await streams_of(cluster.url, realm)).values()] == [8]
+        assert (await streams_of(cluster.url, realm))[bucket.stream]["state"]["messages"] == 8
 
 
 def log(backup_id="this", subject="shop.restoring.agentbus_shop_log.>"):

@@ -145,6 +145,30 @@ async def test_a_backup_moves_from_a_single_server_to_a_cluster_and_back(old, ne
     await handle(new.url, [4])
 
 
+async def test_bucket_that_an_enroller_adds_after_a_restore_uses_no_lost_revision(agentbus, tmp_path, file):
+    def running_enroller():
+        return Node(identity=Identity.load(realm.enroller / "enroller.id"), agents=[Enroller(realm.enroller)])
+
+    layout = Layout(realm="plant", buckets={"seats": [">"]})
+    realm = create(tmp_path / "realm", layout, now_s=int(time.time()), ports=[free_port()])
+    pair = KeyPair.create()
+    writer = tmp_path / "writer"
+    realm.enroll(pair, Wanted(key=pair.key, node="writer", role="agent"), int(time.time()), 3600).save(writer)
+    async with RealmCluster(realm):
+        async with running_enroller(), Node(identity=Identity.load(writer)) as node:
+            lost = await (await Bucket.open(node, "seats")).put("a", b"Grace")
+        async with operator_connection(realm) as operator:
+            await call(operator, "STREAM.DELETE.KV_plant_seats")
+        ended = await agentbus("backup", str(file), "--realm-dir", str(realm.folder))
+        assert ended.status == 0, ended.err
+    shutil.rmtree(realm.server() / "jetstream")
+    async with RealmCluster(realm):
+        ended = await agentbus("restore", str(file), "--realm-dir", str(realm.folder))
+        assert ended.status == 0, ended.err
+        async with running_enroller(), Node(identity=Identity.load(writer)) as node:
+            assert await (await Bucket.open(node, "seats")).put("a", b"Alan") > lost
+
+
 async def test_a_secure_realm_is_restored_after_a_kill_with_its_revocations_and_no_open_access(
     agentbus, tmp_path, file
 ):

@@ -7,6 +7,7 @@ import pytest
 from agentbus import Node
 from agentbus.entities._singletons._restoring import Rollback
 from agentbus.errors import Conflict, StorageFailed
+from agentbus.messaging._durable._durable_streams import seen_spec
 from agentbus.storage import Bucket, Put
 from agentbus.storage._revisions import KEY, Revisions
 from agentbus.transports.nats._snapshots import call
@@ -46,6 +47,43 @@ async def test_lost_revision_is_refused_after_the_bucket_has_had_as_many_writes(
             for revision, expected in ((kept, b"Alan"), (first, b"Edsger")):
                 async with bucket.watch(after=revision) as changes:
                     assert (await anext(changes)).value == expected
+
+
+@pytest.mark.parametrize("has_agents", [False, True])
+@pytest.mark.parametrize("lost_by", ["the original", "an earlier restore"])
+async def test_bucket_that_the_backup_lacks_uses_no_lost_revision(old, new, realm, file, lost_by, has_agents):
+    async with connected(old.url) as before, connected(new.url) as after:
+        await Bucket.open(before, "other", realm=realm)
+        if has_agents:
+            await before.ensure_stream(seen_spec(realm, 1))
+        await back_up(old.url, realm, file)
+        if lost_by == "an earlier restore":
+            await restore(new.url, file)
+        bucket = await Bucket.open(before if lost_by == "the original" else after, "seats", realm=realm)
+        lost = await bucket.put("a", b"Grace")
+        await erase(new.url, realm)
+        await restore(new.url, file)
+        first = await (await Bucket.open(after, "seats", realm=realm)).create("a", b"Alan")
+        assert first > lost
+        bucket = await Bucket.open(after, "seats", realm=realm)
+        with pytest.raises(Conflict, match="restored from a backup"):
+            await bucket.watch(after=lost).__aenter__()
+        with pytest.raises(Conflict):
+            await bucket.update("a", b"Grace again", lost)
+        assert await bucket.update("a", b"Edsger", first) == first + 1
+
+
+async def test_bucket_of_a_restored_realm_keeps_its_revisions_in_the_next_restore(old, new, realm, file):
+    async with connected(old.url) as first, connected(new.url) as second:
+        await Bucket.open(first, "other", realm=realm)
+        await back_up(old.url, realm, file)
+        await restore(new.url, file)
+        kept = await (await Bucket.open(second, "seats", realm=realm)).put("a", b"Ada")
+        await back_up(new.url, realm, file)
+        await erase(old.url, realm)
+        await restore(old.url, file)
+        bucket = await Bucket.open(first, "seats", realm=realm)
+        assert await bucket.update("a", b"Alan", kept) > kept + 1
 
 
 async def test_revisions_of_two_restores_work_in_every_method(old, new, realm, file):

@@ -242,6 +242,7 @@ async def test_an_interrupted_restore_can_be_run_again_but_a_complete_one_cannot
     assert [(each["config"]["subjects"], each["state"]["messages"]) for each in streams.values()] == [
         ([f"$KV.{realm}_a.>"], 1),
         ([f"$KV.{realm}_b.>"], 1),
+        ([f"{realm}.seen.>"], 0),
     ]
     with pytest.raises(ConfigurationError, match="already hold"):
         await restore(new.url, file)
