@@ -87,6 +87,12 @@ async def read_record[T: Message](bus: Bus, streams: DurableStreams, name: str, 
     return _parsed(await _newest(bus, streams, name), kind)
 
 
+async def recorded_agents(bus: Bus, streams: DurableStreams) -> list[str]:
+    """Return the names of the agents that have a record of their handlers."""
+    subjects = await bus.transport.subjects(streams.seen, f"{bus.subjects.realm}.seen.*.reader.handlers.*")
+    return sorted({subject.rpartition(".")[2] for subject in subjects})
+
+
 async def _newest(bus: Bus, streams: DurableStreams, name: str) -> StoredMessage | None:
     await streams.ensure_seen()
     return await bus.transport.last(streams.seen, f"{bus.subjects.realm}.seen.*.reader.{name}")
@@ -107,6 +113,7 @@ class HandlerRecords:
         results: The descriptors of the messages that each agent's steps have returned in this process.
         recorders: The running recorders, by the agent's name.
         start_after: The start of each consumer that does not exist yet. The check of the release sets it.
+        first_consumers: The consumers of the agents with which the node starts, which have no records at first.
     """
 
     def __init__(self, _: Bus) -> None:
@@ -115,6 +122,7 @@ class HandlerRecords:
         self.results: dict[str, dict[str, Any]] = {}
         self.recorders: dict[str, HandlerRecorder] = {}
         self.start_after: dict[str, int] = {}
+        self.first_consumers: set[str] = set()
 
     async def store(self) -> None:
         """Let the recorders write, because the node has started."""

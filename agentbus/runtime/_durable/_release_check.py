@@ -31,6 +31,7 @@ from ._event_fields import (
 )
 from ._field_history import FieldChanges, can_change
 from ._replaced_handlers import NEW, OLDEST, ReplacedHandlers
+from ._replaced_types import refusal_of_new_type
 from ._waiting_events import misread_payload, payload_of, position_of, unfinished_events, while_waiting
 
 
@@ -62,7 +63,8 @@ class _HandlerCheck:
         handler = self._handler
         position = await position_of(self._bus.transport, self._streams.log, handler.consumer)
         if handler.method is None:
-            return await self._refusal_of_events(position)
+            refusal = await refusal_of_new_type(self._host, self._streams, handler, self._record)
+            return refusal or await self._refusal_of_events(position)
         if position is None:
             return None
         return (

@@ -58,9 +58,12 @@ class ReplacedHandlers:
         for name in self._unused_names(list(self._record.consumers)):  # This release may be a rollback.
             other = await self._position(name)
             if other is not None and await self._would_repeat(other, position.reached):
+                command = self._host.port.bus.subjects.command(f"durable rm {durable}")
                 return upward.Refusal(
                     f"the durable name {name!r} has replaced {durable!r}, and has handled more events of {self._type}",
-                    f'Keep `durable="{name}"`. To handle these events again, write `start_from="{OLDEST}"` in @on.',
+                    f'Keep `durable="{name}"`. If no other handler uses {durable!r}, you can instead continue under '
+                    f'that name: run `{command}`, and write `start_from="{name}"` in @on. To handle these events '
+                    f'again, write `start_from="{OLDEST}"`.',
                 )
         return None
 

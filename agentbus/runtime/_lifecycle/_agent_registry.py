@@ -25,8 +25,9 @@ from ...errors import (
 )
 from ...limits import Watcher
 from ...messaging._durable._realm_event_history import MAX_NAMES, HistoryWriter
+from ...messaging._encoding._serialization import full_name
 from ...peers import PeerProvider
-from .._durable._event_fields import HandlerRecords
+from .._durable._event_fields import HandlerRecords, consumer_name
 from .._node_state import nodes
 from ._agent_runner import AgentRunner
 from ._agent_statistics import StatisticsSources
@@ -231,8 +232,9 @@ class AgentRegistry:
         return node_of(self._node.name) if agent.named_after_node else default_name_of(agent)
 
     def describe_start(self, agents: Sequence[tuple[str | None, Agent]]) -> None:
-        """Gives the history the names of the agents that the node is about to start."""
+        """Describes the agents that the node is about to start, for the history and for the checks of releases."""
         history = self._node.bus.shared(HistoryWriter)
+        records = self._node.bus.shared(HandlerRecords)
         for given, agent in agents[:MAX_NAMES]:
             check_agent(agent, "agents=[...]")
             name = given or self._default_name(agent)
@@ -241,6 +243,8 @@ class AgentRegistry:
                 durable = (spec.durable or "").replace("{agent}", str(name))
                 if durable and not (spec.key and durable in history.durables):  # An entity has no consumer.
                     history.durables[durable] = name
+                if durable and not spec.key:
+                    records.first_consumers.add(consumer_name(durable, full_name(spec.type)))
 
     def _forget(self, name: str) -> None:
         self.cells.pop(name, None)

@@ -1,6 +1,7 @@
 """A handler that changes its durable name or its topic states where to begin, or its release does not start."""
 
 import asyncio
+from functools import partial
 
 import pytest
 
@@ -15,6 +16,10 @@ from .changes import OLD, RENAMED
 
 
 class Sale(Message, package="replaced_handlers"):
+    number: int
+
+
+class Purchase(Message, package="replaced_handlers"):
     number: int
 
 
@@ -130,8 +135,9 @@ async def test_rollback_to_the_former_name_is_refused_once_it_would_repeat(sim):
     await sim.node("new", agents=billing([], "invoices", start_from="billing"))
     await sim.sleep(1)
     await sim.stop("new")
-    with pytest.raises(ConfigurationError, match='Keep `durable="invoices"`'):
+    with pytest.raises(ConfigurationError, match='Keep `durable="invoices"`') as refusal:
         await sim.node("back", agents=billing([]))
+    assert 'durable rm billing`, and write `start_from="invoices"`' in str(refusal.value)
 
 
 @simulated
@@ -152,6 +158,86 @@ async def test_name_of_an_earlier_agentbus_is_found_without_a_record(sim, monkey
     monkeypatch.setattr("agentbus.runtime._durable._replaced_handlers.migration_time_s", lambda _: 1.0)
     with pytest.raises(ConfigurationError, match='start_from="billing"'):
         await sim.node("new", agents=billing([], "invoices"))
+
+
+@pytest.mark.parametrize(("signed", "is_singleton"), [(False, False), (True, False), (False, True)])
+def test_new_type_does_not_strand_the_waiting_events_of_the_old_type(signed, is_singleton):
+    async def scenario(sim):
+        web, seen = await first_release(sim, is_singleton=is_singleton), []
+        release = partial(billing, seen, kind=Purchase, is_singleton=is_singleton)
+        with pytest.raises(ConfigurationError, match=r'events of replaced_handlers.Sale are waiting.*"oldest"'):
+            await sim.node("refused", agents=release())
+        await sim.node("new", agents=release(start_from="oldest"))
+        await web.publish(Purchase(number=4), durable=True)
+        await sim.sleep(1)
+        assert seen == [4]
+
+    Simulation(signed=signed).run(scenario)
+
+
+@simulated
+async def test_new_type_is_refused_beside_an_old_copy_that_has_not_finished_an_event(sim):
+    web = await sim.node("web")
+    await sim.node("old", agents=billing([], is_failing=True))
+    await sell(web, 1)
+    await sim.sleep(1)
+    with pytest.raises(ConfigurationError, match="Sale are waiting"):
+        await sim.node("new", agents=billing([], kind=Purchase))
+
+
+@simulated
+async def test_new_type_starts_without_waiting_events_and_its_rollback_is_checked(sim):
+    web = await sim.node("web")
+    await sim.node("old", agents=billing([]))
+    await sim.stop("old")
+    await sim.node("new", agents=billing([], kind=Purchase))
+    await sim.stop("new")
+    await web.publish(Purchase(number=1), durable=True)
+    with pytest.raises(ConfigurationError, match="Purchase are waiting"):
+        await sim.node("back", agents=billing([]))
+
+
+@simulated
+async def test_type_may_be_added_to_a_name_or_removed_while_its_events_wait(sim):
+    web, seen = await first_release(sim), []
+
+    class Both(type(billing(seen)["billing"])):
+        @on(Purchase, durable="billing")
+        async def buy(self, purchase, ctx): ...
+
+    await sim.node("both", agents={"billing": Both()})
+    await sim.sleep(1)
+    await sim.stop("both")
+    await sell(web, 4)
+    await sim.node("removed", agents=billing(seen, kind=Purchase))
+    assert seen == [3]
+
+
+@pytest.mark.parametrize("signed", [False, True])
+@pytest.mark.parametrize("place", ["the same node", "another node"])
+def test_type_may_move_to_another_agent_with_the_same_durable_name(signed, place):
+    async def scenario(sim):
+        web, seen = await first_release(sim), []
+        heir = {"sales": billing(seen)["billing"]}
+        if place == "another node":
+            await sim.node("heir", agents=heir)
+            await sim.sleep(1)
+            await sim.stop("heir")
+            await sell(web, 4)
+        await sim.node("new", agents=billing([], kind=Purchase) | (heir if place == "the same node" else {}))
+        await sim.sleep(1)
+        assert seen == [3]
+
+    Simulation(signed=signed).run(scenario)
+
+
+@simulated
+async def test_new_agent_may_share_a_durable_name_for_another_type(sim):
+    web, seen = await first_release(sim), []
+    await sim.node("new", agents={"buying": billing(seen, kind=Purchase)["billing"]})
+    await web.publish(Purchase(number=4), durable=True)
+    await sim.sleep(1)
+    assert seen == [4]
 
 
 def test_start_from_needs_a_consumer():
