@@ -6,6 +6,7 @@ from contextlib import suppress
 
 from ..._support._failure_classification import FailureKind, classify
 from ..._support._repeatable_errors import HANDLER_STARTED
+from ...declared._sender_conflicts import ConflictingDeclaration
 from ...errors import HandlerFailed
 from ._machine import CALLED_TOOLS, HAD_EFFECT, TurnEnded
 from ._outage_waits import has_given_up
@@ -50,6 +51,7 @@ def may_have_had_effect(replay: ReplayState, error: Exception) -> bool:
     if CALLED_TOOLS in replay.outcomes or isinstance(error, ChangedResultType) or has_stopped(replay.ended):
         return True
     is_bug = isinstance(error, HandlerFailed) and classify(error).kind is FailureKind.BUG  # It may follow an effect.
-    if classify(error, answered=True).kind is FailureKind.REFUSAL and not is_bug:
+    is_unread = isinstance(error, ConflictingDeclaration)  # This release has refused a message, so no call was refused.
+    if classify(error, answered=True).kind is FailureKind.REFUSAL and not (is_bug or is_unread):
         return calls > 1 or (calls == 1 and HAD_EFFECT in replay.outcomes)
     return calls > 0 or HAD_EFFECT in replay.outcomes
