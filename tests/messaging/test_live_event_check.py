@@ -9,7 +9,7 @@ from google.protobuf.wrappers_pb2 import StringValue
 from agentbus import Agent, Message, Node, NoResponders, on, rpc
 from agentbus.entities import Entity, reminder
 from agentbus.messaging._ports import _live_event_check
-from agentbus.messaging._ports._live_event_check import READ_EVERY_S
+from agentbus.messaging._ports._live_event_check import VALID_S
 from agentbus.storage import CheckpointedAgent
 from agentbus.testing import Simulation
 from bench._harness.nats_server import NatsServer
@@ -62,6 +62,14 @@ class Sensor(Agent):
     async def trigger(self, request, ctx):
         await ctx.publish(Alarm(), topic="house.hall")
         return request
+
+
+def screen(topic, **options):
+    class Screen(Agent):
+        @on(Alarm, topic=topic, **options)
+        async def show(self, alarm, ctx): ...
+
+    return Screen()
 
 
 def simulated(scenario):
@@ -119,7 +127,7 @@ def test_live_subscriber_ends_the_errors_at_once_and_receives_only_events():
         await sim.node("tower", agents=[siren])
         for _ in range(3):
             await node.publish(Alarm(), topic="house.hall")
-            await sim.sleep(READ_EVERY_S)
+            await sim.sleep(VALID_S)
         assert siren.alarms.qsize() == 3
         assert [entry for entry in sim.logs if entry["level"] != "info"] == []
 
@@ -148,9 +156,78 @@ def test_running_publisher_notices_a_new_durable_subscriber(is_local):
         await node.publish(Alarm(), topic="house.hall")
         await (node if is_local else await sim.node("host")).add(Archive())
         if not is_local:
-            await sim.sleep(READ_EVERY_S)
+            await sim.sleep(VALID_S + 0.1)
+        await assert_refused(node)
+
+    simulated(scenario)
+
+
+def test_steady_publisher_notices_a_new_durable_subscriber_without_waiting():
+    async def scenario(sim):
+        node, time = await sim.node("publisher"), asyncio.get_running_loop().time
+        await node.publish(Alarm(), topic="house.hall")
+        await sim.node("host", agents=[Archive()])
+        sim.link(delay_s=(0.01, 0.01))
+        began_s = time()
+        for _ in range(2 * int(VALID_S)):
+            await node.publish(Alarm(), topic="garden")
+            await asyncio.sleep(0.5)
+        assert time() - began_s == pytest.approx(VALID_S)
+        await assert_refused(node)
+
+    simulated(scenario)
+
+
+@pytest.mark.parametrize("place", ["same node", "other node"])
+@pytest.mark.parametrize(
+    ("pattern", "received", "lost"),
+    [
+        ("eu.fr", "eu.fr", "eu.it"),
+        ("eu.*", "eu.fr", "us.ny"),
+        ("eu.*", "eu.fr", "eu.fr.paris"),
+        ("*.fr", "eu.fr", "eu.it"),
+        ("*", "eu", ""),
+        ("", "", "eu"),
+    ],
+)
+def test_live_subscriber_excuses_only_its_own_topics(place, pattern, received, lost):
+    class Everything(Agent):
+        @on(Alarm, durable="history")
+        async def keep(self, alarm, ctx): ...
+
+    async def scenario(sim):
+        host = await sim.node("host", agents={"archive": Everything(), "screen": screen(pattern)})
+        node = host if place == "same node" else await sim.node("publisher")
+        for _ in range(2):
+            await node.publish(Alarm(), topic=received)
+            with pytest.raises(NoResponders, match=REMEDY):
+                await node.publish(Alarm(), topic=lost)
+
+    simulated(scenario)
+
+
+@pytest.mark.parametrize("place", ["same node", "other node"])
+@pytest.mark.parametrize("options", [{"topic": ">"}, {"topic": "house.*"}, {"topic": "house.hall", "queue": "screens"}])
+def test_live_event_fails_after_the_last_live_subscriber_has_stopped(place, options):
+    async def scenario(sim):
+        agents = {"archive": Archive(), "first": screen(**options), "second": screen(**options)}
+        host = await sim.node("host", agents=agents)
+        node = host if place == "same node" else await sim.node("publisher")
+        for name in ("first", "second"):
             await node.publish(Alarm(), topic="house.hall")
-        await sim.sleep(0.1)
+            await host.remove(name)
+            await sim.sleep(0.1 if node is host else VALID_S)
+        await assert_refused(node)
+
+    simulated(scenario)
+
+
+def test_node_with_many_topic_patterns_finds_each_of_its_live_subscribers():
+    async def scenario(sim):
+        screens = {f"screen{number}": screen(f"*.{number}") for number in range(20)}
+        node = await sim.node("host", agents={"archive": Archive(), **screens})
+        for number in range(20):
+            await node.publish(Alarm(), topic=f"house.{number}")
         await assert_refused(node)
 
     simulated(scenario)

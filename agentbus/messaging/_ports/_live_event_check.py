@@ -3,11 +3,12 @@
 Live and durable events use different subjects, so a durable subscriber never receives a live event. Asking the broker
 for each event would be too slow, so a node checks each type in two steps:
 
-1. It reads the type's durable subscriptions from their records. The first event waits for this, and later reads run in
-   the background. Most types have no such subscription, and need nothing else.
+1. It reads the type's durable subscriptions from their records. An event waits for this if the last read is older than
+   `VALID_S`. A steady publisher reads ahead in the background. Most types have no such subscription, and need nothing
+   else.
 2. If a subscription covers the event's topic, the node sends a probe to the event's subject, and the broker reports
-   whether anybody subscribes. If somebody does, the program uses both kinds of events, and the subscription is ignored
-   until the next read.
+   whether anybody subscribes. If somebody does, the topic needs no check until the next read. Further probes find out
+   whether that subscriber uses wildcards, so that a publisher with many topics does not wait for each of them.
 
 Live events must work without storage, so a type whose records cannot be read has no durable subscribers.
 """
@@ -15,25 +16,40 @@ Live events must work without storage, so a type whose records cannot be read ha
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from contextlib import suppress
 from contextvars import Context
 from dataclasses import dataclass, field
+from functools import partial
+from itertools import islice
 from math import inf
 
 from ..._concurrency._tasks import OwnedTasks, cancel_and_wait, wait_for_event
-from ..._support._subjects import type_token
+from ..._support._subjects import ALL, type_token
 from ...errors import AgentBusError, NoResponders, Unauthorized
 from ...transports._domains import uplink_hint
 from ...transports._interface import Inspecting, has_custom_permissions
 from .._bus import Bus
 from .._encoding._serialization import PLAIN
 from ._known_receivers import has_stored_work
-from ._subscriber_records import DurableSubscription, read_subscriptions, seen_stream
+from ._subscriber_records import DurableSubscription, covers, read_subscriptions, seen_stream
 
 WAIT_S = 1.0
 """How long a publisher waits for each step. An outage of the storage must not stop live events."""
-READ_EVERY_S = 10.0
-"""Seconds after which an event starts the next read of its type's records."""
+VALID_S = 10.0
+"""Seconds for which the answers about a type are used."""
+READ_AHEAD_S = 1.0
+"""An event starts the next read in the background if the answers expire within this time."""
+SCANNED_PATTERNS = 8
+"""The number of a node's own topic patterns that are matched for each frame. Probes find the other subscribers."""
+ANY_TOKEN = "~"
+"""Stands for any token in the topic of a probe, because in practice only a wildcard matches it."""
+
+
+def _generalizations(topic: str) -> list[str]:
+    """Return the topic with ever fewer of its last tokens replaced: ``~.~``, ``eu.~`` and ``eu.fr``."""
+    tokens = topic.split(".") if topic else []
+    return [".".join(tokens[:kept] + [ANY_TOKEN] * (len(tokens) - kept)) for kept in range(len(tokens) + 1)]
 
 
 @dataclass(slots=True)
@@ -42,18 +58,24 @@ class _EventType:
 
     Attributes:
         is_known: Is set when events need not wait for the records any longer.
-        due_s: The loop time of the next read. It is infinite during a read.
-        suspects: The durable subscriptions beside which no live subscriber was found.
+        expires_s: The loop time at which the answers expire. It is infinite during a read.
+        durable: The durable subscriptions.
+        received: The topics of the probes that have found a live subscriber since the start of the last read.
         probing: Is held during a probe, so that a burst of events needs only one.
     """
 
     is_known: asyncio.Event = field(default_factory=asyncio.Event)
-    due_s: float = -inf
-    suspects: list[DurableSubscription] = field(default_factory=list[DurableSubscription])
+    expires_s: float = -inf
+    durable: list[DurableSubscription] = field(default_factory=list[DurableSubscription])
+    received: set[str] = field(default_factory=set[str])
     probing: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def suspects_of(self, topic: str) -> list[DurableSubscription]:
-        return [each for each in self.suspects if each.covers(topic)]
+        """Return the durable subscriptions that cover a topic, unless it is known to have a live subscriber."""
+        if topic in self.received:
+            return []
+        suspects = [each for each in self.durable if covers(each.topic, topic)]
+        return suspects if suspects and self.received.isdisjoint(_generalizations(topic)) else []
 
 
 class LiveEventCheck:
@@ -62,12 +84,19 @@ class LiveEventCheck:
     def __init__(self, bus: Bus) -> None:
         self._bus = bus
         self._types: dict[str, _EventType] = {}
-        self._received_here: set[str] = set()
+        self._patterns_here: dict[str, Counter[str]] = {}  # the node's own live subscribers, by type
         self._tasks = OwnedTasks()
 
-    def subscribed_live(self, type_name: str) -> None:
-        """Report a live subscriber on this node. Its type needs no check."""
-        self._received_here.add(type_name)
+    def subscribed_live(self, type_name: str, pattern: str) -> None:
+        """Report a live subscriber on this node. Its topics need no check."""
+        self._patterns_here.setdefault(type_name, Counter())[pattern] += 1
+
+    def unsubscribed_live(self, type_name: str, pattern: str) -> None:
+        """Undo `subscribed_live`."""
+        patterns = self._patterns_here[type_name]
+        patterns[pattern] -= 1
+        if not patterns[pattern]:
+            del patterns[pattern]
 
     def forget(self, type_name: str) -> None:
         """Make the next event of a type wait for a new read of its records."""
@@ -75,10 +104,10 @@ class LiveEventCheck:
 
     def is_needed(self, type_name: str, topic: str) -> bool:
         """Return whether the publisher of an event must await `verify`. This is called once for each frame."""
-        if type_name in self._received_here or type_name.startswith("agentbus."):
+        if type_name.startswith("agentbus.") or self._is_received_here(type_name, topic):
             return False
         state = self._state_of(type_name)
-        return not state.is_known.is_set() or bool(state.suspects and state.suspects_of(topic))
+        return not state.is_known.is_set() or bool(state.durable and state.suspects_of(topic))
 
     async def verify(self, type_name: str, topic: str) -> None:
         """Raise `NoResponders` if a live event has durable subscribers, but no live ones."""
@@ -89,7 +118,7 @@ class LiveEventCheck:
         state.is_known.set()
         async with state.probing:
             suspects = state.suspects_of(topic)
-            if suspects and not await self._has_live_subscriber(type_name, topic):
+            if suspects and not await self._find_live_subscriber(type_name, topic, state):
                 for each in suspects:
                     if await self._exists(each):
                         raise NoResponders(
@@ -97,17 +126,28 @@ class LiveEventCheck:
                             "receives only durable events. Publish the event with durable=True, or start a live "
                             "subscriber."
                         )
-            state.suspects = [each for each in state.suspects if each not in suspects]
+                state.durable = [each for each in state.durable if each not in suspects]
 
     async def aclose(self) -> None:
         await cancel_and_wait(*self._tasks)
+
+    def _is_received_here(self, type_name: str, topic: str) -> bool:
+        if not (patterns := self._patterns_here.get(type_name)):
+            return False
+        if ALL in patterns or topic in patterns:
+            return True
+        return any(covers(pattern, topic) for pattern in islice(patterns, SCANNED_PATTERNS))
 
     def _state_of(self, type_name: str) -> _EventType:
         """Return the state of a type, and start a read of its records if one is due."""
         if (state := self._types.get(type_name)) is None:
             state = self._types[type_name] = _EventType()
-        if self._bus.loop.time() >= state.due_s:
-            state.due_s = inf
+        remaining_s = state.expires_s - self._bus.loop.time()
+        if remaining_s <= READ_AHEAD_S:
+            if remaining_s <= 0:
+                state.is_known.clear()
+            state.expires_s = inf
+            state.received.clear()
             self._tasks.spawn(self._read(type_name, state), f"find the subscribers of {type_name}", context=Context())
         return state
 
@@ -115,9 +155,9 @@ class LiveEventCheck:
         try:
             with suppress(AgentBusError):
                 if await self._may_read():
-                    state.suspects = await read_subscriptions(self._bus, type_name)
+                    state.durable = await read_subscriptions(self._bus, type_name)
         finally:
-            state.due_s = self._bus.loop.time() + READ_EVERY_S
+            state.expires_s = self._bus.loop.time() + VALID_S
             state.is_known.set()
 
     async def _may_read(self) -> bool:
@@ -127,16 +167,23 @@ class LiveEventCheck:
         may_read = getattr(transport, "_may_read", None) if has_custom_permissions(transport) else None
         return may_read is None or await may_read(seen_stream(self._bus))
 
-    async def _has_live_subscriber(self, type_name: str, topic: str) -> bool:
-        """Return False only if the broker has reported that nobody subscribes."""
-        bus, nobody = self._bus, asyncio.Event()
-        number = bus.take_numbers(1)
-        bus.calls.unheard.watch(number, nobody.set)
+    async def _find_live_subscriber(self, type_name: str, topic: str, state: _EventType) -> bool:
+        """Record the widest probe that somebody receives. Return False only if the broker has reported nobody."""
+        bus, unheard = self._bus, set[str]()
+        # Custom permissions may deny other topics. The broker does not report whether a denied probe has a receiver.
+        probes = [topic] if has_custom_permissions(bus.transport) else _generalizations(topic)
         with suppress(AgentBusError):
-            # The probe is a frame without payloads, so that no other client can mistake it for an event.
-            bus.transport.send(bus.subjects.event(type_name, topic), PLAIN, f"{bus.inbox}_{number}_1{bus.reply_end}")
+            for probe in probes:
+                number = bus.take_numbers(1)
+                bus.calls.unheard.watch(number, partial(unheard.add, probe))
+                # A probe is a frame without payloads, so that no other client can mistake it for an event.
+                reply = f"{bus.inbox}_{number}_1{bus.reply_end}"
+                bus.transport.send(bus.subjects.event(type_name, probe), PLAIN, reply)
             await bus.transport.flush(timeout_s=WAIT_S)
-        return not nobody.is_set()
+        if topic in unheard:
+            return False
+        state.received.add(next(probe for probe in probes if probe not in unheard))
+        return True
 
     async def _exists(self, subscription: DurableSubscription) -> bool:
         """Return whether the subscriber's consumer or state still exists, which its record cannot show."""

@@ -42,8 +42,10 @@ class DurableSubscription(NamedTuple):
     behavior: str
     durable: str
 
-    def covers(self, topic: str) -> bool:
-        return self.topic in (ALL, topic) or bool(topic and matches(self.topic, topic))
+
+def covers(pattern: str, topic: str) -> bool:
+    """Return whether a subscriber of a topic pattern receives the events of a topic, which may be empty."""
+    return pattern in (ALL, topic) or bool(topic and matches(pattern, topic))
 
 
 class _Streams(Protocol):
