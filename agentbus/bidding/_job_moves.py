@@ -242,9 +242,9 @@ class JobMover(AwardSender):
                 self._gone(bidder)
             elif isinstance(error, HandlerFailed) and error.error_type == SystemExit.__name__:
                 self._forgive_bidders()
-                machine.left(died_running=True)
+                machine.left(self._time(), died_running=True)
             elif _has_stopped(error):
-                machine.left(died_running=False)
+                machine.left(self._time(), died_running=False)
         self.handle(WinnerFailed(bidder, error))
 
     def _must_avoid(self, worker: str) -> bool:
@@ -267,8 +267,10 @@ class JobMover(AwardSender):
         self._audience.missed([bidder])
         self._machine.avoid(self._queue.suspects)
         sent.is_gone = True
-        has_stopped = (bidder, self.sequence) in self._queue.withdrawn_bids
-        self._machine.left(died_running=sent.may_have_crashed_it and not has_stopped, absent=bidder)
+        if (bidder, self.sequence) in self._queue.withdrawn_bids:  # It has stopped gracefully.
+            self._machine.left(self._time(), died_running=False)
+        else:
+            self._machine.left(self._time(), died_running=sent.may_have_crashed_it, vanished=bidder)
 
     def _forgive_bidders(self) -> None:
         """Stop counting the workers as dead that have answered a call since, for any job."""

@@ -6,8 +6,8 @@
   buyer has chosen for the move, or else to a new call for proposals.
 * A winner that has become blocked or more expensive can refer the job once to a bidder that asks for less.
 * The buyer also calls for bids again while bidders are unresponsive or busy, and after its last candidate has left.
-* A job is not awarded again after `MAX_DEATHS` workers have died while running it. A lost connection looks like
-  a crash, so the job first waits for one of these workers to come back.
+* A lost connection looks like a crash, so a job does not fail at once after a winner has vanished. It waits for that
+  winner or for a new bidder. After `MAX_DEATHS` workers have died while running it, it waits only for those workers.
 
 Under `second_price()`, a price must not depend on the winner's own bid, and sharing must not raise the bill of equal
 workers. Only one price satisfies both conditions, which is the lowest bid of the other agents. An agent that works for
@@ -32,7 +32,9 @@ SILENT_BIDDERS_S = 10.0
 MAX_DEATHS = 3
 """The number of workers that may die while they run one job."""
 ABSENCE_S = 300.0
-"""Seconds for which a job waits for one of those workers to come back, but at most half of its remaining time."""
+"""Seconds for which a job waits for a vanished winner to come back, but at most half of its remaining time."""
+LONGEST_PAUSE_S = 5.0
+"""The pauses between the calls for bids grow up to this length during that wait, because each call carries the job."""
 LAST_MOMENT_S = 0.06
 LAST_MOMENT = 0.12
 """A winner that fails with `Busy` is not replaced if the remaining time is below both `LAST_MOMENT_S` and this fraction
@@ -80,6 +82,8 @@ class StandingOffer(WeightedNegotiation):
     former_holders: frozenset[str] = frozenset()
     referred: frozenset[str] = frozenset()
     _trusted: Mapping[str, bool] = MappingProxyType({})
+    _vanished: frozenset[str] = frozenset()  # the winners that are gone without a report, even if they were not running
+    _left_s = -inf  # the time at which the last winner left
     _winner_has_left = False
     _silent_since_s: float | None = None
     _repeat_s = 0.0
@@ -124,7 +128,13 @@ class StandingOffer(WeightedNegotiation):
         self._silent_since_s = now
         self._repeat_s = now
 
+    @property
+    def _absence_ends_s(self) -> float:
+        return min(self._left_s + ABSENCE_S, (self._left_s + self._ends_s) / 2)
+
     def _expects_successor(self, now: float) -> bool:
+        if self._vanished and now < self._absence_ends_s:
+            return True
         return now < min(self.worker_left_s + SILENT_BIDDERS_S, (self.worker_left_s + self._ends_s) / 2)
 
     def await_successor(self, now: float) -> bool:
@@ -136,10 +146,12 @@ class StandingOffer(WeightedNegotiation):
 
     def _call_again(self, now: float) -> list[Effect]:
         """Ask for new bids, but at most once in a bid window."""
-        if now >= self._reopened_s + self.window_s:
+        pause_s = min((self._reopened_s - self._left_s) / 4, LONGEST_PAUSE_S) if self._vanished else 0.0
+        due_s = self._reopened_s + max(self.window_s, pause_s)
+        if now >= due_s:
             return [CallAgain()]
         self.phase = "bidding"
-        self._closes_s = min(self._ends_s, self._reopened_s + self.window_s)
+        self._closes_s = min(self._ends_s, due_s)
         self._bids = {}
         self._awaited = set[str]()
         self._winner_has_left = True
@@ -194,18 +206,19 @@ class StandingOffer(WeightedNegotiation):
 
     # -- winners that leave ----------------------------------------------------------------------------------------
 
-    def left(self, *, died_running: bool, absent: str = "") -> None:
+    def left(self, now: float, *, died_running: bool, vanished: str = "") -> None:
         """Record that a winner is gone, before its failure is handled. Another agent may have taken its place.
 
-        A job that had only one bidder is not repeated after a crash, so its caller decides whether that is safe.
-
         Args:
-            absent: The winner, if it has not reported its own end.
+            vanished: The winner, if it has not reported its own end.
         """
-        self._winner_has_left |= not died_running or len(self._proposers) > 1
+        self._winner_has_left = True
+        self._left_s = now
         self.deaths += died_running
-        if died_running and absent:
-            self.absent |= {absent}
+        if vanished:
+            self._vanished |= {vanished}
+            if died_running:
+                self.absent |= {vanished}
 
     def forgive(self, worker: str, now: float) -> None:
         """Stop counting a worker as dead, because it has only lost its connection."""
@@ -218,6 +231,7 @@ class StandingOffer(WeightedNegotiation):
     def readmit(self, winner: str, now: float) -> None:
         """Void the award of a failed winner that has come back, so that it can win the job again."""
         self.forgive(winner, now)
+        self._vanished -= {winner}
         del self._accepted[winner]
         self._dead.pop(winner, None)
         self.failures.pop(winner, None)
@@ -233,6 +247,7 @@ class StandingOffer(WeightedNegotiation):
             return False
         self._dead.pop(winner, None)
         self.forgive(winner, now)
+        self._vanished -= {winner}
         if self.phase == "doing":
             self._until[winner] = self._ends_s
             return True
@@ -263,16 +278,16 @@ class StandingOffer(WeightedNegotiation):
             return self._fail_permanently(TOO_MANY_DEATHS)
         del self._until[bidder]
         if self._vacancies() > 0 and not self.awaits_absent:
-            self._await_absent(now)
+            self._await_absent()
         return []
 
-    def _await_absent(self, now: float) -> None:
+    def _await_absent(self) -> None:
         """Enter a bidding phase without a call, which only `reinstate`, `forgive` or its timeout ends."""
         self.phase = "bidding"
         self.awaits_absent = True
         self._winner_has_left = False
         self._awaited = set[str]()
-        self._closes_s = min(now + ABSENCE_S, (now + self._ends_s) / 2)
+        self._closes_s = self._absence_ends_s
 
     def _fail_permanently(self, text: str, why: AgentBusError | None = None) -> list[Effect]:
         error = AllFailed(text, failures=self._by_name(self.failures))

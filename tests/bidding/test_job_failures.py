@@ -278,9 +278,7 @@ async def test_waiting_jobs_return_to_a_worker_that_was_disconnected(farm, names
         farm.sim.disconnect(name)
         await asyncio.sleep(6)
         farm.sim.reconnect(name)
-    outcomes = await asyncio.gather(*jobs, return_exceptions=True)
-    failures = sum(isinstance(outcome, Exception) for outcome in outcomes)
-    assert failures == (1 if names == "a" else 0)  # A running job fails with its only bidder.
+    await asyncio.gather(*jobs)
     assert len(farm.runs) == len(set(farm.runs))
     assert farm.buyer.statistics().open_calls == 0
 

@@ -192,6 +192,84 @@ async def test_three_simultaneous_disconnections_do_not_fail_a_job(farm, size, k
     assert len(farm.runs) == (4 if kind == "streaming" else 3)
 
 
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("size", [4, 40], ids=["ends while disconnected", "still runs"])
+@pytest.mark.parametrize("names", ["a", "ab"])
+@pytest.mark.parametrize(("fault", "outage_s"), [("reset", 5), ("reset", 100), ("silent", 100), ("pause", 100)])
+@on_a_farm
+async def test_running_job_outlasts_an_interruption_of_all_workers(farm, fault, outage_s, names, size, kind):
+    await add_workers(farm, kind, names)
+    job = asyncio.create_task(delegate(farm, kind, 7, size))
+    await wait_for_start(farm, 1)
+    ends = [interrupt(farm.sim, fault, name) for name in names]
+    await asyncio.sleep(outage_s)
+    for name, end_fault in zip(names, ends, strict=True):
+        end_fault(name)
+    assert await asyncio.wait_for(job, size + 15) == 7
+    if names == "a" and kind != "streaming":
+        assert len(farm.runs) == 1
+
+
+@pytest.mark.parametrize("is_buyer_cut_off", [False, True])
+@on_a_farm
+async def test_running_and_waiting_jobs_outlast_a_long_disconnection_of_their_only_worker(farm, is_buyer_cut_off):
+    await farm.add("a")
+    jobs = farm.batch(5, size=10)
+    await wait_for_start(farm, 1)
+    farm.sim.disconnect("a")
+    if is_buyer_cut_off:
+        farm.sim.disconnect("buyer")
+        await asyncio.sleep(5)
+        farm.sim.reconnect("buyer")
+    await asyncio.sleep(60)
+    farm.sim.reconnect("a")
+    await jobs
+    assert farm.shares() == {"a": 5}
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@on_a_farm
+async def test_new_bidder_takes_the_job_of_the_only_worker_after_a_crash(farm, kind):
+    await add_workers(farm, kind, "a")
+    job = asyncio.create_task(delegate(farm, kind, 7, size=5))
+    farm.sim.crash(await wait_for_start(farm, 1))
+    await asyncio.sleep(100)
+    await add_workers(farm, kind, "b")
+    assert await asyncio.wait_for(job, 12) == 7
+    assert farm.runs == [("a", 7), ("b", 7)]
+
+
+@pytest.mark.parametrize(("deadline_s", "waits_s"), [(60, 30), (3600, 300)])
+@on_a_farm
+async def test_job_fails_as_an_outage_if_no_worker_comes(farm, deadline_s, waits_s):
+    await farm.add("a")
+    job = farm.offer(size=20, deadline_s=deadline_s)
+    farm.sim.crash(await wait_for_start(farm, 1))
+    sent = []
+    farm.buyer.bus.hand_sealed_to(lambda _, frame: sent.append(frame.type))
+    with pytest.raises(AllFailed, match="its process is gone") as raised:
+        await job
+    assert raised.value.retryable
+    assert waits_s < farm.sim.now() < waits_s + 10
+    assert 0 < sum(name.endswith(".CallForProposals") for name in sent) < 100
+
+
+@on_a_farm
+async def test_job_does_not_wait_for_a_worker_that_has_come_back_and_failed(farm):
+    async def work(job, node):
+        await asyncio.sleep(20)
+        raise ValueError("on purpose")
+
+    farm.work = work
+    await farm.add("a")
+    job = farm.offer()
+    farm.sim.disconnect(await wait_for_start(farm, 1))
+    await asyncio.sleep(8)
+    farm.sim.reconnect("a")
+    with pytest.raises(AllFailed, match="on purpose"):
+        await asyncio.wait_for(job, 15)
+
+
 @on_a_farm
 async def test_job_fails_permanently_if_none_of_three_workers_comes_back(farm):
     await add_workers(farm, "plain", "abcd")
@@ -216,9 +294,9 @@ async def test_stored_work_outlasts_many_disconnections_of_its_only_worker(farm)
     office = await farm.sim.node("office", agents=[Office()])
     await office.publish(Chore(size=20), durable=True)
     for count in (1, 2, 3, 4):
-        await wait_for_start(farm, count)
+        await farm.sim.until(lambda count=count: len(farm.runs) == count, timeout_s=300, every_s=1)
         farm.sim.disconnect("a")
-        await asyncio.sleep(40 if count == 3 else 8)
+        await asyncio.sleep(40)  # The job fails after half of its time, and the handler is retried.
         farm.sim.reconnect("a")
-    await farm.sim.until(lambda: results, timeout_s=120)
+    await farm.sim.until(lambda: results, timeout_s=600, every_s=1)
     assert await office.dead_letters.ls() == []

@@ -5,7 +5,7 @@ from math import inf
 
 import pytest
 
-from agentbus import Agent, AllFailed, DeadlineExceeded, Message, Node, cooperative, lowest_bid, rpc
+from agentbus import Agent, DeadlineExceeded, Message, Node, cooperative, lowest_bid, rpc
 from agentbus.membership import Membership, local
 from agentbus.testing import Simulation
 from agentbus.transports.memory import MemoryTransport
@@ -93,7 +93,7 @@ def second_process(sim, *agents):
 
 
 @pytest.mark.sampled
-@CALLS
+@pytest.mark.parametrize("call", [request, gather, stream])
 @pytest.mark.parametrize("works_s", [0.0, 2.0], ids=["before the first heartbeat", "after heartbeats"])
 def test_call_fails_within_seconds_if_its_node_crashes_and_restarts(call, works_s):
     async def scenario(sim):
@@ -104,9 +104,27 @@ def test_call_fails_within_seconds_if_its_node_crashes_and_restarts(call, works_
         sim.crash("bike")
         crashed_s = sim.now()
         await sim.restart("bike")
-        with pytest.raises((DeadlineExceeded, AllFailed)):
+        with pytest.raises(DeadlineExceeded):
             await result
         assert sim.now() - crashed_s < 5
+
+    Simulation(seed=1).run(scenario)
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize("call", [job, streaming_job])
+@pytest.mark.parametrize("works_s", [0.0, 2.0], ids=["before the first heartbeat", "after heartbeats"])
+def test_job_starts_again_within_seconds_if_its_node_crashes_and_restarts(call, works_s):
+    async def scenario(sim):
+        await sim.node("bike", agents=[courier := Courier()])
+        result = asyncio.create_task(call(await sim.node("desk")))
+        await sim.until(lambda: courier.started)
+        await sim.sleep(works_s)
+        sim.crash("bike")
+        successor = Courier()
+        successor.finish.set()
+        async with second_process(sim, successor) as node:
+            assert (await asyncio.wait_for(result, 5)).epoch == node.epoch
 
     Simulation(seed=1).run(scenario)
 
