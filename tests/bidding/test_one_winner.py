@@ -255,18 +255,15 @@ async def test_job_fails_as_an_outage_if_no_worker_comes(farm, deadline_s, waits
 
 
 @on_a_farm
-async def test_job_does_not_wait_for_a_worker_that_has_come_back_and_failed(farm):
-    async def work(job, node):
-        await asyncio.sleep(20)
-        raise ValueError("on purpose")
-
-    farm.work = work
+async def test_job_does_not_wait_for_a_worker_that_has_come_back_and_stopped(farm):
     await farm.add("a")
-    job = farm.offer()
+    job = farm.offer(size=200)
     farm.sim.disconnect(await wait_for_start(farm, 1))
     await asyncio.sleep(8)
     farm.sim.reconnect("a")
-    with pytest.raises(AllFailed, match="on purpose"):
+    await asyncio.sleep(8)
+    await farm.sim.stop("a")
+    with pytest.raises(AllFailed):
         await asyncio.wait_for(job, 15)
 
 

@@ -1,6 +1,7 @@
 """A live `publish` fails if the event's only subscribers are durable."""
 
 import asyncio
+import json
 
 import nats
 import pytest
@@ -169,10 +170,10 @@ def test_steady_publisher_notices_a_new_durable_subscriber_without_waiting():
         await sim.node("host", agents=[Archive()])
         sim.link(delay_s=(0.01, 0.01))
         began_s = time()
-        for _ in range(2 * int(VALID_S)):
+        for _ in range(4 * int(VALID_S)):
             await node.publish(Alarm(), topic="garden")
             await asyncio.sleep(0.5)
-        assert time() - began_s == pytest.approx(VALID_S)
+        assert time() - began_s == pytest.approx(2 * VALID_S)
         await assert_refused(node)
 
     simulated(scenario)
@@ -304,3 +305,18 @@ async def test_live_event_is_checked_with_identities(tmp_path):
                 assert tower.statistics().malformed == 0
     finally:
         world.stop()
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("patient")
+async def test_live_event_is_checked_if_its_publisher_may_use_only_some_topics(tmp_path):
+    permissions = {"publish": {"deny": ["default.ev.live_check-Alarm.~.~", "default.ev.live_check-Alarm.house.~"]}}
+    users = json.dumps({"users": [{"user": "sensor", "password": "x", "permissions": permissions}]})
+    server = NatsServer(tmp_path, extra=f"authorization: {users}").start()
+    url = f"nats://sensor:x@{server.where}"
+    try:
+        async with Node(url, agents={"archive": Archive(), "screen": screen("house.attic")}), Node(url) as node:
+            await node.publish(Alarm(), topic="house.attic")
+            await assert_refused(node)
+    finally:
+        server.stop()
