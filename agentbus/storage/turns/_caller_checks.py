@@ -26,6 +26,7 @@ from ...agents._behavior_specs import RpcSpec
 from ...agents._handler_context import Context, bus_of, host_of
 from ...agents._request_and_gather import Speaker
 from ...agents._turn_middleware import MiddlewareCall, TurnMiddleware
+from ...declared._sender_conflicts import parser_for
 from ...errors import AgentBusError, Refused
 from ...messaging._encoding._idempotency import Attempt, WorkOrigin
 from .._key_value_bucket import Bucket
@@ -149,18 +150,20 @@ def checked_reply(spec: RpcSpec, reply: object) -> Message:
 # -- readers -----------------------------------------------------------------------------------------------------------
 
 
-def encode_admission(ctx: Context, behavior: str, sender: str, request: bytes) -> bytes:
+def encode_admission(ctx: Context, behavior: str, sender: str, request: bytes, declaration: bytes) -> bytes:
     """Return the bytes that a new journal appends to its first value. Without custom middleware, there are none."""
     middleware = host_of(ctx).turn_middleware.get(behavior)
     if middleware is None or not middleware.is_custom:
         return b""
     kept = request if len(request) <= LARGEST_REQUEST else None
-    return TurnAdmission(behavior=behavior, sender=sender, request=kept).SerializeToString()
+    return TurnAdmission(behavior=behavior, sender=sender, request=kept, declaration=declaration).SerializeToString()
 
 
 def admission_of(ctx: Context, behavior: str, asked: TurnAsked) -> bytes:
     """Like `encode_admission`, for a stored request. Up to version 0.5.0, that was not the caller's original."""
-    return encode_admission(ctx, behavior, asked.sender, asked.request) if asked.receipt.began_in_format_8 else b""
+    if not asked.receipt.began_in_format_8:
+        return b""
+    return encode_admission(ctx, behavior, asked.sender, asked.request, asked.declaration)
 
 
 async def read_admission(bucket: Bucket, agent: str, turn: str) -> TurnAdmission | None:
@@ -169,6 +172,11 @@ async def read_admission(bucket: Bucket, agent: str, turn: str) -> TurnAdmission
     first = await bucket.get(key) or await get_confirmed(bucket, key)
     admission = TurnAdmission.FromString(first.value if first is not None else b"")
     return admission if admission.behavior else None
+
+
+def admitted_request(spec: RpcSpec, admission: TurnAdmission) -> Message:
+    """Parse the request of an admission. Raises `SchemaMismatch` if this release would misread it."""
+    return parser_for(spec.type, admission.declaration)(admission.request)
 
 
 async def name_requester(bucket: Bucket, agent: str, turn: str, sender: str) -> None:
@@ -215,7 +223,7 @@ async def check_reader(ctx: Context, turn: str, *, trusts_requester: bool) -> No
     middleware = host.turn_middleware.get(spec.name)
     if middleware is None or (is_requester and trusts_requester):
         return
-    request = spec.type.FromString(admission.request)
+    request = admitted_request(spec, admission)
     verdict = await _check(middleware, request, CallerCheckContext(ctx), is_request=False)
     if verdict.admitted is None and not is_requester:
         raise Refused(

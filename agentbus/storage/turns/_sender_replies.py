@@ -15,8 +15,9 @@ from google.protobuf.message import Message
 from ...agents._behavior_specs import RpcSpec
 from ...agents._handler_context import Context, bus_of, host_of
 from ...agents._turn_middleware import MiddlewareCall, TurnMiddleware
+from ...declared._sender_conflicts import parse_with_declaration
 from ...errors import Refused, TurnCancelled
-from ._caller_checks import LARGEST_REQUEST, CallerCheckContext, checked_reply, read_admission
+from ._caller_checks import LARGEST_REQUEST, CallerCheckContext, admitted_request, checked_reply, read_admission
 from ._codec import decode_outcome
 from ._journal_feed import JournalFeeds
 from ._journal_reader import BEGUN_S, JournalReader
@@ -75,7 +76,7 @@ class SenderReplies(NamedTuple):
 
     def _value(self, replay: ReplayState, fact: StepId) -> Message | None:
         value = decode_outcome(replay.outcomes[fact], f"turn {self.turn}")
-        return None if value is None else self.spec.reply.FromString(value)
+        return None if value is None else parse_with_declaration(self.spec.reply, value)
 
 
 async def _read(ctx: Context, turn: str) -> ReplayState:
@@ -98,7 +99,7 @@ async def _replies_for_reader(ctx: Context, turn: str) -> SenderReplies | None:
     if middleware is None or not middleware.is_custom:
         return None
     spec = next(each for each in host.behaviors.rpc if each.name == admission.behavior)
-    return SenderReplies(middleware, spec, spec.type.FromString(admission.request), CallerCheckContext(ctx), turn)
+    return SenderReplies(middleware, spec, admitted_request(spec, admission), CallerCheckContext(ctx), turn)
 
 
 async def _chunks(ctx: Context, spec: RpcSpec, turn: str) -> list[Message]:
@@ -120,7 +121,7 @@ async def joined_reply(ctx: Context, spec: RpcSpec, turn: str) -> bytes:
             return (await replies.for_other_sender(spec.join(chunks))).SerializeToString()
         outcome = None if spec.single_reply else (await _read(ctx, turn)).outcomes.get(FINAL_REPLY)
         if outcome is not None and (replaced := decode_outcome(outcome, f"turn {turn}")) is not None:
-            return replaced
+            return parse_with_declaration(spec.reply, replaced).SerializeToString()
     return spec.join(chunks).SerializeToString()
 
 

@@ -23,6 +23,7 @@ from ..._support._failure_classification import FailureKind, classify
 from ...agents._behavior_specs import Backoff, RpcSpec
 from ...agents._handler_context import Context
 from ...agents._turn_middleware import MiddlewareCall, TurnMiddleware
+from ...declared._sender_conflicts import with_declaration
 from ...errors import HandlerFailed, error_text
 from ...runtime._requests._async_generator_cancellation import drive
 from ...runtime._requests._reply_stream_writer import StreamedResult
@@ -118,7 +119,7 @@ class WrappedRun(MiddlewareCall):
         if not self._is_custom or self._is_unwrapped:
             return
         if self._method_reply is not None and self._method_reply != reply:
-            own = self._method_reply.SerializeToString()
+            own = with_declaration(self._method_reply)
             kept = own if len(own) <= LARGEST_REQUEST else None
             self._ctx.facts.add(StepFinished(METHOD_REPLY, encode_outcome(kept)))
         self._ctx.facts.add(StepFinished(FINAL_REPLY, encode_outcome(replaced)))
@@ -207,7 +208,7 @@ class WrappedRun(MiddlewareCall):
         reply = checked_reply(spec, reply)
         if not isinstance(self._result, Message):
             await self._store(_each([reply]))
-        return None if spec.single_reply else reply.SerializeToString()
+        return None if spec.single_reply else with_declaration(reply)
 
 
 async def _each(parts: Iterable[Message]) -> AsyncIterator[Message]:
