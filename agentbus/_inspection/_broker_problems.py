@@ -71,7 +71,7 @@ def broker_problems(broker: BrokerObserver, services: Collection[Service], now_s
         if uplink.link == "down":
             waiting = {"the site": uplink.at_site, "the hub": uplink.at_hub}
             counts = (
-                f"Events that wait at {place}: {count:,} since the last contact, and any that were not copied by then."
+                f"Events waiting at {place}: {count:,} since the last contact. Earlier events may be waiting too."
                 for place, count in waiting.items()
                 if count
             )

@@ -148,8 +148,9 @@ def on[T: Message, A, C: upward.Context](
             30 s. Before the first successful run, the normal duration is unknown, so the limit is an hour. A run that
             blocks other events is still reported after 30 s.
         start_from: where a new `durable` name starts: ``"oldest"``, ``"new"``, or the durable name that it replaces. By
-            default it starts with the oldest event, unless its agent would then repeat or skip events. An entity or a
-            checkpointed agent keeps its position with its state, and does not accept this option.
+            default it starts with the oldest event. If the agent would then repeat or skip events, it does not start
+            until you set this option. The methods of an entity or a checkpointed agent do not accept this option,
+            because such an agent stores its position with its state.
     """
     # agentbus counts the attempts itself, and stores the count on the broker. It does not use JetStream's delivery
     # limit, which would silently stop delivering an event that crashes the process every time, without making it a dead

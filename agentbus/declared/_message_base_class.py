@@ -85,8 +85,8 @@ else:
 
         A message from an agentbus sender is refused if the sender's declaration conflicts with this one. Other bytes,
         such as those of a plain client or of your own database, have no declaration. If they were written when a field
-        had another type, they are read as follows. Parsing fails with a `SchemaMismatch` that names the field. Classes
-        that are generated from `.proto` files have no such checks.
+        had another type, they are read as follows. If parsing fails, it raises a `SchemaMismatch` that names the field.
+        Classes that are generated from `.proto` files have no such checks.
 
         * Between `int` and `float`, the value is converted if the conversion is exact. Otherwise parsing fails.
         * Between a number and a string, a message or a time, parsing fails. It also fails from a list of numbers to one

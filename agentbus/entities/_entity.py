@@ -70,9 +70,10 @@ class Entity(Agent):
     stops or restarts, if healing detects that it is stuck, or if its request times out or is cancelled. The handler's
     own `asyncio.timeout` causes no rollback if the handler catches the `TimeoutError`.
 
-    A copy that joins cancels no handler. A partition stays where it is while a long handler runs, and stays for good if
-    handlers of over a minute always overlap in it. A release that adds a type, or changes the state's version or a key,
-    takes all keys at once. As in a stop, the running handlers then get `drain_s`, and the entity pauses meanwhile.
+    Adding a copy cancels no running handler. A partition does not move while a long handler runs in it, so it never
+    moves if its handlers take over a minute and always overlap. A release that adds a type, or changes the state's
+    version or a key, takes over all keys at once. As in a stop, the running handlers then get `drain_s` to finish, and
+    the entity pauses meanwhile.
 
     A failing or slow key delays no other key, up to these limits. A method runs for 1,024 keys at once unless it sets
     `concurrency`. A copy pauses reading while one of the 16 partitions has 1,024 unfinished keys, or while its
@@ -84,8 +85,8 @@ class Entity(Agent):
     A key is blocked between retries, and its requests wait for up to five minutes by default. To avoid overloading a
     slow service, lower the method's `concurrency`.
 
-    `max_deliver` also counts an attempt that a stop or a full bucket ends. A running last attempt gets at least 25 s
-    before a new release takes its key.
+    An attempt counts against `max_deliver` even if it ends because of a stop or a full bucket. If the last attempt is
+    running, it gets at least 25 s to finish before a new release takes over its key.
 
     An event that kills the process becomes a dead letter after up to about nine crashes. Meanwhile, the keys that ran
     beside it are retried in ever smaller groups. A copy waits at most ten minutes for each suspected event, so a
@@ -131,9 +132,10 @@ class Entity(Agent):
             names a list or a map without an index. A key loses these values when one of its handlers next succeeds.
             Keep the names here until you increase `state_version`.
         former_keys: Allows a change of ``@on(key=...)``, as in ``{Purchase: "email"}``. Each value is the earlier field
-            or function, or a tuple of them. All keys switch at one event, and no state moves. A release tests
-            its functions on a made-up event, and on some recent and waiting events. If only real events reveal a
-            change, keep the earlier keys listed permanently, oldest first.
+            or function, or a tuple of them. The change takes effect at the same position in the log for all keys, and
+            the states stay under their old keys. A release tests its key functions on a generated event, and on some
+            recent and waiting events. If only the real events reveal a change, keep the earlier keys listed
+            permanently, oldest first.
         start_from: Where the entity starts in the log when it runs for the first time: ``"oldest"``, ``"new"``, or the
             durable name of a stopped agent whose position it continues from. By default, it starts at the oldest event,
             but refuses to start if it would repeat the work of an agent or entity that it replaces.

@@ -104,8 +104,8 @@ class KeyCheck:
 def _refusal(worker: KeyedEventWorker, sequence: int, former: str) -> Refusal:
     kind = worker.spec.type.DESCRIPTOR
     return Refusal(
-        f"the method {worker.spec.name} finds another key than the recorded release in the {kind.full_name} with "
-        f"sequence number {sequence} in the log",
+        f"the method {worker.spec.name} finds another key in a stored {kind.full_name} event (sequence number "
+        f"{sequence} in the log) than the recorded release found",
         f"Restore key=, or write `former_keys = {{{kind.name}: {former}}}` in the class. If the method has had several "
         "keys, list all of them in a tuple, oldest first. A key function must return the same key in every process.",
     )

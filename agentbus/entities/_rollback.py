@@ -76,5 +76,6 @@ class AutomaticRollback:
             self._log.info(
                 "the rollback has removed types that were never used",
                 types=missing,
-                remedy="Their events will wait for the later release. To end that, run `agentbus entity rm-type`.",
+                remedy="Events of these types will wait for the later release. If you do not deploy that release "
+                "again, run `agentbus entity rm-type`.",
             )

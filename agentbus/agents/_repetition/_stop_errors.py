@@ -58,7 +58,7 @@ def differing_call(recorded: RecordedCall, route: Route, message: Message) -> Ha
     if recorded.route.name == route.name:
         earlier = _as_recorded(recorded, message)
         if conflict := _conflict(recorded, message):
-            remedy = f"The calls cannot be compared, as {conflict}"
+            remedy = f"The calls cannot be compared, because {conflict}"
     return cannot_repeat(
         f"the retry makes a new call before it has repeated a recorded one. Recorded: {_shown(recorded.route, earlier)}"
         f". New: {_shown(route, message)}. {remedy}"
@@ -84,7 +84,7 @@ def dropped_call(route: Route, message: Message) -> HandlerFailed:
 def unreadable_call(recorded: RecordedCall, message: Message) -> HandlerFailed:
     """An operator has chosen a recorded call that cannot be sent again in place of `message`."""
     if conflict := _conflict(recorded, message):
-        return cannot_repeat(f"the recorded call {recorded.route} cannot replace the new call, as {conflict}")
+        return cannot_repeat(f"the recorded call {recorded.route} cannot replace the new call, because {conflict}")
     return cannot_repeat(
         f"the recorded call {recorded.route} cannot replace the new call, because it was too large to be stored whole, "
         "or its type has changed. Let the handler send the earlier content, or make the new call as new work."

@@ -157,7 +157,7 @@ def suspected_rename(descriptor: Any, payload: bytes) -> upward.Refusal | None:
         empty = [each.name for each in message.fields if each.number not in numbers and not map_fields(each)]
         if undeclared and empty:
             return upward.Refusal(
-                f"one of them has a value in the undeclared field {undeclared[0]}, and none in {', '.join(empty)}",
+                f"one of them has a value in the undeclared field {undeclared[0]}, but no value in {', '.join(empty)}",
                 f"If you have renamed the field, keep its number with `field(number={undeclared[0]})` or in the .proto "
                 "file. Otherwise, declare the sender's field with that number until the next release.",
             )

@@ -214,7 +214,7 @@ async def check_reader(ctx: Context, turn: str, *, trusts_requester: bool) -> No
     spec = next((each for each in host.behaviors.rpc if each.name == admission.behavior), None)
     if spec is None or not admission.HasField("request"):
         if not is_requester:
-            reason = "its method is gone" if spec is None else f"its request has over {LARGEST_REQUEST >> 10} KiB"
+            reason = "its method was removed" if spec is None else f"its request is over {LARGEST_REQUEST >> 10} KiB"
             raise Refused(
                 f"the middleware cannot check {ctx.sender!r} for the turn {turn!r}, because {reason}. Make this call "
                 f"as {admission.sender!r}, which has requested the turn."

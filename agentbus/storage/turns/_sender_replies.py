@@ -49,8 +49,8 @@ class SenderReplies(NamedTuple):
         own = self._value(replay, METHOD_REPLY) if METHOD_REPLY in replay.outcomes else joined
         if own is None:
             raise Refused(
-                f"the middleware cannot make a reply of the turn {self.turn!r} for {self.ctx.sender!r}, because the "
-                f"method's reply has over {LARGEST_REQUEST >> 10} KiB. Make this call as the turn's requester."
+                f"the middleware cannot produce the reply of the turn {self.turn!r} for {self.ctx.sender!r}, because "
+                f"the method's reply is over {LARGEST_REQUEST >> 10} KiB. Make this call as the turn's requester."
             )
         return await self.through_middleware(own)
 
@@ -143,7 +143,7 @@ async def check_stored_reply(ctx: Context, turn: str) -> bool:
         return not replies.spec.single_reply  # The chunks of a streaming reply do not pass the middleware.
     if not is_same:
         raise Refused(
-            f"the middleware of {ctx.me}.{replies.spec.name} gives {ctx.sender!r} another reply than the requester of "
-            f"the turn {turn!r}. Repeat the request with its id instead, to get that reply."
+            f"the middleware of {ctx.me}.{replies.spec.name} gives {ctx.sender!r} another reply than it gave the "
+            f"requester of the turn {turn!r}. Repeat the request with its id instead, to get that reply."
         )
     return True

@@ -142,9 +142,9 @@ class WrappedRun(MiddlewareCall):
             self._is_unwrapped = True
             return await self._call_method(self._request(), ctx)
         if is_replay:
-            what = f"raised {type(outcome).__name__}: {error_text(outcome)}" if is_error else "replied by itself"
+            what = f"raised {type(outcome).__name__}: {error_text(outcome)}" if is_error else "returned its own reply"
             text = (
-                f"the turn had begun, but in its replay the middleware has not called the method, and has {what}. "
+                f"the middleware has not called the method in the replay of a started turn. Instead, it has {what}. "
                 "Let the middleware accept this request, and retry the turn."
             )
             raise ctx.facts.stop(HandlerFailed(text, error_type="MiddlewareRefused"))
