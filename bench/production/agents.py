@@ -55,7 +55,7 @@ def _agents(kind: str, name: str, tally: Tally) -> dict[str, Agent]:
             tally.add()
 
     class Bidder(Agent):
-        @cooperative(Note, Note)
+        @cooperative(Note, Note, team=name)  # Two compared versions share the realm.
         async def work(self, note: Note, ctx: Context) -> Note:
             tally.add()
             return Note(number=note.number + 1)
@@ -101,7 +101,7 @@ async def send(channel: Channel, *, url: str, identity: str, kind: str, name: st
         calls: dict[str, Callable[[int], Awaitable[object]]] = {
             "requests": lambda number: node.request(Note(name=TEXT, number=number), Note, to=name),
             "live": lambda number: node.publish(Note(name=TEXT, number=number), topic=name),
-            "jobs": lambda number: node.delegate(Note(name=TEXT, number=number), Note),
+            "jobs": lambda number: node.delegate(Note(name=TEXT, number=number), Note, team=name),
         }
         await send_rounds(channel, calls.get(kind, store), width)
     return {}
