@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from google.protobuf.type_pb2 import EnumValue as Note
+from google.protobuf.type_pb2 import Field as OtherNote
 
 from agentbus import Agent, Context, Node, cooperative, on, rpc
 from agentbus.security import Identity
@@ -20,6 +21,11 @@ KEYS = [f"{number:0{len(TEXT)}}" for number in range(1000)]
 
 def bidder_names(name: str) -> list[str]:
     return [f"{name}-{number}" for number in range(BIDDERS)]
+
+
+def _job_type(name: str) -> Any:
+    """Two compared versions share the realm, and each must bid only for its own jobs."""
+    return Note if name.endswith("-agentbus") else OtherNote
 
 
 def _agents(kind: str, name: str, tally: Tally) -> dict[str, Agent]:
@@ -55,7 +61,7 @@ def _agents(kind: str, name: str, tally: Tally) -> dict[str, Agent]:
             tally.add()
 
     class Bidder(Agent):
-        @cooperative(Note, Note, team=name)  # Two compared versions share the realm.
+        @cooperative(_job_type(name), Note)
         async def work(self, note: Note, ctx: Context) -> Note:
             tally.add()
             return Note(number=note.number + 1)
@@ -98,10 +104,11 @@ async def send(channel: Channel, *, url: str, identity: str, kind: str, name: st
         def store(number: int) -> Awaitable[object]:
             return node.publish(Note(name=KEYS[number % len(KEYS)], number=number), topic=name, durable=True)
 
+        job_type = _job_type(name)
         calls: dict[str, Callable[[int], Awaitable[object]]] = {
             "requests": lambda number: node.request(Note(name=TEXT, number=number), Note, to=name),
             "live": lambda number: node.publish(Note(name=TEXT, number=number), topic=name),
-            "jobs": lambda number: node.delegate(Note(name=TEXT, number=number), Note, team=name),
+            "jobs": lambda number: node.delegate(job_type(name=TEXT, number=number), Note),
         }
         await send_rounds(channel, calls.get(kind, store), width)
     return {}

@@ -199,6 +199,8 @@ def names_in(lines):
     for line in lines:
         if line.startswith("|"):
             spans = SPAN.findall(CELL.split(line)[1])
+        elif re.fullmatch(r"`\w+`\.", line):  # the wrapped end of a sentence
+            spans = []
         else:
             spans = SPAN.findall(line.partition("`: ")[0] + "`") if line.startswith(DECLARATIONS) else []
         yield from (name for span in spans for name in DECLARED.findall(span))

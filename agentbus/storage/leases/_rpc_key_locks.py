@@ -254,7 +254,7 @@ def _canonical(key: object) -> str:
         case _:
             raise TypeError(
                 f"a key of the type {type(key).__name__} cannot be locked across nodes. Return a string, bytes, "
-                f"a number, a UUID, a date, or a tuple of these from key=. {_NODE_SCOPE}"
+                f"a number, a UUID, a date, an enum, or a tuple of these from key=. {_NODE_SCOPE}"
             )
 
 
