@@ -27,7 +27,8 @@ async def refusal_of_new_type(
     kept = {each.consumer for each in durable_handlers(host)} | bus.shared(HandlerRecords).first_consumers
     for consumer in record.consumers:
         durable, _, token = consumer.rpartition("--")
-        if durable != handler.durable or consumer in kept:
+        is_replaced = durable in (handler.durable, handler.spec.start_from)
+        if not is_replaced or consumer in kept or type_name(token) == full_name(handler.kind):
             continue
         position = await position_of(bus.transport, streams.log, consumer)
         is_waiting = position is not None and (position.waiting or position.unsettled)

@@ -176,6 +176,13 @@ def test_new_type_does_not_strand_the_waiting_events_of_the_old_type(signed, is_
 
 
 @simulated
+async def test_new_type_under_a_new_name_does_not_strand_the_events_of_the_name_that_it_continues(sim):
+    await first_release(sim)
+    with pytest.raises(ConfigurationError, match="Sale are waiting"):
+        await sim.node("new", agents=billing([], "purchases", Purchase, start_from="billing"))
+
+
+@simulated
 async def test_new_type_is_refused_beside_an_old_copy_that_has_not_finished_an_event(sim):
     web = await sim.node("web")
     await sim.node("old", agents=billing([], is_failing=True))
