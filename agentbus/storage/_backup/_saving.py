@@ -160,7 +160,8 @@ class _Backup:
                 self._states[name] = await self._save_stream(streams[name], with_changes=False)
             copy = partial(save_changes, transport, self._states, self._writer)
             changes = await _repeat(transport, self._states, copy, self._writer, self._warn)
-            self._states, self._has_common_moment = changes.positions, changes.is_exact
+            self._states = changes.positions
+            self._has_common_moment = changes.is_exact
             self._writer.states_saved(await _server_time(transport))
 
     async def _save_stream(self, stream: Mapping[str, Any], *, with_changes: bool = True) -> int:

@@ -169,7 +169,8 @@ class WrappedRun(MiddlewareCall):
                 error_type="RuntimeError",
             )
         self._has_called = True
-        self._unfinished_since, self._error = self.progress(), None
+        self._unfinished_since = self.progress()
+        self._error = None
         chunks: list[Message] = []
         try:
             generator = self._method(self._request() if self._is_converted else request, ctx)
