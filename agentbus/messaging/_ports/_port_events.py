@@ -58,7 +58,7 @@ class EventPort(PortBase):
 
     async def check_live_event(self, message: Message, topic: str) -> None:
         """Raise `NoResponders` if the only subscribers of this type and topic are durable."""
-        await self.bus.shared(LiveEventCheck).verify(full_name(message), topic)
+        await self.bus.shared(LiveEventCheck).verify(full_name(message), topic or "")
 
     def _event_lane(self, key: LaneKey, message: Message, topic: str, hops: int) -> MessageBatch:
         name = full_name(message)
