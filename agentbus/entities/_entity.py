@@ -85,7 +85,7 @@ class Entity(Agent):
     A key is blocked between retries, and its requests wait for up to five minutes by default. To avoid overloading a
     slow service, lower the method's `concurrency`.
 
-    An attempt counts against `max_deliver` even if it ends because of a stop or a full bucket. If the last attempt is
+    `max_deliver` counts an attempt even if it ends because of a stop or a full bucket. If the last attempt is
     running, it gets at least 25 s to finish before a new release takes over its key.
 
     An event that kills the process becomes a dead letter after up to about nine crashes. Meanwhile, the keys that ran
