@@ -46,6 +46,8 @@ from ._entry_reader import EntryReader
 from ._log_poll import LogPoll
 from ._model import MAX_STATE_BYTES, TYPES_KEY, OutgoingEvent, bucket_name, one_key_prefix
 
+ENROLLER_S = 15.0
+"""Seconds for which a starting agent waits until an enroller has added the subjects of markers to the log."""
 READS_AT_ONCE = 64
 """The replies to this many reads of the largest entry fit into the broker's buffer for one connection."""
 CACHED_CHUNK_BYTES = 2 * MAX_STATE_BYTES
@@ -138,15 +140,27 @@ class EntityStore:
         else:
             return
         refusal = Unauthorized(f"the agent {self._host.name!r} cannot write its marker to the log. {remedy}")
-        if isinstance(transport, DomainTransport) and not makes_streams(transport):
-            layout = await transport.stream_layout(self._marker_stream, timeout_s=STORAGE_S)
-            if layout is not None and not any(matches(each, subject) for each in layout.subjects):
-                raise refusal
+        if not await self._log_captures(subject):
+            raise refusal
         try:
             with suppress(Conflict):
                 await transport.store(subject, b"", message_id=self.bucket.new_id(), expected=IMPOSSIBLE_SEQUENCE)
         except Unauthorized as error:
             raise refusal from error
+
+    async def _log_captures(self, subject: str) -> bool:
+        """Wait briefly, because an enroller that has just started may still have to update a restored log."""
+        transport = self.transport
+        if not isinstance(transport, DomainTransport) or makes_streams(transport):
+            return True
+        deadline = self._bus.loop.time() + ENROLLER_S
+        while True:
+            layout = await transport.stream_layout(self._marker_stream, timeout_s=STORAGE_S)
+            if layout is None or any(matches(each, subject) for each in layout.subjects):
+                return True
+            if self._bus.loop.time() >= deadline:
+                return False
+            await asyncio.sleep(ENROLLER_S / 30)
 
     async def _check_home(self, site: str) -> None:
         """Record the home at the hub. Later starts find the bucket in use, and need no uplink."""

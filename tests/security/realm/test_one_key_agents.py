@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import secrets
 import time
 from contextlib import suppress
@@ -10,7 +11,7 @@ from functools import partial
 import pytest
 
 from agentbus import Context, Message, Node, on, rpc
-from agentbus.entities import Entity
+from agentbus.entities import Entity, _store
 from agentbus.errors import Unauthorized
 from agentbus.security.enroller import _replay_record_room
 from agentbus.security.enroller._replay_record_room import make_room_for_records
@@ -126,6 +127,7 @@ async def test_node_names_the_push_that_brings_the_markers(world, monkeypatch, m
     def without_markers(config):
         return {**config, "subjects": ["plant.log.>"], "allow_atomic": False}
 
+    monkeypatch.setattr(_store, "ENROLLER_S", 0.0)
     shop = world.identity("shop", names=("*",))
     async with world.enroller():
         pass
@@ -159,3 +161,23 @@ async def test_bucket_with_receipts_grows_early(worlds, monkeypatch, name, key, 
         async with connected(world.identity("keeper", "enroller")) as enroller:
             await make_room_for_records(enroller, world.realm.state)
         assert (await admin.transport.stream_state(bucket.stream)).limits.max_bytes == limit
+
+
+async def test_agent_waits_for_the_enroller_that_updates_a_restored_log(world, monkeypatch):
+    was_checked = asyncio.Event()
+
+    def matches(pattern, subject, matches=_store.matches):
+        was_checked.set()
+        return matches(pattern, subject)
+
+    monkeypatch.setattr(_store, "matches", matches)
+    monkeypatch.setattr(_store, "ENROLLER_S", 60.0)
+    async with world.enroller():
+        pass
+    async with connected(world.identity("desk", "operator")) as desk:
+        await jetstream_of(desk).change("agentbus_plant_log", lambda old: {**old, "subjects": ["plant.log.>"]}, 30)
+    async with asyncio.TaskGroup() as tasks:
+        selling = tasks.create_task(sell_in_two_runs(world.identity("shop", names=("*",))))
+        await was_checked.wait()
+        async with world.enroller():
+            await selling
