@@ -70,10 +70,14 @@ class Model(models.Model, HostedModel):
     enforce budgets, ``model``, ``messages``, ``tools``, ``stream``, ``n``, ``max_tokens`` and ``max_completion_tokens``
     are not allowed. The error names the argument to use instead.
 
-    **Endpoints.** The model uses chat completions. If the server refuses a request and recommends the Responses API, as
-    OpenAI's reasoning models do for requests with tools, such requests go to that API, with ``store=false``. The
-    session then stores the model's encrypted reasoning for the next request. With either API, write `settings` in the
-    format of chat completions, as in ``{"reasoning_effort": "low"}``.
+    **Endpoints.** ``api="chat"`` chooses chat completions, and ``api="responses"`` chooses the Responses API. Without
+    `api`, the model uses chat completions, unless the server answers that a request needs another endpoint, as OpenAI's
+    reasoning models do for requests with tools. On Azure, the Responses API needs a URL that ends with ``/openai/v1``.
+
+    Requests to the Responses API have ``store=false``, so the session stores the model's encrypted reasoning and its
+    commentary for the next request. Only the final answer is returned or streamed. With either API, write `settings` in
+    the format of chat completions, as in ``{"reasoning_effort": "low"}``. A setting that the Responses API lacks, such
+    as ``stop`` or ``seed``, raises `ModelRefused` there.
 
     A call to an overloaded server is retried three times, even if the server reports the overload at the start of its
     stream.

@@ -27,7 +27,9 @@ _OVERFLOW = re.compile(
 )
 _RATE_LIMIT = re.compile(r"rate[ _-]?limit|tokens per (?:min|hour|day)|throttl|please wait", re.IGNORECASE)
 _UNSUPPORTED = re.compile(r"not support|unsupported|requires --jinja", re.IGNORECASE)
-_RESPONSES_API = re.compile(r"v1/responses(?![\w/])|responses (?:api|endpoint)", re.IGNORECASE)
+_RESPONSES_API = re.compile(
+    r"v1/responses(?![\w/])|responses (?:api|endpoint)|not a chat model|OperationNotSupported", re.IGNORECASE
+)
 _OVERLOAD_CODE = re.compile(
     r"overload|unavailable|rate_limit|too_many_requests|slow_down|no_capacity|resource_exhausted|server_error"
     r"|^(?:408|429|5\d\d)$",
@@ -75,7 +77,7 @@ def failure_type(status: int | None, code: object, text: str) -> type[ModelFaile
 
 
 def needs_responses_api(refusal: str) -> bool:
-    """Return whether a refusal recommends the Responses API. OpenAI's error has no code for that."""
+    """Return whether a refusal says that the model needs another endpoint. Only Azure's error has a code for that."""
     return _RESPONSES_API.search(refusal) is not None and _FIELD_REFUSED not in refusal
 
 

@@ -9,7 +9,7 @@ from contextlib import aclosing
 from dataclasses import replace
 from math import isfinite
 from pathlib import Path
-from typing import Any, cast
+from typing import Any, Literal, cast
 
 from ..._support._validation import shown
 from ...errors import AnswerBroken, ConfigurationError, DefinitionError, ModelUnavailable
@@ -19,7 +19,7 @@ from .._surrogates import SurrogateJoiner
 from ._answer_recording import Answering, AnswerRecorder
 from ._answer_replay import Replay
 from ._function_model import Function, FunctionModel, check, name_of
-from ._openai_client import TIMEOUT_S, OpenAIModel, check_url
+from ._openai_client import APIS, TIMEOUT_S, OpenAIModel, check_url
 
 RESERVED = {
     "model": 'Give the name as the first argument: Model("gpt-x")',
@@ -55,6 +55,8 @@ class Model:
         context: The size of the context window in tokens, for question and answer together. By default the size is
             learned from the server's first overflow error.
         client: An ``AsyncOpenAI`` or ``AsyncAzureOpenAI`` client to use instead of `url` and `key`. You must close it.
+        api: ``"chat"`` for chat completions, or ``"responses"`` for the Responses API. By default, a request uses the
+            Responses API only if the server refuses chat completions for it.
 
     Raises:
         DefinitionError, ConfigurationError: An argument is invalid.
@@ -74,6 +76,7 @@ class Model:
         timeout_s: float | None = None,
         context: int | None = None,
         client: Any = None,
+        api: Literal["chat", "responses"] | None = None,
     ) -> None:
         self.function: Function | None = None
         if callable(name_or_function):
@@ -92,6 +95,9 @@ class Model:
             raise DefinitionError("Model cannot both record and replay. Remove record= or replay=")
         if client is not None:
             check_client(client, alone=not (url or key or self.function))
+        if api not in (None, *APIS):
+            raise DefinitionError(f'Model: api={shown(api)} is invalid. Pass "chat" or "responses"')
+        self.api = None if api is None else APIS[api]
         self.url = check_url(url) if url else None
         self.longest = check_tokens("longest", longest)
         self.context = 0 if context is None else check_tokens("context", context, least=1)
@@ -122,7 +128,7 @@ class OpenModel:
         elif model.function:
             answering = FunctionModel(model.function).chat
         else:
-            self._server = OpenAIModel(model.name, model.url, model.key, model.longest, model.client)
+            self._server = OpenAIModel(model.name, model.url, model.key, model.longest, model.client, model.api)
             answering = self._server.chat
         if model.record:
             key = self._server.key if self._server else ""

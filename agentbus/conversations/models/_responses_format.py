@@ -5,7 +5,8 @@ and each event becomes a chunk of a chat completion, so both APIs share their li
 
 Requests have ``store=false``, so the model keeps its reasoning only if the next request repeats the encrypted items.
 An answer therefore stores an *outline* of its output as an unknown field. The outline has the reasoning items, and the
-ids and positions of the messages and calls, whose content is in the session anyway.
+ids and positions of the messages and calls, whose content is in the session anyway. A message in the phase
+``commentary`` can hold a draft, so it is no part of the answer's text. Only the outline keeps its text.
 
 Reference: the package ``openai.types.responses``, which is generated from OpenAI's API specification.
 """
@@ -15,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from ...errors import ModelRefused
 from ._openai_chat_format import Form
 from ._server_dialects import LIMITS
 
@@ -23,6 +25,8 @@ OUTLINE = "reasoning_items"
 MIN_OUTPUT_TOKENS = 16
 """The API refuses a lower limit."""
 
+_CHAT_SETTINGS = ("stop", "seed", "frequency_penalty", "presence_penalty", "logit_bias", "logprobs", "prediction")
+"""The settings that the Responses API lacks. Some servers would ignore them."""
 _SEPARATOR = "\n\n"  # between the messages of one answer
 _NESTED_SETTINGS = {
     "reasoning_effort": ("reasoning", "effort"),
@@ -32,7 +36,15 @@ _NESTED_SETTINGS = {
 
 
 def responses_body(chat: Form) -> Form:
-    """Translate the body of a chat completion request. Unknown settings are passed on unchanged."""
+    """Translate the body of a chat completion request. Unknown settings are passed on unchanged.
+
+    Raises:
+        ModelRefused: A setting has no equivalent in the Responses API.
+    """
+    if lacking := [name for name in _CHAT_SETTINGS if chat.get(name) is not None]:
+        raise ModelRefused(
+            f'the Responses API has no setting {lacking[0]!r}. Remove the setting, or write Model(..., api="chat")'
+        )
     replaced = ("messages", "stream_options", *LIMITS, *_NESTED_SETTINGS)
     body: Form = {"store": False, "include": ["reasoning.encrypted_content"]}
     body |= {name: value for name, value in chat.items() if name not in replaced}
@@ -96,9 +108,10 @@ def _describes(outline: list[Form], text: str, calls: list[Form]) -> bool:
 def _output_items(outline: list[Form], text: str, calls: list[Form]) -> Iterator[Form]:
     remaining = iter(calls)
     for entry in outline:
-        item = {name: value for name, value in entry.items() if name not in ("index", "start", "end")}
+        item = {name: value for name, value in entry.items() if name not in ("index", "start", "end", "commentary")}
         if item["type"] == "message":
-            part: Form = {"type": "output_text", "text": text[entry["start"] : entry["end"]], "annotations": []}
+            said = entry["commentary"] if "commentary" in entry else text[entry["start"] : entry["end"]]
+            part: Form = {"type": "output_text", "text": said, "annotations": []}
             item |= {"role": "assistant", "status": "completed", "content": [part]}
         elif item["type"] == "function_call":
             item |= next(remaining)
@@ -124,6 +137,7 @@ class EventTranslator:
         self.has_output = False
         self._characters = 0
         self._message_start: int | None = None  # the position of the current message in the answer's text
+        self._is_commentary = False  # whether the current message is commentary
         self._streamed_calls: set[int] = set()  # the output indexes of the calls whose arguments have come as deltas
 
     def chunk_of(self, event: Form) -> Form:
@@ -146,7 +160,10 @@ class EventTranslator:
 
     def _delta(self, event: Form) -> Form:
         match event["type"]:
-            case "response.output_text.delta":
+            case "response.output_item.added":
+                self._is_commentary = event["item"].get("phase") == "commentary"
+                return {}
+            case "response.output_text.delta" if not self._is_commentary:
                 return {"content": self._text(event["delta"])}
             case "response.refusal.delta":
                 return {"refusal": self._text(event["delta"])}
@@ -176,7 +193,11 @@ class EventTranslator:
             delta["tool_calls"] = [{"index": index, "id": item["call_id"], "function": function}]
         elif item["type"] == "message":
             if self._message_start is None:
-                delta["content"] = self._text("".join(part.get("text", "") for part in item["content"]))
+                text = "".join(part.get("text", "") for part in item["content"])
+                if item.get("phase") == "commentary":
+                    entry["commentary"] = text
+                    return delta
+                delta["content"] = self._text(text)
             entry["start"] = self._characters if self._message_start is None else self._message_start
             entry["end"] = self._characters
             self._message_start = None

@@ -13,7 +13,7 @@ from agentbus.conversations._chat_types import Image, Options, Said
 from agentbus.conversations.models import _openai_client
 from agentbus.conversations.models._responses_format import OUTLINE, responses_body
 from agentbus.conversations.models._server_dialects import ChatRequest, Dialect
-from agentbus.errors import AnswerBroken, AnswerCutOff, AnswerFiltered, ModelRefused
+from agentbus.errors import AnswerBroken, AnswerCutOff, AnswerFiltered, DefinitionError, ModelRefused
 from tests.conversations.world import Chat, Desk
 
 USAGE = {"input_tokens": 9, "output_tokens": 4, "total_tokens": 13}
@@ -45,7 +45,8 @@ def call(item):
 def response(*items, deltas=True, incomplete=None):
     events = [CREATED]
     for index, item in enumerate(items):
-        events.append({"type": "response.output_item.added", "output_index": index, "item": {"type": item["type"]}})
+        added = {name: item[name] for name in ("type", "phase") if name in item}
+        events.append({"type": "response.output_item.added", "output_index": index, "item": added})
         if deltas and item["type"] != "reasoning":
             kind = "output_text" if item["type"] == "message" else "function_call_arguments"
             text = item.get("arguments") or item["content"][0]["text"]
@@ -73,6 +74,10 @@ class Server:
         self.chats.append(body := await request.json())
         if body["model"] == "pro":
             return refusal("This model is only supported in v1/responses.", 404)
+        if body["model"] == "codex":
+            return refusal("This is not a chat model.", 404)
+        if body["model"] == "azure":
+            return web.json_response({"error": {"message": "No.", "code": "OperationNotSupported"}}, status=400)
         if body.get("tools") and body.get("reasoning_effort") != "none":
             return refusal("To use function tools, use /v1/responses.")
         return stream([{"choices": [{"delta": {"content": "chat"}, "finish_reason": "stop"}]}])
@@ -84,12 +89,12 @@ class Server:
 
 
 @asynccontextmanager
-async def chatting(*answers, name="any", **options):
+async def chatting(*answers, name="any", path="/v1", **options):
     server = Server(answers)
     app = web.Application()
     app.add_routes([web.post("/v1/chat/completions", server.chat), web.post("/v1/responses", server.respond)])
     async with LoopbackServer(app) as site, Node("memory://responses", agents=[desk := Desk()]):
-        yield Chat(desk.ctx, Model(name, url=str(site.make_url("/v1")), key="none", **options), server, {})
+        yield Chat(desk.ctx, Model(name, url=str(site.make_url(path)), key="none", **options), server, {})
 
 
 async def price(item: str) -> int:
@@ -102,7 +107,7 @@ async def test_responses_get_their_own_output_back_with_the_results_of_tools(del
     output = [reasoning(1), reasoning(2), message("Wait.", "commentary"), call("tea"), message("More."), call("milk")]
     async with chatting(response(*output, deltas=deltas), longest=500) as chat:
         assert await chat.ask("hi", tools=[price], instructions="Be brief.") == "fine"
-        assert await chat.texts() == ["hi", "Wait.\n\nMore.", "3", "4", "fine"]
+        assert await chat.texts() == ["hi", "More.", "3", "4", "fine"]
         assert (await chat.stored())[-1].counted[1] == USAGE["input_tokens"]
     last = chat.server.requests[-1]
     assert last.pop("input") == [
@@ -131,6 +136,47 @@ async def test_responses_are_used_only_for_the_kind_of_request_that_needs_them()
     assert "secret" not in str(chat.server.chats)
 
 
+async def test_api_setting_chooses_the_only_endpoint():
+    async with chatting(api="responses") as chat:
+        assert await chat.ask("hi") == "fine"
+    assert chat.server.chats == []
+    async with chatting(api="chat") as chat:
+        with pytest.raises(ModelRefused, match="To use function tools"):
+            await chat.ask("hi", tools=[price])
+    assert chat.server.requests == []
+    with pytest.raises(DefinitionError, match="api='completions' is invalid"):
+        Model("any", api="completions")
+
+
+@pytest.mark.parametrize("name", ["pro", "codex", "azure"])
+async def test_responses_are_used_for_a_model_without_chat_completions(name):
+    async with chatting(name=name) as chat:
+        assert await chat.ask("hi") == "fine"
+
+
+@pytest.mark.parametrize("deltas", [True, False])
+async def test_responses_return_only_the_final_answer_and_send_the_commentary_back(deltas):
+    output = [message("25000", "commentary"), message("250")]
+    async with chatting(response(*output, deltas=deltas), api="responses") as chat:
+        assert await chat.ask("hi") == "250"
+        await chat.ask("sure?")
+    assert chat.server.requests[-1]["input"][1:3] == output
+
+
+@pytest.mark.parametrize("settings", [{"stop": ["."]}, {"seed": 0}, {"presence_penalty": 1}], ids=str)
+async def test_responses_refuse_a_setting_that_they_lack(settings):
+    async with chatting(api="responses", settings=settings) as chat:
+        with pytest.raises(ModelRefused, match=f"has no setting '{next(iter(settings))}'"):
+            await chat.ask("hi")
+    assert chat.server.requests == []
+
+
+async def test_responses_name_the_right_url_for_an_azure_deployment():
+    async with chatting(path="/openai/deployments/mine?api-version=1", api="responses") as chat:
+        with pytest.raises(ModelRefused, match=r"Use the URL http://127.0.0.1:\d+/openai/v1,"):
+            await chat.ask("hi")
+
+
 async def test_responses_omit_unreadable_reasoning_only_in_its_session():
     thought = response(reasoning(1), message("fine"))
     async with chatting(thought, thought, refusal("The encrypted content could not be verified."), name="pro") as chat:
@@ -156,6 +202,8 @@ async def test_responses_retry_each_form_of_an_overload(monkeypatch):
         (response(call("tea"))[:-1], AnswerBroken, "broke off"),
         ([*response(reasoning(1))[:2], {"type": "error", **OVERLOAD}], AnswerBroken, "Try again"),
         ([{"type": "error", "code": "invalid_prompt", "message": "No."}], ModelRefused, "invalid_prompt"),
+        ([*response(reasoning(1))[:2], {"type": "error", "code": "bio_policy"}], ModelRefused, "bio_policy"),
+        ([*response(message("So"))[:3], {"type": "error", "code": "invalid_prompt"}], ModelRefused, "invalid_prompt"),
         ([{"type": "response.output_text.delta"}], AnswerBroken, "broke off"),
         (refusal("no such path", 404), ModelRefused, "no such path.*because.*To use function tools"),
     ],
