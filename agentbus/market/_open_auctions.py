@@ -218,7 +218,7 @@ class EnglishAuction:
         wrong = wrong_amount(who, bid.amount)
         if wrong is not None:
             return wrong
-        if self.standing is not None and self.standing.bidder == who:
+        if self.standing is not None and self.standing.bidder == who and self._meets_reserve(self.standing):
             return Refusal(party=who, reason=Reason.TWICE, text="the standing bid is your own")
         if not self.side.reaches(bid.amount, self.least):
             return Refusal(party=who, reason=Reason.TOO_LITTLE, text=f"{bid.amount}: the next bid is {self.least}")
@@ -228,6 +228,9 @@ class EnglishAuction:
         self.standing = bid
         self.closes_s = self._until(now)
         return Standing(bidder=who, amount=bid.amount, least=self.least, closes_s=self.closes_s)
+
+    def _meets_reserve(self, bid: Bid) -> bool:
+        return self.reserve is None or self.side.reaches(bid.amount, self.reserve)
 
     def _until(self, now: float) -> float:
         return self.latest_s if self.quiet_s is None else min(self.latest_s, now + self.quiet_s)

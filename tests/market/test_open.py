@@ -48,6 +48,14 @@ def reason(machine: EnglishAuction | DutchAuction, event: Any, now: float) -> Re
     return told.reason
 
 
+@pytest.mark.parametrize(("side", "bids"), [(Side.HIGHEST, (100, 500, 600)), (Side.LOWEST, (900, 500, 400))])
+def test_english_leader_may_bid_again_until_the_reserve_is_met(side, bids) -> None:
+    auction = EnglishAuction(opens_s=0.0, closes_s=60.0, opening=bids[0], reserve=500, side=side)
+    for amount in bids[:2]:
+        assert isinstance(auction.handle(bid("a", amount), 1.0)[0], Standing)
+    assert reason(auction, bid("a", bids[2]), 2.0) is Reason.TWICE
+
+
 def test_english_bids_go_up_until_it_is_quiet() -> None:
     auction = english()
     assert reason(auction, bid("a", 99), 0.0) is Reason.TOO_LITTLE
