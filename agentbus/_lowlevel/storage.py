@@ -30,7 +30,7 @@ from ..storage.turns._replaying_context import TurnContext, positional_pieces, p
 from ..storage.turns._step_scope import step_path
 from ..storage.turns._turn_runner import fail_if_stranded
 from ..storage.turns._waiting import TurnWaiter, is_parking, working
-from ..transports._domains import DomainTransport
+from ..transports._domains import DomainTransport, uplink_hint
 from ..transports._interface import last_confirmed, makes_streams
 from ..transports._unguessable_ids import unguessable_id
 
@@ -76,6 +76,7 @@ __all__ = [
     "read_confirmed",
     "step_path",
     "unguessable_id",
+    "uplink_hint",
     "TurnWaiter",
     "wake_turn",
     "working",

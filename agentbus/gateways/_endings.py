@@ -11,11 +11,17 @@ running.
 
 OpenAI's clients, Vercel's AI SDK and LiteLLM retry the statuses 408, 409, 429 and from 500 up, and only OpenAI's
 clients obey ``x-should-retry``. A request that is partly done therefore gets 424 (Failed Dependency) in their place.
+
+The text of a handler's exception can hold a secret, or the data of another user. A client therefore sees only the texts
+of `Refused` and of the errors that agentbus has written for callers. For any other error it gets an id, which the
+gateway logs together with the text.
 """
 
 from __future__ import annotations
 
+import secrets
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any
 
 import mcp_types
@@ -23,7 +29,8 @@ from a2a import types as a2a
 from a2a.utils.errors import InternalError
 from starlette.responses import JSONResponse, Response
 
-from ..errors import AgentBusError, HandlerFailed, Refused, TurnCancelled, error_text
+from ..errors import AgentBusError, AllFailed, HandlerFailed, InvalidBid, NoBids, Refused, TurnCancelled, error_text
+from ..observability._loggers import get_logger
 
 FINISH_REASONS = {"AnswerCutOff": "length", "AnswerFiltered": "content_filter"}
 """The errors of models that the chat API regards as ordinary ends of an answer."""
@@ -33,12 +40,23 @@ MODEL_SERVER_ERRORS = {
     "AnswerBroken": "the answer of the agent's model broke off",
 }
 """Replacements for the texts that quote a model server's address and its response, which may name the account."""
+PUBLIC_CAUSES = frozenset({"", "Cancelled", "SessionFull", "SessionLost", *FINISH_REASONS})
+"""The values of `HandlerFailed.error_type` whose text is meant for callers. Without a type, agentbus has written it."""
+QUOTING_ERRORS = (AllFailed, InvalidBid, NoBids)
+"""The errors of agentbus whose texts quote the exceptions of other handlers."""
 PARTLY_DONE = ". The agent may have done part of the work, so check before you retry the request"
 PARTLY_DONE_STATUS = 424
 MCP_ENDING = "agentbus/ending"
 
 
-@dataclass(frozen=True, slots=True)
+def concealed(text: str, subject: str = "the agent") -> str:
+    """Log the text of an error, and return a sentence with the id under which an operator can find that text."""
+    error_id = secrets.token_hex(8)
+    get_logger("agentbus").warning("a gateway's client has received an error id", error_id=error_id, error=text)
+    return f"{subject} has failed. The gateway's operator can find the cause in the log, under the id {error_id}"
+
+
+@dataclass(frozen=True)
 class Ending:
     """How a request has ended.
 
@@ -66,7 +84,7 @@ class Ending:
         is_unfinished = self.status == PARTLY_DONE_STATUS and self.finish_reason is None
         return not self.started or (self.is_resumable and is_unfinished)
 
-    @property
+    @cached_property
     def message(self) -> str:
         assert self.error is not None
         text = (
@@ -74,9 +92,17 @@ class Ending:
         )  # It may quote a lone surrogate from the request.
         if self._cause in MODEL_SERVER_ERRORS:
             text = f"{self._cause}: {MODEL_SERVER_ERRORS[self._cause]}. The agent logs the details at the level info"
+        elif not self._is_public:
+            text = concealed(f"{type(self.error).__name__}: {text}")
         if self.started and self.status == PARTLY_DONE_STATUS:
             return f"{text.rstrip('.').removesuffix(PARTLY_DONE)}{PARTLY_DONE}"  # Another gateway may have added it.
         return text
+
+    @property
+    def _is_public(self) -> bool:
+        if isinstance(self.error, HandlerFailed):
+            return self.error.error_type in PUBLIC_CAUSES
+        return not isinstance(self.error, QUOTING_ERRORS)
 
     @property
     def _cause(self) -> str:

@@ -36,7 +36,7 @@ from ..errors import AgentBusError, HandlerFailed, Refused, SchemaMismatch
 from ._calls import Call, Caller, CallFactory
 from ._catalog import Catalog, CatalogEntry
 from ._clients import Client
-from ._endings import MCP_ENDING, Ending
+from ._endings import MCP_ENDING, Ending, concealed
 from ._mcp_approvals import ApprovalPrompt, decide, find_prompt
 from ._mcp_names import ServedTool, ToolId, ToolNames
 from ._responses import Keepalive
@@ -102,7 +102,8 @@ class _OpenCall:
         offer, result = self.tool.offer, self.result
         if offer is None or result is None:
             return Ending(text="".join(self.texts)).mcp_result()
-        content: list[Any] = [types.TextContent(text=result.text)]
+        text = concealed(result.text, f"the tool {offer.name}") if result.is_internal else result.text
+        content: list[Any] = [types.TextContent(text=text)]
         if result.failed:
             ending = Ending(HandlerFailed(result.text), started=not result.not_called)
             return types.CallToolResult(content=content, is_error=True, _meta={MCP_ENDING: ending.name})

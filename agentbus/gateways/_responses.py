@@ -132,12 +132,15 @@ async def while_connected(receive: Receive, work: Callable[[], Awaitable[Respons
 def read_timeout_s(scope: Scope) -> float:
     """Return how long the client and its proxies wait for a response to start, or 0 if a proxy's limit is unknown."""
     headers = Headers(scope=scope)
-    announced = _seconds(headers, READ_TIMEOUT_HEADER)
     is_proxied = scope[PUBLIC_URL] or scope["http_version"] == "1.0" or any(name in headers for name in PROXY_HEADERS)
-    if is_proxied and not announced:
+    if is_proxied and not _seconds(headers, READ_TIMEOUT_HEADER):
         return 0.0
-    announced += _seconds(headers, "x-stainless-read-timeout")  # OpenAI's Python client sends this header.
-    return min(announced, default=READ_TIMEOUT_S)
+    return min(announced_timeouts_s(headers), default=READ_TIMEOUT_S)
+
+
+def announced_timeouts_s(headers: Headers) -> list[float]:
+    """Return the read timeouts that a request names. OpenAI's Python client sends the second header."""
+    return _seconds(headers, READ_TIMEOUT_HEADER) + _seconds(headers, "x-stainless-read-timeout")
 
 
 def _seconds(headers: Headers, name: str) -> list[float]:
@@ -152,8 +155,8 @@ class SlowResponse:
     """A JSON response that may take long. The work is cancelled if the client leaves.
 
     A proxy ends a silent request, and the client then repeats it. JSON may start with white space, so we send a line
-    break after each `KEEPALIVE_S`. That sends status 200, and a later error is visible only in the body. Breaking the
-    connection instead would make clients repeat the request. We therefore start the line breaks as late as we can.
+    break after each `KEEPALIVE_S`. That sends status 200, so we start the line breaks as late as we can. A later
+    error is written to the body, and the connection is then aborted, so that the error cannot pass for a result.
     """
 
     def __init__(self, work: Callable[[], Awaitable[Response]]) -> None:
@@ -170,10 +173,13 @@ class SlowResponse:
 
         with Keepalive(keep_alive):
             response = await while_connected(receive, self._work)
-        if body.started:
+        if not body.started:
+            await response(scope, receive, send)
+        elif response.status_code == 200:
             await body.write(bytes(response.body), more=False)
         else:
-            await response(scope, receive, send)
+            await body.write(bytes(response.body))
+            scope["state"]["abort"]()
 
 
 class EventStream:

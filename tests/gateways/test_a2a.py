@@ -208,7 +208,7 @@ async def test_an_unexpected_error_of_the_gateway_fails_the_task(world, monkeypa
 async def test_failures_are_states_and_bad_requests_are_errors(world):
     client = await world.client("quick", streaming=False)
     for text, state, told in (
-        ("fail", State.TASK_STATE_FAILED, "no boats"),
+        ("fail", State.TASK_STATE_FAILED, "under the id"),
         ("refuse", State.TASK_STATE_REJECTED, "closed"),
     ):
         (event,) = await events_of(client, text)
@@ -397,7 +397,7 @@ async def test_a2a_agent_streams_and_continues_sessions_and_traces(world):
     seen = [(await sender.request(Ask(text="who", session=name), Part, to="partner")).text for name in "aab"]
     assert seen[0] == seen[1] != seen[2]
     assert seen[0].endswith(TRACE)
-    with pytest.raises(HandlerFailed, match="no boats"):
+    with pytest.raises(HandlerFailed, match="under the id"):
         await world.node.request(Ask(text="fail"), Part, to="partner")
     with pytest.raises(Refused, match="closed"):
         await world.node.request(Ask(text="refuse"), Part, to="partner")

@@ -101,7 +101,6 @@ async def test_slow_json_response_is_kept_alive(headers, monkeypatch):
     async with office() as (site, door):
         for path, body, says in (
             ("/v1/chat/completions", asked("wait one"), '"content": "one "'),
-            ("/v1/chat/completions", asked("wait Refused"), '{"error": {"message": "it has failed"'),
             ("/agents/clerk/repeat", "wait one", '"one "'),
             ("/a2a/clerk/message:send", message, "TASK_STATE_COMPLETED"),
         ):
@@ -111,6 +110,24 @@ async def test_slow_json_response_is_kept_alive(headers, monkeypatch):
                 assert (await anext(chunks)).isspace()
                 site.clerk.go.set()
                 assert says in json.dumps(json.loads(b"".join([chunk async for chunk in chunks])))
+
+
+@pytest.mark.parametrize(
+    ("path", "body"), [("/v1/chat/completions", asked("wait Refused")), ("/agents/clerk/repeat", "wait Busy")]
+)
+@pytest.mark.parametrize("key", [{}, KEY])
+async def test_error_after_the_keepalive_aborts_the_response(path, body, key, monkeypatch):
+    monkeypatch.setattr(_responses, "KEEPALIVE_S", 0.02)
+    async with office() as (site, door):
+        async with door.http.stream("POST", path, json=body, headers={"Via": "proxy", **key}) as response:
+            chunks = response.aiter_bytes()
+            assert (await anext(chunks)).isspace()
+            site.clerk.go.set()
+            with pytest.raises(httpx.TransportError):
+                _ = [chunk async for chunk in chunks]
+        if key:
+            assert (await door.http.post(path, json=body, headers=key)).status_code == 424
+        assert len(site.clerk.asks) == 1
 
 
 @pytest.mark.parametrize("route", ROUTES)

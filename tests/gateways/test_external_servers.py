@@ -116,6 +116,25 @@ async def test_only_allowed_tools_are_served_and_approvals_hold_them(url):
             assert (part.waits_for, bool(part.question_id)) == ("travel", True)
 
 
+@pytest.mark.parametrize("options", [{"approvals": {"forcast": "travel"}}, {"allow": ["forecast", "tomorrow"]}])
+async def test_agent_does_not_start_if_an_entry_matches_no_tool(options):
+    desk = Approvals(approvers=[KeyPair.create().public])
+    async with weather() as server:
+        with pytest.raises(AgentStopped, match=r"which the MCP server does not have.*forecast"):
+            await Node("memory://", agents=[desk, McpTools(f"{server.url}/mcp", **options)]).start()
+
+
+async def test_no_tool_is_offered_after_a_protected_tool_has_disappeared():
+    desk = Approvals(approvers=[KeyPair.create().public])
+    async with weather() as server:
+        tools = McpTools(f"{server.url}/mcp", approvals={"weather.today": "travel"})
+        async with Node("memory://", agents={"weather": tools, "approvals": desk}) as node:
+            server.mcp.remove_tool("weather.today")
+            assert "'weather.today', which the MCP server does not have" in (await call(node, "renamed")).text
+            assert await names(node) == []
+            assert (await call(node, "forecast", city="Oslo")).not_called
+
+
 @pytest.mark.slow
 async def test_cancellation_and_deadlines_reach_the_mcp_server(url):
     async with weather() as server, Node(url, agents={"weather": McpTools(f"{server.url}/mcp")}) as node:

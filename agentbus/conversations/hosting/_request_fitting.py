@@ -14,6 +14,7 @@ from .._chat_types import Said, Scale, ToolDefinition, cut, request_size
 from .._context_window import ContextWindow, shortened, summary
 from ..models._context_overflow_errors import overflow_in
 from ..sessions import SessionFull
+from ..sessions._model import no_summarizer
 from ._calls import ModelCall, TurnCosts
 from ._chat_streams import checked_streams
 from ._history import VIEW_BYTES, MessageFormat, NativeHistory
@@ -35,6 +36,7 @@ class TurnFitting:
         self.ask: Callable[[str], Awaitable[str]] | None = None
         self._costs = costs
         self._summaries: dict[tuple[str, ...], str] = {}
+        self._session_name = history.session.name
         history.session.summarize = self._summarize
 
     async def chat(
@@ -42,7 +44,7 @@ class TurnFitting:
     ) -> AsyncGenerator[str]:
         """See `Provider`. The messages are sent as one text, because the framework's own tool calls are not at hand."""
         if self.ask is None:
-            raise LookupError("the turn has called no model that could write the summary")
+            raise no_summarizer(self._session_name)
         try:
             yield await self.ask("\n\n".join(f"{each.role}: {each.text}" for each in messages))
         except Exception as error:

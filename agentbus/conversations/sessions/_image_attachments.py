@@ -108,8 +108,8 @@ class Attachments:
         return found
 
     async def loaded(self, messages: Sequence[Said]) -> Sequence[Said]:
-        """The messages with the data of their images. A note replaces each image that cannot be fetched, and the oldest
-        images if all would exceed `MOST_BYTES`."""
+        """The messages with the data of their images. A note replaces the oldest images if all would exceed
+        `MOST_BYTES`. Raises `ContentNotFound` if an image cannot be fetched."""
         found, room = list(messages), MOST_BYTES
         for position in reversed([position for position, each in enumerate(messages) if each.images]):
             message = messages[position]
@@ -156,15 +156,21 @@ class Attachments:
 
     async def _load(self, cid: str) -> bytes | None:
         if cid not in self._data:
-            self._data[cid] = None
             try:
                 async with asyncio.timeout(FETCH_S), self._ctx.content.open(cid) as file:
                     content = await file.read(_HEADER + LARGEST)
-                if content.startswith(_MAGIC):
-                    self._remember(cid, content)
-                    await self._keep(content, Cid.parse(cid))
             except (AgentBusError, OSError) as error:  # a TimeoutError is an OSError
-                self._ctx.log.warning("an attachment cannot be fetched or kept", cid=cid, error=repr(error))
+                raise ContentNotFound(
+                    f"an image of this session cannot be fetched ({type(error).__name__}). Start the node that has "
+                    "received the image, or use another session"
+                ) from error
+            self._data[cid] = None
+            if content.startswith(_MAGIC):
+                self._remember(cid, content)
+                try:
+                    await self._keep(content, Cid.parse(cid))
+                except (AgentBusError, OSError) as error:
+                    self._ctx.log.warning("this node cannot keep a copy of an image", cid=cid, error=repr(error))
         return self._data[cid]
 
     async def _keep(self, content: bytes, root: Cid | None = None) -> str:

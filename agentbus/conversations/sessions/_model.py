@@ -95,3 +95,10 @@ class SessionInfo:
     name: str
     size: int
     changed_s: float
+
+
+def no_summarizer(session: str) -> SessionFull:
+    return SessionFull(
+        f"session {session!r} is full, and this turn has called no model that could summarize its oldest messages. Use "
+        "overflow='drop_oldest', a greater limit, or another session. Nothing was stored"
+    )

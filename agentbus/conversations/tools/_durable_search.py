@@ -35,6 +35,13 @@ Offers = Mapping[str, FoundTools]
 """The replies to a search, by agent."""
 
 
+def absent_tools(agent: str) -> ToolOutage:
+    return ToolOutage(
+        f"this turn needs the tools of agent {agent!r}, which does not reply or cannot reach its MCP server. Start "
+        "that agent or server, and send the request again."
+    )
+
+
 @dataclass(slots=True)
 class _Expectation:
     """What one search should find.
@@ -57,10 +64,7 @@ class _Expectation:
             if now_s < since_s + (RETURN_S if agent in self.known else START_S):
                 return None
             if agent not in self.known:
-                raise ToolOutage(
-                    f"this turn needs the tools of agent {agent!r}, which does not reply or cannot reach its MCP "
-                    "server. Start that agent or server, and send the request again."
-                )
+                raise absent_tools(agent)
             if agent == self.agent or now_s < since_s + FORGET_S:
                 completed[agent] = self.known[agent]
         self.known = completed

@@ -7,7 +7,7 @@ therefore not logged.
 from __future__ import annotations
 
 from traceback import format_tb
-from typing import Any
+from typing import Any, Self
 
 from google.protobuf import json_format
 from google.protobuf.message import Message
@@ -26,9 +26,17 @@ LONGEST = 32_768
 
 
 class FailureText(str):
-    """A tool result that explains to the model why the call failed."""
+    """A tool result that explains to the model why the call failed.
 
-    __slots__ = ()
+    Attributes:
+        is_internal: Whether the text quotes an unexpected exception, which a gateway's clients must not see.
+    """
+
+    is_internal = False
+
+    def internal(self, is_internal: bool = True) -> Self:
+        self.is_internal = is_internal
+        return self
 
 
 class NotCalledText(FailureText):

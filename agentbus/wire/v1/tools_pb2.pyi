@@ -71,7 +71,7 @@ class CallTool(_message.Message):
     def __init__(self, name: _Optional[str] = ..., arguments: _Optional[str] = ..., session: _Optional[str] = ..., user: _Optional[_Union[CallTool.User, _Mapping]] = ..., key: _Optional[str] = ..., durable: bool = ..., turn: _Optional[str] = ..., turn_event: _Optional[str] = ..., was_submitted: bool = ..., shared_key: bool = ..., id_salt: _Optional[str] = ...) -> None: ...
 
 class ToolResult(_message.Message):
-    __slots__ = ("text", "waits_for", "failed", "question_id", "structured", "not_called", "outcome_unknown", "inconclusive", "pending_s", "pending_approval", "has_no_effect")
+    __slots__ = ("text", "waits_for", "failed", "question_id", "structured", "not_called", "outcome_unknown", "inconclusive", "pending_s", "pending_approval", "has_no_effect", "is_internal")
     TEXT_FIELD_NUMBER: _ClassVar[int]
     WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
     FAILED_FIELD_NUMBER: _ClassVar[int]
@@ -83,6 +83,7 @@ class ToolResult(_message.Message):
     PENDING_S_FIELD_NUMBER: _ClassVar[int]
     PENDING_APPROVAL_FIELD_NUMBER: _ClassVar[int]
     HAS_NO_EFFECT_FIELD_NUMBER: _ClassVar[int]
+    IS_INTERNAL_FIELD_NUMBER: _ClassVar[int]
     text: str
     waits_for: str
     failed: bool
@@ -94,7 +95,8 @@ class ToolResult(_message.Message):
     pending_s: float
     pending_approval: str
     has_no_effect: bool
-    def __init__(self, text: _Optional[str] = ..., waits_for: _Optional[str] = ..., failed: bool = ..., question_id: _Optional[str] = ..., structured: _Optional[str] = ..., not_called: bool = ..., outcome_unknown: bool = ..., inconclusive: bool = ..., pending_s: _Optional[float] = ..., pending_approval: _Optional[str] = ..., has_no_effect: bool = ...) -> None: ...
+    is_internal: bool
+    def __init__(self, text: _Optional[str] = ..., waits_for: _Optional[str] = ..., failed: bool = ..., question_id: _Optional[str] = ..., structured: _Optional[str] = ..., not_called: bool = ..., outcome_unknown: bool = ..., inconclusive: bool = ..., pending_s: _Optional[float] = ..., pending_approval: _Optional[str] = ..., has_no_effect: bool = ..., is_internal: bool = ...) -> None: ...
 
 class RecordedToolCall(_message.Message):
     __slots__ = ("arguments", "key", "digest", "reference")

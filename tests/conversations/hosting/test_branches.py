@@ -19,7 +19,7 @@ from agentbus import Node
 from agentbus.conversations import Ask, Budget, Hosted, Part, ScriptedServer
 from agentbus.conversations.sessions import _image_attachments, delete_session
 from agentbus.conversations.sessions._chat_tree import ENDS
-from agentbus.errors import BudgetExceeded
+from agentbus.errors import AgentBusError, BudgetExceeded
 from agentbus.testing import Cluster
 from tests.conversations.sessions.test_chat_tree import head_of, stored
 from tests.storage.backup.conftest import back_up, restore
@@ -152,8 +152,8 @@ async def test_large_tool_result_drops_no_turn(framework, kind, monkeypatch):
         if kind == "image":
             monkeypatch.setattr(_image_attachments, "FETCH_S", 0.01)
             _image_attachments._remove(node.content._station.store(), [file.id])
-            assert await say(node, "And without the image?") == "Fine."
-            assert ("I am Anna" in requests[-1], '"tool"' in requests[-1], len(requests[-1]) < 5000) == (True,) * 3
+            with pytest.raises(AgentBusError, match="an image of this session cannot be fetched"):
+                await say(node, "And without the image?")
 
 
 @every_framework

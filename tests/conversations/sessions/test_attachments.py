@@ -86,12 +86,13 @@ async def test_image_is_removed_when_its_question_is_refused_or_dropped():
 
 
 @pytest.mark.slow
-async def test_image_that_is_gone_becomes_a_note():
+async def test_image_that_is_gone_fails_the_turn():
     async with chatting(in_order()) as chat:
         await chat.ask("What is this?", attachments=[IMAGE])
         await chat.ctx.content.remove((await chat.stored())[0].images[0].cid)
-        assert await chat.ask("Sure?") == "fine"
-        assert chat.sent[0] == f"What is this?\n{MISSING}"
+        with pytest.raises(ContentNotFound, match="an image of this session cannot be fetched"):
+            await chat.ask("Sure?")
+        assert await chat.texts() == ["What is this?", "fine"]
 
 
 async def test_earlier_images_are_left_out_for_a_server_that_takes_one():

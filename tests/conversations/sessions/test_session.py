@@ -19,7 +19,7 @@ from agentbus.conversations.sessions import (
     session,
 )
 from agentbus.conversations.sessions._history_trimming import NO_RESULT
-from agentbus.errors import CheckpointInvalid, ConfigurationError, DeadlineExceeded
+from agentbus.errors import CheckpointInvalid, ConfigurationError, DeadlineExceeded, ModelUnavailable
 from agentbus.storage import Bucket
 from agentbus.testing import Simulation
 from tests.counted_calls import counted_calls
@@ -270,7 +270,7 @@ def test_a_summary_replaces_the_oldest_turns() -> None:
     Simulation().run(scenario)
 
 
-def test_without_a_summary_the_oldest_turns_are_dropped_and_the_log_says_so() -> None:
+def test_without_a_summary_no_turn_is_dropped_unless_the_session_allows_it() -> None:
     async def scenario(sim: Simulation) -> None:
         ctx = await clerk(sim, "a")
 
@@ -284,13 +284,20 @@ def test_without_a_summary_the_oldest_turns_are_dropped_and_the_log_says_so() ->
         async def long(_: Sequence[Said]) -> str:
             return "x" * 2000
 
-        for summarize, reason in ((None, "no function"), (fails, "no model"), (never, "Timeout"), (long, "too long")):
-            async with session(ctx, reason, limit=1000) as conversation:
+        for summarize, error in ((None, SessionFull), (fails, ValueError), (never, ModelUnavailable)):
+            async with session(ctx, error.__name__, limit=1000) as conversation:
                 conversation.summarize = summarize
-                for number in range(4):
+                for number in range(3):
                     await conversation.add(user(f"{number}" * 300))
-                assert [each.text[0] for each in conversation.said] == ["3"]
-            assert reason in sim.logs[-1]["reason"]
+                with pytest.raises(error):
+                    await conversation.add(user("3" * 300))
+                assert [each.text[0] for each in conversation.said] == ["0", "1", "2"]
+        async with session(ctx, "long", limit=1000) as conversation:
+            conversation.summarize = long
+            for number in range(4):
+                await conversation.add(user(f"{number}" * 300))
+            _, summary, last = conversation.said
+            assert (summary.text[:300], last.text[0]) == ("x" * 300, "3")
         count = len(sim.logs)
         async with session(ctx, "quiet", limit=1000, overflow="drop_oldest") as conversation:
             for number in range(4):

@@ -254,7 +254,7 @@ def test_long_outage_of_an_idempotent_tool_fails_the_turn_until_a_retry(remote: 
 
     async def scenario(sim: Simulation) -> None:
         web = await world.start(sim)
-        with pytest.raises(Busy, match="the bank is down"):
+        with pytest.raises(Busy, match="refund is unavailable"):
             await ask(web, id="7")
         attempts = len(world.keys)
         outages.clear()
@@ -312,7 +312,11 @@ def test_search_for_an_unknown_absent_agent_fails_the_turn_until_a_retry(has_too
         with pytest.raises(AgentBusError, match="tools of agent 'shop'"):
             await ask(web, id="7")
         await sim.node("store", agents={"shop": shop if has_tools else Accounts()})
-        assert await ask(web, id="7") == ("refunded" if has_tools else "hello")
+        if has_tools:
+            assert await ask(web, id="7") == "refunded"
+        else:
+            with pytest.raises(AgentBusError, match="the agent 'shop' has no tools"):
+                await ask(web, id="7")
 
     Simulation().run(scenario)
 

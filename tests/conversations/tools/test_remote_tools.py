@@ -11,7 +11,7 @@ from agentbus.conversations._chat_types import Call
 from agentbus.conversations.tools import CallTool, FindTools, FoundTools, ToolResult, find, tool, toolbox, wanted
 from agentbus.conversations.tools._codec import decode, structured_content
 from agentbus.conversations.tools._remote_tools import parse_query
-from agentbus.errors import DefinitionError, SubjectError
+from agentbus.errors import Busy, DefinitionError, SchemaMismatch, SubjectError
 from agentbus.testing import Simulation
 
 from .world import Book, Library, Talker, simulated
@@ -98,8 +98,6 @@ def test_equal_tools_of_different_agents_stay_apart() -> None:
     ("text", "found"),
     [
         ("agent:who", [("who", "name")]),
-        ("agent:wh", []),
-        ("agent:talker", []),
         ("agent:library loans", [("library", "lend")]),
         ("who", [("who", "name"), ("who_else", "name")]),
     ],
@@ -114,6 +112,18 @@ def test_find_by_agent_selects_exactly_that_agent(text: str, found: list[tuple[s
         return [(each.agent, each.name) for each in await find(talker.ctx, query.text, agent=query.agent)]
 
     assert simulated(scenario) == found
+
+
+@pytest.mark.parametrize(
+    ("agent", "text", "error"), [("wh", "", Busy), ("talker", "", SchemaMismatch), ("who", "loans", SchemaMismatch)]
+)
+def test_find_by_agent_raises_instead_of_finding_nothing(agent, text, error) -> None:
+    async def scenario(sim: Simulation) -> None:
+        await sim.node("a", agents={"talker": (talker := Talker()), "who": Mirror()})
+        with pytest.raises(error, match=f"agent '{agent}'"):
+            await find(talker.ctx, text, agent=agent)
+
+    simulated(scenario)
 
 
 def test_offers_have_annotations_and_output_schemas() -> None:
