@@ -23,6 +23,7 @@ pytestmark = pytest.mark.timeout(600)
 
 BRIEF = "Answer in one short sentence."
 ENDLESS = {"ignore_eos": True}  # a field that only llama-server knows
+each_api = pytest.mark.parametrize("api", ["chat", "responses"])
 
 
 @pytest.fixture(scope="module")
@@ -67,9 +68,10 @@ async def in_a_session(work):
     return results[0]
 
 
-async def test_an_answer_streams_while_the_server_writes(server):
+@each_api
+async def test_an_answer_streams_while_the_server_writes(server, api):
     before = server.written()
-    async with Node("memory://llama", agents=[assistant(model_of(server))]) as node:
+    async with Node("memory://llama", agents=[assistant(model_of(server, api=api))]) as node:
         async with node.stream(Ask(text="What is the capital of France?", session="anna"), Part) as answer:
             parts = [part async for part in answer]
         assert "Paris" in "".join(part.text for part in parts)
@@ -78,7 +80,8 @@ async def test_an_answer_streams_while_the_server_writes(server):
         assert "Rome" in await say(node, "And of Italy?")
 
 
-async def test_the_model_calls_a_tool_and_gets_its_result(server):
+@each_api
+async def test_the_model_calls_a_tool_and_gets_its_result(server, api):
     cities = []
 
     async def weather(city: str) -> str:
@@ -95,7 +98,8 @@ async def test_the_model_calls_a_tool_and_gets_its_result(server):
                 Said("tool", result, call_id=call.id),
                 Said("assistant", f"There is {result} in {city}."),
             )
-        return await model_of(server, longest=100).ask(session, "What is the weather in Oslo?", tools=[weather])
+        model = model_of(server, longest=100, api=api)
+        return await model.ask(session, "What is the weather in Oslo?", tools=[weather])
 
     assert "snow" in await in_a_session(work)
     assert cities == ["Oslo"]

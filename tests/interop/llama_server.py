@@ -6,6 +6,7 @@ import json
 import shutil
 import subprocess
 import time
+import urllib.error
 import urllib.request
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -22,7 +23,12 @@ START_S = 120.0
 # The model's own chat template has no tools. This one adds them in the Hermes format, which llama-server can parse.
 # Like the templates of Mistral and Gemma, it refuses a history in which the roles do not alternate.
 TEMPLATE = """\
-{%- set system = messages[0].content if messages[0].role == 'system' else 'You are a helpful assistant.' -%}
+{%- macro text(content) -%}
+  {%- if content is string -%}{{- content -}}{%- else -%}
+    {%- for part in content or [] -%}{{- part.text -}}{%- endfor -%}
+  {%- endif -%}
+{%- endmacro -%}
+{%- set system = text(messages[0].content) if messages[0].role == 'system' else 'You are a helpful assistant.' -%}
 {{- '<|im_start|>system\\n' + system -}}
 {%- for tool in tools or [] -%}
   {{- '\\nTool: ' + tool.function | tojson -}}
@@ -33,7 +39,7 @@ TEMPLATE = """\
     {{- raise_exception('user and assistant must alternate') -}}
   {%- endif -%}
   {{- '<|im_start|>' + ('user\\nResult: ' if message.role == 'tool' else message.role + '\\n') -}}
-  {{- message.content or '' -}}
+  {{- text(message.content) -}}
   {%- for call in message.tool_calls or [] -%}
     {{- '<tool_call>\\n{"name": "' + call.function.name + '", "arguments": ' -}}
     {{- call.function.arguments | tojson + '}\\n</tool_call>' -}}
@@ -171,7 +177,10 @@ def _wait_until_healthy(server, process, log):
     until = time.monotonic() + START_S
     while process.poll() is None and time.monotonic() < until:
         with suppress(OSError):
-            server.get("/health")
-            return
+            try:
+                server.get("/health")
+                return
+            except urllib.error.HTTPError as loading:
+                loading.close()
         time.sleep(0.1)
     raise RuntimeError(f"llama-server did not start:\n{log.read_text()[-2000:]}")

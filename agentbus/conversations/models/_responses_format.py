@@ -85,7 +85,7 @@ def _input_items(message: Form) -> list[Form]:
     ]
     if _describes(outline := message.get(OUTLINE, []), content, calls):
         return list(_output_items(outline, content, calls))
-    return [{"role": "assistant", "content": content}, *calls] if content else calls
+    return [{"type": "message", "role": "assistant", "content": content}, *calls] if content else calls
 
 
 def _input_part(part: Form) -> Form:
@@ -136,6 +136,7 @@ class EventTranslator:
     def __init__(self) -> None:
         self.has_output = False
         self._characters = 0
+        self._finished_items = 0
         self._message_start: int | None = None  # the position of the current message in the answer's text
         self._is_commentary = False  # whether the current message is commentary
         self._streamed_calls: set[int] = set()  # the output indexes of the calls whose arguments have come as deltas
@@ -154,7 +155,7 @@ class EventTranslator:
                 details: Form = response.get("incomplete_details") or {}
                 choice = {"finish_reason": details.get("reason") or "incomplete"}
             case _:
-                self.has_output = self.has_output or "output_index" in event
+                self.has_output = self.has_output or "output_index" in event or "item" in event
                 choice = {"delta": self._delta(event)}
         return {"choices": [choice], "usage": response.get("usage")}
 
@@ -167,11 +168,12 @@ class EventTranslator:
                 return {"content": self._text(event["delta"])}
             case "response.refusal.delta":
                 return {"refusal": self._text(event["delta"])}
-            case "response.function_call_arguments.delta" if event["delta"]:
+            case "response.function_call_arguments.delta" if event["delta"] and "output_index" in event:
                 self._streamed_calls.add(event["output_index"])
                 return {"tool_calls": [{"index": event["output_index"], "function": {"arguments": event["delta"]}}]}
             case "response.output_item.done":  # Only this event has the whole encrypted reasoning.
-                return self._finished_item(event["output_index"], event["item"])
+                self._finished_items += 1  # llama.cpp does not number its items.
+                return self._finished_item(event.get("output_index", self._finished_items - 1), event["item"])
             case _:
                 return {}
 

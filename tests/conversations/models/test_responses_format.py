@@ -136,6 +136,14 @@ async def test_responses_are_used_only_for_the_kind_of_request_that_needs_them()
     assert "secret" not in str(chat.server.chats)
 
 
+async def test_responses_need_no_output_index():
+    events = response(message("Wait."), call("tea"), call("milk"))
+    unnumbered = [{name: value for name, value in event.items() if name != "output_index"} for event in events]
+    async with chatting(unnumbered, api="responses") as chat:
+        await chat.ask("hi", tools=[price])
+        assert await chat.texts() == ["hi", "Wait.", "3", "4", "fine"]
+
+
 async def test_api_setting_chooses_the_only_endpoint():
     async with chatting(api="responses") as chat:
         assert await chat.ask("hi") == "fine"
@@ -242,4 +250,4 @@ TEXT = {"type": "message", "start": 0, "end": 4}
 )
 def test_responses_body_ignores_an_unusable_outline(outline):
     answer = {"role": "assistant", "content": "fine"}
-    assert responses_body({"messages": [{**answer, OUTLINE: outline}]})["input"] == [answer]
+    assert responses_body({"messages": [{**answer, OUTLINE: outline}]})["input"] == [{"type": "message", **answer}]
