@@ -1,11 +1,12 @@
 """``make bench-task-queues``: jobs compared with the tasks of Celery, Dramatiq and Taskiq on Redis.
 
-The task queues store their tasks and results in Redis, which runs without persistence. agentbus does not store jobs.
+The task queues store their tasks and results in Redis, which runs without persistence. These jobs are not stored.
 The parts ``unequal`` and ``equal`` time long jobs in a farm of workers, and ``deployments`` replaces the workers under
 load. farm.py and rolling_deployments.py describe their methods.
 
 The part ``turns`` compares the CPU time of a durable turn with DBOS on PostgreSQL, and ``cluster-turns`` compares it
-with agentbus 0.4.0 on three servers. turns.py describes their method.
+with agentbus 0.4.0 on three servers. turns.py describes their method. The parts ``workflows`` and ``limits`` compare
+submitted turns, signals and limits with DBOS, and are described in workflows.py and limits.py.
 
 In the part ``rates``, each system has one client process and two worker processes. The task adds 1 to a number, and the
 client checks every result.
@@ -43,10 +44,11 @@ from .._harness import machine, table
 from .._harness.checkout import extract
 from .._harness.frame import Comparison, Figure, Ground, Measures, Outcome, Side, measure
 from .._harness.processes import ROOT, Child
-from . import farm, rolling_deployments, turns
+from . import farm, limits, rolling_deployments, turns, workflows
 from .programs import CELERY, DRAMATIQ, PACKAGE, program, start_child, start_server
 
-PARTS = ("rates", *farm.SPEEDS, "deployments", "turns", "cluster-turns")
+PARTS = ("rates", *farm.SPEEDS, "deployments", "turns", "cluster-turns", "workflows", "limits")
+PARTS_WITH_POSTGRES = {"turns", "workflows", "limits"}
 EARLIER_TURNS = "0.4.0"
 BIDDERS = 8
 BARS = {1: 2.0, 64: 1.5}
@@ -166,6 +168,10 @@ async def run_part(part: str, options: argparse.Namespace, redis: str, python: s
             return [await rolling_deployments.measure(ground)]
         if part == "turns":
             return await turns.against_dbos(ground, rounds)
+        if part == "workflows":
+            return await workflows.compare(ground, rounds)
+        if part == "limits":
+            return await limits.compare(ground, rounds)
         if part == "cluster-turns":
             earlier = Path(tempfile.mkdtemp(dir=folder))
             extract(EARLIER_TURNS, earlier)
@@ -196,7 +202,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     if python is None or redis is None:
         parser.error("Redis or the peers are not installed. Run `make bench-task-queues`.")
     os.environ["PATH"] = f"{peers / 'postgres/bin'}{os.pathsep}{os.environ['PATH']}"
-    if "turns" in options.only and shutil.which("initdb") is None:
+    needs_postgres = not PARTS_WITH_POSTGRES.isdisjoint(options.only)
+    if needs_postgres and shutil.which("initdb") is None:
         parser.error("PostgreSQL is not installed. Run `make bench-task-queues`.")
     versions = subprocess.check_output([python, "-c", machine.ASK, *DISTRIBUTIONS])
     about = machine.description() | {"peers": json.loads(versions)}
@@ -205,9 +212,9 @@ def main(argv: Sequence[str] | None = None) -> int:
         Console(width=None if sys.stdout.isatty() else 200), outcomes, about, machine.busy(about) or options.quick
     )
     print(subprocess.check_output([redis, "--version"], text=True).partition(" sha=")[0])
-    if "turns" in options.only:
+    if needs_postgres:
         print(subprocess.check_output(["postgres", "--version"], text=True).strip())
-    print("The task queues keep their tasks and results in Redis. agentbus does not store jobs.")
+    print("The task queues keep their tasks and results in Redis. The jobs of agentbus are not stored here.")
     if options.release:
         print(f"The measured version of agentbus is {options.release}.")
     verdicts = {row.verdict for outcome in outcomes for row in outcome.rows}
