@@ -203,7 +203,7 @@ def _plain_result(result: Any) -> Any:
 def _restored_result(value: Any, outgoing: OutgoingCall[Any]) -> Any:
     if outgoing.reply_type is not None:
         return outgoing.reply_type.FromString(value)
-    if outgoing.route.verb == "publish":
+    if outgoing.route.verb in ("publish", "signal"):
         return Stored(stream=value[0], sequence=value[1], duplicate=value[2])
     if outgoing.route.verb == "gather":
         replies = Replies[Message]()

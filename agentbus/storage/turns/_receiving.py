@@ -1,0 +1,220 @@
+"""Implements `Context.receive`.
+
+A `receive` is a step, so a replay gets the same signal or the same timeout, and a race with other steps has the same
+winner. The step reads the turn's mailbox in the log. If that is empty, the turn waits until `_signal_keeper` wakes it.
+
+The broker's storage time decides whether a signal was in time, so the result does not depend on when a host runs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Coroutine, Sequence
+from contextlib import aclosing
+from math import inf
+from typing import Any
+
+from google.protobuf.message import DecodeError, Message
+
+from ...agents._behavior_specs import RpcSpec
+from ...agents._cross_thread_calls import in_loop
+from ...agents._send_argument_validation import is_number
+from ...declared._sender_conflicts import ConflictingDeclaration, parser_for
+from ...errors import AgentBusError, ConfigurationError, NotYetTrusted
+from ...messaging._encoding._serialization import full_name
+from ...transports._interface import StoredMessage
+from ._codec import TurnAsked, decode_outcome, encode_outcome
+from ._machine import StepFinished, StepId
+from ._replay_state import ReplayState
+from ._signal_errors import SignalTimeout
+from ._signal_mailbox import (
+    DEADLINE,
+    OPENED,
+    RECEIVE,
+    Mailbox,
+    MailboxStart,
+    StoredSignal,
+    TakenSignal,
+    mailbox_start,
+    open_signal,
+    stored_messages,
+    taken_entry,
+    taken_signals,
+    undeclared_signal,
+)
+from ._signal_targets import mailbox_of
+from ._step_runner import Reach, StepRunner
+from ._waiting import LONG_S, RETRY_S
+
+LONGEST_PARKING_S = 7 * 86400.0
+"""A turn without a timeout is replayed this often, because a stored wait needs an end."""
+TRUST_S = 60.0
+"""Seconds for which a signal of a sender that is not known yet holds back the later signals."""
+
+
+class TurnSignals:
+    """The signals of one run of a turn's handler.
+
+    Args:
+        kinds: The types that the method declares with ``signals=``.
+    """
+
+    def __init__(self, steps: StepRunner, mailbox: Mailbox, kinds: Sequence[type[Message]]) -> None:
+        self._steps = steps
+        self._facts = steps.facts
+        self._bus = steps.facts.port.bus
+        self._kinds = kinds
+        self._mailbox = mailbox
+        self._start = mailbox_start(steps.facts.replay) or self._open_mailbox()
+        self._calls = Counter[type[Message]]()  # the calls of `receive` in this run
+        self._taken: dict[str, StepId] = {}  # the step that has each signal, by `signal_key`
+        # How far the mailbox has been read, by step name and `sender`. `_put_back` replaces the dictionary.
+        self._positions: dict[tuple[str, str | None], int] = {}
+        self._read_journal(steps.facts.replay)
+
+    def _read_journal(self, replay: ReplayState) -> None:
+        has_gaps = False
+        for step, taken in taken_signals(replay):
+            if not _is_replayed(replay, step):
+                has_gaps = True
+                continue
+            self._taken[taken.key] = step
+            if taken.position and taken.event == replay.event:
+                self._positions[step.name, None] = taken.position
+        if has_gaps:
+            self._positions.clear()
+
+    def _open_mailbox(self) -> MailboxStart:
+        """Record the request's position for the retries of the turn, whose own events follow its early signals."""
+        delivery = self._facts.ctx.delivery
+        assert delivery is not None
+        start = MailboxStart(".".join(self._mailbox), delivery.sequence, self._facts.stored_s)
+        self._facts.record(StepFinished(OPENED, encode_outcome(start)))
+        return start
+
+    def receive[S: Message](self, kind: type[S], timeout_s: float | None, sender: str | None) -> Coroutine[Any, Any, S]:
+        """See `Context.receive`. The call is registered at once, because another task may await it."""
+        self._check(kind, timeout_s, sender)
+        self._calls[kind] += 1
+        # With its number, no call equals an earlier one. It would otherwise count as a retry after a timeout.
+        reach = self._steps.by_call(RECEIVE + full_name(kind), (_receive, (self._calls[kind],)))
+        limit_s = inf if timeout_s is None else timeout_s
+        return in_loop(self._facts.port, lambda: self._run_step(reach, kind, limit_s, sender))
+
+    def _check(self, kind: type[Message], timeout_s: object, sender: object) -> None:
+        if kind not in self._kinds:
+            raise undeclared_signal(self._mailbox.method, kind, self._kinds)
+        if timeout_s is not None and not (is_number(timeout_s) and timeout_s >= 0):
+            raise ConfigurationError(f"ctx.receive: timeout_s={timeout_s!r} is invalid. Pass 0 or more seconds.")
+        if sender is not None and not (isinstance(sender, str) and sender):
+            raise ConfigurationError(f"ctx.receive: sender={sender!r} is invalid. Pass the name of an agent or a node.")
+        if self._steps.scope is not self._steps.root:
+            raise ConfigurationError(
+                "ctx.receive was called in a step or a tool, which would repeat its effects after the wait. Call it in "
+                "the durable method itself."
+            )
+
+    async def _run_step[S: Message](self, reach: Reach, kind: type[S], timeout_s: float, sender: str | None) -> S:
+        call = await reach()
+        try:
+            return await self._steps.complete(call, lambda _: self._wait(call.step, kind, timeout_s, sender), 0)
+        except BaseException:
+            self._put_back(call.step)
+            raise
+
+    def _put_back(self, step: StepId) -> None:
+        """Leave the signal of a failed or cancelled step to the other calls."""
+        if step in self._taken.values():
+            self._taken = {key: taker for key, taker in self._taken.items() if taker != step}
+            self._positions = {}
+            self._facts.waits.wake_tasks()
+
+    async def _wait[S: Message](self, step: StepId, kind: type[S], timeout_s: float, sender: str | None) -> S:
+        due_s = self._deadline_s(step, timeout_s)
+        revision = None
+        while True:
+            left_s = due_s - self._facts.clock()  # Only a read that starts after the deadline can prove a timeout.
+            try:
+                message = await self._take(step, kind, due_s, sender)
+            except AgentBusError as error:
+                is_temporary = error.retryable or isinstance(error, NotYetTrusted)
+                if not is_temporary or self._facts.waits.hand_over_after(error):
+                    raise
+                await asyncio.sleep(RETRY_S)
+                continue
+            if message is not None:
+                return message
+            if left_s <= 0.001:  # A timer can fire slightly early.
+                source = "" if sender is None else f" from {sender!r}"
+                raise SignalTimeout(f"no {kind.__name__} signal{source} has arrived within {timeout_s:g} s")
+            left_s = min(max(0.0, due_s - self._facts.clock()), LONGEST_PARKING_S)
+            revision = await self._facts.waits.wait(revision, left_s, is_timer=True, is_long=left_s > LONG_S)
+
+    def _deadline_s(self, step: StepId, timeout_s: float) -> float:
+        """Return the stored deadline. Its entry names the turn's event, so a retry of the turn gets a new one."""
+        replay = self._facts.replay
+        entry = StepId(f"{DEADLINE}{step.name} in {replay.event}", step.number)
+        if replay.has_finished(entry):
+            return decode_outcome(replay.outcomes[entry], entry.name)
+        due_s = self._facts.clock() + timeout_s
+        if due_s < inf:
+            self._facts.add(StepFinished(entry, encode_outcome(due_s)))
+        return due_s
+
+    async def _take[S: Message](self, step: StepId, kind: type[S], due_s: float, sender: str | None) -> S | None:
+        """Give a step the first signal that no other step has, if that signal was stored by the deadline."""
+        positions, reader = self._positions, (step.name, sender)
+        topic = self._mailbox.topic(full_name(kind))
+        async with aclosing(stored_messages(self._bus, topic, positions.get(reader, 0))) as messages:
+            async for stored in messages:
+                signal = self._open(stored)
+                is_free = signal is not None and signal.key not in self._taken and sender in (None, signal.sender)
+                if positions is not self._positions or (is_free and stored.time_s > due_s):
+                    break
+                positions[reader] = stored.sequence
+                if signal is not None and is_free and (message := self._parse(kind, signal)) is not None:
+                    self._record(step, signal, position=0 if sender else stored.sequence)
+                    return message
+        return None if positions is self._positions else await self._take(step, kind, due_s, sender)
+
+    def _record(self, step: StepId, signal: StoredSignal, position: int) -> None:
+        self._taken[signal.key] = step
+        self._facts.raise_if_over()
+        taken = TakenSignal(signal.key, signal.sender, signal.stored_s, position, self._facts.replay.event)
+        self._facts.add(StepFinished(taken_entry(step), encode_outcome(taken)))
+
+    def _open(self, stored: StoredMessage) -> StoredSignal | None:
+        if not self._start.precedes(stored.sequence, stored.time_s):
+            return None
+        try:
+            return open_signal(self._bus, stored)
+        except NotYetTrusted:
+            if self._facts.clock() < max(stored.time_s, self._facts.started_s) + TRUST_S:
+                raise
+            return None
+
+    def _parse[S: Message](self, kind: type[S], signal: StoredSignal) -> S | None:
+        try:
+            return parser_for(kind, signal.envelope.declaration)(signal.envelope.payload)
+        except ConflictingDeclaration as conflict:  # The handler must not continue as if nobody had sent the signal.
+            raise self._facts.stop(conflict) from None
+        except DecodeError as error:
+            self._facts.ctx.log.warning("ignored a malformed signal", sender=signal.sender, error=str(error))
+            return None
+
+
+def open_signals(steps: StepRunner, asked: TurnAsked, spec: RpcSpec) -> TurnSignals | None:
+    """Return None for a turn that nobody can signal, because its caller has chosen no id."""
+    mailbox = mailbox_of(steps.facts.ctx.me, spec.name, asked.receipt, full_name(spec.type))
+    return None if mailbox is None else TurnSignals(steps, mailbox, spec.signals)
+
+
+def _is_replayed(journal: ReplayState, step: StepId) -> bool:
+    """Return whether a replay returns a step's signal. It does so after a cancellation that no other step follows."""
+    failure = journal.failures.get(step)
+    return journal.has_finished(step) and (failure is None or (journal.is_cancelled(step) and not failure.is_followed))
+
+
+def _receive(number: int) -> None:
+    """Stands for the function of a `receive` step."""
