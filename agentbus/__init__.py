@@ -57,6 +57,7 @@ if TYPE_CHECKING:
     from .peers import Peer, PeerId, PeerView
     from .runtime._node import Node
     from .runtime._run_entry_point import run
+    from .storage.turns._handle import TurnHandle
     from .transports._stream_specs import StreamLimits
 
 __all__ = [
@@ -89,6 +90,7 @@ __all__ = [
     "Supervision",
     "Time",
     "TooFewReplies",
+    "TurnHandle",
     "competitive",
     "cooperative",
     "every",
@@ -132,6 +134,7 @@ if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept ever
             "agentbus.declared._annotation_to_protobuf": ("Time", "field"),
             "agentbus.declared._dict_conversion": ("from_dict", "to_dict"),
             "agentbus.declared._message_base_class": ("Message",),
+            "agentbus.storage.turns._handle": ("TurnHandle",),
             "agentbus.errors": (
                 "AgentBusError",
                 "AllFailed",

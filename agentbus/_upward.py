@@ -40,7 +40,8 @@ _EXPORTS = {
     "agentbus.storage.leases._rpc_key_locks": ("RealmLocks",),
     "agentbus.storage.leases._singleton_lease": ("SingletonLease",),
     "agentbus.storage.leases._singleton_schedule": ("SingletonSchedule",),
-    "agentbus.storage.turns._entry_points": ("DurableRpc", "cancel", "follow", "turn_state"),
+    "agentbus.storage.turns._entry_points": ("DurableRpc", "cancel", "follow", "submit", "turn", "turn_state"),
+    "agentbus.storage.turns._handle": ("TurnHandle",),
     "agentbus.storage.turns._model": ("TurnState",),
     "agentbus.storage.turns._resumable_reply": ("read_on",),
     "agentbus.storage.turns._stored_turns": ("StoredTurn", "stored_replies"),
@@ -90,7 +91,10 @@ if TYPE_CHECKING:
     from .storage.turns._entry_points import DurableRpc as DurableRpc
     from .storage.turns._entry_points import cancel as cancel
     from .storage.turns._entry_points import follow as follow
+    from .storage.turns._entry_points import submit as submit
+    from .storage.turns._entry_points import turn as turn
     from .storage.turns._entry_points import turn_state as turn_state
+    from .storage.turns._handle import TurnHandle as TurnHandle
     from .storage.turns._model import TurnState as TurnState
     from .storage.turns._resumable_reply import read_on as read_on
     from .storage.turns._stored_turns import StoredTurn as StoredTurn

@@ -273,15 +273,31 @@ class Behaviors:
         return bool(self.start or self.stop or any(not spec.beside for spec in self.lifespans))
 
 
+@dataclass(frozen=True, slots=True)
+class DurableEndpoint:
+    """What a caller needs to know about a durable method.
+
+    Attributes:
+        method: the method's name.
+        id_of: the function from ``durable=``, if any.
+        is_joined: whether the method streams its reply, and has a `join` function.
+    """
+
+    method: str
+    id_of: Callable[[Any], str] | None
+    is_joined: bool
+
+
 class Endpoint[Q: Message, R: Message]:
     """An `@rpc` method that is accessed on its class, such as ``Greeter.greet``. Pass it to `request` or `gather`."""
 
-    __slots__ = ("name", "reply", "request")
+    __slots__ = ("durable", "name", "reply", "request")
 
     def __init__(self, name: str, request: type[Q], reply: type[R]) -> None:
         self.name = name
         self.request = request
         self.reply = reply
+        self.durable: DurableEndpoint | None = None
 
     def __repr__(self) -> str:
         return f"Endpoint({self.name}: {full_name(self.request)} -> {full_name(self.reply)})"

@@ -15,7 +15,7 @@ from ...messaging._ports._sending_port import Port
 from ._model import RecordedCall
 from ._work_records import WorkRecords
 
-MESSAGE_VERBS = frozenset({"request", "stream", "gather", "delegate", "publish"})
+MESSAGE_VERBS = frozenset({"request", "stream", "gather", "delegate", "publish", "submit"})
 
 
 class CallExpiry(NamedTuple):

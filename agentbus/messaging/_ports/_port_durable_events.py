@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
 from threading import get_ident
+from typing import Protocol
 
 from google.protobuf.message import Message
 
@@ -36,11 +37,17 @@ from .._encoding._serialization import (
 )
 from .._pipeline._batching import MessageBatch
 from ._batch_signing import BatchSigner
-from ._chosen_event_ids import ChosenEvent, content_of
+from ._chosen_event_ids import content_of
 from ._durability_mismatch import DurabilityCheck
 from ._port_base import LaneKey, PortBase, warn_of_default_package, with_room
 from ._publish_queue import PublishQueue
 from ._room_gate import RoomGate
+
+
+class ConditionalEvent(Protocol):
+    """An event that decides by itself whether and how its frame is stored, such as a `ChosenEvent`."""
+
+    async def store(self, bus: Bus, subject: str, body: bytes, timeout_s: float, headers: Headers | None) -> Stored: ...
 
 
 class DurableEventPort(PortBase):
@@ -94,7 +101,7 @@ class DurableEventPort(PortBase):
         cause: Cause | str,
         timeout_s: float,
         stable_id: bytes = b"",
-        chosen: ChosenEvent | None = None,
+        chosen: ConditionalEvent | None = None,
         headers: Headers | None = None,
     ) -> Stored:
         """Publish a durable event in a frame of its own, and return when the stream has stored it.
@@ -129,7 +136,7 @@ class DurableEventPort(PortBase):
         cause: Cause | str,
         timeout_s: float,
         stable_id: bytes,
-        chosen: ChosenEvent | None,
+        chosen: ConditionalEvent | None,
         headers: Headers | None,
     ) -> Stored:
         hops = _reserve_level(lane.hops, cause)
@@ -147,7 +154,7 @@ class DurableEventPort(PortBase):
         payload: bytes,
         cause: Cause | str,
         stable_id: bytes,
-        chosen: ChosenEvent | None,
+        chosen: ConditionalEvent | None,
         headers: Headers | None,
         timeout_s: float,
     ) -> Stored:
@@ -157,7 +164,7 @@ class DurableEventPort(PortBase):
         any_sender = isinstance(cause, Cause) and cause.is_redelivery and cause.has_shared_id
         if bus.guard is not None and (signer := bus.shared(BatchSigner)).enabled:
             frame = bus.encode_event(lane, payload, cause, number, stable_id)
-            alone = bool(stable) or timeout_s <= TOGETHER_S
+            alone = bool(stable) or chosen is not None or timeout_s <= TOGETHER_S
             known = await signer.add(frame, subject, self.source, number, hurried=alone)
             if isinstance(known, Stored):
                 return known
@@ -191,7 +198,7 @@ class DurableEventPort(PortBase):
         cause: Cause | str,
         timeout_s: float,
         stable_id: bytes = b"",
-        chosen: ChosenEvent | None = None,
+        chosen: ConditionalEvent | None = None,
     ) -> Stored:
         """Like `store`, for an event above the broker's limit. Return when the streams have stored all of it.
 

@@ -9,6 +9,7 @@ repeated.
 * `step_in_pieces` runs a step that streams its result.
 * `lasting_id` returns an id for a request that is answered only once, whichever process sends it.
 * `sub_turn` does the same for a request that is cancelled together with the turn that sent it.
+* `TurnHandle` is the result of `Node.submit` and `Node.turn`.
 * `TurnState` is the result of `Node.turn_state`.
 * `TurnCancelled`, `TurnInterrupted`, `TurnLost` and `TurnNotFound` are the errors of durable turns.
 
@@ -34,11 +35,13 @@ See also `Node.follow`, `Node.cancel` and `Context.step`.
 from __future__ import annotations
 
 from ...errors import TurnCancelled
+from ._handle import TurnHandle
 from ._model import TurnInterrupted, TurnLost, TurnNotFound, TurnState
 from ._replaying_context import lasting_id, step_in_pieces, sub_turn
 
 __all__ = [
     "TurnCancelled",
+    "TurnHandle",
     "TurnInterrupted",
     "TurnLost",
     "TurnNotFound",

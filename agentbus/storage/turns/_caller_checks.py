@@ -31,12 +31,12 @@ from ...errors import AgentBusError, Refused
 from ...messaging._encoding._idempotency import Attempt, WorkOrigin
 from .._key_value_bucket import Bucket
 from .._store_access import get_confirmed
-from ._chosen_ids import FoundTurn
 from ._codec import JoinTurn, TurnAdmission, TurnAsked, TurnJoined
 from ._journal_store import JournalStore
 from ._journal_writer import key_of
 from ._machine import StepId
 from ._step_scope import StepScope, current_scope
+from ._turn_lookup import FoundTurn
 
 LARGEST_REQUEST = 256 << 10
 """The most bytes of a request, or of a method's own reply, that are kept for other senders."""

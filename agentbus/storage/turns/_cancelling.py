@@ -9,11 +9,11 @@ from ...agents._cross_thread_calls import in_loop
 from ...agents._request_and_gather import Speaker
 from ...messaging._encoding._caller_scope import CallerScope
 from ...messaging._ports._sending_port import Port
-from ._chosen_ids import FoundTurn, find_turn
 from ._codec import CancelTurn, TurnCancelled
 from ._journal_store import JournalStore
 from ._model import missing
 from ._retry_links import latest_retry
+from ._turn_lookup import FoundTurn, find_turn
 
 
 async def cancel(speaker: Speaker, port: Port, turn: str) -> None:

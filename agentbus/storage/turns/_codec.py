@@ -30,6 +30,7 @@ from ...wire.v1.turns_pb2 import (
     TurnJoined,
     TurnReceipt,
     TurnRecord,
+    TurnSubmitted,
     TurnWoken,
     WaitingTurn,
     WakeTurn,
@@ -71,6 +72,7 @@ __all__ = [
     "TurnJoined",
     "TurnReceipt",
     "TurnRecord",
+    "TurnSubmitted",
     "TurnWoken",
     "WaitingTurn",
     "WakeTurn",
@@ -87,6 +89,10 @@ FORMAT = 1
 """The format that is written. A journal with another format is refused."""
 RETRY_FORMAT = 3
 """The format of the event of an operator's retry, which carries the finished steps of the failed turn."""
+SUBMITTED_FORMAT = 4
+"""The format of the event that `submit` stores."""
+NOTICE_FORMAT = 5
+"""The format of an event that starts no turn. See `_submitted_events` and `_awaiting`."""
 HEAD: bytes = TurnRecord(format=FORMAT).SerializeToString()
 """The prefix of each stored value."""
 _CALL_FIELDS = tuple(name for name in StepCalled.__slots__ if name not in ("step", "arguments", "resolution"))
@@ -170,11 +176,9 @@ def _values(entry: Detail, **converted: object) -> dict[str, Any]:
     return {name: getattr(entry, name) for name in entry.__slots__} | converted
 
 
-def encode_owner(owner: str, *, chosen: bool, turn: str = "", reader_inbox: str = "", receipt_key: str = "") -> bytes:
+def encode_owner(owner: str, *, turn: str = "", reader_inbox: str = "", receipt_key: str = "") -> bytes:
     """Encode the first value of a journal."""
-    record = TurnRecord(
-        format=FORMAT, owner=owner, chosen=chosen, id=turn, reader_inbox=reader_inbox, receipt_key=receipt_key
-    )
+    record = TurnRecord(format=FORMAT, owner=owner, id=turn, reader_inbox=reader_inbox, receipt_key=receipt_key)
     return record.SerializeToString()
 
 

@@ -10,6 +10,8 @@ from ...agents._instance_behaviors import definition_of
 from ...declared._codec import declaration_of
 from ...errors import SchemaMismatch, Unauthorized
 from ...runtime._durable._durable_consumer import OPERATOR
+from ._accepting import begin_early
+from ._awaiting import wake_waiting
 from ._caller_checks import check_reader
 from ._codec import CancelTurn, JoinTurn, TurnCancelled, TurnJoined, TurnWoken, WakeTurn, WithdrawTurn
 from ._end_notices import write_end_notice
@@ -23,6 +25,8 @@ from ._waiting_callers import store_answer
 
 @rpc(CancelTurn, TurnCancelled, concurrency=STREAMING_CONCURRENCY)
 async def _cancel_turn(_: object, asked: CancelTurn, ctx: Context) -> TurnCancelled:
+    if asked.HasField("submitted"):
+        await begin_early(ctx, asked)
     signer = ctx._inbound and ctx._inbound.opened  # pyright: ignore[reportPrivateUsage]
     if signer and signer.role != OPERATOR:  # Without identities, an operator looks like any other caller.
         await check_reader(ctx, asked.id, trusts_requester=True)
@@ -35,6 +39,7 @@ async def _cancel_turn(_: object, asked: CancelTurn, ctx: Context) -> TurnCancel
     await release_sessions(ctx, asked.id, replay)
     await write_end_notice(await journals.bucket(), ctx.me, replay)
     await wake_turn(ctx, asked.id)
+    await wake_waiting(ctx, asked.id)
     return TurnCancelled()
 
 

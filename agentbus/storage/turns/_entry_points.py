@@ -1,23 +1,61 @@
-"""The entry points that `agentbus.agents` and `Node` use to declare, follow, inspect and cancel durable turns."""
+"""The entry points that `agentbus.agents` and `Node` use to declare, start, read and cancel durable turns."""
 
 from __future__ import annotations
 
 from functools import partial
+from typing import Any
 
 from google.protobuf.message import Message
 
 from ..._support._subjects import check_text
+from ...agents._behavior_specs import DurableEndpoint, Endpoint
 from ...agents._cross_thread_calls import in_loop
 from ...agents._request_and_gather import Speaker
+from ...agents._send_argument_validation import check_recipient, pair_of
 from ...agents._streamed_replies import Answer
-from ...errors import SubjectError
+from ...errors import DefinitionError, SubjectError
+from ...messaging._encoding._serialization import full_name
 from ...messaging._ports._sending_port import Port
 from . import _cancelling
 from ._durable_rpc import DurableRpc
+from ._handle import TurnHandle, named_handle
 from ._journal_reader import FollowedAnswer, read_state
 from ._model import TurnState
+from ._submitting import submit_request
 
-__all__ = ["DurableRpc", "cancel", "follow", "turn_state"]
+__all__ = ["DurableRpc", "cancel", "follow", "submit", "turn", "turn_state"]
+
+
+async def submit[Q: Message, R: Message](
+    speaker: Speaker, method: Endpoint[Q, R], request: Q, to: str, chosen: str | None, budget: str
+) -> TurnHandle[R]:
+    """See `Node.submit`."""
+    durable = _durable(method, to, "submit")
+    pair_of(method, request, "submit")
+    if durable.id_of is not None and chosen is None:
+        chosen = durable.id_of(request) or None
+    address = await submit_request(speaker, to, durable.method, request, chosen, budget)
+    return turn(speaker, method, to, address.id)
+
+
+def turn[R: Message](speaker: Speaker, method: Endpoint[Any, R], to: str, chosen: str) -> TurnHandle[R]:
+    """See `Node.turn`."""
+    durable, request_type = _durable(method, to, "turn"), full_name(method.request)
+    return named_handle(
+        speaker, to, durable.method, chosen, method.reply, request_type=request_type, is_streamed=durable.is_joined
+    )
+
+
+def _durable(method: object, to: object, verb: str) -> DurableEndpoint:
+    if not isinstance(method, Endpoint):
+        raise DefinitionError(
+            f"{verb} takes a durable method of an agent's class, not a {type(method).__name__}. Write "
+            f"{verb}(Agent.method, ...)."
+        )
+    if method.durable is None:
+        raise DefinitionError(f"{verb}: {method.name} has no turns. Declare it with @rpc(..., durable=True).")
+    check_recipient(to)
+    return method.durable
 
 
 def follow[R: Message](speaker: Speaker, turn: str, kind: type[R], after: int) -> Answer[R]:

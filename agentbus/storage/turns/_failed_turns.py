@@ -161,7 +161,9 @@ def _step_traceback(error: Exception) -> dict[str, str]:
 
 async def _is_unnoticed(ctx: Context, asked: TurnAsked) -> bool:
     """Return whether nobody has received the error. Turns without `confirms_errors` are left to their callers."""
-    return bool(asked.inherited) or (asked.confirms_errors and not await is_error_delivered(ctx, asked.id))
+    if asked.inherited or asked.submission.id:
+        return True
+    return asked.confirms_errors and not await is_error_delivered(ctx, asked.id)
 
 
 async def _is_reopened(bucket: Bucket, receipt: TurnReceipt) -> bool:

@@ -23,15 +23,15 @@ from math import inf
 from google.protobuf.message import DecodeError
 
 from ...errors import AgentBusError, CheckpointInvalid, Conflict
-from ...messaging._bus import Bus
 from ...messaging._durable._durable_streams import log_spec
 from ...messaging._encoding._serialization import full_name
+from ...messaging._ports._sending_port import Port
 from ...messaging._sites._site_placement import site_of
 from ...transports._interface import Inspecting, StreamLimits
 from .._bucket_reserve import MARKER_BYTES
 from .._key_value_bucket import Bucket, attach_bucket
 from .._pending_write import Version
-from .._store_access import get_confirmed, stream_of
+from .._store_access import get_confirmed, read_confirmed, stream_of
 from .._store_interface import Delete
 from ._admission import WAIT_AT
 from ._codec import TurnAsked, TurnReceipt, TurnRecord, decode
@@ -41,6 +41,7 @@ from ._journal_store import BUCKET, ENDED_S
 from ._journal_values import FORGOTTEN_S, delete_values, number_of
 from ._journal_writer import key_of
 from ._machine import TurnEnded
+from ._submitted_events import SubmittedEvents
 
 RESULT_S = 86400.0
 """Seconds for which a journal is kept after its end if the turn's request has an id."""
@@ -55,9 +56,10 @@ CONCURRENT_REMOVALS = 4
 class JournalSweeper:
     """Removes the old journals of one agent while `run` is running."""
 
-    def __init__(self, bus: Bus, agent: str) -> None:
-        self._bus = bus
-        self._agent = agent
+    def __init__(self, port: Port) -> None:
+        self._port = port
+        self._bus = port.bus
+        self._agent = port.source
         self._revisions = {RESULT_S: 0, ENDED_S: 0}  # by a walk's distance, the last first value that it has passed
         self._walk_ends_s = -inf
         self._due: list[tuple[float, str]] = []  # a heap with the first keys of the journals that are due soon
@@ -166,7 +168,7 @@ class JournalSweeper:
             return False, []
         receipt = TurnReceipt.FromString(entry.value)
         if key == key_of(self._agent, receipt.turn):
-            return True, [Delete(entry.key, entry.revision, ttl_s=FORGOTTEN_S)]
+            return not receipt.is_brief, [Delete(entry.key, entry.revision, ttl_s=FORGOTTEN_S)]
         return key == key_of(self._agent, receipt.reopens), []
 
     async def _was_never_accepted(self, bucket: Bucket, first: Version, now_s: float) -> bool:
@@ -194,6 +196,20 @@ class JournalSweeper:
                 await bucket.commit([Delete(part.entry.key, ttl_s=FORGOTTEN_S)])
 
     async def _remove(self, bucket: Bucket, first: Version, count: int, others: list[Delete]) -> None:
+        for deletion in others:
+            await self._expire_submission(bucket, deletion)
         # Without the revision, a slow host could remove a new turn that has the same chosen id.
         await delete_values(bucket, first.entry.key.removesuffix(".0"), count, first.entry.revision, others)
         self._markers += count
+
+    async def _expire_submission(self, bucket: Bucket, deletion: Delete) -> None:
+        """Free the id of a submitted turn before its receipt is deleted. Raises `Conflict`."""
+        entry = await bucket.get(deletion.key) or await get_confirmed(bucket, deletion.key)
+        if entry is None or entry.revision != deletion.expected:
+            raise Conflict(deletion.key)
+
+        async def is_unchanged() -> bool:
+            return (await read_confirmed(bucket, entry.key))[0] == entry.revision
+
+        if (receipt := TurnReceipt.FromString(entry.value)).is_submitted:
+            await self._bus.shared(SubmittedEvents).expire(self._port, receipt, is_unchanged)

@@ -25,7 +25,7 @@ from ...messaging._encoding._serialization import Cause
 from ...messaging._encoding._user_statements import LIFETIME_S, expiry_s
 from .._key_value_bucket import Bucket
 from .._store_access import read_confirmed
-from ._caller_checks import admission_of
+from ._caller_checks import admission_of, check_reader
 from ._codec import RETRY_FORMAT, FailedTurn, FailedTurnData, RetryStarted, RetryTurn, TurnAsked, TurnReceipt
 from ._failed_turns import read_data, read_failed, unlist
 from ._journal_store import JournalStore
@@ -38,11 +38,19 @@ RETRY_S = 6 * STORAGE_S
 
 
 async def request_retry(
-    speaker: Speaker, failed: FailedTurn, *, force: bool = False, resolution: Resolution | None = None
+    speaker: Speaker,
+    failed: FailedTurn,
+    *,
+    force: bool = False,
+    resolution: Resolution | None = None,
+    is_by_caller: bool = False,
 ) -> str:
     """Ask the agent of a failed turn to retry it, and return the id of the new turn. Raises `Refused`."""
     request = RetryTurn(id=failed.id, force=force, resolution=encode_resolution(resolution))
-    request.user = await _renewed_user(speaker._port().bus, failed)  # pyright: ignore[reportPrivateUsage]
+    if is_by_caller:
+        request.is_by_caller = True
+    else:
+        request.user = await _renewed_user(bus_of(speaker), failed)
     try:
         return (await speaker.request(request, RetryStarted, to=failed.agent, timeout_s=RETRY_S)).id
     except SchemaMismatch:
@@ -64,7 +72,9 @@ async def _renewed_user(bus: Bus, failed: FailedTurn) -> bytes:
 
 @rpc(RetryTurn, RetryStarted, concurrency=STREAMING_CONCURRENCY)
 async def _retry_turn(_: object, request: RetryTurn, ctx: Context) -> RetryStarted:
-    _check_operator(ctx)
+    is_by_caller = request == RetryTurn(id=request.id, is_by_caller=True)
+    if not is_by_caller:
+        _check_operator(ctx)
     journals = bus_of(ctx).shared(JournalStore)
     bucket = await journals.bucket()
     if (failed := await read_failed(bucket, ctx.me, request.id)) is None:
@@ -72,6 +82,8 @@ async def _retry_turn(_: object, request: RetryTurn, ctx: Context) -> RetryStart
     if (data := await read_data(bucket, failed)) is None:
         raise Refused(f"the request of turn {failed.id!r} is not stored. Finish its work by hand, and dismiss it.")
     _check_method(ctx, failed)
+    if is_by_caller:
+        await _check_caller(ctx, data)
     if not request.force:
         _check_safe(failed, ctx.clock() - data.asked.first_stored_s, from_turn=data.asked.from_turn)
 
@@ -86,7 +98,7 @@ async def _retry_turn(_: object, request: RetryTurn, ctx: Context) -> RetryStart
     await ctx._publish_durably(asked, topic, data.hops, cause, None, None)  # pyright: ignore[reportPrivateUsage]
     await link_retry(bucket, ctx.me, failed.id, asked.id)
     await unlist(bucket, ctx.me, failed.id)
-    ctx.log.info("an operator has retried a turn", turn=failed.id, new_turn=asked.id, operator=ctx.sender)
+    ctx.log.info("a turn was retried", turn=failed.id, new_turn=asked.id, by=ctx.sender)
     return RetryStarted(id=asked.id)
 
 
@@ -99,6 +111,13 @@ def _check_operator(ctx: Context) -> None:
     signer = inbound and inbound.opened
     if bus_of(ctx).guard is not None and not (signer and signer.role == "operator"):
         raise Unauthorized(f"{ctx.sender!r} may not retry turns. Use an identity with the role operator.")
+
+
+async def _check_caller(ctx: Context, data: FailedTurnData) -> None:
+    """Admit a caller who could also reopen the turn by repeating its request."""
+    if not data.asked.receipt.place or ctx._caller_scope().owner != data.owner:  # pyright: ignore[reportPrivateUsage]
+        _check_operator(ctx)
+    await check_reader(ctx, data.asked.id, trusts_requester=False)
 
 
 def _check_method(ctx: Context, failed: FailedTurn) -> None:
@@ -154,6 +173,7 @@ def _new_turn(ctx: Context, data: FailedTurnData, request: RetryTurn) -> TurnAsk
     asked.ClearField("caller_inbox")
     asked.ClearField("request_blob")
     asked.receipt.turn = asked.id
+    asked.receipt.wakes_turns = asked.receipt.is_submitted
     asked.receipt.reopens = data.asked.id
     asked.receipt.first_event = data.asked.receipt.first_event or data.event
     resolution = decode_resolution(request.resolution)
@@ -165,7 +185,9 @@ def _new_turn(ctx: Context, data: FailedTurnData, request: RetryTurn) -> TurnAsk
 async def _receipt_revision(bucket: Bucket, receipt: TurnReceipt) -> int:
     """Return the revision that the new receipt replaces. Raises `Refused` if the caller has started another turn."""
     revision, stored = await read_confirmed(bucket, receipt.place)
-    latest = TurnReceipt.FromString(stored or b"").turn
+    earlier = TurnReceipt.FromString(stored or b"")
+    receipt.is_submitted |= earlier.is_submitted  # A submitted request may have joined the failed turn.
+    latest = earlier.turn
     if latest not in ("", receipt.reopens, receipt.turn):
         raise Refused(
             f"the caller of turn {receipt.reopens!r} has repeated its request as turn {latest!r}. Check that turn, and "

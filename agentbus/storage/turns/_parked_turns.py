@@ -40,7 +40,7 @@ from .._key_follower import BucketKeyFollower
 from .._key_value_bucket import Bucket
 from .._store_access import get_confirmed, read_confirmed
 from .._store_interface import Delete, Entry
-from ._codec import TurnAsked, WaitingTurn
+from ._codec import SUBMITTED_FORMAT, TurnAsked, WaitingTurn
 from ._journal_store import BUCKET, JournalStore
 from ._journal_writer import FORGOTTEN_S, key_of
 from ._recursive_turns import RecursiveTurns
@@ -224,6 +224,11 @@ class ParkedTurns:
         wait.until_s = until_s
         await (await self._bucket()).update(wait_key(self._agent, turn), wait.SerializeToString(), revision)
         job.retry(min(REDELIVERY_S, max(0.0, until_s - self._bus.clock_us() / 1e6)))
+
+    def name_turn(self, message: TurnAsked, event_id: str) -> None:
+        """See `Parking.name_turn`."""
+        if message.format == SUBMITTED_FORMAT:
+            message.id = event_id
 
     async def admit(self, job: Job, message: TurnAsked, reset_attempts: Callable[[], Awaitable[None]]) -> bool:
         """See `Parking.admit`."""

@@ -6,8 +6,8 @@ from contextlib import suppress
 
 from ...errors import AgentBusError, StorageFull
 from .._key_value_bucket import Bucket
-from ._chosen_ids import FoundTurn
 from ._journal_writer import key_of
+from ._turn_lookup import FoundTurn
 
 LINK_S = 7 * 86400
 """The TTL of a link, which outlasts the journal of the failed turn."""
@@ -20,9 +20,9 @@ async def link_retry(bucket: Bucket, agent: str, failed: str, retry: str) -> Non
 
 
 async def latest_retry(bucket: Bucket, turn: FoundTurn) -> FoundTurn:
-    """Return the last retry of a turn, or else the turn itself. A chosen id always refers to its first turn."""
+    """Return the last retry of a turn, or else the turn itself."""
     with suppress(AgentBusError):  # Few turns have a link, so this read must not add a way to fail.
-        while not turn.is_chosen and (link := await bucket.get(_key(turn.agent, turn.id))):
+        while link := await bucket.get(_key(turn.agent, turn.id)):
             turn = turn._replace(id=link.value.decode())
     return turn
 

@@ -9,7 +9,14 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class TurnAsked(_message.Message):
-    __slots__ = ("format", "id", "request", "sender", "sender_key", "sender_epoch", "request_prefix", "request_blob", "confirms_errors", "inherited", "key_origin", "first_stored_s", "receipt", "reader_inbox", "caller_inbox", "from_turn", "declaration")
+    __slots__ = ("format", "id", "request", "sender", "sender_key", "sender_epoch", "request_prefix", "request_blob", "confirms_errors", "inherited", "key_origin", "first_stored_s", "receipt", "reader_inbox", "caller_inbox", "from_turn", "declaration", "submission", "expires", "wakes")
+    class Submission(_message.Message):
+        __slots__ = ("id", "type")
+        ID_FIELD_NUMBER: _ClassVar[int]
+        TYPE_FIELD_NUMBER: _ClassVar[int]
+        id: str
+        type: str
+        def __init__(self, id: _Optional[str] = ..., type: _Optional[str] = ...) -> None: ...
     FORMAT_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     REQUEST_FIELD_NUMBER: _ClassVar[int]
@@ -27,6 +34,9 @@ class TurnAsked(_message.Message):
     CALLER_INBOX_FIELD_NUMBER: _ClassVar[int]
     FROM_TURN_FIELD_NUMBER: _ClassVar[int]
     DECLARATION_FIELD_NUMBER: _ClassVar[int]
+    SUBMISSION_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_FIELD_NUMBER: _ClassVar[int]
+    WAKES_FIELD_NUMBER: _ClassVar[int]
     format: int
     id: str
     request: bytes
@@ -44,10 +54,19 @@ class TurnAsked(_message.Message):
     caller_inbox: str
     from_turn: bool
     declaration: bytes
-    def __init__(self, format: _Optional[int] = ..., id: _Optional[str] = ..., request: _Optional[bytes] = ..., sender: _Optional[str] = ..., sender_key: _Optional[bytes] = ..., sender_epoch: _Optional[int] = ..., request_prefix: _Optional[str] = ..., request_blob: _Optional[str] = ..., confirms_errors: bool = ..., inherited: _Optional[bytes] = ..., key_origin: _Optional[str] = ..., first_stored_s: _Optional[float] = ..., receipt: _Optional[_Union[TurnReceipt, _Mapping]] = ..., reader_inbox: _Optional[str] = ..., caller_inbox: _Optional[str] = ..., from_turn: bool = ..., declaration: _Optional[bytes] = ...) -> None: ...
+    submission: TurnAsked.Submission
+    expires: bool
+    wakes: str
+    def __init__(self, format: _Optional[int] = ..., id: _Optional[str] = ..., request: _Optional[bytes] = ..., sender: _Optional[str] = ..., sender_key: _Optional[bytes] = ..., sender_epoch: _Optional[int] = ..., request_prefix: _Optional[str] = ..., request_blob: _Optional[str] = ..., confirms_errors: bool = ..., inherited: _Optional[bytes] = ..., key_origin: _Optional[str] = ..., first_stored_s: _Optional[float] = ..., receipt: _Optional[_Union[TurnReceipt, _Mapping]] = ..., reader_inbox: _Optional[str] = ..., caller_inbox: _Optional[str] = ..., from_turn: bool = ..., declaration: _Optional[bytes] = ..., submission: _Optional[_Union[TurnAsked.Submission, _Mapping]] = ..., expires: bool = ..., wakes: _Optional[str] = ...) -> None: ...
+
+class TurnSubmitted(_message.Message):
+    __slots__ = ("id",)
+    ID_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    def __init__(self, id: _Optional[str] = ...) -> None: ...
 
 class TurnReceipt(_message.Message):
-    __slots__ = ("place", "turn", "content", "key", "reopens", "first_event", "began_in_format_8", "decision", "used_decision", "sender", "sender_key", "sender_epoch", "request_id")
+    __slots__ = ("place", "turn", "content", "key", "reopens", "first_event", "began_in_format_8", "decision", "used_decision", "sender", "sender_key", "sender_epoch", "request_id", "id", "behavior", "owner", "is_submitted", "wakes_turns", "is_brief")
     PLACE_FIELD_NUMBER: _ClassVar[int]
     TURN_FIELD_NUMBER: _ClassVar[int]
     CONTENT_FIELD_NUMBER: _ClassVar[int]
@@ -61,6 +80,12 @@ class TurnReceipt(_message.Message):
     SENDER_KEY_FIELD_NUMBER: _ClassVar[int]
     SENDER_EPOCH_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    BEHAVIOR_FIELD_NUMBER: _ClassVar[int]
+    OWNER_FIELD_NUMBER: _ClassVar[int]
+    IS_SUBMITTED_FIELD_NUMBER: _ClassVar[int]
+    WAKES_TURNS_FIELD_NUMBER: _ClassVar[int]
+    IS_BRIEF_FIELD_NUMBER: _ClassVar[int]
     place: str
     turn: str
     content: bytes
@@ -74,7 +99,13 @@ class TurnReceipt(_message.Message):
     sender_key: bytes
     sender_epoch: int
     request_id: bytes
-    def __init__(self, place: _Optional[str] = ..., turn: _Optional[str] = ..., content: _Optional[bytes] = ..., key: _Optional[str] = ..., reopens: _Optional[str] = ..., first_event: _Optional[str] = ..., began_in_format_8: bool = ..., decision: _Optional[str] = ..., used_decision: _Optional[str] = ..., sender: _Optional[str] = ..., sender_key: _Optional[bytes] = ..., sender_epoch: _Optional[int] = ..., request_id: _Optional[bytes] = ...) -> None: ...
+    id: str
+    behavior: str
+    owner: str
+    is_submitted: bool
+    wakes_turns: bool
+    is_brief: bool
+    def __init__(self, place: _Optional[str] = ..., turn: _Optional[str] = ..., content: _Optional[bytes] = ..., key: _Optional[str] = ..., reopens: _Optional[str] = ..., first_event: _Optional[str] = ..., began_in_format_8: bool = ..., decision: _Optional[str] = ..., used_decision: _Optional[str] = ..., sender: _Optional[str] = ..., sender_key: _Optional[bytes] = ..., sender_epoch: _Optional[int] = ..., request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., behavior: _Optional[str] = ..., owner: _Optional[str] = ..., is_submitted: bool = ..., wakes_turns: bool = ..., is_brief: bool = ...) -> None: ...
 
 class TurnRecord(_message.Message):
     __slots__ = ("format", "entries", "owner", "chosen", "id", "joined", "reader_inbox", "receipt_key", "refused")
@@ -324,10 +355,21 @@ class StepOutcome(_message.Message):
     def __init__(self, json: _Optional[str] = ..., raw: _Optional[bytes] = ..., message: _Optional[_Union[StepOutcome.Written, _Mapping]] = ..., failure: _Optional[_Union[_failure_pb2.Failure, _Mapping]] = ..., tagged: _Optional[str] = ..., error_class: _Optional[str] = ..., derived_numbers: _Optional[_Iterable[int]] = ..., reported: _Optional[_Union[_failure_pb2.Failure, _Mapping]] = ...) -> None: ...
 
 class CancelTurn(_message.Message):
-    __slots__ = ("id",)
+    __slots__ = ("id", "submitted")
+    class Submitted(_message.Message):
+        __slots__ = ("method", "id", "owner")
+        METHOD_FIELD_NUMBER: _ClassVar[int]
+        ID_FIELD_NUMBER: _ClassVar[int]
+        OWNER_FIELD_NUMBER: _ClassVar[int]
+        method: str
+        id: str
+        owner: str
+        def __init__(self, method: _Optional[str] = ..., id: _Optional[str] = ..., owner: _Optional[str] = ...) -> None: ...
     ID_FIELD_NUMBER: _ClassVar[int]
+    SUBMITTED_FIELD_NUMBER: _ClassVar[int]
     id: str
-    def __init__(self, id: _Optional[str] = ...) -> None: ...
+    submitted: CancelTurn.Submitted
+    def __init__(self, id: _Optional[str] = ..., submitted: _Optional[_Union[CancelTurn.Submitted, _Mapping]] = ...) -> None: ...
 
 class WithdrawTurn(_message.Message):
     __slots__ = ("id",)
@@ -439,16 +481,18 @@ class FailedTurnData(_message.Message):
     def __init__(self, asked: _Optional[_Union[TurnAsked, _Mapping]] = ..., event: _Optional[str] = ..., cause: _Optional[_Union[_frame_pb2.Cause, _Mapping]] = ..., hops: _Optional[int] = ..., owner: _Optional[str] = ..., errors: _Optional[bytes] = ...) -> None: ...
 
 class RetryTurn(_message.Message):
-    __slots__ = ("id", "force", "resolution", "user")
+    __slots__ = ("id", "force", "resolution", "user", "is_by_caller")
     ID_FIELD_NUMBER: _ClassVar[int]
     FORCE_FIELD_NUMBER: _ClassVar[int]
     RESOLUTION_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
+    IS_BY_CALLER_FIELD_NUMBER: _ClassVar[int]
     id: str
     force: bool
     resolution: _calls_pb2.CallResolution
     user: bytes
-    def __init__(self, id: _Optional[str] = ..., force: bool = ..., resolution: _Optional[_Union[_calls_pb2.CallResolution, str]] = ..., user: _Optional[bytes] = ...) -> None: ...
+    is_by_caller: bool
+    def __init__(self, id: _Optional[str] = ..., force: bool = ..., resolution: _Optional[_Union[_calls_pb2.CallResolution, str]] = ..., user: _Optional[bytes] = ..., is_by_caller: bool = ...) -> None: ...
 
 class RetryStarted(_message.Message):
     __slots__ = ("id",)
