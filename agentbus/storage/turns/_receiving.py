@@ -21,13 +21,12 @@ from ...agents._behavior_specs import RpcSpec
 from ...agents._cross_thread_calls import in_loop
 from ...agents._send_argument_validation import is_number
 from ...declared._sender_conflicts import ConflictingDeclaration, parser_for
-from ...errors import AgentBusError, ConfigurationError, NotYetTrusted
+from ...errors import AgentBusError, ConfigurationError, NotYetTrusted, SignalTimeout
 from ...messaging._encoding._serialization import full_name
 from ...transports._interface import StoredMessage
 from ._codec import TurnAsked, decode_outcome, encode_outcome
 from ._machine import StepFinished, StepId
 from ._replay_state import ReplayState
-from ._signal_errors import SignalTimeout
 from ._signal_mailbox import (
     DEADLINE,
     OPENED,
@@ -44,7 +43,8 @@ from ._signal_mailbox import (
     undeclared_signal,
 )
 from ._signal_targets import mailbox_of
-from ._step_runner import Reach, StepRunner
+from ._step_matching import Match
+from ._step_runner import StepRunner
 from ._waiting import LONG_S, RETRY_S
 
 LONGEST_PARKING_S = 7 * 86400.0
@@ -98,9 +98,10 @@ class TurnSignals:
         self._check(kind, timeout_s, sender)
         self._calls[kind] += 1
         # With its number, no call equals an earlier one. It would otherwise count as a retry after a timeout.
-        reach = self._steps.by_call(RECEIVE + full_name(kind), (_receive, (self._calls[kind],)))
+        source, steps = (_receive, (self._calls[kind],)), self._steps
+        found = steps.lookup.describe(RECEIVE + full_name(kind), source, steps.root, steps.note_reaction())
         limit_s = inf if timeout_s is None else timeout_s
-        return in_loop(self._facts.port, lambda: self._run_step(reach, kind, limit_s, sender))
+        return in_loop(self._facts.port, lambda: self._run_step(found, kind, limit_s, sender))
 
     def _check(self, kind: type[Message], timeout_s: object, sender: object) -> None:
         if kind not in self._kinds:
@@ -115,12 +116,14 @@ class TurnSignals:
                 "the durable method itself."
             )
 
-    async def _run_step[S: Message](self, reach: Reach, kind: type[S], timeout_s: float, sender: str | None) -> S:
-        call = await reach()
+    async def _run_step[S: Message](self, found: Match, kind: type[S], timeout_s: float, sender: str | None) -> S:
+        matched: list[Match] = []  # A replay can be cancelled while `reach` waits for the earlier results.
         try:
+            call = await self._steps.reach(found, matched.append)
             return await self._steps.complete(call, lambda _: self._wait(call.step, kind, timeout_s, sender), 0)
         except BaseException:
-            self._put_back(call.step)
+            if matched:
+                self._put_back(found.call.step)
             raise
 
     def _put_back(self, step: StepId) -> None:

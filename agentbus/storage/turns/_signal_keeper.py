@@ -74,7 +74,9 @@ class SignalKeeper:
 
     async def admit(self, job: Job, message: Any, reset_attempts: Callable[[], Awaitable[None]]) -> bool:
         """See `Parking.admit`."""
-        stored = StoredMessage(job.subject, job.body, job.headers, job.sequence, storage_time_s(job))
+        stored = StoredMessage(
+            subject=job.subject, body=job.body, headers=job.headers, sequence=job.sequence, time_s=storage_time_s(job)
+        )
         mailbox, _ = parse_subject(self._bus, job.subject)
         if not is_well_formed(mailbox):
             return True

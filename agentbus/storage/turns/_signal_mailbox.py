@@ -157,7 +157,10 @@ def taken_signals(journal: ReplayState) -> Iterator[tuple[StepId, TakenSignal]]:
     """Yield the steps that have taken a signal, whether or not they have returned it."""
     for entry, outcome in journal.outcomes.items():
         if entry.name.startswith(TAKEN):
-            yield StepId(entry.name.removeprefix(TAKEN), entry.number), TakenSignal(*decode_outcome(outcome, entry.name))
+            yield (
+                StepId(entry.name.removeprefix(TAKEN), entry.number),
+                TakenSignal(*decode_outcome(outcome, entry.name)),
+            )
 
 
 def has_returned(journal: ReplayState, step: StepId) -> bool:

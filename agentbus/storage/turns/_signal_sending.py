@@ -23,7 +23,7 @@ from ...agents._repetition._running import OutgoingCall
 from ...agents._request_and_gather import Speaker
 from ...declared._codec import declaration_of
 from ...declared._stored_names import require_package
-from ...errors import ConfigurationError, NotYetTrusted, PayloadTooLarge, Refused, TurnCancelled
+from ...errors import ConfigurationError, NotYetTrusted, PayloadTooLarge, Refused, TurnCancelled, TurnEnded
 from ...messaging._bus import Bus
 from ...messaging._encoding._serialization import full_name, serialize
 from ...messaging._requests._sent_call import SENT_CALL, ReplyEffect
@@ -34,7 +34,6 @@ from ._codec import TurnAsked
 from ._handle import locate
 from ._journal_store import JournalStore
 from ._replay_state import ReplayState
-from ._signal_errors import TurnEnded
 from ._signal_mailbox import (
     RECEIVE,
     Mailbox,
