@@ -64,8 +64,7 @@ def stored_job[Q: Message, R: Message](
             left_s = LONGEST_OFFER_S if deadline_s is None else _time_left_s(ctx, deadline_s)
             return await ctx.delegate(request, result, deadline_s=left_s, **terms)
 
-        patience_s = None if deadline_s is None else max(0.0, _due_s(ctx, deadline_s) - ctx.clock())
-        return await ctx.step("job", offer, patience_s=patience_s)
+        return await ctx.step("job", offer, patience_s=deadline_s)
 
     declare = rpc(job, result, durable=True, concurrency=concurrency, middleware=middleware)
     return cast("Rpc[Q, R]", _UnnamedMethod(method, declare))
@@ -87,14 +86,10 @@ def _check_terms(award: object, value: object, team: object, deadline_s: Any) ->
         )
 
 
-def _due_s(ctx: Context, deadline_s: float) -> float:
+def _time_left_s(ctx: Context, deadline_s: float) -> float:
     """Each delivery has the storage time of the turn's event, so only a retry of a failed job moves its deadline."""
     assert ctx.delivery is not None
-    return ctx.delivery.stored_s + deadline_s
-
-
-def _time_left_s(ctx: Context, deadline_s: float) -> float:
-    if (left_s := _due_s(ctx, deadline_s) - ctx.clock()) > 0:
+    if (left_s := ctx.delivery.stored_s + deadline_s - ctx.clock()) > 0:
         return left_s
     error = DeadlineExceeded(
         f"the stored job has no result after {deadline_s:g} s. Add bidders, or raise deadline_s=, and retry the job."

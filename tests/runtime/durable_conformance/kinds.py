@@ -6,13 +6,16 @@ An adapter has two functions. `define(Type, handle, **options)` returns an agent
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
 
+import agentbus
 from agentbus import Agent, Context, HandlerFailed, Message, Node, cooperative, lowest_bid, on, rpc
 from agentbus.conversations import Model, tool
 from agentbus.entities import Entity, reminder
+from agentbus.errors import AgentExists
 from agentbus.storage import CheckpointedAgent
 
 MODEL_GAVE_UP = "the model has received the error of its tool, and ends the turn"
@@ -164,6 +167,21 @@ def workflow(message_type, handle, **options):
     return Workflow
 
 
+def signal_receiver(message_type, handle, **options):
+    """The turn never ends, so a signal that it received twice would be handled twice."""
+
+    class Receiver(Agent):
+        @rpc(message_type, Reply, durable=True, signals=(message_type,), **options)
+        async def take(self, _, ctx):
+            while True:
+                await ctx.step("work", self.work, await ctx.receive(message_type), ctx)
+
+        async def work(self, message, ctx):
+            await handle(message, ctx)
+
+    return Receiver
+
+
 def assistant(message_type, script, tools, **options):
     """Return an agent whose durable turn asks the model `script` about the message's key."""
 
@@ -248,6 +266,23 @@ async def start_turn(sender, message, to, deadline_s):
                 return
 
 
+async def signal_turn(sender, message, to, deadline_s):
+    method = signal_receiver(type(message), do_nothing).take
+    turn = await sender.submit(method, type(message)(), to=to, id=message.key)
+    await turn.signal(message)
+
+
+async def submit_job(client, message, to, deadline_s):
+    """The client's node is also the buyer. `test_stored_jobs` crashes the buyer."""
+
+    class Buyer(Agent):
+        buy = agentbus.stored_job(type(message), Reply)
+
+    with suppress(AgentExists):
+        await client.add(Buyer())
+    await client.submit(Buyer.buy, message, to="buyer", id=message.key)
+
+
 @dataclass(frozen=True)
 class Kind:
     """The adapter of one kind of work.
@@ -289,6 +324,8 @@ IDEMPOTENT_TOOL = Kind(
     "idempotent_tool", partial(tool_user, tool_options={"annotations": {"idempotentHint": True}}), start_turn
 )
 MODEL_CALL = Kind("model_call", model_user, start_turn)
+SIGNAL = Kind("signal", signal_receiver, signal_turn)
+STORED_JOB = job_kind("stored_job", bidder, submit_job, stored=True)
 
 ONE_KEY_EVENT = Kind("one_key_event", partial(subscriber, base=Keyed, key=lambda _: "only"), publish)
 SINGLETON_REQUEST = transaction_kind("singleton_request", partial(responder, base=Singleton))
@@ -338,11 +375,15 @@ def nested(senders, kinds):
 
 
 DIRECT = direct(*REQUESTS, *ONE_KEY_REQUESTS, *JOBS, SINGLETON_JOB, *HANDLERS, *ONE_KEY_HANDLERS, *TURNS)
+SIGNALS_AND_STORED_JOBS = direct(SIGNAL, STORED_JOB)
+"""Middleware sees only the turns and the jobs of these rows, so they have no cells in its columns."""
+DIRECT += SIGNALS_AND_STORED_JOBS
+SENT_SIGNALS = nested((EVENT, ENTITY_EVENT, STEP), [SIGNAL])
 ONE_KEY_CALLS = [
     Row(SINGLETON_ENTITY_REQUEST, sender=CHECKPOINTED_EVENT),
     Row(SINGLETON_REQUEST, sender=SINGLETON_ENTITY_EVENT),
 ]
-NESTED = nested(SENDERS, RECEIVERS) + ONE_KEY_CALLS
+NESTED = nested(SENDERS, RECEIVERS) + ONE_KEY_CALLS + SENT_SIGNALS
 ROWS = DIRECT + NESTED
 
 

@@ -70,6 +70,20 @@ async def test_waiting_turn_is_parked_and_is_not_replayed_for_days(sim):
     assert await texts(turn) == ["yes"]
 
 
+def test_waiting_turns_cause_no_traffic_of_their_own():
+    async def requests_in_two_minutes(sim, count):
+        web, _ = await started(sim, kind := reviewer(receiving(timeout_s=DAY_S)))
+        for number in range(count):
+            await web.submit(kind.review, Case(), to="review", id=str(number))
+        await sim.sleep(20)
+        before = len(sim.log)
+        await sim.sleep(120)
+        return len(sim.log) - before
+
+    few, many = (Simulation().run(lambda sim, count=count: requests_in_two_minutes(sim, count)) for count in (0, 40))
+    assert 0 < many <= few + 10
+
+
 @simulated
 async def test_early_signals_are_received_in_order_for_each_type(sim):
     async def body(ctx):
