@@ -124,7 +124,17 @@ def server_problems(broker: BrokerObserver) -> Iterator[Problem]:
 def _backlog(durable: DurableStatus, subscribed: bool, now_s: float, realm: str) -> Iterator[Problem]:
     name = durable.name
     remove = Subjects(realm).command(f"durable rm {name}")
-    if durable.waiting and not (subscribed or durable.pulling):
+    if durable.waiting and not durable.consumers:
+        agent, method = durable.submitted[0].split(".")[-3:-1]
+        yield Problem(
+            key=f"no_subscriber/{name}",
+            title=f"No agent reads the turns that were submitted to {agent}.{method}",
+            since_s=durable.oldest_s or 0.0,
+            count=durable.waiting,
+            own_remedy=f"Start an agent named {agent} with the durable method {method}, at the site of the submitter. "
+            f"If the name in to= was wrong, discard the requests with {remove}.",
+        )
+    elif durable.waiting and not (subscribed or durable.pulling):
         yield Problem(
             key=f"no_subscriber/{name}",
             title=f"No agent subscribes to {name}",

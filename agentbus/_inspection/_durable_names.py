@@ -13,10 +13,13 @@ from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
-from time import time
+from math import inf
+from time import monotonic, time
 from typing import Any
 
+from .._support._subjects import Subjects
 from ..errors import StorageFailed
+from ..messaging._durable._submitted_requests import UnreadRequests, submitted_patterns, unread_requests
 from ..messaging._durable._trimming._survey import split_consumer
 from ..transports.nats._api_calls import call_jetstream, list_all
 from ..transports.nats._jetstream import STREAM_MISSING, ApiError
@@ -25,6 +28,8 @@ from ._queries import CommandConnection
 ABANDONED_S = 15.0
 MAX_FETCHES = 100
 """The number of positions at which one read fetches an event."""
+UNREAD_S = 60.0
+"""Seconds between two searches for submitted turns without a consumer. The broker lists all turns for a search."""
 
 Event = tuple[int, float]
 """The sequence number of an event, and the broker's time at which it was stored."""
@@ -37,7 +42,8 @@ class DurableStatus:
 
     Attributes:
         parts: The same facts for each of its types.
-        consumers: The names of its consumers on the broker.
+        consumers: The names of its consumers on the broker. A method whose hosts have never started has none.
+        submitted: The patterns of the submitted turns that it reads.
         waiting: The events that are not handled yet, including those that are running or wait for a retry.
         unsettled: Those of the waiting events that were delivered.
         oldest_s: When the oldest of those events was stored, or None if there is none or it was not fetched.
@@ -50,6 +56,7 @@ class DurableStatus:
     name: str
     parts: dict[str, DurableStatus] = field(default_factory=dict[str, "DurableStatus"])
     consumers: list[str] = field(default_factory=list[str])
+    submitted: list[str] = field(default_factory=list[str])
     waiting: int = 0
     unsettled: int = 0
     oldest_s: float | None = None
@@ -103,6 +110,9 @@ class DurableNames:
 
     def __init__(self, link: CommandConnection, realm: str, timeout_s: float) -> None:
         self._link, self._timeout_s, self._log = link, timeout_s, f"agentbus_{realm}_log"
+        self._subjects = Subjects(realm)
+        self._unread: list[UnreadRequests] = []
+        self._searched_s = -inf
         self._created = ""
         self._fetches = 0
         self._events: dict[tuple[tuple[str, ...], int], Event] = {}  # the first event after a position
@@ -127,7 +137,7 @@ class DurableNames:
         if missing := [name for name in missing if "--" in name]:
             raise StorageFailed(f"The servers that hold the consumer {missing[0]} do not answer.")
         self._fetches, self._used = 0, set()
-        positions = map(_consumer_position, consumers_in_use(consumers, replaced))
+        positions = list(map(_consumer_position, consumers_in_use(consumers, replaced)))
         found: dict[str, DurableStatus] = {}
         for position in sorted(positions, key=lambda each: each.settled):
             name, kind = split_consumer(position.name)
@@ -135,8 +145,21 @@ class DurableNames:
             for each in (status, status.parts.setdefault(kind, DurableStatus(name=name))):
                 each.consumers.append(position.name)
                 await self._add(each, position, log, clock_offset_s)
+            status.submitted += submitted_patterns(position.filters, self._subjects)
+        for unread in await self._unread_requests({pattern for each in positions for pattern in each.filters}):
+            if oldest := await self._fetch([unread.pattern], 0):
+                status = found.setdefault(unread.name, DurableStatus(name=unread.name))
+                status.submitted.append(unread.pattern)
+                status.waiting += unread.count
+                status.oldest_s = min(oldest[1] + clock_offset_s, status.oldest_s or inf)
         self._events = {key: self._events[key] for key in self._used if key in self._events}
         return [found[name] for name in sorted(found)]
+
+    async def _unread_requests(self, filters: Collection[str]) -> list[UnreadRequests]:
+        if monotonic() - self._searched_s >= UNREAD_S:
+            self._unread = await unread_requests(self._link.transport, self._subjects.realm, filters)
+            self._searched_s = monotonic()
+        return [each for each in self._unread if each.pattern not in filters]
 
     async def _add(self, status: DurableStatus, position: _Position, log: Json, clock_offset_s: float) -> None:
         status.waiting += position.unsettled + position.undelivered

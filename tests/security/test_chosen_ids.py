@@ -13,16 +13,15 @@ from agentbus._lowlevel import caller_scope
 from agentbus._lowlevel.frames import UserSpeaker
 from agentbus.conversations import Ask, Part
 from agentbus.hire._compute import _journal_path
-from agentbus.messaging._encoding._caller_scope import ANY_CLIENT, CallerScope
+from agentbus.messaging._encoding._caller_scope import ANY_CLIENT
 from agentbus.messaging._encoding._frames import STABLE_ID
 from agentbus.messaging._encoding._idempotency import chosen_id
 from agentbus.middleware import dedupe
 from agentbus.storage.turns import TurnNotFound
-from agentbus.storage.turns._chosen_ids import reserve_turn
-from agentbus.storage.turns._journal_store import JournalStore
 from agentbus.testing import Cluster, Simulation
 from agentbus.users import NO_USER
 from bench._harness.nats_server import NatsServer
+from tests.storage.turns.earlier_journals import pretend_migration, store_chosen_journal
 
 from .test_users import ANNA, BERT, City, Front
 
@@ -87,7 +86,10 @@ def simulated(scenario):
 
         await scenario(await Office(start_node).open())
 
-    return lambda: Simulation(seed=1).run(main)
+    def test():
+        Simulation(seed=1).run(main)
+
+    return test
 
 
 async def translate(speaker, text, turn="1"):
@@ -130,6 +132,20 @@ async def test_turn_of_another_client_is_neither_followed_nor_cancelled(office):
 
 
 @simulated
+async def test_user_reaches_only_the_own_submitted_turn(office):
+    anna, bert = [await office.context("a", user) for user in (ANNA, BERT)]
+    for speaker, text in ((office.node, "nobody"), (anna, "anna")):
+        turn = await speaker.submit(Press.translate, Ask(session="1", text=text), to="press")
+        assert (await turn.result()).text == await followed(speaker) == text
+    async with office.node.stream(Ask(session="2", text="open"), Part, to="press") as unowned:
+        await anext(unowned)
+    turn = bert.turn(Press.translate, to="press", id="1")
+    for attempt in (turn.state(), turn.cancel(), followed(bert), followed(bert, "2"), bert.cancel(unowned.id)):
+        with pytest.raises(TurnNotFound):
+            await attempt
+
+
+@simulated
 async def test_turn_cannot_be_blocked_through_its_derived_id(office):
     first, second = await office.context("a"), await office.context("b")
     for turn in ("1", f"1 {caller_scope(second).owner}"):
@@ -140,12 +156,6 @@ async def test_turn_cannot_be_blocked_through_its_derived_id(office):
 @simulated
 async def test_input_of_an_earlier_release_keeps_its_ids(office):
     old, new = await office.context("a", speaker=OlderGateway), await office.context("b")
-    bucket = await office.node.bus.shared(JournalStore).bucket()
-    await translate(await office.context("a", ANNA), "first", "2")
-    for turn in "12":
-        stored = await reserve_turn(office.node.bus, bucket, "press", turn, CallerScope(ANY_CLIENT))
-        assert await reserve_turn(office.node.bus, bucket, "press", turn, caller_scope(old)) == stored
-        assert await reserve_turn(office.node.bus, bucket, "press", turn, caller_scope(new)) != stored
     await is_stored(old, b"x")
     await asyncio.sleep(1)
     digest = chosen_id("7", office.node.subjects.durable("google.protobuf.BytesValue", ""))
@@ -154,12 +164,10 @@ async def test_input_of_an_earlier_release_keeps_its_ids(office):
 
 
 async def check_turns_of_an_earlier_release(office, pause_s=0):
-    bus = office.node.bus
-    bucket = await bus.shared(JournalStore).bucket()
     old = await office.context("a", speaker=OlderGateway)
-    await translate(await office.context("a", ANNA), "user", "3")
-    for turn in "123":
-        await reserve_turn(bus, bucket, "press", turn, CallerScope(ANY_CLIENT))
+    await store_chosen_journal(office.node, "press", "3", caller_scope(await office.context("a", ANNA)).owner)
+    for turn, journal in zip("123", ("1", "2", f"3 {ANY_CLIENT}"), strict=True):
+        await store_chosen_journal(office.node, "press", journal, ANY_CLIENT)
         await translate(old, "paid", turn)
         await asyncio.sleep(pause_s)
     same, other = await office.context("a"), await office.context("b")
@@ -171,11 +179,18 @@ async def check_turns_of_an_earlier_release(office, pause_s=0):
         assert [await translate(ctx, "new", turn) for ctx in (other, other_old, same)] == ["new", "new", "paid"]
 
 
+@pytest.fixture
+def migrated(monkeypatch):
+    pretend_migration(monkeypatch)
+
+
+@pytest.mark.usefixtures("migrated")
 @simulated
 async def test_turn_of_an_earlier_release_belongs_to_the_client_of_its_request(office):
     await check_turns_of_an_earlier_release(office, pause_s=60)
 
 
+@pytest.mark.usefixtures("migrated")
 async def test_turn_of_an_earlier_release_keeps_its_client_with_identities():
     async with AsyncExitStack() as stack:
         city = City(stack)

@@ -8,7 +8,7 @@ subscriber with that name receives all stored events again. If agents still use 
 only the position of a type that has a backlog and no subscriber.
 
 A name that starts with "turns-" holds the unfinished turns of a durable method. Deleting it can lose those turns
-halfway, so first let them end, or use 'agentbus turn cancel'.
+halfway, so first let them end, or use 'agentbus turn cancel'. 'rm' also deletes the method's submitted requests.
 
 With identities, you need the operator role.
 
@@ -143,4 +143,6 @@ async def _remove(arguments: Namespace, *, dry_run: bool) -> DurableStatus:
             )
         for consumer in () if dry_run else durable.consumers:
             await call_jetstream(link, f"CONSUMER.DELETE.agentbus_{arguments.realm}_log.{consumer}", {}, TIMEOUT_S)
+        for pattern in () if dry_run else durable.submitted:  # The log would keep them for a future host.
+            await link.transport.purge(f"agentbus_{arguments.realm}_log", pattern)
     return durable

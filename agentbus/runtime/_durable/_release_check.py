@@ -118,10 +118,10 @@ class _HandlerCheck:
     # -- durable turns ---------------------------------------------------------------------------------------------
 
     async def _turns(self, position: DetailedPosition, until_s: float) -> AsyncIterator[upward.StoredTurn]:
-        async for payload, stored_s in self._payloads(self._handler.consumer, position, until_s):
-            if payload != b"":
+        async for event in unfinished_events(self._bus, self._streams, self._handler.consumer, position, until_s):
+            if (payload := payload_of(self._bus, event, full_name(self._handler.spec.type))) != b"":
                 with suppress(DecodeError):
-                    yield upward.StoredTurn(self._bus, self._host.name, payload, stored_s)
+                    yield upward.StoredTurn(self._bus, self._host.name, payload, event)
 
     async def _requests(self, position: DetailedPosition, until_s: float) -> AsyncIterator[tuple[bytes | None, float]]:
         async for turn in self._turns(position, until_s):

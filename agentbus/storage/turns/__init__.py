@@ -29,15 +29,22 @@ checkpoints. While it is over three quarters full and cannot grow, new turns are
 journal exceeds 16 MiB ends with `PayloadTooLarge`. Any host of the agent removes a journal about an hour after its turn
 has ended, or after a day if the request has an id. The journal of an unfinished turn never expires.
 
-See also `Node.follow`, `Node.cancel` and `Context.step`.
+See also `Node.submit`, `Node.follow`, `Node.cancel` and `Context.step`.
 """
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
+from ..._support._lazy import lazy_exports
 from ...errors import TurnCancelled
-from ._handle import TurnHandle
 from ._model import TurnInterrupted, TurnLost, TurnNotFound, TurnState
 from ._replaying_context import lasting_id, step_in_pieces, sub_turn
+
+if TYPE_CHECKING:
+    from ._handle import TurnHandle
+else:
+    __getattr__ = lazy_exports(__name__, {"agentbus.storage.turns._handle": ("TurnHandle",)})
 
 __all__ = [
     "TurnCancelled",

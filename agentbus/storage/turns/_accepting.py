@@ -12,7 +12,7 @@ from hashlib import sha256
 
 from ...agents._behavior_specs import RpcSpec
 from ...agents._handler_context import Context, bus_of, host_of
-from ...errors import Conflict, SchemaMismatch, StorageFailed, StorageFull, Unauthorized
+from ...errors import Conflict, StorageFailed, StorageFull, Unauthorized
 from ...messaging._bus import Bus
 from ...messaging._encoding._serialization import full_name
 from .._key_value_bucket import Bucket
@@ -168,16 +168,6 @@ async def _create(
             await bucket.commit(writes)
     except StorageFull as error:  # Unlike this error, `StorageFailed` lets the event wait.
         raise StorageFailed(f"turn {asked.id} waits until there is room: {error}") from error
-
-
-def wrong_type(asked: TurnAsked, agent: str, spec: RpcSpec) -> SchemaMismatch | None:
-    """Return the error that ends a turn whose submitter has expected another method."""
-    if asked.submission.type in ("", full_name(spec.type)) or asked.receipt.reopens:
-        return None
-    return SchemaMismatch(
-        f"{agent}.{spec.name} takes a {full_name(spec.type)}, but a {asked.submission.type} was submitted. Check the "
-        "name of the agent in to=."
-    )
 
 
 async def begin_early(ctx: Context, cancel: CancelTurn) -> None:

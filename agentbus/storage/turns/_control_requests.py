@@ -10,8 +10,6 @@ from ...agents._instance_behaviors import definition_of
 from ...declared._codec import declaration_of
 from ...errors import SchemaMismatch, Unauthorized
 from ...runtime._durable._durable_consumer import OPERATOR
-from ._accepting import begin_early
-from ._awaiting import wake_waiting
 from ._caller_checks import check_reader
 from ._codec import CancelTurn, JoinTurn, TurnCancelled, TurnJoined, TurnWoken, WakeTurn, WithdrawTurn
 from ._end_notices import write_end_notice
@@ -20,12 +18,15 @@ from ._journal_store import JournalStore
 from ._manual_retry import RETRY_HANDLER
 from ._parked_turns import ParkedTurnsByBehavior, wake_turn
 from ._sender_replies import check_stored_reply, joined_reply
+from ._turn_runner import wake_awaiting
 from ._waiting_callers import store_answer
 
 
 @rpc(CancelTurn, TurnCancelled, concurrency=STREAMING_CONCURRENCY)
 async def _cancel_turn(_: object, asked: CancelTurn, ctx: Context) -> TurnCancelled:
     if asked.HasField("submitted"):
+        from ._accepting import begin_early
+
         await begin_early(ctx, asked)
     signer = ctx._inbound and ctx._inbound.opened  # pyright: ignore[reportPrivateUsage]
     if signer and signer.role != OPERATOR:  # Without identities, an operator looks like any other caller.
@@ -39,7 +40,8 @@ async def _cancel_turn(_: object, asked: CancelTurn, ctx: Context) -> TurnCancel
     await release_sessions(ctx, asked.id, replay)
     await write_end_notice(await journals.bucket(), ctx.me, replay)
     await wake_turn(ctx, asked.id)
-    await wake_waiting(ctx, asked.id)
+    if asked.HasField("submitted"):  # Its event may wait long for a free slot.
+        await wake_awaiting(ctx, asked.id)
     return TurnCancelled()
 
 

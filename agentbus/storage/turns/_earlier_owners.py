@@ -44,7 +44,9 @@ async def earlier_chosen_turns(
 
     async def journals(turn: str) -> list[tuple[str, str, str]]:
         found: list[tuple[str, str, str]] = []
-        for first in await few_entries(bucket, f"{key_of(agent, turn)}.0"):
+        key = f"{key_of(agent, turn)}.0"
+        # These journals are old, so a replica that lags still has them.
+        for first in await few_entries(bucket, key) if agent == "*" else filter(None, [await bucket.get(key)]):
             name = first.key.partition(".")[0]
             owner, is_chosen = decode_owner(first.value, f"turn {turn}")
             if owner == ANY_CLIENT and scope.is_client and (stored := await stream_of(bucket).newest(first.key)):

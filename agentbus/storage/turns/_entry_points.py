@@ -1,4 +1,7 @@
-"""The entry points that `agentbus.agents` and `Node` use to declare, start, read and cancel durable turns."""
+"""The entry points that `agentbus.agents` and `Node` use to declare, start, read and cancel durable turns.
+
+Throughout this package, the modules for submitted turns are imported on first use.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +10,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
+from ... import _upward as upward
 from ..._support._subjects import check_text
 from ...agents._behavior_specs import DurableEndpoint, Endpoint
 from ...agents._cross_thread_calls import in_loop
@@ -18,28 +22,32 @@ from ...messaging._encoding._serialization import full_name
 from ...messaging._ports._sending_port import Port
 from . import _cancelling
 from ._durable_rpc import DurableRpc
-from ._handle import TurnHandle, named_handle
 from ._journal_reader import FollowedAnswer, read_state
 from ._model import TurnState
-from ._submitting import submit_request
 
 __all__ = ["DurableRpc", "cancel", "follow", "submit", "turn", "turn_state"]
 
 
 async def submit[Q: Message, R: Message](
     speaker: Speaker, method: Endpoint[Q, R], request: Q, to: str, chosen: str | None, budget: str
-) -> TurnHandle[R]:
+) -> upward.TurnHandle[R]:
     """See `Node.submit`."""
+    from ._submitting import has_earlier_turn, submit_request
+
     durable = _durable(method, to, "submit")
     pair_of(method, request, "submit")
     if durable.id_of is not None and chosen is None:
         chosen = durable.id_of(request) or None
+    if durable.id_of is not None and chosen and await has_earlier_turn(speaker, to, chosen):
+        return turn(speaker, method, to, chosen)
     address = await submit_request(speaker, to, durable.method, request, chosen, budget)
     return turn(speaker, method, to, address.id)
 
 
-def turn[R: Message](speaker: Speaker, method: Endpoint[Any, R], to: str, chosen: str) -> TurnHandle[R]:
+def turn[R: Message](speaker: Speaker, method: Endpoint[Any, R], to: str, chosen: str) -> upward.TurnHandle[R]:
     """See `Node.turn`."""
+    from ._handle import named_handle
+
     durable, request_type = _durable(method, to, "turn"), full_name(method.request)
     return named_handle(
         speaker, to, durable.method, chosen, method.reply, request_type=request_type, is_streamed=durable.is_joined

@@ -23,25 +23,25 @@ from math import inf
 from google.protobuf.message import DecodeError
 
 from ...errors import AgentBusError, CheckpointInvalid, Conflict
+from ...messaging._bus import Bus
 from ...messaging._durable._durable_streams import log_spec
 from ...messaging._encoding._serialization import full_name
-from ...messaging._ports._sending_port import Port
 from ...messaging._sites._site_placement import site_of
 from ...transports._interface import Inspecting, StreamLimits
 from .._bucket_reserve import MARKER_BYTES
 from .._key_value_bucket import Bucket, attach_bucket
 from .._pending_write import Version
 from .._store_access import get_confirmed, read_confirmed, stream_of
-from .._store_interface import Delete
+from .._store_interface import Delete, Entry
 from ._admission import WAIT_AT
 from ._codec import TurnAsked, TurnReceipt, TurnRecord, decode
 from ._detached_requests import requests_key
 from ._failed_turns import read_failed
+from ._journal_feed import JournalFeeds
 from ._journal_store import BUCKET, ENDED_S
 from ._journal_values import FORGOTTEN_S, delete_values, number_of
 from ._journal_writer import key_of
 from ._machine import TurnEnded
-from ._submitted_events import SubmittedEvents
 
 RESULT_S = 86400.0
 """Seconds for which a journal is kept after its end if the turn's request has an id."""
@@ -56,10 +56,9 @@ CONCURRENT_REMOVALS = 4
 class JournalSweeper:
     """Removes the old journals of one agent while `run` is running."""
 
-    def __init__(self, port: Port) -> None:
-        self._port = port
-        self._bus = port.bus
-        self._agent = port.source
+    def __init__(self, bus: Bus, agent: str) -> None:
+        self._bus = bus
+        self._agent = agent
         self._revisions = {RESULT_S: 0, ENDED_S: 0}  # by a walk's distance, the last first value that it has passed
         self._walk_ends_s = -inf
         self._due: list[tuple[float, str]] = []  # a heap with the first keys of the journals that are due soon
@@ -142,7 +141,7 @@ class JournalSweeper:
         request = TurnRecord.FromString(first.entry.value)
         if request.joined:
             if await bucket.get(f"{key_of(self._agent, request.joined)}.0") is None:
-                await self._remove(bucket, first, 1, [])
+                await self._remove(bucket, first, 1, None)
             return
         last = await stream_of(bucket).newest(f"{key}.*")
         if last is None or last.entry.deleted:
@@ -152,24 +151,24 @@ class JournalSweeper:
             if not number_of(last.entry) and await self._was_never_accepted(bucket, first, now_s):
                 await self._remove(bucket, first, 1, (await self._receipt(bucket, request, key))[1])
             return
-        is_wanted, others = await self._receipt(bucket, request, key)
-        if end.failure and (self._spares_failures or (others and await read_failed(bucket, self._agent, request.id))):
+        is_wanted, receipt = await self._receipt(bucket, request, key)
+        if end.failure and (self._spares_failures or (receipt and await read_failed(bucket, self._agent, request.id))):
             return  # A repeated request must reopen a listed turn, instead of starting it over.
         # A journal that was stored before agentbus 0.5.0 does not show whether its request had an id.
         due_s = last.time_s + (RESULT_S if is_wanted or not request.reader_inbox else ENDED_S)
         if due_s <= now_s:
-            await self._remove(bucket, first, number_of(last.entry) + 1, others)
+            await self._remove(bucket, first, number_of(last.entry) + 1, receipt)
         elif due_s < now_s + ENDED_S:
             heappush(self._due, (due_s, first.entry.key))
 
-    async def _receipt(self, bucket: Bucket, request: TurnRecord, key: str) -> tuple[bool, list[Delete]]:
-        """Return whether a repeated request needs a journal, and the deletion of the receipt that names it."""
+    async def _receipt(self, bucket: Bucket, request: TurnRecord, key: str) -> tuple[bool, Entry | None]:
+        """Return whether a repeated request needs a journal, and the receipt that names it."""
         if not request.receipt_key or (entry := await get_confirmed(bucket, request.receipt_key)) is None:
-            return False, []
+            return False, None
         receipt = TurnReceipt.FromString(entry.value)
         if key == key_of(self._agent, receipt.turn):
-            return not receipt.is_brief, [Delete(entry.key, entry.revision, ttl_s=FORGOTTEN_S)]
-        return key == key_of(self._agent, receipt.reopens), []
+            return not receipt.is_brief, entry
+        return key == key_of(self._agent, receipt.reopens), None
 
     async def _was_never_accepted(self, bucket: Bucket, first: Version, now_s: float) -> bool:
         """Return whether the log lacks the event of a journal that has only its first value. See `_lost_journals`."""
@@ -195,21 +194,23 @@ class JournalSweeper:
             if await get_confirmed(bucket, f"{self._agent}.turns.{part.entry.key.split('.')[2]}.0") is None:
                 await bucket.commit([Delete(part.entry.key, ttl_s=FORGOTTEN_S)])
 
-    async def _remove(self, bucket: Bucket, first: Version, count: int, others: list[Delete]) -> None:
-        for deletion in others:
-            await self._expire_submission(bucket, deletion)
-        # Without the revision, a slow host could remove a new turn that has the same chosen id.
+    async def _remove(self, bucket: Bucket, first: Version, count: int, receipt: Entry | None) -> None:
+        others: list[Delete] = []
+        if receipt is not None:
+            await self._expire_submission(bucket, receipt)
+            others.append(Delete(receipt.key, receipt.revision, ttl_s=FORGOTTEN_S))
+        # Without the revision, a slow host could remove a journal that a repeated request has renewed.
         await delete_values(bucket, first.entry.key.removesuffix(".0"), count, first.entry.revision, others)
         self._markers += count
 
-    async def _expire_submission(self, bucket: Bucket, deletion: Delete) -> None:
+    async def _expire_submission(self, bucket: Bucket, entry: Entry) -> None:
         """Free the id of a submitted turn before its receipt is deleted. Raises `Conflict`."""
-        entry = await bucket.get(deletion.key) or await get_confirmed(bucket, deletion.key)
-        if entry is None or entry.revision != deletion.expected:
-            raise Conflict(deletion.key)
 
         async def is_unchanged() -> bool:
             return (await read_confirmed(bucket, entry.key))[0] == entry.revision
 
         if (receipt := TurnReceipt.FromString(entry.value)).is_submitted:
-            await self._bus.shared(SubmittedEvents).expire(self._port, receipt, is_unchanged)
+            from ._submitted_events import SubmittedEvents
+
+            port = self._bus.shared(JournalFeeds).ports[self._agent]
+            await self._bus.shared(SubmittedEvents).expire(port, receipt, is_unchanged)

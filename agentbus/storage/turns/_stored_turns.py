@@ -7,8 +7,9 @@ from contextlib import suppress
 
 from ...errors import CheckpointInvalid
 from ...messaging._bus import Bus
+from ...transports._interface import StoredMessage
 from .._declarations import Refusal
-from ._codec import TurnAsked, TurnRecord, decode
+from ._codec import SUBMITTED_FORMAT, TurnAsked, TurnRecord, decode
 from ._journal_store import JournalStore
 from ._journal_values import read_values
 from ._journal_writer import key_of
@@ -20,15 +21,17 @@ class StoredTurn:
     """A turn whose event is in the log. Raises `DecodeError`.
 
     Args:
-        event: The payload of that event, or None if it cannot be read yet. The request is then None too.
+        payload: The payload of that event, or None if it cannot be read yet. The request is then None too.
     """
 
-    def __init__(self, bus: Bus, agent: str, event: bytes | None, stored_s: float) -> None:
+    def __init__(self, bus: Bus, agent: str, payload: bytes | None, event: StoredMessage) -> None:
         self._bus = bus
-        self._asked = TurnAsked.FromString(event or b"")
-        self._key = key_of(agent, self._asked.id)
-        self.request = None if event is None else self._asked.request
-        self.stored_s = stored_s
+        asked = TurnAsked.FromString(payload or b"")
+        if asked.format == SUBMITTED_FORMAT:
+            asked.id = str(bus.reading.open(event.subject, event.body, "", "", True, event.time_s)[0].message_id(0))
+        self._key = key_of(agent, asked.id)
+        self.request = None if payload is None else asked.request
+        self.stored_s = event.time_s
 
     async def has_ended(self) -> bool:
         _, entries = await _read_journal(self._bus, self._key)

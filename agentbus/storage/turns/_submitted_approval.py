@@ -19,12 +19,10 @@ from ...messaging._encoding._idempotency import hosted_work_key
 from ...messaging._encoding._serialization import full_name
 from ...runtime._requests._approval_worker import MAX_BYTES
 from ...users import claim_of
-from ._machine import StepId
+from ._machine import APPROVED
 from ._replaying_context import TurnContext
 from ._waiting import RETRY_S, TurnWaiter
 
-APPROVED = StepId("agentbus: the submitted request was approved", 0)
-"""A step that only records a fact. Its name is stored in journals, so it must never change."""
 SHORTEST_S = 0.05
 
 

@@ -20,12 +20,13 @@ from ..._support._storage_defaults import STORAGE_S
 from ...errors import Conflict, PayloadTooLarge, SchemaMismatch, Unauthorized
 from ...messaging._bus import Bus
 from ...messaging._durable._durable_streams import DurableStreams
+from ...messaging._encoding._idempotency import chosen_request_id
 from ...messaging._encoding._inbound_message import Inbound
 from ...messaging._encoding._serialization import LARGE_TYPE, Cause, Frame, full_name, serialize
 from ...messaging._ports._sending_port import Port
 from ...transports._interface import Headers, Stored, StoredMessage, StreamLimits, last_confirmed
 from ._addresses import turn_digest, turn_topic
-from ._codec import NOTICE_FORMAT, TurnAsked, TurnReceipt
+from ._codec import NOTICE_FORMAT, SUBMITTED_FORMAT, TurnAsked, TurnReceipt
 
 
 class SubmittedEvent(NamedTuple):
@@ -155,8 +156,10 @@ class SubmittedEvents:
         return None
 
     def _is_request_of(self, event: SubmittedEvent, subject: str, owner: str) -> bool:
-        if event.asked is not None and not event.asked.submission.id:
-            return False
+        if (asked := event.asked) is not None:
+            chosen = asked.submission.id if asked.format == SUBMITTED_FORMAT else ""
+            if not chosen or not subject.endswith(turn_digest(chosen_request_id(chosen), owner)):
+                return False
         return self._bus.users.scope(Inbound(event.frame, subject, "", 0.0), 0).owner == owner
 
 

@@ -26,9 +26,11 @@ from ...declared._codec import declaration_of
 from ...errors import Conflict, Refused, StorageFailed
 from ...messaging._encoding._serialization import full_name, serialize
 from ...messaging._ports._chosen_event_ids import content_of
+from ...transports._format_version import migration_time_s
 from ...transports._interface import Stored
 from ._addresses import TurnAddress
 from ._codec import SUBMITTED_FORMAT, TurnAsked, TurnSubmitted
+from ._earlier_owners import earlier_chosen_turns
 from ._journal_store import JournalStore
 from ._submitted_events import SubmittedEvents
 from ._turn_lookup import find_receipt
@@ -69,6 +71,17 @@ async def submit_request(
 
     call = OutgoingCall(Route("submit", receiver, "", chosen or ""), request, send, TurnSubmitted)
     return address((await speaker._recorded(call)).id)
+
+
+async def has_earlier_turn(speaker: Speaker, agent: str, chosen: str) -> bool:
+    """Return whether a release up to 0.5.0 has stored a turn under this result of a method's `durable` function."""
+    port, scope = speaker._port(), speaker._caller_scope()
+
+    async def search() -> bool:
+        turns = await earlier_chosen_turns(port.bus, await port.bus.shared(JournalStore).bucket(), agent, chosen, scope)
+        return any(scope.owns(owner) for _, _, owner in turns)
+
+    return bool(migration_time_s(port.bus.transport)) and await in_loop(port, search)
 
 
 def other_request(address: TurnAddress) -> Refused:

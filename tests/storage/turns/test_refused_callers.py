@@ -91,7 +91,7 @@ async def test_reader_must_pass_the_middleware(sim, read, way):
     durable = way != "chosen id" or (lambda _: "7")
     web = await start(sim, guarded_shop(["web", "web2"], replies=way == "own reply", durable=durable))
     turn = await turn_of(web)
-    turn = "7" if way == "chosen id" else turn
+    turn = "7" if way == "chosen id" and read is not join else turn
     assert await read(await sim.node("web2"), turn) == ["sold"]
     with pytest.raises(Refused):
         await read(await sim.node("stranger"), turn)

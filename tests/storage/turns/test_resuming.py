@@ -109,7 +109,7 @@ def test_the_error_names_follow_and_the_turn_if_no_process_continues(how):
             await anext(answer)
             await end(sim, how)
             began = sim.now()
-            with pytest.raises(TurnInterrupted, match=r"within 60 s.*follow\('order 9', \.\.\., after=1\)") as raised:
+            with pytest.raises(TurnInterrupted, match=rf"within 60 s.*follow\('{answer.id}', \.+, after=1\)") as raised:
                 await anext(answer)
         assert 60.0 <= sim.now() - began < 67.0
         assert not raised.value.retryable
@@ -281,7 +281,7 @@ def test_the_limits_of_a_caller_hold_during_a_takeover(limit):
             await anext(answer)
             sim.crash("one")
             began = sim.now()
-            with pytest.raises(DeadlineExceeded, match=rf"\({limit}\).*follow\('order 9'"):
+            with pytest.raises(DeadlineExceeded, match=rf"\({limit}\).*follow\('{answer.id}'"):
                 await anext(answer)
         assert sim.now() - began == pytest.approx(20.0, abs=0.5)
 

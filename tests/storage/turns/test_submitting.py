@@ -256,7 +256,7 @@ async def test_lookup_by_an_id_that_two_agents_use_is_refused(sim):
 
 
 @simulated
-async def test_id_is_free_a_day_after_the_end_and_a_new_consumer_repeats_nothing(sim):
+async def test_id_is_free_a_day_after_the_end(sim):
     kind = counting_shop(charges := [])
     web = await sim.node("web")
     await host(sim, kind)

@@ -94,6 +94,19 @@ def _groups(subjects: Sequence[str], holds: Sequence[Hold]) -> Iterator[tuple[st
         if all(pattern in hold.filters or ALL in hold.filters for hold in own):
             yield pattern, own
         else:
+            yield from _topic_groups(members, own)
+
+
+def _topic_groups(subjects: Sequence[str], holds: Sequence[Hold]) -> Iterator[tuple[str, list[Hold]]]:
+    """Like `_groups`, for one type. Each submitted turn has its own subject, which differs in the last token."""
+    by_parent: dict[str, list[str]] = {}
+    for subject in subjects:
+        by_parent.setdefault(f"{subject.rpartition('.')[0]}.*", []).append(subject)
+    for pattern, members in by_parent.items():
+        own = _holds_of(pattern, holds)
+        if len(members) > 1 and all(pattern in hold.filters for hold in own):
+            yield pattern, own
+        else:
             yield from ((subject, _holds_of(subject, own)) for subject in members)
 
 

@@ -17,6 +17,7 @@ from ....transports._stream_specs import DetailedPosition
 from .._durable_streams import CONTENT_MARGIN_S, log_spec, seen_spec
 from .._finished_pages import FinishedPage, page_subject
 from .._retention import Reader
+from .._submitted_requests import unread_requests
 from ._call_events import call_event_holds
 from ._holds import NO_MESSAGE, Hold, Span
 from ._removal import find_oldest, first_after
@@ -72,7 +73,7 @@ class LogSurvey:
         pulled = {name.removesuffix("--returned") for name, position in self._consumers.items() if position.pulls}
         unused = {name for name in stored.replaced if name.removesuffix("--returned") not in pulled}
         holds = [self._hold_of(name, position) for name, position in self._consumers.items() if name not in unused]
-        holds += stored.events
+        holds += stored.events + await self._unread_requests()
         captured = stored.markers
         holds = await find_oldest(transport, self._log, holds, state.last)
         captured += await self._letter_pieces(holds, state, outbox)
@@ -94,6 +95,13 @@ class LogSurvey:
             finished=[Span(sequence, sequence, stored_s[sequence]) for sequence in sorted(stored_s)],
             waiting=position.waiting + position.unsettled,
         )
+
+    async def _unread_requests(self) -> list[Hold]:
+        filters = {pattern for position in self._consumers.values() for pattern in position.filters}
+        return [
+            Hold(reader=Reader("durable name", each.name), filters=(each.pattern,), settled=0, waiting=each.count)
+            for each in await unread_requests(self._transport, self._subjects.realm, filters)
+        ]
 
     async def _letter_pieces(self, holds: Sequence[Hold], state: StreamState, outbox: str) -> list[Hold]:
         """A retried dead letter can have further pieces. They are stored before it, and no consumer reads them."""

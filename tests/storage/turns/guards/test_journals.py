@@ -7,7 +7,6 @@ import pytest
 from agentbus.errors import CheckpointInvalid, ConfigurationError, Conflict, PayloadTooLarge
 from agentbus.messaging._encoding._caller_scope import ANY_CLIENT, CallerScope
 from agentbus.storage.turns import TurnNotFound, _journal_writer
-from agentbus.storage.turns._chosen_ids import find_turn, reserve_turn
 from agentbus.storage.turns._codec import FORMAT, HEAD, TurnRecord, decode, encode
 from agentbus.storage.turns._journal_feed import JournalFeeds
 from agentbus.storage.turns._journal_reader import JournalReader
@@ -17,8 +16,10 @@ from agentbus.storage.turns._journal_writer import TurnJournal, key_of
 from agentbus.storage.turns._machine import PartEntry, StepId, StepStarted, TurnClaimed, TurnEnded
 from agentbus.storage.turns._model import TurnLost
 from agentbus.storage.turns._replay_state import ReplayState
+from agentbus.storage.turns._turn_lookup import find_turn
 from tests.entities.journal import simulated
 from tests.rare_moments import HeldCall
+from tests.storage.turns.earlier_journals import pretend_migration, store_chosen_journal
 from tests.storage.turns.world import Part
 
 KEY = key_of("clerk", "t")
@@ -172,30 +173,18 @@ async def test_a_writer_that_was_replaced_confirms_and_stores_nothing(sim, silen
 
 
 @simulated
-async def test_callers_that_choose_one_id_at_once_get_their_own_turns(sim):
+async def test_a_caller_never_gets_the_earlier_turn_of_another_caller(sim, monkeypatch):
+    pretend_migration(monkeypatch)
     node, bucket, _ = await journal_with(sim)
-    creation = HeldCall(bucket, "create")
-    slower = asyncio.create_task(reserve_turn(node.bus, bucket, "clerk", "id", ANN))
-    await creation.reached()
-    assert await reserve_turn(node.bus, bucket, "clerk", "id", BOB) == "id"
-    creation.release()
-    assert await slower == "id ann"
-
-
-@pytest.mark.slow
-@simulated
-async def test_a_caller_never_gets_the_turn_of_another_caller(sim):
-    node, bucket, _ = await journal_with(sim)
-    for chosen in ("id", "id ann"):
-        await reserve_turn(node.bus, bucket, "clerk", chosen, BOB)
-    shared = await reserve_turn(node.bus, bucket, "clerk", "id", CallerScope(ANY_CLIENT))
-    assert await find_turn(node.bus, bucket, "id", ANN) is None
-    assert await reserve_turn(node.bus, bucket, "clerk", "id", ANN) == "id ann ann"
-    assert (await find_turn(node.bus, bucket, "id", ANN)).id == "id ann ann"
-    assert await reserve_turn(node.bus, bucket, "clerk", "id", CallerScope("joe", is_client=True)) == "id joe"
+    shared = f"id {ANY_CLIENT}"
+    for turn, owner in (("id", "bob"), ("id ann", "bob"), (shared, ANY_CLIENT), ("open", "")):
+        await store_chosen_journal(node, "clerk", turn, owner)
+    for turn in ("id", "open", "t"):
+        assert await find_turn(node.bus, bucket, turn, ANN) is None
+    await store_chosen_journal(node, "clerk", "id ann ann", "ann")
     from_earlier_release = CallerScope("eve", (ANY_CLIENT,), is_client=True)
-    assert await reserve_turn(node.bus, bucket, "clerk", "id", from_earlier_release) == shared
-    assert await reserve_turn(node.bus, bucket, "clerk", "new", from_earlier_release) == "new"
+    found = [await find_turn(node.bus, bucket, "id", each) for each in (ANN, BOB, from_earlier_release, CallerScope())]
+    assert [each.id for each in found] == ["id ann ann", "id", shared, "id"]
 
 
 @simulated
@@ -212,7 +201,7 @@ async def test_a_stale_listing_does_not_hide_the_agent_of_a_turn(sim):
     node, bucket, _ = await journal_with(sim)
     sim.storage_faults(stale_read=1.0)
     assert not await bucket.entries(f"{KEY}.0")
-    assert (await find_turn(node.bus, bucket, "t", ANN)).agent == "clerk"
+    assert (await find_turn(node.bus, bucket, "t", CallerScope())).agent == "clerk"
 
 
 def test_a_journal_of_a_newer_format_is_refused():

@@ -26,6 +26,7 @@ from agentbus.storage.turns._machine import StepId, SubTurn, TurnClaimed
 from agentbus.storage.turns._resumable_reply import CLAIM_S, CONTINUE_S, _ResumingReader
 from tests.entities.journal import simulated
 from tests.rare_moments import HeldCall, was_logged
+from tests.storage.turns.earlier_journals import store_chosen_journal
 from tests.storage.turns.world import Ask, Part
 
 
@@ -89,7 +90,7 @@ async def test_a_turn_whose_detached_request_is_gone_fails_without_running(sim):
 @simulated
 async def test_a_request_is_refused_if_another_caller_has_chosen_its_message_id(sim):
     node, _, ctx = await start(sim)
-    await (await journal_of(node)).reserve(CallerScope("bob"))
+    await store_chosen_journal(node, "clerk", "t", "bob")
     with pytest.raises(Conflict, match="another caller has taken the id"):
         await _begin(ctx, "t", "ann", b"")
 
@@ -115,15 +116,20 @@ async def test_a_request_that_was_certainly_not_stored_fails_at_once(sim, monkey
 
 
 @simulated
-async def test_the_stored_failure_of_a_chosen_id_is_final(sim):
-    async def script(ctx):
-        yield Part()
-        raise ConnectionError("the bank is down")
+async def test_a_failed_turn_with_a_chosen_id_is_reopened(sim):
+    errors = [ConnectionError("the bank is down")]
 
-    node, _, _ = await start(sim, script)
+    async def script(ctx):
+        if errors:
+            raise errors.pop()
+        yield Part()
+
+    node, clerk, _ = await start(sim, script)
     with pytest.raises(AgentBusError) as raised:
-        await asyncio.wait_for(ask(node), 1)
-    assert not raised.value.retryable
+        await ask(node)
+    assert raised.value.retryable
+    await ask(node)
+    assert clerk.runs == 2
 
 
 @simulated
