@@ -31,8 +31,8 @@ from ._signal_mailbox import (
     DEADLINE,
     OPENED,
     RECEIVE,
-    Mailbox,
     MailboxStart,
+    SignalMailbox,
     StoredSignal,
     TakenSignal,
     mailbox_start,
@@ -60,7 +60,7 @@ class TurnSignals:
         kinds: The types that the method declares with ``signals=``.
     """
 
-    def __init__(self, steps: StepRunner, mailbox: Mailbox, kinds: Sequence[type[Message]]) -> None:
+    def __init__(self, steps: StepRunner, mailbox: SignalMailbox, kinds: Sequence[type[Message]]) -> None:
         self._steps = steps
         self._facts = steps.facts
         self._bus = steps.facts.port.bus
@@ -103,7 +103,7 @@ class TurnSignals:
         limit_s = inf if timeout_s is None else timeout_s
         return in_loop(self._facts.port, lambda: self._run_step(found, kind, limit_s, sender))
 
-    def _check(self, kind: type[Message], timeout_s: object, sender: object) -> None:
+    def _check(self, kind: type[Message], timeout_s: Any, sender: object) -> None:
         if kind not in self._kinds:
             raise undeclared_signal(self._mailbox.method, kind, self._kinds)
         if timeout_s is not None and not (is_number(timeout_s) and timeout_s >= 0):

@@ -21,12 +21,12 @@ from ...errors import CheckpointInvalid
 from ...messaging._encoding._serialization import full_name
 from ...runtime._durable._durable_worker import DurableWorker
 from ...transports._interface import Job, StoredMessage, storage_time_s
-from ...wire.v1.signals_pb2 import TurnSignal
 from ._failed_turns import read_failed
 from ._failure_rules import is_deliberate
 from ._journal_store import JournalStore
 from ._model import SILENT_S
 from ._parked_turns import REDELIVERY_S, wake_turn
+from ._signal_codec import TurnSignal
 from ._signal_mailbox import StoredSignal, has_received, is_receiving, mailbox_start, open_signal, parse_subject
 from ._signal_targets import accepted_turn, find_target, is_well_formed
 

@@ -9,7 +9,7 @@ the step has taken. That entry counts only if the step has returned, so a cancel
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncGenerator, Iterator, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 from typing import NamedTuple, cast
@@ -23,10 +23,10 @@ from ...messaging._durable._durable_streams import log_spec
 from ...messaging._encoding._serialization import full_name
 from ...transports._current_reads import read_next
 from ...transports._interface import Headers, Job, StoredMessage, StreamLimits
-from ...wire.v1.signals_pb2 import TurnSignal
 from ._codec import decode_outcome
 from ._machine import StepId
 from ._replay_state import ReplayState
+from ._signal_codec import TurnSignal
 
 RECEIVE = "receive "
 """Starts the name of the step of a `Context.receive`. The full name of the signal's type follows."""
@@ -38,7 +38,7 @@ OPENED = StepId("agentbus: the mailbox was opened", 0)
 """The entry that holds a `MailboxStart`."""
 
 
-class Mailbox(NamedTuple):
+class SignalMailbox(NamedTuple):
     """The address of a turn's signals. `token` is the same for a turn and its retries."""
 
     agent: str
@@ -53,7 +53,7 @@ class Mailbox(NamedTuple):
 class MailboxStart(NamedTuple):
     """Where and when the log has stored a turn's first request. Older signals were for an earlier turn with its id.
 
-    `mailbox` holds the parts of the turn's `Mailbox`, joined by dots.
+    `mailbox` holds the parts of the turn's `SignalMailbox`, joined by dots.
     """
 
     mailbox: str
@@ -85,7 +85,7 @@ class TakenSignal(NamedTuple):
 class StoredSignal:
     """A verified signal of the log. `type` is a full type name."""
 
-    mailbox: Mailbox
+    mailbox: SignalMailbox
     type: str
     key: str
     sender: str
@@ -109,17 +109,21 @@ def signal_key(signal_type: str, signal_id: str) -> str:
     return sha256(f"{signal_type} {signal_id}".encode("utf-8", "replace")).hexdigest()[:32]
 
 
-def parse_subject(bus: Bus, subject: str) -> tuple[Mailbox, str]:
-    """Return the mailbox and the full type name of a subject that matches `Mailbox.topic`."""
+def parse_subject(bus: Bus, subject: str) -> tuple[SignalMailbox, str]:
+    """Return the mailbox and the full type name of a subject that matches `SignalMailbox.topic`."""
     agent, method, token, kind = bus.subjects.topic(subject).split(".")
-    return Mailbox(agent, method, token), type_name(kind)
+    return SignalMailbox(agent, method, token), type_name(kind)
 
 
-async def stored_messages(bus: Bus, topic: str, after: int = 0) -> AsyncIterator[StoredMessage]:
+async def stored_messages(bus: Bus, topic: str, after: int = 0) -> AsyncGenerator[StoredMessage]:
     """Yield the signals of a topic pattern in log order, including all that were stored before the call."""
     log = log_spec(bus.subjects.realm, StreamLimits()).name
-    subjects = bus.subjects.durables(full_name(TurnSignal), topic)
-    while (found := (await read_next(bus.transport, log, subjects, after)).messages[0]) is not None:
+    [subject] = bus.subjects.durables(full_name(TurnSignal), topic)
+    while True:
+        # A stale replica lacks only the newest messages, so only an empty answer needs the slower, confirmed read.
+        found = await bus.transport.after(log, subject, after)
+        if (found := found or (await read_next(bus.transport, log, [subject], after)).messages[0]) is None:
+            return
         yield found
         after = found.sequence
 

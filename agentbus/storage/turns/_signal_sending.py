@@ -28,15 +28,15 @@ from ...messaging._bus import Bus
 from ...messaging._encoding._serialization import full_name, serialize
 from ...messaging._requests._sent_call import SENT_CALL, ReplyEffect
 from ...transports._interface import Stored
-from ...wire.v1.signals_pb2 import TurnSignal
 from ._addresses import TurnAddress
 from ._codec import TurnAsked
 from ._handle import locate
 from ._journal_store import JournalStore
 from ._replay_state import ReplayState
+from ._signal_codec import TurnSignal
 from ._signal_mailbox import (
     RECEIVE,
-    Mailbox,
+    SignalMailbox,
     has_received,
     has_returned,
     mailbox_start,
@@ -46,7 +46,7 @@ from ._signal_mailbox import (
     taken_signals,
     undeclared_signal,
 )
-from ._signal_targets import mailbox_at
+from ._signal_targets import is_open, mailbox_at
 
 MAX_SIGNAL_BYTES = 256 << 10
 """A signal becomes the result of a step, which must fit into one value of the journal."""
@@ -133,7 +133,9 @@ class _Sending:
     async def _publish(self, message: Message, envelope: TurnSignal) -> Stored:
         # The broker must not drop a repetition from another sender, because `receive` may accept only that sender.
         event_id = f"{self._speaker._port().source} {envelope.id}" if envelope.id else None
-        return await self._speaker.publish(envelope, topic=self._topic(message), durable=True, id=event_id)
+        stored = await self._speaker.publish(envelope, topic=self._topic(message), durable=True, id=event_id)
+        assert stored is not None
+        return stored
 
     def _topic(self, message: Message) -> str:
         return mailbox_at(self._address).topic(full_name(message))
@@ -149,13 +151,15 @@ class _Sending:
         return envelope
 
     async def _is_needed(self, message: Message, signal_id: str) -> bool:
-        """Return False if the turn has received the signal. Raises `TurnNotFound` and `TurnEnded`."""
+        """Return False if the turn has ended with this signal. Raises `TurnNotFound` and `TurnEnded`."""
         address = self._address
         located = await locate(self._speaker, address, self._request_type)
         if not located.has_journal:
             return True
         if located.receipt is None and located.event is None:
             raise Refused(f"{address} has no mailbox, because it began under agentbus 0.5.0 or earlier. Let it finish.")
+        if await is_open(self._bus, address.agent, located.turn.id):
+            return True
         journal = await (await self._bus.shared(JournalStore).journal(address.agent, located.turn.id)).read()
         if signal_id and has_received(journal, signal_key(full_name(message), signal_id)):
             return False
@@ -193,7 +197,7 @@ async def list_signals(bus: Bus, journal: ReplayState, address: TurnAddress | No
         if has_returned(journal, step):
             found[taken.key] = ListedSignal(step.name.removeprefix(RECEIVE), taken.sender, taken.stored_s, True)
     start = mailbox_start(journal)
-    mailbox = mailbox_at(address) if address else start and Mailbox(*start.mailbox.split("."))
+    mailbox = mailbox_at(address) if address else start and SignalMailbox(*start.mailbox.split("."))
     if mailbox is not None:
         async for stored in stored_messages(bus, mailbox.topic("*")):
             with suppress(NotYetTrusted):

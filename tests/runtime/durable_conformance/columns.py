@@ -17,7 +17,20 @@ from enum import Enum
 from agentbus import Busy
 from agentbus.middleware import retry
 
-from .kinds import CALLS, DIRECT, EVENT, HANDLERS, JOBS, NESTED, ONE_KEY_CALLS, RECEIVERS, ROWS, SENDERS, direct, nested
+from .kinds import (
+    ALL_DIRECT,
+    CALLS,
+    EVENT,
+    HANDLERS,
+    JOBS,
+    NESTED,
+    ONE_KEY_CALLS,
+    RECEIVERS,
+    ROWS,
+    SENDERS,
+    direct,
+    nested,
+)
 
 try:
     import httpx2 as httpx
@@ -35,7 +48,7 @@ PROMISES = {
 LONG_DEADLINE_S = 600
 OUTAGE_S = 6
 """Twice as long as the five attempts that a bug gets."""
-DIRECT_AND_CALLS = DIRECT + nested(SENDERS, CALLS) + ONE_KEY_CALLS
+DIRECT_AND_CALLS = ALL_DIRECT + nested(SENDERS, CALLS) + ONE_KEY_CALLS
 """The rows for a failing worker. A publisher never sees such a failure, so only `bug` also runs with each publisher."""
 
 
@@ -115,7 +128,7 @@ async def completion(fleet, names, timeout_s=30):
     return Outcome.DONE if len(fleet.done) == len(set(fleet.done)) else Outcome.REPEATED
 
 
-@column(1, Outcome.SHARED, DIRECT)
+@column(1, Outcome.SHARED, ALL_DIRECT)
 async def added_worker(fleet):
     """Two workers have a backlog, and two more start. Their fair share is eight pieces of work, and three suffice."""
     names = batch(20)
@@ -148,7 +161,7 @@ async def deployment(fleet):
     return Outcome.REPEATED if len(fleet.runs) > len(names) else outcome
 
 
-@column(2, Outcome.DONE, DIRECT)
+@column(2, Outcome.DONE, ALL_DIRECT)
 async def scale_down(fleet):
     """Three workers share a backlog, and the worker that got the first piece of work stops."""
     names = batch(12)
@@ -246,7 +259,7 @@ async def crash(fleet):
     return await containment(fleet, run_out_of_memory, fleet.row.kind.max_crashes, timeout_s=330)
 
 
-@column(5, Outcome.AT_CAPACITY, DIRECT)
+@column(5, Outcome.AT_CAPACITY, ALL_DIRECT)
 async def overload(fleet):
     """Work arrives twice as fast as the worker can do it. Live work may expire, but all stored work must be done."""
     names = batch(20)

@@ -375,16 +375,15 @@ def nested(senders, kinds):
 
 
 DIRECT = direct(*REQUESTS, *ONE_KEY_REQUESTS, *JOBS, SINGLETON_JOB, *HANDLERS, *ONE_KEY_HANDLERS, *TURNS)
-SIGNALS_AND_STORED_JOBS = direct(SIGNAL, STORED_JOB)
-"""Middleware sees only the turns and the jobs of these rows, so they have no cells in its columns."""
-DIRECT += SIGNALS_AND_STORED_JOBS
+ALL_DIRECT = DIRECT + direct(SIGNAL, STORED_JOB)
+"""Middleware sees only the turn or the job of the last two rows, so its columns have just the rows of `DIRECT`."""
 SENT_SIGNALS = nested((EVENT, ENTITY_EVENT, STEP), [SIGNAL])
 ONE_KEY_CALLS = [
     Row(SINGLETON_ENTITY_REQUEST, sender=CHECKPOINTED_EVENT),
     Row(SINGLETON_REQUEST, sender=SINGLETON_ENTITY_EVENT),
 ]
 NESTED = nested(SENDERS, RECEIVERS) + ONE_KEY_CALLS + SENT_SIGNALS
-ROWS = DIRECT + NESTED
+ROWS = ALL_DIRECT + NESTED
 
 
 async def do_nothing(*_):
