@@ -42,8 +42,6 @@ The [guide to failures](../guides/failures.md#outages-refusals-and-bugs) explain
 * In an event handler or a timer, `Unauthorized` is a bug if the broker has denied access to a bucket or a stream.
 * In a request handler, agentbus errors such as `SchemaMismatch` count as refusals, because the caller receives them.
   `ConfigurationError`, `PayloadTooLarge`, `HopLimitExceeded` and `NotSharing` remain bugs.
-* If a durable turn takes its id from `durable=lambda ...`, its failure is final, so a library's error is not
-  `retryable`. To try again, send a request that gives the turn a new id.
 * The `retry` middleware repeats a handler only after a `retryable` agentbus error, and not after `Closed` or a
   library's error. It follows `Retry-After` up to its longest delay.
 * A dead letter is logged as a warning, whatever its cause. An entity also warns while a retry blocks a key."""

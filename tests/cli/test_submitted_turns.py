@@ -1,10 +1,17 @@
 """Submitted turns on a real server."""
 
+from time import time
+
 import pytest
 
 from agentbus import Node, Refused
+from agentbus._inspection._broker_observer import BrokerObserver
+from agentbus._inspection._broker_problems import broker_problems
+from agentbus.cli._broker_connection import linked
+from agentbus.security._node_credential_rotation import Identity
 from agentbus.storage.turns import TurnNotFound
-from agentbus.transports._interface import ConsumerSpec
+from agentbus.transports.nats._api_calls import call_jetstream
+from agentbus.transports.nats._pull_consumer import MAX_WAITING
 from tests.cli.commands import agentbus
 from tests.security.realm.conftest import world, worlds  # noqa: F401
 from tests.storage.turns.test_middleware import Order
@@ -32,9 +39,11 @@ async def test_members_submit_and_an_operator_discards_requests_that_nobody_read
             assert (await (await web.submit(parent.sell, BOAT, to="office")).result()).text == "sold by a child"
             assert charges == ["boat"]
 
-            report = (await agentbus("doctor", *identity)).out
-            assert "No agent reads the turns that were submitted to shpo.sell" in report
-            assert "shop.sell" not in report
+            async with linked(None, web.subjects.realm, Identity.load(identity[1]), stored_data=True) as link:
+                broker = BrokerObserver(link, web.subjects.realm, None)
+                await broker.read(("Servers", "Durable names"))
+            titles = [each.title for each in broker_problems(broker, [], time()) if "No agent" in each.title]
+            assert titles == ["No agent reads the turns that were submitted to shpo.sell"]
             assert await status(misspelled) == "waiting"
             removed = await agentbus("durable", "rm", "turns-shpo-sell", "--yes", *identity)
             assert "which had 1 unfinished turn" in removed.out, removed.err
@@ -45,11 +54,19 @@ async def test_members_submit_and_an_operator_discards_requests_that_nobody_read
 async def test_consumer_of_an_earlier_release_gets_submitted_requests(server, realm):
     kind = counting_shop(charges := [])
     async with Node(server.url, realm=realm) as web:
-        turn = await submit(web, kind)
+        await web.submit(kind.sell, BOAT, to="other")  # This creates the log.
         subject = web.subjects.durable("agentbus.wire.v1.TurnAsked", "shop.sell")
         name = "turns-shop-sell--agentbus-wire-v1-TurnAsked"
-        earlier = ConsumerSpec(stream=f"agentbus_{realm}_log", name=name, filters=(subject,))
-        (await web.bus.transport.consume(earlier, lambda _: None)).stop()
+        log = f"agentbus_{realm}_log"
+        config = {
+            "durable_name": name,
+            "filter_subjects": [subject],
+            "ack_policy": "explicit",
+            "max_waiting": MAX_WAITING,
+        }
+        async with linked(server.url, realm, None) as link:
+            await call_jetstream(link, f"CONSUMER.CREATE.{log}.{name}", {"stream_name": log, "config": config}, 10)
+        turn = await submit(web, kind)
         async with Node(server.url, realm=realm, agents={"shop": kind()}):
             await turn.result()
     assert charges == ["boat"]

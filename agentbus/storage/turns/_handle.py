@@ -28,7 +28,7 @@ from .._store_access import get_confirmed
 from ._addresses import TurnAddress
 from ._awaiting import register_waiting
 from ._caller_checks import ask_to_read
-from ._codec import CancelTurn, JoinTurn, TurnCancelled, TurnJoined, TurnReceipt, WaitingTurn
+from ._codec import CancelTurn, JoinTurn, TurnCancelled, TurnJoined, TurnReceipt
 from ._earlier_owners import earlier_chosen_turns
 from ._failed_turns import read_failed
 from ._journal_feed import JournalFeeds
@@ -238,14 +238,16 @@ class TurnHandle[R: Message]:
     async def _parked_result(self) -> R:
         ctx = self._speaker
         assert isinstance(ctx, TurnContext)
-        waiter, waiting = TurnWaiter(ctx), WaitingTurn(id=ctx.message_id, behavior=ctx.behavior)
+        waiter = TurnWaiter(ctx)
         while True:
             pause_s = RETRY_S
             with suppress(StorageFailed, NotConnected):
-                located, bucket = await self._locate(), await self._bucket()
-                await register_waiting(bucket, ctx.me, waiting, *located.turn[:2])
+                located = await self._locate()
+                await register_waiting(ctx, *located.turn[:2])
                 journal = await bus_of(ctx).shared(JournalStore).journal(*located.turn[:2])
-                if (await journal.read()).ended is not None:
+                if (end := (await journal.read()).ended) is not None:
+                    if end.failure is not None:
+                        await register_waiting(ctx, *located.turn[:2], has_failed=True)
                     break
                 # Only a submitted turn wakes other turns, and a request without a journal may still join another turn.
                 wakes = located.receipt.wakes_turns if located.receipt else located.event is not None

@@ -33,6 +33,7 @@ from .._key_value_bucket import Bucket, attach_bucket
 from .._pending_write import Version
 from .._store_access import get_confirmed, read_confirmed, stream_of
 from .._store_interface import Delete, Entry
+from ._addresses import turn_digest, turn_topic
 from ._admission import WAIT_AT
 from ._codec import TurnAsked, TurnReceipt, TurnRecord, decode
 from ._detached_requests import requests_key
@@ -149,7 +150,9 @@ class JournalSweeper:
         end = next((entry for entry in decode(last.entry.value, key) if isinstance(entry, TurnEnded)), None)
         if end is None:
             if not number_of(last.entry) and await self._was_never_accepted(bucket, first, now_s):
-                await self._remove(bucket, first, 1, (await self._receipt(bucket, request, key))[1])
+                _, receipt = await self._receipt(bucket, request, key)
+                if receipt is None or not await self._has_submitted_event(TurnReceipt.FromString(receipt.value)):
+                    await self._remove(bucket, first, 1, receipt)
             return
         is_wanted, receipt = await self._receipt(bucket, request, key)
         if end.failure and (self._spares_failures or (receipt and await read_failed(bucket, self._agent, request.id))):
@@ -183,6 +186,14 @@ class JournalSweeper:
         events = f"{subjects.durable(full_name(TurnAsked), self._agent)}.*"
         oldest = await self._bus.transport.after(log_spec(subjects.realm, StreamLimits()).name, events, 0)
         return oldest is None or oldest.time_s > accepted_by_s
+
+    async def _has_submitted_event(self, receipt: TurnReceipt) -> bool:
+        if not receipt.is_submitted:
+            return False
+        subjects = self._bus.subjects
+        topic = turn_topic(self._agent, receipt.behavior, turn_digest(receipt.request_id, receipt.owner))
+        log = log_spec(subjects.realm, StreamLimits()).name
+        return await self._bus.transport.last(log, subjects.durable(full_name(TurnAsked), topic)) is not None
 
     async def _remove_stray_requests(self, bucket: Bucket, now_s: float) -> None:
         """Remove the detached requests that have outlived their journals."""

@@ -87,6 +87,11 @@ async def _retry_turn(_: object, request: RetryTurn, ctx: Context) -> RetryStart
     if not request.force:
         _check_safe(failed, ctx.clock() - data.asked.first_stored_s, from_turn=data.asked.from_turn)
 
+    if data.asked.submission.id and not request.force:
+        from ._awaiting import refuse_if_error_was_handled
+
+        await refuse_if_error_was_handled(ctx, failed.id)
+
     cause = _verified_cause(ctx, data, request.user)
     asked = _new_turn(ctx, data, request)
     revision = await _receipt_revision(bucket, asked.receipt) if asked.receipt.place else None

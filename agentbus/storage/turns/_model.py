@@ -107,9 +107,8 @@ def missing(turn: str) -> TurnNotFound:
     """The error for a turn whose journal is not there."""
     return TurnNotFound(
         f"turn {turn!r} has not started, or its journal was removed. A journal is kept for at least an hour after "
-        "its turn ends. The id= of a request is not a turn's id. If the "
-        "method has a durable= function, pass the id that the function returns. Otherwise, pass the `id` attribute "
-        "of the request's stream."
+        "its turn ends. Pass the id= of the request, or the `id` attribute of its stream. For a submitted turn that "
+        "may not have started, use its handle from turn()."
     )
 
 

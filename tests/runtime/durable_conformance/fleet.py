@@ -14,7 +14,7 @@ from agentbus import AgentBusError, Message
 from agentbus._inspection._turns import TurnFinder
 from agentbus.storage.turns._manual_retry import request_retry
 
-from .kinds import MODEL_GAVE_UP, do_nothing
+from .kinds import CALLS, MODEL_GAVE_UP, do_nothing
 
 POLL_S = 0.5
 
@@ -121,8 +121,9 @@ class Fleet:
         return [*self.errors.values(), *await self.client.dead_letters.ls(), *await self._failed_turns()]
 
     async def _failed_turns(self):
-        """Return the listed turns that the client has started. A sender reopens the workers' turns by itself."""
-        finder = await TurnFinder.open(self.client, "sender" if self.row.sender else "*")
+        """Return the listed turns, except those that a sender has called, because it reopens them by itself."""
+        is_called = self.row.sender and self.row.kind in CALLS
+        finder = await TurnFinder.open(self.client, "sender" if is_called else "*")
         return [turn.failed for turn in await finder.failed()]
 
     async def retry_failures(self):

@@ -18,7 +18,7 @@ from tests.security.approvals.world import ANNA, say, waiting
 from .columns import Column, Outcome
 from .fleet import Task
 from .kinds import REMINDER, SINGLETON_REMINDER
-from .middleware_kinds import CALLS, ROWS, publish
+from .middleware_kinds import CALLS, ROWS, SUBMITTED, publish
 
 PROMISE = "Middleware wraps the application's handler."
 DEADLINE_S = 5
@@ -118,7 +118,7 @@ class Trial:
     async def _first_fault(self, stranger):
         await self._send("forbidden", stranger)
         journals = await (await self.client.bus.shared(JournalStore).bucket()).entries("worker.turns.>")
-        if self.tenants or journals:
+        if self.tenants or (journals and self.kind is not SUBMITTED):  # `submit` stores its request before any check.
             return Outcome.CALLER_MISJUDGED
         await self._send("acme")
         if self.tenants["acme"] != ["acme"]:

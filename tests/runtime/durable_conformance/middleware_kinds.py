@@ -117,6 +117,11 @@ async def retry_as_operator(client, message, to):
     return await request_with_id(client, message, to)
 
 
+async def submit_and_wait(client, message, to):
+    handle = await client.submit(turn(type(message), kinds.do_nothing).take, message, to=to, id=message.key)
+    return await handle.result()
+
+
 CALLS = {
     kinds.request: request,
     kinds.request_with_id: request_with_id,
@@ -129,7 +134,9 @@ CALLS = {
 """The replacements for the calls of `kinds`, which discard their replies."""
 
 TURN = Kind("turn", turn, request_with_id)
+SUBMITTED = Kind("submitted_request", turn, submit_and_wait)
 FURTHER_KINDS = (
+    SUBMITTED,
     TURN,
     Kind("parked_turn", partial(turn, sleep_s=PARKING_S), request),
     Kind("followed_turn", turn, follow),
@@ -141,4 +148,4 @@ FURTHER_KINDS = (
     Kind("hosted_agent", partial(hosted, durable=False), ask),
     Kind("hosted_turn", partial(hosted, durable=True), ask),
 )
-ROWS = kinds.DIRECT + direct(*FURTHER_KINDS)
+ROWS = [row for row in kinds.DIRECT if row.kind.name != "submitted_turn"] + direct(*FURTHER_KINDS)

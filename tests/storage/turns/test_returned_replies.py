@@ -80,11 +80,12 @@ async def test_plain_nats_client_gets_one_reply(tmp_path):
 
 
 @simulated
-async def test_request_id_in_place_of_a_turn_id_gets_a_remedy_that_works(sim):
+async def test_turn_is_found_by_the_id_of_its_request_or_of_its_stream(sim):
     node = await sim.node("host", agents=[Hotel([])])
     await node.request(Booking(guest="ann"), Booking, to="hotel", id="7")
-    with pytest.raises(TurnNotFound, match="The id= of a request is not a turn's id"):
-        await node.turn_state("7", Booking)
+    with pytest.raises(TurnNotFound, match="Pass the id= of the request"):
+        await node.turn_state("8", Booking)
+    assert (await node.turn_state("7", Booking)).status == "completed"
     async with node.stream(Booking(guest="ann"), Booking, to="hotel", id="7") as answer:
         await anext(answer)
     async with node.follow(answer.id, Booking) as stored:

@@ -1,5 +1,6 @@
 """A submitted request stays in the log until its turn ends, and passes the checks of a live request."""
 
+import asyncio
 import subprocess
 import sys
 
@@ -12,7 +13,9 @@ from agentbus.storage.turns import TurnNotFound
 from agentbus.storage.turns._addresses import TurnAddress, plain_receipt_key, receipt_key
 from agentbus.storage.turns._codec import NOTICE_FORMAT, SUBMITTED_FORMAT, TurnAsked, TurnReceipt
 from agentbus.storage.turns._handle import named_handle
+from agentbus.storage.turns._journal_feed import JournalFeeds
 from agentbus.storage.turns._journal_store import JournalStore
+from agentbus.storage.turns._journal_sweeper import JournalSweeper
 from agentbus.storage.turns._submitting import submit_request
 from agentbus.testing import Simulation
 from tests.entities.journal import simulated
@@ -206,3 +209,25 @@ print(*sys.modules)
     own = {"_accepting", "_awaiting", "_handle", "_submitted_approval", "_submitted_events", "_submitting"}
     assert not {f"agentbus.storage.turns.{name}" for name in own}.intersection(modules)
     assert ("agentbus.storage.turns" in modules) == durable
+
+
+@simulated
+async def test_accepted_request_outlasts_a_crash_before_its_first_run(sim, monkeypatch):
+    async def hang(*_):
+        await asyncio.Event().wait()
+
+    kind = counting_shop(charges := [])
+    web = await sim.node("web")
+    with monkeypatch.context() as patch:
+        patch.setattr("agentbus.storage.turns._durable_rpc.run", hang)
+        await host(sim, kind)
+        turn = await submit(web, kind)
+        await sim.sleep(1)
+        sim.crash("a")
+    await sim.skip(2 * DAY_S)
+    sweeper = await sim.node("sweeper")
+    sweeper.bus.shared(JournalFeeds).ports["shop"] = sweeper._port().named("shop")
+    await JournalSweeper(sweeper.bus, "shop").sweep(await sweeper.bus.shared(JournalStore).bucket())
+    await host(sim, kind, "b")
+    await turn.result()
+    assert charges == ["boat"]

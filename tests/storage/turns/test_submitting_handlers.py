@@ -220,3 +220,23 @@ def test_parent_and_child_run_once_under_any_fault(signed):
         assert sorted(text for text, _ in keys) == ["x", "y"]
 
     explore(scenario, runs=15, signed=signed)
+
+
+@simulated
+async def test_child_is_not_retried_after_its_parent_has_compensated(sim):
+    kind = flaky_shop([], broken := [True])
+
+    async def body(order, ctx):
+        try:
+            await (await submit(ctx, kind)).result()
+        except HandlerFailed:
+            return await ctx.step("refund", str, "refunded")
+
+    parent = shop(body)
+    web = await sim.node("web", agents={"shop": kind(), "office": parent()})
+    assert (await (await web.submit(parent.sell, BOAT, to="office")).result()).text == "refunded"
+    broken.clear()
+    for _ in range(2):  # The key of a mere wait would have expired by the second time.
+        with pytest.raises(Refused, match="may have compensated"):
+            await handle(web, kind).retry()
+        await sim.skip(7200)
