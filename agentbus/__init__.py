@@ -57,7 +57,6 @@ if TYPE_CHECKING:
     from .peers import Peer, PeerId, PeerView
     from .runtime._node import Node
     from .runtime._run_entry_point import run
-    from .storage.turns._handle import TurnHandle
     from .transports._stream_specs import StreamLimits
 
 __all__ = [
@@ -90,7 +89,6 @@ __all__ = [
     "Supervision",
     "Time",
     "TooFewReplies",
-    "TurnHandle",
     "competitive",
     "cooperative",
     "every",
@@ -134,7 +132,6 @@ if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept ever
             "agentbus.declared._annotation_to_protobuf": ("Time", "field"),
             "agentbus.declared._dict_conversion": ("from_dict", "to_dict"),
             "agentbus.declared._message_base_class": ("Message",),
-            "agentbus.storage.turns._handle": ("TurnHandle",),
             "agentbus.errors": (
                 "AgentBusError",
                 "AllFailed",

@@ -150,7 +150,7 @@ class DurableNames:
             if oldest := await self._fetch([unread.pattern], 0):
                 status = found.setdefault(unread.name, DurableStatus(name=unread.name))
                 status.submitted.append(unread.pattern)
-                status.waiting += unread.count
+                status.waiting += unread.waiting
                 status.oldest_s = min(oldest[1] + clock_offset_s, status.oldest_s or inf)
         self._events = {key: self._events[key] for key in self._used if key in self._events}
         return [found[name] for name in sorted(found)]

@@ -21,7 +21,7 @@ class UnreadRequests(NamedTuple):
 
     name: str
     pattern: str
-    count: int
+    waiting: int
 
 
 def submitted_patterns(filters: Collection[str], subjects: Subjects) -> list[str]:

@@ -99,7 +99,7 @@ class LogSurvey:
     async def _unread_requests(self) -> list[Hold]:
         filters = {pattern for position in self._consumers.values() for pattern in position.filters}
         return [
-            Hold(reader=Reader("durable name", each.name), filters=(each.pattern,), settled=0, waiting=each.count)
+            Hold(reader=Reader("durable name", each.name), filters=(each.pattern,), settled=0, waiting=each.waiting)
             for each in await unread_requests(self._transport, self._subjects.realm, filters)
         ]
 
