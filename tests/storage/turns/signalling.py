@@ -26,11 +26,11 @@ class Outcome(Message, package="signalling"):
     texts: list[str]
 
 
-def reviewer(body, base=Agent, signals=(Decision, Comment), **options):
+def reviewer(body, base=Agent, signals=(Decision, Comment), durable=True, **options):
     """Return an agent class whose turn replies with the texts that `body(ctx)` returns."""
 
     class Reviewer(base):
-        @rpc(Case, Outcome, durable=True, signals=signals, **options)
+        @rpc(Case, Outcome, durable=durable, signals=signals, **options)
         async def review(self, case, ctx):
             return Outcome(texts=await body(ctx))
 

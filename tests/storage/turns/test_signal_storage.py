@@ -3,18 +3,20 @@
 import asyncio
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import pytest
 
 from agentbus import Agent, Message, StreamLimits
 from agentbus.entities import Entity
-from agentbus.errors import SchemaMismatch
+from agentbus.errors import ConfigurationError, SchemaMismatch
 from agentbus.messaging._encoding._serialization import full_name
+from agentbus.runtime._durable import _event_fields
 from agentbus.storage.turns import _signal_keeper
 from agentbus.storage.turns._signal_targets import mailbox_at
 from agentbus.testing import Simulation
 from agentbus.wire.v1.signals_pb2 import TurnSignal
-from tests.declared.changes import harmful, harmless
+from tests.declared.changes import declare, harmful, harmless, released_as
 from tests.entities.journal import simulated
 
 from .signalling import (
@@ -227,6 +229,20 @@ async def test_release_that_would_misread_a_signal_fails_the_turn_until_it_is_ro
     await turn.retry()
     [payload] = await texts(turn)
     assert change.old.FromString(bytes.fromhex(payload)) == change.sent
+
+
+@simulated
+async def test_release_that_would_misread_a_received_signal_does_not_start(sim, monkeypatch):
+    verdict = declare(text=str)
+    _, turn = await started(sim, kind := reviewer(receiving(2, kind=verdict), signals=(verdict,)))
+    await turn.signal(verdict(text="yes"))
+    await sim.sleep(5)
+    # One process cannot import two classes of one name, so the name leads to the descriptor of the new release.
+    renamed = released_as(declare(label=str), verdict).DESCRIPTOR
+    pools = SimpleNamespace(Default=lambda: SimpleNamespace(FindMessageTypeByName={renamed.full_name: renamed}.get))
+    monkeypatch.setattr(_event_fields, "descriptor_pool", pools)
+    with pytest.raises(ConfigurationError, match=r"stored the result of a step.*replaced their field 'text'"):
+        await host(sim, kind, "b")
 
 
 # -- programs without signals ------------------------------------------------------------------------------------------

@@ -107,11 +107,12 @@ async def test_signal_is_kept_before_any_host_has_ever_run(sim):
     assert await listed(web, turn) == [("Decision", "web", True)]
 
 
+@pytest.mark.parametrize(("durable", "chosen"), [(True, "t"), (lambda case: "t", None)], ids=["id", "function"])
 @simulated
-async def test_turn_of_a_request_with_an_id_receives_signals(sim):
-    await host(sim, kind := reviewer(receiving()))
+async def test_turn_of_a_request_with_an_id_receives_signals(sim, durable, chosen):
+    await host(sim, kind := reviewer(receiving(), durable=durable))
     web = await sim.node("web")
-    reply = asyncio.create_task(web.request(kind.review, Case(), to="review", id="t", timeout_s=60))
+    reply = asyncio.create_task(web.request(kind.review, Case(), to="review", id=chosen, timeout_s=60))
     await sim.sleep(5)
     await web.turn(kind.review, to="review", id="t").signal(YES)
     assert await reply == Outcome(texts=["yes"])
