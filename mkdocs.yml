@@ -68,7 +68,7 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
           - guides/schedules.md
           - guides/turns.md
           - guides/turn-streaming.md
-          - guides/turn-events.md
+          - guides/signals.md
           - guides/failed-turns.md
           - guides/queries.md
           - guides/storage.md

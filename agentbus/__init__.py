@@ -51,12 +51,14 @@ if TYPE_CHECKING:
         NoResponders,
         NotConnected,
         Refused,
+        SignalTimeout,
         TooFewReplies,
     )
     from .messaging._requests._gather_call import Replies, Reply
     from .peers import Peer, PeerId, PeerView
     from .runtime._node import Node
     from .runtime._run_entry_point import run
+    from .storage.turns._stored_jobs import stored_job
     from .transports._stream_specs import StreamLimits
 
 __all__ = [
@@ -85,6 +87,7 @@ __all__ = [
     "Refused",
     "Replies",
     "Reply",
+    "SignalTimeout",
     "StreamLimits",
     "Supervision",
     "Time",
@@ -103,6 +106,7 @@ __all__ = [
     "rpc",
     "run",
     "second_price",
+    "stored_job",
     "to_dict",
 ]
 
@@ -142,12 +146,14 @@ if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept ever
                 "NoResponders",
                 "NotConnected",
                 "Refused",
+                "SignalTimeout",
                 "TooFewReplies",
             ),
             "agentbus.messaging._requests._gather_call": ("Replies", "Reply"),
             "agentbus.peers": ("Peer", "PeerId", "PeerView"),
             "agentbus.runtime._node": ("Node",),
             "agentbus.runtime._run_entry_point": ("run",),
+            "agentbus.storage.turns._stored_jobs": ("stored_job",),
             "agentbus.transports._stream_specs": ("StreamLimits",),
         },
     )

@@ -43,7 +43,10 @@ _EXPORTS = {
     "agentbus.storage.turns._entry_points": ("DurableRpc", "cancel", "follow", "submit", "turn", "turn_state"),
     "agentbus.storage.turns._handle": ("TurnHandle",),
     "agentbus.storage.turns._model": ("TurnState",),
+    "agentbus.storage.turns._receiving": ("TurnSignals", "open_signals"),
     "agentbus.storage.turns._resumable_reply": ("read_on",),
+    "agentbus.storage.turns._signal_keeper": ("SignalKeeper", "signal_behavior"),
+    "agentbus.storage.turns._signal_sending": ("send_signal",),
     "agentbus.storage.turns._stored_turns": ("StoredTurn", "stored_replies"),
     "agentbus.storage.turns._turn_runner": ("start_parking",),
     # Annotations of the decorators. These modules depend on the decorators' own modules.
@@ -96,7 +99,12 @@ if TYPE_CHECKING:
     from .storage.turns._entry_points import turn_state as turn_state
     from .storage.turns._handle import TurnHandle as TurnHandle
     from .storage.turns._model import TurnState as TurnState
+    from .storage.turns._receiving import TurnSignals as TurnSignals
+    from .storage.turns._receiving import open_signals as open_signals
     from .storage.turns._resumable_reply import read_on as read_on
+    from .storage.turns._signal_keeper import SignalKeeper as SignalKeeper
+    from .storage.turns._signal_keeper import signal_behavior as signal_behavior
+    from .storage.turns._signal_sending import send_signal as send_signal
     from .storage.turns._stored_turns import StoredTurn as StoredTurn
     from .storage.turns._stored_turns import stored_replies as stored_replies
     from .storage.turns._turn_runner import start_parking as start_parking

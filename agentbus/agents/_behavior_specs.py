@@ -17,6 +17,8 @@ Overflow = Literal["reject", "drop_oldest", "block"]
 Unsigned = Literal["refuse", "allow"]
 KeyScope = Literal["node", "realm"]
 MessageType = type[Message]  # an alias, because the field `type` below hides the builtin
+SIGNALS_OF = "_signals_of_"
+"""Starts the name of the behavior that delivers the signals of a durable method."""
 TURNS_OF = "_turns_of_"
 """The prefix of the inner behavior that runs the durable turns of a method."""
 MAILBOX = 65536
@@ -167,6 +169,7 @@ class RpcSpec(Spec):
             realm if it has no sites.
         unread_s: seconds after which a streaming reply ends if its reader consumes nothing, or None for no limit.
         durable: whether it starts durable turns, whose readers may pause for any time.
+        signals: the types that its turns receive with `Context.receive`.
         meter: charges for the requests, if the behavior has a price.
         honors_ids: whether a request with an id takes effect only once. Otherwise, required ids are refused.
         read_only: whether the method answers from the committed state, without waiting for other handlers.
@@ -182,6 +185,7 @@ class RpcSpec(Spec):
     key_scope: KeyScope | None = None
     unread_s: float | None = UNREAD_S
     durable: bool = False
+    signals: tuple[MessageType, ...] = ()
     meter: Meter | None = None
     honors_ids: bool = False
     read_only: bool = False
@@ -281,11 +285,13 @@ class DurableEndpoint:
         method: the method's name.
         id_of: the function from ``durable=``, if any.
         is_joined: whether the method streams its reply, and has a `join` function.
+        signals: see `RpcSpec`.
     """
 
     method: str
     id_of: Callable[[Any], str] | None
     is_joined: bool
+    signals: tuple[MessageType, ...]
 
 
 class Endpoint[Q: Message, R: Message]:

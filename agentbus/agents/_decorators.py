@@ -245,6 +245,7 @@ def rpc[Q: Message, R: Message, A, C: upward.Context](
     key: str | Callable[[Q], Hashable] | None = None,
     join: Callable[[Sequence[R]], R] | None = None,
     durable: bool | Callable[[Q], str] = False,
+    signals: tuple[type[Message], ...] = (),
     key_scope: KeyScope | None = None,
     unread_s: float | None = UNREAD_S,
     stuck_after_s: float | None = None,
@@ -293,6 +294,7 @@ def rpc[Q: Message, R: Message, A, C: upward.Context](
         join: a function that combines the chunks into one reply for callers that use `request`.
         durable: True makes each run of the method a durable turn (see docs/guides/turns.md). A function instead
             returns a request's turn id. Requests with the same id then share one turn, unless their users differ.
+        signals: the message classes that a durable method waits for with `Context.receive`.
         key_scope: ``"node"`` locks a key only within each node, which is faster and needs no storage. In a realm with
             sites, the default lock covers one site, and ``"realm"`` covers all sites but needs the uplink.
         unread_s: a streaming reply ends with `DeadlineExceeded` if its caller reads no chunk for this long, as when a
@@ -327,6 +329,7 @@ def rpc[Q: Message, R: Message, A, C: upward.Context](
             raise DefinitionError(f"@rpc at {where}: join= needs a generator, but this method does not yield.")
         if durable and key is not None:
             raise DefinitionError(f"@rpc at {where}: durable turns have no keys, so leave key= out. Use ctx.session.")
+        _check_signals(where, signals, is_durable=bool(durable))
         check_key_scope(where, key, key_scope)
         check_unread(where, unread_s, applies=parts and not durable)
         at_once = (
@@ -358,6 +361,7 @@ def rpc[Q: Message, R: Message, A, C: upward.Context](
             key_scope=key_scope,
             unread_s=None if durable else unread_s,
             durable=bool(durable),
+            signals=tuple(signals),
             read_only=read_only,
             stuck_after_s=check_stuck_after(where, "rpc", stuck_after_s),
         )
@@ -366,6 +370,16 @@ def rpc[Q: Message, R: Message, A, C: upward.Context](
         return Rpc(function, spec, request, reply)
 
     return mark
+
+
+def _check_signals(where: str, signals: Any, *, is_durable: bool) -> None:
+    if type(signals) not in (tuple, list):
+        name = getattr(signals, "__name__", "Decision")
+        raise DefinitionError(f"@rpc at {where}: signals= needs a tuple of message classes. Write signals=({name},).")
+    for kind in signals:
+        check_type(kind, f"@rpc at {where}: signals=")
+    if signals and not is_durable:
+        raise DefinitionError(f"@rpc at {where}: only a durable turn can receive signals. Add durable=True.")
 
 
 @usage_example("@every(10.0) to run every ten seconds")

@@ -50,7 +50,14 @@ def turn[R: Message](speaker: Speaker, method: Endpoint[Any, R], to: str, chosen
 
     durable, request_type = _durable(method, to, "turn"), full_name(method.request)
     return named_handle(
-        speaker, to, durable.method, chosen, method.reply, request_type=request_type, is_streamed=durable.is_joined
+        speaker,
+        to,
+        durable.method,
+        chosen,
+        method.reply,
+        request_type=request_type,
+        is_streamed=durable.is_joined,
+        signals=durable.signals,
     )
 
 

@@ -8,12 +8,14 @@ submitted request waits until a host accepts it.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
 from google.protobuf.empty_pb2 import Empty
 from google.protobuf.message import Message
 
+from ... import _upward as upward
 from ..._support._storage_defaults import STORAGE_S
 from ...agents._cross_thread_calls import in_loop
 from ...agents._handler_context import bus_of
@@ -94,6 +96,7 @@ def named_handle[R: Message](
     owner: str | None = None,
     request_type: str = "",
     is_streamed: bool = False,
+    signals: Sequence[type[Message]] | None = None,
 ) -> TurnHandle[R]:
     """Return a handle for a caller that lacks the agent's class.
 
@@ -103,9 +106,10 @@ def named_handle[R: Message](
         owner: The `CallerScope.owner` of the turn. The default is the scope of `speaker`.
         request_type: The full name of the request's type, which saves two reads in each call.
         is_streamed: Whether the method yields chunks, which only its agent can join.
+        signals: The method's ``signals=``. Without them, `TurnHandle.signal` does not check the type.
     """
     address = TurnAddress(agent, method, chosen, speaker._caller_scope().owner if owner is None else owner)
-    return TurnHandle(speaker, address, reply, request_type, is_streamed=is_streamed)
+    return TurnHandle(speaker, address, reply, request_type, is_streamed=is_streamed, signals=signals)
 
 
 class TurnHandle[R: Message]:
@@ -120,16 +124,24 @@ class TurnHandle[R: Message]:
     error of the method's middleware if that refuses the caller.
     """
 
-    __slots__ = ("_address", "_is_streamed", "_reply", "_request_type", "_speaker")
+    __slots__ = ("_address", "_is_streamed", "_reply", "_request_type", "_signals", "_speaker")
 
     def __init__(
-        self, speaker: Speaker, address: TurnAddress, reply: type[R], request_type: str, *, is_streamed: bool
+        self,
+        speaker: Speaker,
+        address: TurnAddress,
+        reply: type[R],
+        request_type: str,
+        *,
+        is_streamed: bool,
+        signals: Sequence[type[Message]] | None,
     ) -> None:
         self._speaker = speaker
         self._address = address
         self._reply = reply
         self._request_type = request_type
         self._is_streamed = is_streamed
+        self._signals = signals
 
     def __repr__(self) -> str:
         return f"<TurnHandle of {self._address}>"
@@ -164,6 +176,25 @@ class TurnHandle[R: Message]:
             after: The number of chunks to skip.
         """
         return FollowedAnswer(self._speaker, self.id, self._reply, after, self._accepted)
+
+    async def signal(self, message: Message, *, id: str | None = None) -> None:  # noqa: A002 - as in `submit`
+        """Store a message for the turn's `Context.receive`. No host has to run. See docs/guides/signals.md.
+
+        In an entity, the signal is stored with the state. A repeated handler or turn sends it only once. The method's
+        middleware does not see signals.
+
+        Args:
+            message: An instance of a class in the method's ``signals=``, of up to 256 KiB.
+            id: The turn receives only the first signal of this type with this id, whoever sends it.
+
+        Raises:
+            TurnEnded: The turn has ended, and has not received a signal with this id.
+            ConfigurationError: The method does not declare the message's type.
+            AgentBusError: The errors of a durable `publish`.
+        """
+        await upward.send_signal(
+            self._speaker, self._address, message, id, declared=self._signals, request_type=self._request_type
+        )
 
     async def cancel(self) -> None:
         """Cancel the turn permanently, unless it has ended. Raises `NoResponders` if no node hosts its agent."""
