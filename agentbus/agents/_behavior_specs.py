@@ -17,6 +17,8 @@ Overflow = Literal["reject", "drop_oldest", "block"]
 Unsigned = Literal["refuse", "allow"]
 KeyScope = Literal["node", "realm"]
 MessageType = type[Message]  # an alias, because the field `type` below hides the builtin
+SIGNALS_OF = "_signals_of_"
+"""Starts the name of the behavior that delivers the signals of a durable method."""
 TURNS_OF = "_turns_of_"
 """The prefix of the inner behavior that runs the durable turns of a method."""
 MAILBOX = 65536
@@ -167,6 +169,7 @@ class RpcSpec(Spec):
             realm if it has no sites.
         unread_s: seconds after which a streaming reply ends if its reader consumes nothing, or None for no limit.
         durable: whether it starts durable turns, whose readers may pause for any time.
+        signals: the types that its turns receive with `Context.receive`.
         meter: charges for the requests, if the behavior has a price.
         honors_ids: whether a request with an id takes effect only once. Otherwise, required ids are refused.
         read_only: whether the method answers from the committed state, without waiting for other handlers.
@@ -182,6 +185,7 @@ class RpcSpec(Spec):
     key_scope: KeyScope | None = None
     unread_s: float | None = UNREAD_S
     durable: bool = False
+    signals: tuple[MessageType, ...] = ()
     meter: Meter | None = None
     honors_ids: bool = False
     read_only: bool = False
@@ -273,15 +277,33 @@ class Behaviors:
         return bool(self.start or self.stop or any(not spec.beside for spec in self.lifespans))
 
 
+@dataclass(frozen=True, slots=True)
+class DurableEndpoint:
+    """What a caller needs to know about a durable method.
+
+    Attributes:
+        method: the method's name.
+        id_of: the function from ``durable=``, if any.
+        is_joined: whether the method streams its reply, and has a `join` function.
+        signals: see `RpcSpec`.
+    """
+
+    method: str
+    id_of: Callable[[Any], str] | None
+    is_joined: bool
+    signals: tuple[MessageType, ...]
+
+
 class Endpoint[Q: Message, R: Message]:
     """An `@rpc` method that is accessed on its class, such as ``Greeter.greet``. Pass it to `request` or `gather`."""
 
-    __slots__ = ("name", "reply", "request")
+    __slots__ = ("durable", "name", "reply", "request")
 
     def __init__(self, name: str, request: type[Q], reply: type[R]) -> None:
         self.name = name
         self.request = request
         self.reply = reply
+        self.durable: DurableEndpoint | None = None
 
     def __repr__(self) -> str:
         return f"Endpoint({self.name}: {full_name(self.request)} -> {full_name(self.reply)})"

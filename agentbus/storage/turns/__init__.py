@@ -9,6 +9,7 @@ repeated.
 * `step_in_pieces` runs a step that streams its result.
 * `lasting_id` returns an id for a request that is answered only once, whichever process sends it.
 * `sub_turn` does the same for a request that is cancelled together with the turn that sent it.
+* `TurnHandle` is the result of `Node.submit` and `Node.turn`.
 * `TurnState` is the result of `Node.turn_state`.
 * `TurnCancelled`, `TurnInterrupted`, `TurnLost` and `TurnNotFound` are the errors of durable turns.
 
@@ -28,17 +29,26 @@ checkpoints. While it is over three quarters full and cannot grow, new turns are
 journal exceeds 16 MiB ends with `PayloadTooLarge`. Any host of the agent removes a journal about an hour after its turn
 has ended, or after a day if the request has an id. The journal of an unfinished turn never expires.
 
-See also `Node.follow`, `Node.cancel` and `Context.step`.
+See also `Node.submit`, `Node.follow`, `Node.cancel` and `Context.step`.
 """
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
+from ..._support._lazy import lazy_exports
 from ...errors import TurnCancelled
 from ._model import TurnInterrupted, TurnLost, TurnNotFound, TurnState
 from ._replaying_context import lasting_id, step_in_pieces, sub_turn
 
+if TYPE_CHECKING:
+    from ._handle import TurnHandle
+else:
+    __getattr__ = lazy_exports(__name__, {"agentbus.storage.turns._handle": ("TurnHandle",)})
+
 __all__ = [
     "TurnCancelled",
+    "TurnHandle",
     "TurnInterrupted",
     "TurnLost",
     "TurnNotFound",

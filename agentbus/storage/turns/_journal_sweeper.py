@@ -31,12 +31,14 @@ from ...transports._interface import Inspecting, StreamLimits
 from .._bucket_reserve import MARKER_BYTES
 from .._key_value_bucket import Bucket, attach_bucket
 from .._pending_write import Version
-from .._store_access import get_confirmed, stream_of
-from .._store_interface import Delete
+from .._store_access import get_confirmed, read_confirmed, stream_of
+from .._store_interface import Delete, Entry
+from ._addresses import turn_digest, turn_topic
 from ._admission import WAIT_AT
 from ._codec import TurnAsked, TurnReceipt, TurnRecord, decode
 from ._detached_requests import requests_key
 from ._failed_turns import read_failed
+from ._journal_feed import JournalFeeds
 from ._journal_store import BUCKET, ENDED_S
 from ._journal_values import FORGOTTEN_S, delete_values, number_of
 from ._journal_writer import key_of
@@ -140,7 +142,7 @@ class JournalSweeper:
         request = TurnRecord.FromString(first.entry.value)
         if request.joined:
             if await bucket.get(f"{key_of(self._agent, request.joined)}.0") is None:
-                await self._remove(bucket, first, 1, [])
+                await self._remove(bucket, first, 1, None)
             return
         last = await stream_of(bucket).newest(f"{key}.*")
         if last is None or last.entry.deleted:
@@ -148,26 +150,28 @@ class JournalSweeper:
         end = next((entry for entry in decode(last.entry.value, key) if isinstance(entry, TurnEnded)), None)
         if end is None:
             if not number_of(last.entry) and await self._was_never_accepted(bucket, first, now_s):
-                await self._remove(bucket, first, 1, (await self._receipt(bucket, request, key))[1])
+                _, receipt = await self._receipt(bucket, request, key)
+                if receipt is None or not await self._has_submitted_event(TurnReceipt.FromString(receipt.value)):
+                    await self._remove(bucket, first, 1, receipt)
             return
-        is_wanted, others = await self._receipt(bucket, request, key)
-        if end.failure and (self._spares_failures or (others and await read_failed(bucket, self._agent, request.id))):
+        is_wanted, receipt = await self._receipt(bucket, request, key)
+        if end.failure and (self._spares_failures or (receipt and await read_failed(bucket, self._agent, request.id))):
             return  # A repeated request must reopen a listed turn, instead of starting it over.
         # A journal that was stored before agentbus 0.5.0 does not show whether its request had an id.
         due_s = last.time_s + (RESULT_S if is_wanted or not request.reader_inbox else ENDED_S)
         if due_s <= now_s:
-            await self._remove(bucket, first, number_of(last.entry) + 1, others)
+            await self._remove(bucket, first, number_of(last.entry) + 1, receipt)
         elif due_s < now_s + ENDED_S:
             heappush(self._due, (due_s, first.entry.key))
 
-    async def _receipt(self, bucket: Bucket, request: TurnRecord, key: str) -> tuple[bool, list[Delete]]:
-        """Return whether a repeated request needs a journal, and the deletion of the receipt that names it."""
+    async def _receipt(self, bucket: Bucket, request: TurnRecord, key: str) -> tuple[bool, Entry | None]:
+        """Return whether a repeated request needs a journal, and the receipt that names it."""
         if not request.receipt_key or (entry := await get_confirmed(bucket, request.receipt_key)) is None:
-            return False, []
+            return False, None
         receipt = TurnReceipt.FromString(entry.value)
         if key == key_of(self._agent, receipt.turn):
-            return True, [Delete(entry.key, entry.revision, ttl_s=FORGOTTEN_S)]
-        return key == key_of(self._agent, receipt.reopens), []
+            return not receipt.is_brief, entry
+        return key == key_of(self._agent, receipt.reopens), None
 
     async def _was_never_accepted(self, bucket: Bucket, first: Version, now_s: float) -> bool:
         """Return whether the log lacks the event of a journal that has only its first value. See `_lost_journals`."""
@@ -183,6 +187,14 @@ class JournalSweeper:
         oldest = await self._bus.transport.after(log_spec(subjects.realm, StreamLimits()).name, events, 0)
         return oldest is None or oldest.time_s > accepted_by_s
 
+    async def _has_submitted_event(self, receipt: TurnReceipt) -> bool:
+        if not receipt.is_submitted:
+            return False
+        subjects = self._bus.subjects
+        topic = turn_topic(self._agent, receipt.behavior, turn_digest(receipt.request_id, receipt.owner))
+        log = log_spec(subjects.realm, StreamLimits()).name
+        return await self._bus.transport.last(log, subjects.durable(full_name(TurnAsked), topic)) is not None
+
     async def _remove_stray_requests(self, bucket: Bucket, now_s: float) -> None:
         """Remove the detached requests that have outlived their journals."""
         stream = stream_of(bucket)
@@ -193,7 +205,23 @@ class JournalSweeper:
             if await get_confirmed(bucket, f"{self._agent}.turns.{part.entry.key.split('.')[2]}.0") is None:
                 await bucket.commit([Delete(part.entry.key, ttl_s=FORGOTTEN_S)])
 
-    async def _remove(self, bucket: Bucket, first: Version, count: int, others: list[Delete]) -> None:
-        # Without the revision, a slow host could remove a new turn that has the same chosen id.
+    async def _remove(self, bucket: Bucket, first: Version, count: int, receipt: Entry | None) -> None:
+        others: list[Delete] = []
+        if receipt is not None:
+            await self._expire_submission(bucket, receipt)
+            others.append(Delete(receipt.key, receipt.revision, ttl_s=FORGOTTEN_S))
+        # Without the revision, a slow host could remove a journal that a repeated request has renewed.
         await delete_values(bucket, first.entry.key.removesuffix(".0"), count, first.entry.revision, others)
         self._markers += count
+
+    async def _expire_submission(self, bucket: Bucket, entry: Entry) -> None:
+        """Free the id of a submitted turn before its receipt is deleted. Raises `Conflict`."""
+
+        async def is_unchanged() -> bool:
+            return (await read_confirmed(bucket, entry.key))[0] == entry.revision
+
+        if (receipt := TurnReceipt.FromString(entry.value)).is_submitted:
+            from ._submitted_events import SubmittedEvents
+
+            port = self._bus.shared(JournalFeeds).ports[self._agent]
+            await self._bus.shared(SubmittedEvents).expire(port, receipt, is_unchanged)
