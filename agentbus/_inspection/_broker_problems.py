@@ -124,7 +124,7 @@ def server_problems(broker: BrokerObserver) -> Iterator[Problem]:
 def _backlog(durable: DurableStatus, subscribed: bool, now_s: float, realm: str) -> Iterator[Problem]:
     name = durable.name
     remove = Subjects(realm).command(f"durable rm {name}")
-    if durable.waiting and not durable.consumers:
+    if durable.submitted and not durable.consumers:
         agent, method = durable.submitted[0].split(".")[-3:-1]
         yield Problem(
             key=f"no_subscriber/{name}",
