@@ -99,7 +99,7 @@ class TurnFinder:
         found += [each for each in failed if each.id == name]
         if not found:
             digest = chosen_request_id(name)
-            pattern = f"{self._agent}.receipts.*"
+            pattern = f"{self._agent}.receipts.>"
             for entry in await self.bucket.entries(pattern) if await self._keys(pattern) else ():
                 if (receipt := TurnReceipt.FromString(entry.value)).request_id == digest:
                     found += await self._with_id(entry.key.partition(".")[0], receipt.turn)

@@ -27,6 +27,10 @@ class Parking(Protocol):
         """Return the number of events that wait on purpose, and how many of them were delivered more than once."""
         ...
 
+    def name_turn(self, message: Any, event_id: str) -> None:
+        """Give a submitted request the id of its turn."""
+        ...
+
     async def admit(self, job: Job, message: Any, reset_attempts: Callable[[], Awaitable[None]]) -> bool:
         """Return whether to handle a delivery. If not, the event is parked again. Raises the errors of the storage."""
         ...

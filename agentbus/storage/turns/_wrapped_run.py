@@ -29,7 +29,8 @@ from ...runtime._requests._async_generator_cancellation import drive
 from ...runtime._requests._reply_stream_writer import StreamedResult
 from ._caller_checks import LARGEST_REQUEST, checked_reply
 from ._codec import encode_outcome
-from ._machine import FINAL_REPLY, INHERITED, METHOD_REPLY, StepFinished
+from ._end_notices import end_notice_step
+from ._machine import APPROVED, FINAL_REPLY, INHERITED, METHOD_REPLY, StepFinished
 from ._replaying_context import TurnContext
 
 RESTART = Backoff(first_s=1.0, max_s=60.0)
@@ -95,7 +96,7 @@ class WrappedRun(MiddlewareCall):
     async def run(self, middleware: TurnMiddleware, request: Message) -> None:
         """Run the middleware and the method, and store the reply."""
         ctx, replay = self._ctx, self._ctx.facts.replay
-        is_replay = bool(replay.outcomes.keys() - {INHERITED} or replay.calls)
+        is_replay = bool(replay.outcomes.keys() - {INHERITED, APPROVED, end_notice_step(ctx.event_id)} or replay.calls)
         self._is_custom = middleware.is_custom
         ctx.middleware_call = self
         try:

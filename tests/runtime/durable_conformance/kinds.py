@@ -240,6 +240,12 @@ async def publish(sender, message, to, deadline_s):
     await sender.publish(message, durable=True)
 
 
+async def submit_turn(sender, message, to, deadline_s):
+    """A client passes an id, and a handler relies on automatic ids."""
+    chosen = message.key if isinstance(sender, Node) else None
+    await sender.submit(workflow(type(message), do_nothing).take, message, to=to, id=chosen)
+
+
 async def start_turn(sender, message, to, deadline_s):
     """A handler waits for the whole turn. A client leaves after the first chunk, so that the turn is on its own."""
     async with sender.stream(message, Reply, to=to) as chunks:
@@ -284,6 +290,7 @@ SINGLETON_EVENT = Kind("singleton_event", partial(subscriber, base=Singleton), p
 ENTITY_EVENT = Kind("entity_event", partial(subscriber, base=Keyed), publish)
 REMINDER = Kind("reminder", reminded_entity, publish)
 STEP = Kind("step", workflow, start_turn)
+SUBMITTED_TURN = Kind("submitted_turn", workflow, submit_turn)
 TOOL = Kind("tool", tool_user, start_turn)
 IDEMPOTENT_TOOL = Kind(
     "idempotent_tool", partial(tool_user, tool_options={"annotations": {"idempotentHint": True}}), start_turn
@@ -303,7 +310,7 @@ REQUESTS = (REQUEST, STREAM, ENTITY_REQUEST)
 JOBS = (JOB, STREAMING_JOB)
 EVENTS = (EVENT, SINGLETON_EVENT, ENTITY_EVENT)
 HANDLERS = (*EVENTS, REMINDER)
-TURNS = (STEP, TOOL, IDEMPOTENT_TOOL, MODEL_CALL)
+TURNS = (STEP, SUBMITTED_TURN, TOOL, IDEMPOTENT_TOOL, MODEL_CALL)
 
 ONE_KEY_REQUESTS = (SINGLETON_REQUEST, CHECKPOINTED_REQUEST, SINGLETON_ENTITY_REQUEST)
 ONE_KEY_HANDLERS = (ONE_KEY_EVENT, CHECKPOINTED_EVENT, SINGLETON_ENTITY_EVENT, SINGLETON_REMINDER)
@@ -313,7 +320,7 @@ SENDERS = (*HANDLERS, STEP, TOOL)
 """The stored kinds that can send work. A model call sends nothing."""
 CALLS = (*REQUESTS, *JOBS, STEP)
 """The kinds whose sender waits for a reply, and receives their errors."""
-RECEIVERS = (*CALLS, *EVENTS)
+RECEIVERS = (*CALLS, *EVENTS, SUBMITTED_TURN)
 """The kinds that another agent can send. Reminders, tool calls and model calls start inside their own agent."""
 
 
