@@ -41,6 +41,8 @@ that has the method gets each of these behaviors once.
 """
 NEEDS = "__agentbus_needs__"
 """The attribute through which a decorator from another package names the approval that a method requires."""
+FAILED_HANDLERS = "__agentbus_failed_handlers__"
+"""The attribute of an `@on_final_failure` hook that holds the names of its handlers."""
 METER = "__agentbus_meter__"
 """The attribute through which `@priced` passes its `Meter` to the `@rpc` above it."""
 
@@ -116,9 +118,7 @@ def unwrap(cls: type) -> None:
             inner = getattr(inner, "__wrapped__", None)
         if inner is not None:
             setattr(cls, name, cast("Rpc[Any, Any]", inner).around(cast("Answer[Any, Any, Any]", member)))
-        elif not (hasattr(member, MARK) or hasattr(member, ADDED_BEHAVIORS)) and any(
-            map(_is_behavior, _enclosed(member))
-        ):
+        elif not _is_marked(member) and any(map(_is_behavior, _enclosed(member))):
             raise DefinitionError(
                 f"{cls.__qualname__}.{name}: a decorator hides the behavior, so it would never be called. Use "
                 "functools.wraps in that decorator, or put it below the agentbus decorator."
@@ -133,9 +133,11 @@ def _enclosed(function: object) -> Iterator[object]:
 
 
 def _is_behavior(member: object) -> bool:
-    return isinstance(member, Rpc) or (
-        inspect.isfunction(member) and (hasattr(member, MARK) or hasattr(member, ADDED_BEHAVIORS))
-    )
+    return isinstance(member, Rpc) or (inspect.isfunction(member) and _is_marked(member))
+
+
+def _is_marked(member: object) -> bool:
+    return any(hasattr(member, mark) for mark in (MARK, ADDED_BEHAVIORS, FAILED_HANDLERS))
 
 
 def bring(cls: type, root: type) -> None:
@@ -173,6 +175,7 @@ def specs_of(cls: type) -> Behaviors:
         found.extend(_specs_in(cls, member))
     rpcs = tuple(spec for spec in found if isinstance(spec, RpcSpec))
     _check_one_answer(cls, rpcs)
+    _check_failure_hooks(cls, members, found)
     lifecycle = [spec for spec in found if isinstance(spec, LifecycleSpec)]
     return Behaviors(
         on=tuple(spec for spec in found if isinstance(spec, OnSpec)),
@@ -183,6 +186,37 @@ def specs_of(cls: type) -> Behaviors:
         lifespans=tuple(spec for spec in found if isinstance(spec, LifespanSpec)),
         needs=tuple(sorted({spec.approval for spec in rpcs if spec.approval} | _needs_in(members))),
     )
+
+
+def failure_hook_of(cls: type, handler: str) -> str:
+    """Returns the name of a handler's `@on_final_failure` hook, or an empty string."""
+    members = ((name, inspect.getattr_static(cls, name)) for name in _names(cls))
+    return next((name for name, member in members if handler in _failed_handlers(member)), "")
+
+
+def _failed_handlers(member: object) -> tuple[str, ...]:
+    return getattr(member, FAILED_HANDLERS, ()) if inspect.isfunction(member) else ()
+
+
+def _check_failure_hooks(cls: type, members: list[Any], specs: list[AnySpec]) -> None:
+    hooks: dict[str, str] = {}
+    for member in members:
+        for handler in _failed_handlers(member):
+            where = f"@on_final_failure at {cls.__qualname__}.{member.__name__}"
+            if not any(spec.name == handler and _is_stored_work(spec) for spec in specs):
+                raise DefinitionError(
+                    f"{where}: {handler!r} is not a method of this class that handles stored work, so it never fails "
+                    "finally. Name a durable @rpc, a durable @on, a @cron, or an entity's @on(key=...) or @reminder. "
+                    "For live work, catch the error in the handler or in its caller."
+                )
+            if (other := hooks.setdefault(handler, member.__name__)) != member.__name__:
+                raise DefinitionError(f"{where}: {handler!r} already has the hook {other!r}. Merge the two hooks.")
+
+
+def _is_stored_work(spec: AnySpec) -> bool:
+    if isinstance(spec, OnSpec):
+        return bool(spec.durable or spec.key)
+    return isinstance(spec, RpcSpec) and spec.durable
 
 
 def undecorated_overrides(cls: type) -> Iterator[str]:

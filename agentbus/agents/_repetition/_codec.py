@@ -11,9 +11,10 @@ from operator import attrgetter
 from google.protobuf.message import DecodeError
 
 from ...errors import StorageFailed
+from ...messaging._durable._retry_policy import Attempts
 from ...wire.v1 import calls_pb2
 from ...wire.v1.calls_pb2 import CallResolution, StoredCallRecord, WorkCalls
-from ._model import CallRecord, Period, RecordedCall, Resolution, Route
+from ._model import CallRecord, HookProgress, Period, RecordedCall, Resolution, Route
 from ._work_records import WorkRecords
 
 _WIRE_RESOLUTIONS = {
@@ -51,6 +52,7 @@ def _encode(record: CallRecord, calls: Iterable[RecordedCall]) -> StoredCallReco
         has_read_key=record.has_read_key,
         undo=record.undo.encode("utf-8", "backslashreplace").decode(),
         generation=record.generation,
+        hook=None if record.hook is None else _encode_hook(record.hook),
     )
     for call in calls:
         if call.number >= len(record.calls) or record.calls[call.number] is not call:
@@ -79,6 +81,21 @@ def _encode(record: CallRecord, calls: Iterable[RecordedCall]) -> StoredCallReco
     return wire
 
 
+def _encode_hook(hook: HookProgress) -> StoredCallRecord.Hook:
+    return StoredCallRecord.Hook(
+        failure=hook.failure,
+        begun=hook.attempts.begun,
+        charged=hook.attempts.charged,
+        first_s=hook.attempts.first_s,
+        has_ended=hook.has_ended,
+        error=hook.error,
+    )
+
+
+def _decode_hook(wire: StoredCallRecord.Hook) -> HookProgress:
+    return HookProgress(wire.failure, Attempts(wire.begun, wire.charged, wire.first_s), wire.has_ended, wire.error)
+
+
 def decode_records(versions: Iterable[StoredCallRecord]) -> dict[str, CallRecord]:
     """Return the records by their paths, from whole records and changes in the order in which they were encoded.
 
@@ -96,6 +113,7 @@ def apply_changes(record: CallRecord, wire: StoredCallRecord) -> None:
     record.has_read_key = wire.has_read_key
     record.undo = wire.undo
     record.generation = wire.generation
+    record.hook = _decode_hook(wire.hook) if wire.HasField("hook") else None
     del record.calls[wire.call_count :]
     for call in wire.calls:
         if call.number <= len(record.calls):

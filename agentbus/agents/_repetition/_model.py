@@ -7,6 +7,13 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
 
+from ...messaging._durable._retry_policy import Attempts
+
+HOOK_PATH = "agentbus: final failure/"
+"""The `CallRecord.path` of an `@on_final_failure` hook."""
+HOOK_UNDO = "its @on_final_failure hook"
+"""The `CallRecord.undo` of such a hook that has had an effect."""
+
 
 class Route(NamedTuple):
     """Everything about a call except its content. Only calls with equal routes can repeat each other.
@@ -103,6 +110,15 @@ class RecordedCall:
         return self.reply is not None or self.refusal is not None
 
 
+class HookProgress(NamedTuple):
+    """How far the `@on_final_failure` hook of failed work has come. calls.proto describes the fields."""
+
+    failure: bytes
+    attempts: Attempts
+    has_ended: bool = False
+    error: str = ""
+
+
 @dataclass(slots=True, eq=False)
 class CallRecord:
     """What all attempts at one handler, step or tool call have done.
@@ -111,6 +127,7 @@ class CallRecord:
         path: Distinguishes the records of one piece of work. It is empty for the handler itself.
         undo: Describes the call with which an attempt may have undone its work, if there was one.
         generation: Counts how often an operator has declared undone work to be new. It salts the ids and the key.
+        hook: Set in the record of a hook, from before its first attempt until the work is listed as failed.
         changed: The calls that have changed since the record was last stored. The store clears it.
     """
 
@@ -119,6 +136,7 @@ class CallRecord:
     has_read_key: bool = False
     undo: str = ""
     generation: int = 0
+    hook: HookProgress | None = None
     changed: set[RecordedCall] = field(default_factory=set[RecordedCall])
 
     @property

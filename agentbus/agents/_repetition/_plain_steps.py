@@ -19,12 +19,20 @@ from ...messaging._encoding._idempotency import Attempt, hosted_work_key
 
 @dataclass(slots=True, eq=False)
 class PlainStep:
-    """One call. `names` are those of the enclosing steps, followed by its own."""
+    """One call.
+
+    Attributes:
+        names: The names of the enclosing steps, followed by its own.
+        hook: The outermost step, if that step runs an `@on_final_failure` hook.
+        has_inner_step: Set in such a step once the hook has called a step.
+    """
 
     names: tuple[str, ...]
     function: Callable[..., Any]
     args: tuple[Any, ...]
     has_failed: bool = False
+    hook: PlainStep | None = None
+    has_inner_step: bool = False
 
     def retries(self, earlier: PlainStep) -> bool:
         """Return whether this call repeats one that has failed."""
@@ -53,9 +61,17 @@ async def run_plain_step[T](name: str, function: Callable[..., Awaitable[T] | T]
     """Call a function as a step."""
     outer = _running.get()
     step = PlainStep((*(outer.names if outer else ()), name), function, args)
+    if outer is not None and outer.hook is not None:
+        step.hook = outer.hook
+        step.hook.has_inner_step = True
+    return await call_step(step)
+
+
+async def call_step(step: PlainStep) -> Any:
+    """Call the function of a step."""
     try:
         with VariableBlock(_running, step):
-            result: Any = function(*args)
+            result: Any = step.function(*step.args)
             return await result if isawaitable(result) else result
     except BaseException:
         step.has_failed = True

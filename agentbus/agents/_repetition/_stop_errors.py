@@ -17,8 +17,9 @@ from ...declared._sender_conflicts import ConflictingDeclaration, parser_for
 from ...declared._sender_view import as_written
 from ...errors import AllFailed, HandlerFailed
 from ...messaging._durable._records._letters import Stop
+from ...messaging._encoding._serialization import as_error
 from ._comparison import recorded_message
-from ._model import RecordedCall, Route
+from ._model import HookProgress, RecordedCall, Route
 
 CANNOT_REPEAT = "CannotRepeat"
 """The `HandlerFailed.error_type` of stopped work."""
@@ -41,6 +42,13 @@ def undone_work(undo: str) -> HandlerFailed:
         f"an earlier attempt may have undone its work with {undo}, so a retry would not redo that work. "
         "Undo work in a durable turn, or return after the undo instead of raising an error."
     )
+
+
+def given_up(hook: HookProgress) -> Exception:
+    """Return the error with which some work had failed before its `@on_final_failure` hook started."""
+    error = as_error(hook.failure)
+    setattr(error, FATAL, True)
+    return error
 
 
 def undone_call(route: Route) -> HandlerFailed:

@@ -27,14 +27,15 @@ from ...messaging._durable._records._scope import LIVE_TTL_S, InheritedRecords, 
 from ...messaging._durable._records._sealing import RecordSeal
 from ...messaging._durable._records._stream import RecordStream
 from ...messaging._durable._records._sweeper import Leftovers, RecordSweeper
+from ...messaging._encoding._serialization import serialize, to_failure
 from ...messaging._ports._sending_port import Port
 from ...messaging._requests._sent_call import SENT_CALL
 from ...transports._interface import Job, Stored, StoredMessage
 from ._codec import decode_work, encode_work
 from ._decisions import Decision
 from ._expiry import MESSAGE_VERBS, CallExpiry, first_expiry
-from ._model import CallRecord, Period, RecordedCall, Route
-from ._stop_errors import expired_receipt, unidentified_call, unverified_record
+from ._model import HOOK_UNDO, CallRecord, Period, RecordedCall, Route
+from ._stop_errors import expired_receipt, given_up, undone_work, unidentified_call, unverified_record
 from ._work_records import WorkRecords
 
 TRIES = 16
@@ -127,6 +128,9 @@ class StoredRecords:
         await self._read(decision)
         self._has_begun = True
         work = self.work
+        if work.hook is not None:
+            self.stop_error = given_up(work.hook)
+            raise self.stop_error
         if decision is not None and decision.id != work.decision:
             work.decision = decision.id
             if decision.is_forced:
@@ -136,12 +140,27 @@ class StoredRecords:
         work.is_stopped = False
         if work.former_letter is not None:
             self._known = frozenset(work.calls())
-        if work.unverified_writer:
+        if work.is_undone_by_hook:
+            self.stop_error = undone_work(HOOK_UNDO)
+        elif work.unverified_writer:
             self.stop_error = unverified_record(work.unverified_writer, self._port.source)
         elif (expiry := await first_expiry(self._port, work)) is not None and expiry.time_s <= self._now_s():
             self.stop_error = expired_receipt(expiry.call)
         if self.stop_error is not None:
             raise self.stop_error
+
+    async def begin_hook(self) -> None:
+        """Prepare the records of work that has failed for the last time for its `@on_final_failure` hook."""
+        if self._superseding is not None:
+            self._superseding = None
+            self.is_known = False
+            self._inherited = None
+        await self._read(None)
+        if writer := self.work.unverified_writer:
+            self.work.distrust_hook(serialize(to_failure(unverified_record(writer, self._port.source))))
+        self.stop_error = None
+        self._is_appending = False
+        self._saves += 1  # No notice can stand in for the hook's record.
 
     async def stopped(self) -> None:
         """Record that the work waits for a decision. The dead letter of an event stores that itself."""
@@ -163,8 +182,10 @@ class StoredRecords:
         work = self._superseding or self.work
         if work.is_empty:
             return LetterRecord()
+        work = work.listed()
         sealed = (await self._open_log()).export(encode_work(work))
-        return LetterRecord(sealed, *(self._unidentified or await first_expiry(self._port, work) or (0.0, "")))
+        until_s, risk = self._unidentified or await first_expiry(self._port, work) or (0.0, "")
+        return LetterRecord(sealed, until_s, risk, is_undone=work.is_undone_by_hook)
 
     # -- reading -------------------------------------------------------------------------------------------------------
 
@@ -254,7 +275,7 @@ class StoredRecords:
 
     async def save(self, record: CallRecord) -> None:
         """See `RecordStore`. Concurrent calls share a write."""
-        if self.work.former_letter is not None:
+        if self.work.former_letter is not None and self.work.hook is None:
             self._check_former_letter(record)
         if self.stop_error is not None:
             raise self.stop_error

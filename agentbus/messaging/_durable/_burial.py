@@ -75,12 +75,13 @@ async def bury(
     notes: Mapping[str, str] | None = None,
     record: LetterRecord | None = None,
     stop: Stop = "",
+    hook_error: str = "",
 ) -> None:
     """Store an event as a dead letter. Raises `StorageFailed`, `NotConnected`.
 
     `event_id` identifies the letter if the behavior and the sequence number do not. `notes` are further headers,
     which return with the event if the letter is retried. `record` has the calls of the attempts. Without it, a
-    retried letter keeps the record with which it has returned.
+    retried letter keeps the record with which it has returned. `hook_error` is a sentence that follows the reason.
     """
     store, subjects = port.bus.transport.store, port.bus.subjects
     # Drop the NATS headers. The dead-letter stream would act on them, such as on an id or an expected sequence.
@@ -90,7 +91,7 @@ async def bury(
     reason = " ".join(f"{type(error).__name__}: {error_text(error)}".split())
     longest = min(STOPPED_REASON_CHARACTERS, port.bus.transport.max_payload // 32) if stop else 0
     longest = max(longest, REASON_CHARACTERS)
-    headers[DEAD_REASON] = clip(reason[:longest], longest)
+    headers[DEAD_REASON] = f"{clip(reason[:longest], longest)} {hook_error}".rstrip()
     headers[DEAD_BEHAVIOR] = behavior
     headers[DEAD_ATTEMPTS] = str(attempts)
     headers[DEAD_SEQUENCE] = str(job.sequence)

@@ -30,6 +30,10 @@ class EventRecords:
         """Return the records of an event that may have been attempted before. `Inbound.subscriber` must be set."""
         if job.attempt == 1 and not getattr(job, "is_retried_letter", False):
             return None
+        return self.open(inbound, job)
+
+    def open(self, inbound: Inbound, job: Job) -> StoredRecords:
+        """Return the records of any event."""
         attempt = inbound.attempt(self._bus.users.scope)
         assert attempt is not None
         is_former = 0 < storage_time_s(job) <= migration_time_s(self._bus.transport)

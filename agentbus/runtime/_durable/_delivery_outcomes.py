@@ -66,10 +66,16 @@ class Unverified:
 
 @dataclass(frozen=True, slots=True)
 class GiveUp:
-    """No further attempt can help, so the event becomes a dead letter. `begun` counts its attempts."""
+    """No further attempt can help, so the event becomes a dead letter.
+
+    Attributes:
+        begun: The number of its attempts.
+        hook_error: See `HookOutcome`.
+    """
 
     error: Exception
     begun: int = 0
+    hook_error: str = ""
 
 
 @dataclass(frozen=True, slots=True)

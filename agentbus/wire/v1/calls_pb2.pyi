@@ -16,7 +16,22 @@ CALL_RESOLUTION_RECORDED: CallResolution
 CALL_RESOLUTION_NEW: CallResolution
 
 class StoredCallRecord(_message.Message):
-    __slots__ = ("path", "calls", "call_count", "has_read_key", "undo", "generation")
+    __slots__ = ("path", "calls", "call_count", "has_read_key", "undo", "generation", "hook")
+    class Hook(_message.Message):
+        __slots__ = ("failure", "begun", "charged", "first_s", "has_ended", "error")
+        FAILURE_FIELD_NUMBER: _ClassVar[int]
+        BEGUN_FIELD_NUMBER: _ClassVar[int]
+        CHARGED_FIELD_NUMBER: _ClassVar[int]
+        FIRST_S_FIELD_NUMBER: _ClassVar[int]
+        HAS_ENDED_FIELD_NUMBER: _ClassVar[int]
+        ERROR_FIELD_NUMBER: _ClassVar[int]
+        failure: bytes
+        begun: int
+        charged: int
+        first_s: float
+        has_ended: bool
+        error: str
+        def __init__(self, failure: _Optional[bytes] = ..., begun: _Optional[int] = ..., charged: _Optional[int] = ..., first_s: _Optional[float] = ..., has_ended: bool = ..., error: _Optional[str] = ...) -> None: ...
     class Call(_message.Message):
         __slots__ = ("number", "verb", "name", "to", "id", "payload", "started_s", "called_s", "has_no_effect", "reply", "refusal", "is_undone", "resolution", "receiver", "answered_s", "stream", "sequence", "declaration", "reply_declaration")
         NUMBER_FIELD_NUMBER: _ClassVar[int]
@@ -64,13 +79,15 @@ class StoredCallRecord(_message.Message):
     HAS_READ_KEY_FIELD_NUMBER: _ClassVar[int]
     UNDO_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
+    HOOK_FIELD_NUMBER: _ClassVar[int]
     path: str
     calls: _containers.RepeatedCompositeFieldContainer[StoredCallRecord.Call]
     call_count: int
     has_read_key: bool
     undo: str
     generation: int
-    def __init__(self, path: _Optional[str] = ..., calls: _Optional[_Iterable[_Union[StoredCallRecord.Call, _Mapping]]] = ..., call_count: _Optional[int] = ..., has_read_key: bool = ..., undo: _Optional[str] = ..., generation: _Optional[int] = ...) -> None: ...
+    hook: StoredCallRecord.Hook
+    def __init__(self, path: _Optional[str] = ..., calls: _Optional[_Iterable[_Union[StoredCallRecord.Call, _Mapping]]] = ..., call_count: _Optional[int] = ..., has_read_key: bool = ..., undo: _Optional[str] = ..., generation: _Optional[int] = ..., hook: _Optional[_Union[StoredCallRecord.Hook, _Mapping]] = ...) -> None: ...
 
 class WorkCalls(_message.Message):
     __slots__ = ("records", "is_stopped", "decision", "forced_s", "unverified_writer", "former_letter")

@@ -25,7 +25,9 @@ CALLS_HEADER = "Agentbus-Dead-Calls"
 RECEIPTS_HEADER = "Agentbus-Dead-Receipts"
 """The Unix time at which the first receipt expires or 0, and the calls at risk. Earlier formats have no such header."""
 STOPPED_HEADER = "Agentbus-Dead-Stopped"
-"""Marks a letter whose work agentbus has stopped. Its value is a `Stop`."""
+"""Marks a letter whose work agentbus has stopped. Its value is a `Stop`, or `UNDONE`."""
+UNDONE = "undone"
+"""Replaces the `Stop` if the work's `@on_final_failure` hook has had an effect."""
 FORMER_HEADER = "Agentbus-Dead-Sent"
 """What the attempts of an earlier format have sent, as ``=`` or as a `SentMessages` in base64."""
 DECISION_HEADER = "Agentbus-Dead-Decision"
@@ -47,11 +49,13 @@ class LetterRecord(NamedTuple):
         sealed: The result of `RecordLog.export`, or nothing if there were no calls.
         until_s: The Unix time after which a retry must be forced, or 0.
         risk: The calls whose receipts expire first.
+        is_undone: Whether the work's `@on_final_failure` hook has had an effect.
     """
 
     sealed: bytes = b""
     until_s: float = 0.0
     risk: str = ""
+    is_undone: bool = False
 
 
 def unknown_calls(now_s: float) -> LetterRecord:
@@ -67,7 +71,8 @@ def returned_headers(job: Job | None) -> Mapping[str, str]:
 def letter_headers(record: LetterRecord, stop: Stop) -> dict[str, str]:
     """Return the headers of a new letter, apart from `CALLS_HEADER`."""
     receipts = f"{record.until_s:.3f} {quote(record.risk[:200], safe=' ', errors='replace')}".strip()
-    return {RECEIPTS_HEADER: receipts} | ({STOPPED_HEADER: stop} if stop else {})
+    stopped = UNDONE if record.is_undone else stop
+    return {RECEIPTS_HEADER: receipts} | ({STOPPED_HEADER: stopped} if stopped else {})
 
 
 def returning_headers(headers: Mapping[str, str], *, has_run: bool) -> dict[str, str]:
@@ -98,6 +103,12 @@ def check_receipts(bus: Bus, number: int, headers: Mapping[str, str]) -> None:
         )
 
 
+def check_not_undone(subjects: Subjects, number: int, headers: Mapping[str, str]) -> None:
+    """Raise `Refused` if a retry of the letter `number` needs an operator's decision about its hook's effect."""
+    if headers.get(STOPPED_HEADER) == UNDONE:
+        raise Refused(f"dead letter {number} was not retried.{remedy(subjects, number, headers)}")
+
+
 def remedy(subjects: Subjects, number: int, headers: Mapping[str, str]) -> str:
     """Return the sentence that follows the reason of stopped work."""
     if STOPPED_HEADER not in headers:
@@ -105,6 +116,11 @@ def remedy(subjects: Subjects, number: int, headers: Mapping[str, str]) -> str:
     if headers[STOPPED_HEADER] == "expired":
         return f" To continue, run `{subjects.command(f'dead retry {number} --force')}`."
     as_new, recorded = (subjects.command(f"dead retry {number} --{option}") for option in ("as-new", "recorded"))
+    if headers[STOPPED_HEADER] == UNDONE:
+        return (
+            " Its @on_final_failure hook has had an effect, which may have undone the work. To do all the work again "
+            f"with new keys, run `{as_new}`. Only if the earlier calls still stand, run `{recorded}`."
+        )
     return (
         f" If the new call is for another item, or redoes undone work, run `{as_new}`. Only if the recorded call has "
         f"already done the same work, run `{recorded}`, which drops the new call."
