@@ -19,6 +19,7 @@ from .. import _upward as upward
 from ..errors import DefinitionError
 from ..messaging._encoding._serialization import full_name
 from ._behavior_specs import (
+    TURNS_OF,
     AnySpec,
     Behaviors,
     Endpoint,
@@ -175,6 +176,8 @@ def specs_of(cls: type) -> Behaviors:
         found.extend(_specs_in(cls, member))
     rpcs = tuple(spec for spec in found if isinstance(spec, RpcSpec))
     _check_one_answer(cls, rpcs)
+    turns = {TURNS_OF + spec.name for spec in rpcs if spec.durable}  # A subclass may have removed a durable method.
+    found = [spec for spec in found if not spec.name.startswith(TURNS_OF) or spec.name in turns]
     _check_failure_hooks(cls, members, found)
     lifecycle = [spec for spec in found if isinstance(spec, LifecycleSpec)]
     return Behaviors(

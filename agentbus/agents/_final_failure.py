@@ -20,7 +20,8 @@ class FailedWork[T: Message]:
     """The argument of an `on_final_failure` hook. It is the same in each attempt of the hook.
 
     Attributes:
-        id: The id of the turn, or the `Context.message_id` of the event or the reminder.
+        id: The id of a submitted turn, or the result of a ``durable=`` function. For all other work, it is the
+            `Context.message_id`.
         message: The request, the event or the reminder's message.
         error: The error as a caller would receive it, which is usually `HandlerFailed`. After too many crashes, its
             `error_type` is ``Lost``.
@@ -49,8 +50,8 @@ def on_final_failure[F: Callable[..., Any]](handler: object) -> Callable[[F], F]
     If the hook has had an effect, a plain retry of the work is refused. See docs/guides/final-failures.md.
 
     Args:
-        handler: A durable `rpc`, a durable `on`, a `cron`, or an entity's event handler or reminder. It must be a method
-            of the same class or of a base class.
+        handler: A durable `rpc`, a durable `on`, a `cron`, or an entity's event handler or reminder. It must be a
+            method of the same class or of a base class.
 
     Raises:
         DefinitionError: The handler does not handle stored work, or already has a hook.

@@ -45,8 +45,7 @@ class ReminderTiming:
     def resolve(self, now_s: float) -> tuple[float, Schedule | None]:
         """Return the first due time after `now_s`, and the schedule if the reminder repeats."""
         if self.cron is not None:
-            schedule = self._cron_schedule()
-            return next_occurrence(schedule, now_s), schedule
+            return self._resolve_cron(now_s)
         if self.timezone is not None:
             raise ConfigurationError("remind: timezone= applies only to cron=. Add cron=, or remove timezone=.")
         start_s = self._start_s(now_s)
@@ -74,18 +73,29 @@ class ReminderTiming:
             )
         return self.at.timestamp()
 
-    def _cron_schedule(self) -> Schedule:
+    def _resolve_cron(self, now_s: float) -> tuple[float, Schedule]:
         if (self.after_s, self.at, self.every_s) != (None, None, None):
             raise ConfigurationError("remind: cron= cannot be combined with after_s=, at= or every_s=. Remove those.")
-        # Libraries disagree on the meaning of a sixth field, and cronsim would ignore daylight saving time with it.
-        if not isinstance(self.cron, str) or len(self.cron.split()) != 5:
-            raise ConfigurationError(f"remind: cron={self.cron!r:.80} does not have five fields. {_CRON_REMEDY}")
-        if len(self.cron) > MAX_CRON_LENGTH:
-            raise ConfigurationError(f"remind: cron= exceeds {MAX_CRON_LENGTH} characters. Use ranges or steps.")
-        for field, largest in zip(self.cron.split(), _LARGEST_STEPS, strict=True):
-            if any(int(step) > largest for step in re.findall("/([0-9]+)", field)):
-                raise ConfigurationError(f"remind: the step in {field!r} exceeds its cron field. Use every_s= instead.")
-        return Schedule(cron=self.cron, timezone="UTC" if self.timezone is None else str(self.timezone))
+        try:
+            schedule = cron_schedule(
+                self.cron, "UTC" if self.timezone is None else self.timezone, "Use every_s= instead."
+            )
+            return next_occurrence(schedule, now_s), schedule
+        except ConfigurationError as error:
+            raise ConfigurationError(f"remind: {error}") from None
+
+
+def cron_schedule(cron: object, timezone: object, step_remedy: str) -> Schedule:
+    """Check the form of an expression. `next_occurrence` finds the other errors. Both raise `ConfigurationError`."""
+    # Libraries disagree on the meaning of a sixth field, and cronsim would ignore daylight saving time with it.
+    if not isinstance(cron, str) or len(cron.split()) != 5:
+        raise ConfigurationError(f"cron={cron!r:.80} does not have five fields. {_CRON_REMEDY}")
+    if len(cron) > MAX_CRON_LENGTH:
+        raise ConfigurationError(f"cron= exceeds {MAX_CRON_LENGTH} characters. Use ranges or steps.")
+    for field, largest in zip(cron.split(), _LARGEST_STEPS, strict=True):
+        if any(int(step) > largest for step in re.findall("/([0-9]+)", field)):
+            raise ConfigurationError(f"the step in {field!r} exceeds its cron field. {step_remedy}")
+    return Schedule(cron=cron, timezone=str(timezone))
 
 
 def _seconds(name: str, value: object) -> float:
@@ -133,8 +143,8 @@ def _cron_times(schedule: Schedule, after_s: float) -> Iterator[float]:
         # While an hour is being repeated, both sources can return a time from the first pass through that hour.
         yield from (time_s for time_s in times_s if time_s > after_s)
     except CronSimError as error:
-        raise ConfigurationError(f"remind: cron={schedule.cron!r} is invalid ({error}). {_CRON_REMEDY}") from None
-    raise ConfigurationError(f"remind: cron={schedule.cron!r} matches no date. Check its day, month and weekday.")
+        raise ConfigurationError(f"cron={schedule.cron!r} is invalid ({error}). {_CRON_REMEDY}") from None
+    raise ConfigurationError(f"cron={schedule.cron!r} matches no date. Check its day, month and weekday.")
 
 
 def _clock_matches(cron: str, start: datetime) -> Iterator[float]:
@@ -160,6 +170,6 @@ def _zone(name: str) -> ZoneInfo:
         return ZoneInfo(name)
     except ZoneInfoNotFoundError, ValueError, OSError:
         raise ConfigurationError(
-            f"remind: the time zone {name!r:.80} is unknown. Use an IANA name in its exact case, such as 'UTC' or "
+            f"the time zone {name!r:.80} is unknown. Use an IANA name in its exact case, such as 'UTC' or "
             "'Europe/Berlin'. For a new zone, upgrade the tzdata package."
         ) from None

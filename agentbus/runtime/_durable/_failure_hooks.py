@@ -152,9 +152,9 @@ class FailureHooks:
         self._record.hook = self._progress._replace(has_ended=True, error=sentence)
         return 0.0
 
-    async def call(self, message: Message, ctx: Context) -> None:
-        """Call the hooks, and record their calls."""
-        failed = FailedWork(id=ctx.message_id, message=message, error=as_error(self._progress.failure))
+    async def call(self, message: Message, ctx: Context, chosen_id: str = "") -> None:
+        """Call the hooks, and record their calls. `chosen_id` is the id that a turn's caller has chosen."""
+        failed = FailedWork(id=chosen_id or ctx.message_id, message=message, error=as_error(self._progress.failure))
         recorded = RecordedAttempt(self._store, HOOK_PATH, ctx.clock, lambda: None)
         await recorded.run(partial(self._call_each, failed, ctx))
         _raise_if_cancelled()

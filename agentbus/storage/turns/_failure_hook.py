@@ -99,7 +99,7 @@ async def run_turn_hook(
     hooks = FailureHooks(host, [hook] if hook else [], store, _origin(ctx, asked))
 
     async def call(ids: Attempt) -> AsyncIterator[None]:
-        yield await hooks.call(request, _HookContext(ctx, asked, ids))
+        yield await hooks.call(request, _HookContext(ctx, asked, ids), asked.submission.id or asked.receipt.id)
 
     async def attempt(ids: Attempt) -> None:
         # The hook counts its own crashes. The turn's event may have no attempt left for them.

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from agentbus import Refused, on_final_failure
+from agentbus import Agent, Refused, cron, on_final_failure
 from agentbus._support._failure_classification import FATAL
 from agentbus.agents._repetition._model import Resolution
 from agentbus.storage.turns._manual_retry import request_retry
@@ -17,8 +17,20 @@ from . import kinds
 from .fleet import Fleet, Task
 from .kinds import Row, do_nothing
 
+
+def scheduled(message_type, handle):
+    class Scheduled(Agent):
+        @cron("1 0 1 1 *")  # A simulation starts at midnight on 1 January.
+        async def take(self, ctx):
+            await ctx.step("work", handle, message_type(key="A"), ctx)
+
+    return Scheduled
+
+
+CRON = kinds.Kind("cron", scheduled, do_nothing)
+TURNS = (kinds.STEP, CRON)
 MAIN_KINDS = (kinds.EVENT, kinds.ENTITY_EVENT, kinds.REMINDER, kinds.CHECKPOINTED_EVENT, kinds.STEP)
-OTHER_KINDS = (kinds.SINGLETON_EVENT, kinds.SINGLETON_ENTITY_EVENT, kinds.SINGLETON_REMINDER)
+OTHER_KINDS = (kinds.SINGLETON_EVENT, kinds.SINGLETON_ENTITY_EVENT, kinds.SINGLETON_REMINDER, CRON)
 
 
 class HookedFleet(Fleet):
@@ -26,21 +38,22 @@ class HookedFleet(Fleet):
 
     def __init__(self, sim, kind):
         super().__init__(sim, Row(replace(kind, define=self._define, named_by_node=False)))
-        self._kind = kind
+        self.kind = kind
         self._outside_nodes = copy_context()
         self.hook = read_key
         self.calls = []  # the argument of each call of the hook
         self.keys = []
 
     def _define(self, *args, **options):
-        base = self._kind.define(*args, **options)
+        fleet = self
+        base = self.kind.define(*args, **options)
 
         class Hooked(base):
             @on_final_failure(base.take)
-            async def gave_up(_, failed, ctx):
-                self.calls.append(failed)
-                if (key := await self.hook(ctx)) is not None:
-                    self.keys.append(key)
+            async def gave_up(self, failed, ctx):
+                fleet.calls.append(failed)
+                if (key := await fleet.hook(ctx)) is not None:
+                    fleet.keys.append(key)
 
         return Hooked
 
@@ -51,14 +64,12 @@ class HookedFleet(Fleet):
 
     async def listed(self):
         """Wait until exactly one failure is listed, and return its text."""
-        async with asyncio.timeout(900):
-            while not (failures := [*await self.client.dead_letters.ls(), *await self._failed_turns()]):
-                await asyncio.sleep(1)
-        [self.failure] = failures
-        return self.failure.error if self._kind is kinds.STEP else self.failure.reason
+        await self.wait(lambda: False, 900, or_failure=True)
+        [self.failure] = await self.failures()
+        return self.failure.error if self.kind in TURNS else self.failure.reason
 
     async def retry(self, resolution=None, *, force=False):
-        if self._kind is kinds.STEP:
+        if self.kind in TURNS:
             await request_retry(self.client, self.failure, resolution=resolution, force=force)
         else:
             options = {"recorded": resolution is Resolution.RECORDED, "as_new": resolution is Resolution.NEW}
@@ -122,7 +133,8 @@ async def test_hook_runs_once_before_the_failure_is_listed(fleet):
     assert "no stock" in await fleet.fail(Bug())
     await asyncio.sleep(60)
     [failed] = fleet.calls
-    assert (failed.message, failed.error.error_type, seen) == (Task(key="A"), "ValueError", [[]])
+    assert (failed.error.error_type, seen) == ("ValueError", [[]])
+    assert failed.message.occurrences == 1 if fleet.kind is CRON else failed.message == Task(key="A")
     assert failed.id
     assert fleet.keys[0] != fleet.runs[0].idempotency_key
 
@@ -135,7 +147,7 @@ async def test_hook_does_not_run_if_a_retry_succeeds(fleet):
 
     await fleet.start(fail_once)
     fleet.submit("A")
-    assert await fleet.wait(lambda: fleet.done, 60)
+    assert await fleet.wait(lambda: fleet.done, 120)
     assert not fleet.calls
 
 
@@ -264,7 +276,7 @@ async def test_hook_that_a_deployment_interrupts_ends_in_the_next_release(fleet)
     fleet.hook = hang_once
     await fleet.start(Bug(is_fatal=True))
     fleet.submit("A")
-    await fleet.wait(lambda: fleet.calls, 60)
+    await fleet.wait(lambda: fleet.calls, 120)
     await fleet.add_worker()
     await fleet.sim.stop(fleet.workers[0])
     assert "failed too" not in await fleet.listed()
@@ -277,7 +289,7 @@ async def test_release_without_the_hook_lists_the_work_that_the_hook_may_have_un
     bug = Bug(is_fatal=True)
     await fleet.start(bug)
     fleet.submit("A")
-    await fleet.wait(lambda: fleet.calls, 60)
+    await fleet.wait(lambda: fleet.calls, 120)
     bug.is_fixed = True
     fleet.sim.crash(fleet.workers[0])
     fleet._worker_class = fleet._worker_class.__base__

@@ -1,0 +1,1 @@
+"""Implements `@cron`, which combines the schedules of entities with submitted turns."""
