@@ -27,7 +27,7 @@ UNITS = {"_s": "s", "_ms": "ms", "_us": "us", "bytes": "bytes", "per_s": "1/s"}
 MIB, KIB = 1 << 20, 1 << 10
 LATE = re.compile(r"\bupward\.")
 LIMITED = re.compile(r"^Annotated\[((?:int|float)(?: \| None)?), .*\]$")
-BEHAVIORS = ("on", "rpc", "every", "on_start", "on_stop", "lifespan")
+BEHAVIORS = ("on", "rpc", "every", "cron", "on_final_failure", "on_start", "on_stop", "lifespan")
 JOINED = frozenset({"Simulation", "Speaker"})
 """Classes that are shown with what they inherit."""
 INTERNAL_TYPES = re.compile(r"\b(Bus|Port|Inbound)\b")

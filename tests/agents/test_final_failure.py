@@ -269,7 +269,7 @@ def test_hook_changes_the_state_once_despite_faults(kind, order):
         refunds = set()
         for name in "ab":
             await sim.node(name, agents={"orders": kind(lambda _: asyncio.sleep(0.5))})
-        client = await sim.node("client", agents=[Mailer(lambda key: refunds.add(key))])
+        client = await sim.node("client", agents=[Mailer(refunds.add)])
         await client.publish(Order(id=order), durable=True)
         async with sim.chaos(settle_s=60):
             await sim.sleep(3)

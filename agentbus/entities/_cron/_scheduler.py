@@ -13,6 +13,7 @@ import asyncio
 from contextlib import suppress
 from dataclasses import replace
 from math import inf
+from typing import Any, cast
 
 from ..._concurrency._backoff import backoff_s
 from ...agents._behavior_specs import RpcSpec
@@ -33,7 +34,7 @@ from .._model import Schedule
 from ._model import CronRecord, run_id
 
 LONGEST_SLEEP_S = 600.0
-"""The loop's clock stands still while a machine is suspended, so a copy reads the broker's clock at least this often."""
+"""The loop's clock stands still while a machine is suspended, so a copy reads the broker's clock this often."""
 SHORTEST_SLEEP_S = 0.01
 PAUSES_S = (0.5, 10.0)
 """The first and the longest pause while a copy waits for the storage, or for the end of an earlier run."""
@@ -80,7 +81,7 @@ class CronScheduler:
             await self._write(CronRecord(self._schedule.cron, self._schedule.timezone, self._started_s), revision)
             return 0.0
         if not record.is_submitted:
-            request = self._spec.type(due_s=record.due_s, occurrences=record.occurrences)
+            request = cast("Any", self._spec.type)(due_s=record.due_s, occurrences=record.occurrences)
             await submit_request(self._ctx, self._ctx.me, self._spec.name, request, run_id(record.due_s))
             await self._write(replace(record, is_submitted=True), revision)
             return 0.0

@@ -34,10 +34,10 @@ async def test_missed_run_and_event_reach_their_hooks_with_identities(world):
             await ctx.publish(Ask(), durable=True)
 
         @on(Ask, durable="help", max_deliver=1)
-        async def help(self, ask, ctx):
+        async def assist(self, ask, ctx):
             raise KeyError("nobody")
 
-        @on_final_failure(help)
+        @on_final_failure(assist)
         async def gave_up(self, failed, ctx):
             failures.put_nowait(failed)
 
