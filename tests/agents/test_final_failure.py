@@ -6,10 +6,13 @@ import pytest
 
 from agentbus import Agent, HandlerFailed, Message, Refused, every, on, on_final_failure, rpc
 from agentbus._inspection._turns import TurnFinder
-from agentbus.agents._repetition._model import Resolution
+from agentbus.agents._repetition._model import HOOK_PATH, CallRecord, HookProgress, Resolution
+from agentbus.agents._repetition._work_records import WorkRecords
 from agentbus.entities import Entity, reminder
 from agentbus.errors import DefinitionError, TurnCancelled
+from agentbus.messaging._durable._retry_policy import Attempts
 from agentbus.storage import CheckpointedAgent
+from agentbus.storage.turns import _journal_writer
 from agentbus.storage.turns._manual_retry import request_retry
 from agentbus.testing import Simulation, explore
 
@@ -115,6 +118,34 @@ def test_refunded_turn_is_not_reopened_after_too_many_crashes_either():
     Simulation().run(scenario)
 
 
+def test_turn_is_not_replayed_after_a_crash_in_its_hook():
+    runs, calls = [], []
+
+    class Flaky(Agent):
+        @rpc(Order, Status, durable=True)
+        async def sell(self, order, ctx):
+            runs.append(order.id)
+            await (fail() if len(runs) == 1 else succeed())  # The journal does not store an error outside all steps.
+            return Status()
+
+        @on_final_failure(sell)
+        async def refund(self, failed, ctx):
+            calls.append(failed.id)
+            await ctx.sleep(5)
+
+    async def scenario(sim):
+        await sim.node("host", agents=[Flaky()])
+        turn = await (await sim.node("client")).submit(Flaky.sell, Order(id="A"), to="flaky", id="A")
+        await sim.until(lambda: calls)
+        sim.crash("host")
+        await sim.restart("host")
+        with pytest.raises(HandlerFailed, match="no stock"):
+            await turn.result()
+        assert (runs, calls) == (["A"], ["A", "A"])
+
+    Simulation().run(scenario)
+
+
 def test_hook_is_not_called_for_a_cancelled_turn():
     async def scenario(sim):
         shop = Shop(lambda ctx: ctx.sleep(600))
@@ -163,6 +194,31 @@ def test_turn_whose_hook_has_run_is_listed_although_it_had_no_effect():
         assert [failed.error for failed in await failed_turns(node)] == ["ValueError: no stock"]
 
     Simulation().run(scenario)
+
+
+def test_turn_with_a_full_journal_is_listed_with_the_reason_why_its_hook_has_not_run(monkeypatch):
+    async def fill_journal(_):
+        monkeypatch.setattr(_journal_writer, "LARGEST", 0)
+        await fail()
+
+    async def scenario(sim):
+        shop = Shop(fill_journal)
+        node = await sim.node("host", agents=[shop])
+        await node.submit(Shop.sell, Order(id="A"), to="shop")
+        await sim.sleep(5)
+        [failed] = await failed_turns(node)
+        assert failed.error.startswith("ValueError: no stock")
+        assert ("failed too: PayloadTooLarge" in failed.error, shop.refunds) == (True, [])
+
+    Simulation().run(scenario)
+
+
+def test_record_of_another_agent_can_neither_skip_a_hook_nor_choose_its_error():
+    forged = CallRecord(HOOK_PATH, hook=HookProgress(b"forged", Attempts(1, 1), has_ended=True))
+    work = WorkRecords({HOOK_PATH: forged})
+    work.distrust("stranger", 0.0)
+    work.distrust_hook(b"unverified")
+    assert (work.unverified_writer, work.hook) == ("stranger", HookProgress(b"unverified", Attempts(1, 1)))
 
 
 class Orders(Entity):

@@ -115,7 +115,7 @@ def for_each_kind(scenario):
             async with aclosing(HookedFleet(sim, kind)) as fleet:
                 await scenario(fleet)
 
-        Simulation(signed=signed).run(run)
+        Simulation(signed=signed, fail_on_stopped_work=True).run(run)
 
     return test
 
