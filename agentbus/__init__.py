@@ -3,6 +3,7 @@
 Agents are coroutines that exchange protobuf messages over NATS. You define them with decorators.
 
 * Write agents: `Agent`, `on`, `rpc`, `every`, `on_start`, `on_stop`, `lifespan`, `Context`, `Backoff`, `Supervision`
+* Schedule stored work, and handle its failure: `cron`, `on_final_failure`, `FailedWork`
 * Declare and convert messages: `Message`, `field`, `Time`, `to_dict`, `from_dict`
 * Bid for jobs: `cooperative`, `competitive`, `hybrid`, `lowest_bid`, `second_price`
 * Run agents: `Node`, `run`, `StreamLimits`
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
     from .agents._behavior_specs import Backoff, Endpoint
     from .agents._bidding_policies import competitive, cooperative, hybrid
     from .agents._decorators import every, lifespan, on, on_start, on_stop, rpc
+    from .agents._final_failure import FailedWork, on_final_failure
     from .agents._handler_context import Context, Delivery
     from .agents._streamed_replies import Answer, Answers
     from .agents._supervision import Supervision
@@ -41,6 +43,7 @@ if TYPE_CHECKING:
     from .declared._annotation_to_protobuf import Time, field
     from .declared._dict_conversion import from_dict, to_dict
     from .declared._message_base_class import Message
+    from .entities._cron._decorator import cron
     from .errors import (
         AgentBusError,
         AllFailed,
@@ -73,6 +76,7 @@ __all__ = [
     "DeadlineExceeded",
     "Delivery",
     "Endpoint",
+    "FailedWork",
     "HandlerFailed",
     "Message",
     "NoBids",
@@ -91,6 +95,7 @@ __all__ = [
     "TooFewReplies",
     "competitive",
     "cooperative",
+    "cron",
     "every",
     "field",
     "from_dict",
@@ -98,6 +103,7 @@ __all__ = [
     "lifespan",
     "lowest_bid",
     "on",
+    "on_final_failure",
     "on_start",
     "on_stop",
     "rpc",
@@ -125,6 +131,7 @@ if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept ever
             "agentbus.agents._bidding_policies": ("competitive", "cooperative", "hybrid"),
             "agentbus.agents._handler_context": ("Context", "Delivery"),
             "agentbus.agents._decorators": ("every", "lifespan", "on", "on_start", "on_stop", "rpc"),
+            "agentbus.agents._final_failure": ("FailedWork", "on_final_failure"),
             "agentbus.agents._agent_description": ("AgentDescription", "BehaviorDescription"),
             "agentbus.agents._streamed_replies": ("Answer", "Answers"),
             "agentbus.agents._supervision": ("Supervision",),
@@ -132,6 +139,7 @@ if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept ever
             "agentbus.declared._annotation_to_protobuf": ("Time", "field"),
             "agentbus.declared._dict_conversion": ("from_dict", "to_dict"),
             "agentbus.declared._message_base_class": ("Message",),
+            "agentbus.entities._cron._decorator": ("cron",),
             "agentbus.errors": (
                 "AgentBusError",
                 "AllFailed",

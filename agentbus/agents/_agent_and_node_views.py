@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from ._agent import Agent
     from ._behavior_specs import Behaviors, OnSpec, PolicySpec, RpcSpec
     from ._bidding_policies import PolicyState
-    from ._middleware import Middleware
+    from ._middleware import Handler, Middleware
     from ._turn_middleware import TurnMiddleware
 
 Handled = tuple[Inbound, int]
@@ -205,6 +205,10 @@ class AgentView(Protocol):
 
     def middleware_of(self, spec: OnSpec | RpcSpec) -> tuple[upward.Middleware, ...]:
         """Returns the middleware of the node and of a behavior, with the outermost first."""
+        ...
+
+    def guarded(self, handler: Handler, spec: OnSpec | RpcSpec) -> Handler:
+        """Lets a handler run under the lease and in the transactions that apply to a behavior."""
         ...
 
     @property

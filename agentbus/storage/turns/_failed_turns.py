@@ -20,7 +20,7 @@ from ..._support._storage_defaults import FORGOTTEN_S
 from ..._text._terminal_escaping import printable_lines
 from ...agents._handler_context import Context, bus_of
 from ...agents._repetition._stop_errors import stop_of
-from ...errors import AgentBusError, HandlerFailed, StorageFailed, StorageFull, error_text
+from ...errors import AgentBusError, HandlerFailed, StorageFailed, StorageFull, TurnCancelled, error_text
 from ...messaging._encoding._causes._codec import write_cause
 from .._blobs import blob_deletions, blob_id, blob_writes, read_blob
 from .._key_value_bucket import Bucket
@@ -32,9 +32,10 @@ from ._failure_rules import is_deliberate, may_have_had_effect
 from ._journal_store import JournalStore
 from ._journal_writer import key_of
 from ._machine import StepFinished
-from ._reopening import inherited_entries, is_final, is_lost
+from ._reopening import hook_progress, inherited_entries, is_final, is_lost, is_undone_by_hook
 from ._replay_state import ReplayState
 from ._stop_errors import LISTED_TEXT
+from ._undone_turns import UNDONE_REMEDY
 
 RECORDS = "failed-turns"
 """The second token of a record's key."""
@@ -111,18 +112,24 @@ async def report_failure(
         error: The exception that the handler has raised in this process, if any.
     """
     end = replay.ended
-    if end is None or end.failure is None or is_deliberate(end, error := error or end.failure):
+    if end is None or end.failure is None:
         return
-    had_effect = may_have_had_effect(replay, error)
-    if not (had_effect or is_lost(end) or await _is_unnoticed(ctx, asked)):
+    error = error or end.failure
+    hook = None if isinstance(end.failure, TurnCancelled) else hook_progress(replay)
+    if hook is None and is_deliberate(end, error):
+        return
+    had_effect = may_have_had_effect(replay, error) or is_undone_by_hook(replay)
+    if not (hook or had_effect or is_lost(end) or await _is_unnoticed(ctx, asked)):
         return
     stop = stop_of(error)
+    remedy = UNDONE_REMEDY if is_undone_by_hook(replay) else REMEDIES.get(stop)
+    sentences = (describe_error(error, STOP_LENGTH if stop else ERROR_LENGTH), hook and hook.error, remedy)
     failed = FailedTurn(
         id=asked.id,
         agent=ctx.me,
         behavior=behavior,
         failed_s=ctx.clock(),
-        error=f"{describe_error(error, STOP_LENGTH)} {REMEDIES[stop]}" if stop else describe_error(error),
+        error=" ".join(filter(None, sentences)),
         had_effect=had_effect,
         may_have_compensated=is_final(replay, end),
         request_id=asked.receipt.request_id,

@@ -30,6 +30,7 @@ from ._codec import RETRY_FORMAT, FailedTurn, FailedTurnData, RetryStarted, Retr
 from ._failed_turns import read_data, read_failed, unlist
 from ._journal_store import JournalStore
 from ._retry_links import link_retry
+from ._undone_turns import check_decision, start_over
 
 RECEIPTS_S = 86400
 """Seconds for which a receiver remembers an id by default."""
@@ -84,7 +85,11 @@ async def _retry_turn(_: object, request: RetryTurn, ctx: Context) -> RetryStart
     _check_method(ctx, failed)
     if is_by_caller:
         await _check_caller(ctx, data)
+    is_undone = check_decision(failed, data.asked, decode_resolution(request.resolution))
+    starts_over = is_undone and decode_resolution(request.resolution) is Resolution.NEW
     if not request.force:
+        failed.may_have_compensated &= not is_undone  # The operator has decided what the undo means.
+        failed.had_effect &= not starts_over  # No message is repeated.
         _check_safe(failed, ctx.clock() - data.asked.first_stored_s, from_turn=data.asked.from_turn)
 
     if data.asked.submission.id and not request.force:
@@ -94,6 +99,8 @@ async def _retry_turn(_: object, request: RetryTurn, ctx: Context) -> RetryStart
 
     cause = _verified_cause(ctx, data, request.user)
     asked = _new_turn(ctx, data, request)
+    if starts_over:
+        start_over(asked)
     revision = await _receipt_revision(bucket, asked.receipt) if asked.receipt.place else None
     journal = await journals.journal(ctx.me, asked.id, admission_of(ctx, failed.behavior, asked))
     await journal.begin(data.owner, receipt_key=asked.receipt.place)
