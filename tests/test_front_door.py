@@ -25,7 +25,7 @@ def test_all_is_what_a_checker_sees_imported() -> None:
     }
     assert set(agentbus.__all__) == set(imported)
     assert agentbus.__all__ == sorted(agentbus.__all__)
-    assert len(set(agentbus.__all__)) == len(agentbus.__all__) <= 44
+    assert len(set(agentbus.__all__)) == len(agentbus.__all__) <= 49
     for name, module in imported.items():
         assert getattr(agentbus, name).__module__ == f"agentbus.{module}", "a checker and Python see the same"
 

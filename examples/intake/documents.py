@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from agentbus import Agent, Context, Failed, cron, on_final_failure, rpc
+from agentbus import Agent, Context, FailedWork, cron, on_final_failure, rpc
 from agentbus.middleware import limit
 
 from .messages import Classify, Decision, Document, Label, Upload
@@ -42,9 +42,9 @@ class Documents(Agent):
         return await self.vendors.look_up(text, key=ctx.idempotency_key)
 
     @on_final_failure(process)
-    async def give_up(self, failed: Failed[Upload], ctx: Context) -> None:
+    async def give_up(self, failed: FailedWork[Upload], ctx: Context) -> None:
         await ctx.work(self.store.save, Document(id=failed.message.id, status="failed"))
 
     @cron("30 2 * * *", timezone="Europe/Berlin")
     async def report(self, ctx: Context) -> None:
-        await ctx.work(self.store.save_report, ctx.time_s)
+        await ctx.work(self.store.save_report, ctx.due_s)

@@ -12,7 +12,8 @@ from signal import SIGKILL
 from tempfile import TemporaryDirectory
 from typing import TextIO
 
-from agentbus import Node, TurnHandle
+from agentbus import Node
+from agentbus.storage.turns import TurnHandle
 
 from ..processes import Fleet, broker
 from .classifiers import Model, Own, Partner, Rented
