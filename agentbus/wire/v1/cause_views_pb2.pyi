@@ -29,7 +29,7 @@ class CauseColumns(_message.Message):
 class InheritedCauses(_message.Message):
     __slots__ = ("causes",)
     class Entry(_message.Message):
-        __slots__ = ("message", "first", "budget", "count", "owner", "turn", "keeper", "since_s", "signature", "user", "scoped_ids")
+        __slots__ = ("message", "first", "budget", "count", "owner", "turn", "keeper", "since_s", "signature", "user", "scoped_ids", "priority", "tenant")
         MESSAGE_FIELD_NUMBER: _ClassVar[int]
         FIRST_FIELD_NUMBER: _ClassVar[int]
         BUDGET_FIELD_NUMBER: _ClassVar[int]
@@ -41,6 +41,8 @@ class InheritedCauses(_message.Message):
         SIGNATURE_FIELD_NUMBER: _ClassVar[int]
         USER_FIELD_NUMBER: _ClassVar[int]
         SCOPED_IDS_FIELD_NUMBER: _ClassVar[int]
+        PRIORITY_FIELD_NUMBER: _ClassVar[int]
+        TENANT_FIELD_NUMBER: _ClassVar[int]
         message: bytes
         first: bytes
         budget: bytes
@@ -52,7 +54,9 @@ class InheritedCauses(_message.Message):
         signature: bytes
         user: bytes
         scoped_ids: bool
-        def __init__(self, message: _Optional[bytes] = ..., first: _Optional[bytes] = ..., budget: _Optional[bytes] = ..., count: _Optional[int] = ..., owner: _Optional[bytes] = ..., turn: _Optional[bytes] = ..., keeper: _Optional[bytes] = ..., since_s: _Optional[int] = ..., signature: _Optional[bytes] = ..., user: _Optional[bytes] = ..., scoped_ids: bool = ...) -> None: ...
+        priority: int
+        tenant: bytes
+        def __init__(self, message: _Optional[bytes] = ..., first: _Optional[bytes] = ..., budget: _Optional[bytes] = ..., count: _Optional[int] = ..., owner: _Optional[bytes] = ..., turn: _Optional[bytes] = ..., keeper: _Optional[bytes] = ..., since_s: _Optional[int] = ..., signature: _Optional[bytes] = ..., user: _Optional[bytes] = ..., scoped_ids: bool = ..., priority: _Optional[int] = ..., tenant: _Optional[bytes] = ...) -> None: ...
     CAUSES_FIELD_NUMBER: _ClassVar[int]
     causes: _containers.RepeatedCompositeFieldContainer[InheritedCauses.Entry]
     def __init__(self, causes: _Optional[_Iterable[_Union[InheritedCauses.Entry, _Mapping]]] = ...) -> None: ...

@@ -1,0 +1,231 @@
+"""The order in which waiting work starts. Does no I/O, and has no clock.
+
+Each grant is decided in four steps:
+
+1. Senders take turns, so that the priorities and tenants that a sender claims reorder only its own work.
+2. The highest priority goes first. Every tenth grant goes to the lower priority that has waited longest for a grant.
+3. Tenants take turns.
+4. The earliest deadline goes first. Every tenth grant goes to the tenant's oldest item.
+
+No item therefore waits for ever. The cost of an operation does not depend on the number of tenants, and is at most
+logarithmic in the number of items.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, insort
+from collections import OrderedDict
+from collections.abc import Hashable, Iterator
+from heapq import heapify, heappop, heappush
+from math import inf
+from typing import NamedTuple
+
+RELIEF = 10
+"""One in this many grants goes to work that the priorities or the deadlines would let wait."""
+
+
+class Rank(NamedTuple):
+    """Where work waits in a `Line`.
+
+    Attributes:
+        sender: The sender from which the work has inherited the other values. It is empty if they are the agent's own.
+    """
+
+    priority: int = 0
+    tenant: str = ""
+    sender: str = ""
+
+
+NO_RANK = Rank()
+
+
+class _Queue[T: Hashable]:
+    """The items of one rank."""
+
+    __slots__ = ("arrivals", "deadlines", "grants", "items", "rank")
+
+    def __init__(self, rank: Rank) -> None:
+        self.rank = rank
+        self.items: OrderedDict[T, int] = OrderedDict()  # each with the number of its arrival, the oldest first
+        self.deadlines: list[tuple[float, int, T]] = []  # a heap, which may still have items that were removed
+        self.arrivals = 0
+        self.grants = 0
+
+    def add(self, item: T, deadline_s: float) -> None:
+        self.arrivals += 1
+        self.items[item] = self.arrivals
+        if deadline_s < inf:
+            heappush(self.deadlines, (deadline_s, self.arrivals, item))
+
+    def remove(self, item: T) -> None:
+        del self.items[item]
+        if len(self.deadlines) > 2 * len(self.items):
+            self.deadlines = [entry for entry in self.deadlines if self.items.get(entry[2]) == entry[1]]
+            heapify(self.deadlines)
+
+    def first(self) -> T:
+        while self.deadlines and self.grants % RELIEF != RELIEF - 1:
+            _, arrival, item = self.deadlines[0]
+            if self.items.get(item) == arrival:
+                return item
+            heappop(self.deadlines)
+        return next(iter(self.items))
+
+
+class _Level[T: Hashable]:
+    """The queues of one sender and priority."""
+
+    __slots__ = ("queue_count", "ready")
+
+    def __init__(self) -> None:
+        self.ready: OrderedDict[str, _Queue[T]] = OrderedDict()  # by tenant, in the order of their turns
+        self.queue_count = 0  # includes the queues of blocked tenants
+
+
+class _Sender[T: Hashable]:
+    """The levels of one sender. They remain while their tenants are blocked, so that no level loses its turn."""
+
+    __slots__ = ("grants", "levels", "priorities", "ready_count")
+
+    def __init__(self) -> None:
+        self.levels: OrderedDict[int, _Level[T]] = OrderedDict()  # by priority, the most recently served last
+        self.priorities: list[int] = []  # sorted
+        self.ready_count = 0  # the queues of tenants that are not blocked
+        self.grants = 0
+
+    def first(self) -> _Queue[T]:
+        levels = self.levels
+        level = highest = levels[self.priorities[-1]]
+        if not highest.ready:
+            level = highest = next(levels[each] for each in reversed(self.priorities) if levels[each].ready)
+        if self.grants % RELIEF == RELIEF - 1:
+            level = next((each for each in levels.values() if each.ready and each is not highest), highest)
+        return next(iter(level.ready.values()))
+
+
+class Line[T: Hashable]:
+    """Distinct items that wait for their turn. Iteration yields them in the order of their arrival."""
+
+    __slots__ = ("_blocked", "_queue_of", "_ready", "_senders", "_tenants")
+
+    def __init__(self) -> None:
+        self._queue_of: dict[T, _Queue[T]] = {}
+        self._tenants: dict[str, dict[Rank, _Queue[T]]] = {}
+        self._senders: dict[str, _Sender[T]] = {}
+        self._ready: OrderedDict[str, _Sender[T]] = OrderedDict()  # in the order of their turns
+        self._blocked: set[str] = set()
+
+    def __len__(self) -> int:
+        return len(self._queue_of)
+
+    def __contains__(self, item: object) -> bool:
+        return item in self._queue_of
+
+    def __iter__(self) -> Iterator[T]:
+        return iter(self._queue_of)
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether an item waits whose tenant is not blocked."""
+        return bool(self._ready)
+
+    def rank_of(self, item: T) -> Rank:
+        """Return the rank of a waiting item. Raises `KeyError`."""
+        return self._queue_of[item].rank
+
+    def add(self, item: T, rank: Rank = NO_RANK, deadline_s: float = inf) -> None:
+        """Let an item wait. An item that already waits keeps its place."""
+        if item in self._queue_of:
+            return
+        queues = self._tenants.get(rank.tenant)
+        queue = (queues and queues.get(rank)) or self._open(rank)
+        queue.add(item, deadline_s)
+        self._queue_of[item] = queue
+
+    def remove(self, item: T) -> bool:
+        """Withdraw an item, which uses up nobody's turn. Return whether it was waiting."""
+        queue = self._queue_of.pop(item, None)
+        if queue is None:
+            return False
+        queue.remove(item)
+        if not queue.items:
+            self._close(queue)
+        return True
+
+    def first(self) -> T:
+        """Return the item that `take` would return. Raises `IndexError` unless `is_ready`."""
+        if not self._ready:
+            raise IndexError("no item is ready")
+        return next(iter(self._ready.values())).first().first()
+
+    def take(self) -> T:
+        """Remove and return the item whose turn it is. Raises `IndexError` unless `is_ready`."""
+        item = self.first()
+        queue = self._queue_of[item]
+        priority, tenant, name = queue.rank
+        sender = self._ready[name]
+        queue.grants += 1
+        sender.grants += 1
+        self._ready.move_to_end(name)
+        sender.levels.move_to_end(priority)
+        sender.levels[priority].ready.move_to_end(tenant)
+        self.remove(item)
+        return item
+
+    def block(self, tenant: str) -> None:
+        """Let `take` skip the present and future items of a tenant, whatever their priority and sender."""
+        if tenant not in self._blocked:
+            self._blocked.add(tenant)
+            for queue in self._tenants.get(tenant, {}).values():
+                self._leave_rotation(queue)
+
+    def unblock(self, tenant: str) -> None:
+        """Undo `block`. The tenant's next turn follows those of the other tenants."""
+        if tenant in self._blocked:
+            self._blocked.remove(tenant)
+            for queue in self._tenants.get(tenant, {}).values():
+                self._join_rotation(queue)
+
+    def _open(self, rank: Rank) -> _Queue[T]:
+        queue: _Queue[T] = _Queue(rank)
+        self._tenants.setdefault(rank.tenant, {})[rank] = queue
+        if rank.sender not in self._senders:
+            self._senders[rank.sender] = _Sender()
+        sender = self._senders[rank.sender]
+        if rank.priority not in sender.levels:
+            sender.levels[rank.priority] = _Level()
+            insort(sender.priorities, rank.priority)
+        sender.levels[rank.priority].queue_count += 1
+        if rank.tenant not in self._blocked:
+            self._join_rotation(queue)
+        return queue
+
+    def _close(self, queue: _Queue[T]) -> None:
+        priority, tenant, name = queue.rank
+        if tenant not in self._blocked:
+            self._leave_rotation(queue)
+        del self._tenants[tenant][queue.rank]
+        if not self._tenants[tenant]:
+            del self._tenants[tenant]
+        sender = self._senders[name]
+        sender.levels[priority].queue_count -= 1
+        if not sender.levels[priority].queue_count:
+            del sender.levels[priority]
+            del sender.priorities[bisect_left(sender.priorities, priority)]
+            if not sender.levels:
+                del self._senders[name]
+
+    def _join_rotation(self, queue: _Queue[T]) -> None:
+        priority, tenant, name = queue.rank
+        sender = self._senders[name]
+        sender.levels[priority].ready[tenant] = queue
+        sender.ready_count += 1
+        self._ready[name] = sender
+
+    def _leave_rotation(self, queue: _Queue[T]) -> None:
+        priority, tenant, name = queue.rank
+        sender = self._senders[name]
+        del sender.levels[priority].ready[tenant]
+        sender.ready_count -= 1
+        if not sender.ready_count:
+            del self._ready[name]
