@@ -45,12 +45,14 @@ class AgentView(Protocol):
         agent: its current instance.
         port: sends the agent's messages.
         workers: the worker of each behavior, by method name.
+        limits: its limits, or None if it has none.
     """
 
     name: str
     agent: Agent
     port: Port
     workers: dict[str, BehaviorWorker]
+    limits: upward.AgentLimits | None
 
     @property
     def node(self) -> str:
@@ -190,6 +192,10 @@ class AgentView(Protocol):
         `deadline_s` limits the wait for a free slot, unless it is None. `owner` is the message whose handler makes the
         call.
         """
+        ...
+
+    def open_limits(self) -> upward.AgentLimits:
+        """Returns `limits`, and creates them on first use."""
         ...
 
     def dropped(self, behavior: str, count: int, why: str) -> None:

@@ -249,6 +249,23 @@ class EntityStatistics:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class LimitStatistics:
+    """The use of one `limit` by one copy of an agent.
+
+    Attributes:
+        waiting: The calls that wait for a permit. The copy that keeps the limit also counts the parked turns.
+        running: The calls that hold a slot.
+        started: The permits that were used.
+        waited_s: The total time for which these calls have waited in this copy.
+    """
+
+    waiting: int = 0
+    running: int = 0
+    started: int = 0
+    waited_s: float = 0.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class AgentStatistics:
     """The counters of one agent.
 
@@ -257,6 +274,7 @@ class AgentStatistics:
         behaviors: The counters by method name. A durable turn counts once, when it ends.
         tools, models: The counters by name, from the first call on.
         durables: The backlog of each durable name.
+        limits: The use of each limit, by name.
         turns: The oldest 64 of its running turns.
         entity: The partitions and the backlog of an entity, or None for other agents.
         skipped_repetitions: The number of repeated messages that were skipped. It includes the events and requests that
@@ -272,6 +290,7 @@ class AgentStatistics:
     tools: dict[str, ToolCounters] = field(default_factory=dict[str, ToolCounters])
     models: dict[str, ModelCounters] = field(default_factory=dict[str, ModelCounters])
     durables: dict[str, Backlog] = field(default_factory=dict[str, Backlog])
+    limits: dict[str, LimitStatistics] = field(default_factory=dict[str, LimitStatistics])
     turns: tuple[RunningTurn, ...] = ()
     entity: EntityStatistics | None = None
     skipped_repetitions: int = 0

@@ -165,8 +165,7 @@ class AgentRunner(AgentHost):
         # The hooks run before the subscriptions begin, so no message reaches an agent that is not ready. `stop` can be
         # called during each wait.
         try:
-            for worker in self.workers.values():
-                await worker.prepare()
+            await self._prepare()
             await check_release(self, self._node.streams)
             self._still_starting()
             await self._bring_up(rebuild=False)
@@ -176,6 +175,13 @@ class AgentRunner(AgentHost):
             await self._start_failed()
             raise
         self._run()
+
+    async def _prepare(self) -> None:
+        """Raises an error if a behavior or a limit cannot work on this node."""
+        for worker in self.workers.values():
+            await worker.prepare()
+        if self.limits is not None:
+            await self.limits.prepare()
 
     async def node_started(self) -> None:
         """Records what an earlier release could not undo, once all agents of the node have started.
@@ -192,7 +198,14 @@ class AgentRunner(AgentHost):
         self._intake.end()
         self._become("failed")
         self.refuse_waiting("its agent could not start")
-        await finish_despite_cancellation(self._run_stop_hooks)
+        try:
+            await finish_despite_cancellation(self._run_stop_hooks)
+        finally:
+            self._abort_limits()
+
+    def _abort_limits(self) -> None:
+        if self.limits is not None:
+            self.limits.abort()
 
     def _still_starting(self) -> None:
         if self.state != "starting":
@@ -509,6 +522,8 @@ class AgentRunner(AgentHost):
         for worker in self.workers.values():
             if not isinstance(worker, EventWorker):
                 worker.reject_waiting(why)
+        if self.limits is not None and self.state == "stopping":
+            self.limits.return_waiting()
 
     @property
     def waiting(self) -> bool:
@@ -550,6 +565,8 @@ class AgentRunner(AgentHost):
         await settle([task for worker in self.workers.values() for task in worker.after_handlers()], HOOK_S)
         # Step 3: run `@on_stop`. Even an agent that has failed for good may hold files or tasks.
         await self._run_stop_hooks()
+        if self.limits is not None:
+            await self.limits.aclose()
         if self.state == "stopping":
             self._become("stopped")
             self.drop_waiting()  # messages that arrived while the stop hooks ran
@@ -569,6 +586,7 @@ class AgentRunner(AgentHost):
         self._interrupt()
         for worker in self.workers.values():
             worker.abort()
+        self._abort_limits()
         mark_hosted(self.agent, False)
 
     async def _run_stop_hooks(self) -> None:

@@ -60,6 +60,7 @@ def snapshot(host: AgentHost, restarts: int, ticks: Mapping[str, Counters]) -> A
         queued=queued,
         behaviors=behaviors,
         durables=durables,
+        limits={} if host.limits is None else host.limits.statistics(),
         skipped_repetitions=host.port.skipped_repetitions,
     )
     return source.add_to(statistics) if source else statistics

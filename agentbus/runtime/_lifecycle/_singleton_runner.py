@@ -144,8 +144,7 @@ class SingletonRunner(AgentRunner):
         mark_hosted(self.agent, True)
         self._bind()
         try:
-            for worker in self.workers.values():
-                await worker.prepare()
+            await self._prepare()
             await check_release(self, self._node.streams)
             free = await self._lease.open()
             self._still_starting()
