@@ -86,15 +86,37 @@ def key_function(where: str, kind: type[Message], key: object) -> Callable[[Any]
     """Returns the function for a `key=` argument, which may be a field's name or a path such as ``order.id``."""
     if key is None or callable(key):
         return key
+    return _field_reader(where, kind, "key", key, (str, int))
+
+
+def rank_function(
+    where: str, kind: type[Message], option: str, value: object, *, is_durable: bool
+) -> Callable[[Any], Any] | None:
+    """Like `key_function`, for the `option` ``priority`` or ``tenant``."""
+    if value is None:
+        return None
+    if not is_durable:
+        raise DefinitionError(f"{where}: {option}= orders durable turns. Add durable=True, or leave {option}= out.")
+    if inspect.iscoroutinefunction(value):
+        raise DefinitionError(f"{where}: {option}= cannot await a function. Write a regular function.")
+    if callable(value):
+        return value
+    return _field_reader(where, kind, option, value, (int,) if option == "priority" else (str, int))
+
+
+def _field_reader(
+    where: str, kind: type[Message], option: str, path: object, types: tuple[type, ...]
+) -> Callable[[Any], Any]:
     fields: Any = kind.DESCRIPTOR.fields_by_name
-    *parents, last = str(key).split(".")
+    *parents, last = str(path).split(".")
     for name in parents:
         fields = getattr(getattr(fields.get(name), "message_type", None), "fields_by_name", {})
     with suppress(AttributeError):  # a repeated field has no fields
-        if last in fields and type((read := attrgetter(str(key)))(kind())) in (str, int, type(None)):
+        if last in fields and type((read := attrgetter(str(path)))(kind())) in (*types, type(None)):
             return read
+    wanted = "a string or integer" if str in types else "an integer"
     raise DefinitionError(
-        f"{where}: key={key!r}: write a function, or the name of a string or integer field. {kind.__name__} has the "
+        f"{where}: {option}={path!r}: write a function, or the name of {wanted} field. {kind.__name__} has the "
         f"fields {', '.join(kind.DESCRIPTOR.fields_by_name)}."
     )
 

@@ -8,8 +8,21 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import asdict, dataclass
+from typing import Protocol
 
-from ._stream_specs import ConsumerSpec
+from ._stream_specs import ConsumerSpec, StoredMessage
+
+
+class Takeover(Protocol):
+    """Lets a reader continue a delivery that any reader of its consumer has returned with a delay."""
+
+    def report_progress(self, address: str) -> None:
+        """Replace the delay with `ConsumerSpec.ack_wait_s`. See `address_of`."""
+        ...
+
+    def take_over(self, address: str, message: StoredMessage, attempt: int) -> None:
+        """Pass the delivery to this reader's receiver. The caller must ensure that no other reader does the same."""
+        ...
 
 
 @dataclass(slots=True, eq=False)
@@ -18,13 +31,17 @@ class Demand:
 
     Attributes:
         limit: That number, which the reader changes. It exceeds `max_in_flight` only for turns that wait for turns.
+        ahead: The jobs to fetch in addition, which the reader sets aside if it cannot start them.
         pull: Fetches more jobs after `limit` has risen. A transport that follows the demand sets it.
         cancel_pulls: Ends the requests that were sent under a higher limit. A transport with such requests sets it.
+        takeover: A transport that supports it sets it.
     """
 
     limit: int
+    ahead: int = 0
     pull: Callable[[], None] | None = None
     cancel_pulls: Callable[[], None] | None = None
+    takeover: Takeover | None = None
 
 
 class _SpecWithDemand(ConsumerSpec):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, Protocol
 
+from ...messaging._encoding._inbound_message import Inbound
 from ...transports._interface import Job
 
 
@@ -29,4 +30,20 @@ class Parking(Protocol):
 
     async def admit(self, job: Job, message: Any, reset_attempts: Callable[[], Awaitable[None]]) -> bool:
         """Return whether to handle a delivery. If not, the event is parked again. Raises the errors of the storage."""
+        ...
+
+
+class Intake(Protocol):
+    """Decides when and where the fetched events of one consumer start."""
+
+    def hold(self, inbound: Inbound) -> bool:
+        """Take an event, which is later passed to `take_in` or `set_aside`. Return False if it is to start now."""
+        ...
+
+    def advance(self) -> None:
+        """Start the next events, because a slot may have become free."""
+        ...
+
+    def counts(self) -> tuple[int, int]:
+        """Return the number of events that any host has set aside, and how many were delivered more than once."""
         ...

@@ -38,7 +38,7 @@ from .._interface import (
 )
 from .._stream_specs import AMONG, EXPECTED, MESSAGE_ID, TTL, DetailedPosition, WriteRefused
 from ._connection import BROKER, MESSAGE_BYTES, MemoryConnection, Observer, header_bytes
-from ._consumer import MemoryJob, PullSubscription, SettlementKind, UnsettledDelivery
+from ._consumer import MemoryJob, MemoryTakeover, PullSubscription, SettlementKind, UnsettledDelivery
 from ._faulty_network import FaultyNetwork, InFlightMessage
 from ._ordered_consumer import FollowerMessage, MemoryOrderedConsumer
 from ._storage_faults import STALE_S, FaultyStorage, StorageFaults
@@ -264,6 +264,7 @@ class MessageRouter:
         pull = self._storage.attach(spec, link, receiver)
         pull.demand = demand_of(spec)
         pull.demand.pull = self.jobs_changed
+        pull.demand.takeover = MemoryTakeover(pull, self.settle)
         self.jobs_changed()
         return pull
 
