@@ -63,7 +63,9 @@ class _Queue[T: Hashable]:
             self.deadlines = [entry for entry in self.deadlines if self.items.get(entry[2]) == entry[1]]
             heapify(self.deadlines)
 
-    def first(self) -> T:
+    def first(self, *, newest: bool) -> T:
+        if newest:
+            return next(reversed(self.items))
         while self.deadlines and self.grants % RELIEF != RELIEF - 1:
             _, arrival, item = self.deadlines[0]
             if self.items.get(item) == arrival:
@@ -106,9 +108,11 @@ class _Sender[T: Hashable]:
 class Line[T: Hashable]:
     """Distinct items that wait for their turn. Iteration yields them in the order of their arrival."""
 
-    __slots__ = ("_blocked", "_queue_of", "_ready", "_senders", "_tenants")
+    __slots__ = ("_blocked", "_plain", "_queue_of", "_ready", "_senders", "_tenants")
 
     def __init__(self) -> None:
+        # Until an item has a rank or a deadline, the items are only here, because a plain queue is ten times faster.
+        self._plain: OrderedDict[T, None] = OrderedDict()
         self._queue_of: dict[T, _Queue[T]] = {}
         self._tenants: dict[str, dict[Rank, _Queue[T]]] = {}
         self._senders: dict[str, _Sender[T]] = {}
@@ -116,27 +120,37 @@ class Line[T: Hashable]:
         self._blocked: set[str] = set()
 
     def __len__(self) -> int:
-        return len(self._queue_of)
+        return len(self._plain or self._queue_of)
 
     def __contains__(self, item: object) -> bool:
-        return item in self._queue_of
+        return item in (self._plain or self._queue_of)
 
     def __iter__(self) -> Iterator[T]:
-        return iter(self._queue_of)
+        return iter(self._plain or self._queue_of)
 
     @property
     def is_ready(self) -> bool:
         """Whether an item waits whose tenant is not blocked."""
-        return bool(self._ready)
+        return bool(self._plain or self._ready)
 
     def rank_of(self, item: T) -> Rank:
         """Return the rank of a waiting item. Raises `KeyError`."""
-        return self._queue_of[item].rank
+        return NO_RANK if item in self._plain else self._queue_of[item].rank
 
     def add(self, item: T, rank: Rank = NO_RANK, deadline_s: float = inf) -> None:
         """Let an item wait. An item that already waits keeps its place."""
-        if item in self._queue_of:
+        if rank is NO_RANK and deadline_s == inf and not (self._queue_of or self._blocked):
+            self._plain[item] = None
             return
+        self._rank_plain_items()
+        if item not in self._queue_of:
+            self._add_ranked(item, rank, deadline_s)
+
+    def _rank_plain_items(self) -> None:
+        while self._plain:
+            self._add_ranked(self._plain.popitem(last=False)[0], NO_RANK, inf)
+
+    def _add_ranked(self, item: T, rank: Rank, deadline_s: float) -> None:
         queues = self._tenants.get(rank.tenant)
         queue = (queues and queues.get(rank)) or self._open(rank)
         queue.add(item, deadline_s)
@@ -144,6 +158,9 @@ class Line[T: Hashable]:
 
     def remove(self, item: T) -> bool:
         """Withdraw an item, which uses up nobody's turn. Return whether it was waiting."""
+        if item in self._plain:
+            del self._plain[item]
+            return True
         queue = self._queue_of.pop(item, None)
         if queue is None:
             return False
@@ -152,15 +169,23 @@ class Line[T: Hashable]:
             self._close(queue)
         return True
 
-    def first(self) -> T:
+    def first(self, *, newest: bool = False) -> T:
         """Return the item that `take` would return. Raises `IndexError` unless `is_ready`."""
+        if self._plain:
+            return next(reversed(self._plain) if newest else iter(self._plain))
         if not self._ready:
             raise IndexError("no item is ready")
-        return next(iter(self._ready.values())).first().first()
+        return next(iter(self._ready.values())).first().first(newest=newest)
 
-    def take(self) -> T:
-        """Remove and return the item whose turn it is. Raises `IndexError` unless `is_ready`."""
-        item = self.first()
+    def take(self, *, newest: bool = False) -> T:
+        """Remove and return the item whose turn it is. Raises `IndexError` unless `is_ready`.
+
+        Args:
+            newest: Take the tenant's newest item, because an overload lets its older items expire.
+        """
+        if self._plain:
+            return self._plain.popitem(newest)[0]
+        item = self.first(newest=newest)
         queue = self._queue_of[item]
         priority, tenant, name = queue.rank
         sender = self._ready[name]
@@ -172,8 +197,26 @@ class Line[T: Hashable]:
         self.remove(item)
         return item
 
+    def forecast(self) -> list[T]:
+        """Return the ready items in the order in which `take` would return them if nothing changed."""
+        self._rank_plain_items()
+        copy: Line[T] = Line()
+        for name, sender in self._ready.items():
+            for level in sender.levels.values():
+                for queue in level.ready.values():
+                    deadlines = {arrival: deadline_s for deadline_s, arrival, _ in queue.deadlines}
+                    for item, arrival in queue.items.items():
+                        copy._add_ranked(item, queue.rank, deadlines.get(arrival, inf))
+                    copy._tenants[queue.rank.tenant][queue.rank].grants = queue.grants
+            copy._senders[name].grants = sender.grants
+        order: list[T] = []
+        while copy.is_ready:
+            order.append(copy.take())
+        return order
+
     def block(self, tenant: str) -> None:
         """Let `take` skip the present and future items of a tenant, whatever their priority and sender."""
+        self._rank_plain_items()
         if tenant not in self._blocked:
             self._blocked.add(tenant)
             for queue in self._tenants.get(tenant, {}).values():

@@ -249,6 +249,7 @@ class AwardSender(RequestCall, ABC):
             scoped_ids=before.scoped_ids,
             decision=before.decision,
             from_stored_work=before.from_stored_work,
+            rank=before.rank,
         )
         asking = TIMED if self._stream_timeouts is None else IN_TIME if request.timeout_s < inf else IN_PARTS
         route = self._route(sent.message, name_of(bidder), sent.inbox, asking)

@@ -15,6 +15,8 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from math import inf
 
+from .._support._line import Line, Rank
+
 MIN_JOBS = 128
 MAX_JOBS = 1024
 """The window's size. It grows with the latency, and while a worker can take none of the jobs on offer."""
@@ -44,7 +46,7 @@ class OfferWindow:
     Attributes:
         round_trip_s: The shortest time from a call to its first answer, since the window was last empty.
         queued: The number of jobs that wait at their winners.
-        overloaded_until_s: Until this time, the newest jobs are offered first, because the oldest are about to expire.
+        overloaded_until_s: Until this time, a tenant's newest jobs go first, because its oldest are about to expire.
     """
 
     def __init__(self) -> None:
@@ -53,7 +55,8 @@ class OfferWindow:
         self.overloaded_until_s = -inf
         self._jobs = 0
         self._bytes = 0
-        self._held_back: OrderedDict[int, _HeldBackJob] = OrderedDict()
+        self._held_back: OrderedDict[int, _HeldBackJob] = OrderedDict()  # by number
+        self._line: Line[_HeldBackJob] = Line()  # the same jobs, in the order of their admission
         self._next_number = 0
         self._cursors: dict[str, int] = {}  # the number of the first job that each specialist has not seen
         self._probing: dict[_HeldBackJob, frozenset[str]] = {}  # the workers that each probe asks
@@ -67,11 +70,14 @@ class OfferWindow:
         self._bytes += size
         return True
 
-    async def wait(self, size: int, probe: Callable[[frozenset[str]], Awaitable[bool]]) -> None:
+    async def wait(
+        self, size: int, probe: Callable[[frozenset[str]], Awaitable[bool]], rank: Rank, deadline_s: float
+    ) -> None:
         """Wait until a job may be offered, and count it. `probe` returns whether one of some workers bids for it."""
         job = _HeldBackJob(self._next_number, size)
         self._next_number += 1
         self._held_back[job.number] = job
+        self._line.add(job, rank, deadline_s)
         self.admit()
         try:
             await job.wakeup.wait()
@@ -85,6 +91,7 @@ class OfferWindow:
                 await job.wakeup.wait()
         except BaseException:
             self._held_back.pop(job.number, None)
+            self._line.remove(job)
             if job.admitted:
                 self.leave(size)
             raise
@@ -132,14 +139,13 @@ class OfferWindow:
         elif self.queued < MIN_JOBS and self.round_trip_s < inf:
             limit = min(MAX_JOBS, max(MIN_JOBS, int(JOBS_PER_S * self.round_trip_s)))
         while self._held_back:
-            jobs = self._held_back.values()
-            job = next(reversed(jobs) if newest_first else iter(jobs))
-            if not self._fits(job.size, limit):
+            if not self._fits(self._line.first(newest=newest_first).size, limit):
                 return
-            self._admit(job)
+            self._admit(self._line.take(newest=newest_first))
 
     def _admit(self, job: _HeldBackJob) -> None:
         del self._held_back[job.number]
+        self._line.remove(job)
         self._jobs += 1
         self._bytes += job.size
         job.admitted = True

@@ -22,8 +22,9 @@ from typing import cast
 
 from google.protobuf.message import DecodeError, Message
 
+from ...agents._agent import has_one_holder
 from ...agents._agent_and_node_views import AgentView
-from ...agents._behavior_specs import OnSpec, RpcSpec
+from ...agents._behavior_specs import TURNS_OF, OnSpec, PolicySpec, RpcSpec
 from ...agents._middleware import Handler
 from ...bidding._job_records import JobRecords
 from ...declared._sender_conflicts import parsers_of
@@ -39,6 +40,7 @@ from ._fair_mailbox import FairMailbox
 from ._keyed_queue import KeyedQueue, Taken
 from ._mailbox import Mailbox, part
 from ._program_exit import ProgramExit
+from ._ranked_mailbox import DurableMailbox, FairJobMailbox, JobMailbox
 from ._running_handlers import Run, RunHistory, RunningHandlers
 from ._start_gate import StartGate
 
@@ -48,6 +50,16 @@ SLICE_S = 0.002
 
 SENDERS = 4096
 """The number of senders over their rate limit that are remembered."""
+
+
+def _mailbox_class(host: AgentView, spec: OnSpec | RpcSpec, *, fair: bool) -> type[Mailbox]:
+    """A singleton's work is never reordered. `TurnBacklog` orders turns before they reach the mailbox."""
+    if not has_one_holder(host.agent):
+        if isinstance(spec, PolicySpec):
+            return FairJobMailbox if fair else JobMailbox
+        if isinstance(spec, OnSpec) and spec.durable and not fair and not spec.name.startswith(TURNS_OF):
+            return DurableMailbox
+    return FairMailbox if fair else Mailbox
 
 
 class BehaviorWorker(ABC):
@@ -103,7 +115,7 @@ class BehaviorWorker(ABC):
         self.times: TimeHistogram | None = None
         limits = host.port.bus.limits
         fair = limits is not None and limits.fair and spec.overflow != "block"
-        self.mailbox = (FairMailbox if fair else Mailbox)(spec.mailbox, spec.mailbox_bytes)
+        self.mailbox = _mailbox_class(host, spec, fair=fair)(spec.mailbox, spec.mailbox_bytes)
         rate = spec.rate or (limits.per_sender if limits is not None and spec.overflow != "block" else None)
         self._buckets = Buckets(rate, (limits or Limits()).senders) if rate is not None else None
         self.tasks: dict[asyncio.Task[None], HandlerTask | Inbound | Taken | None] = {}

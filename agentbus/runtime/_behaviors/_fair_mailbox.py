@@ -11,9 +11,10 @@ for longest queue drop.
 
 from __future__ import annotations
 
-from collections import OrderedDict, deque
+from collections import deque
 from collections.abc import Callable, Iterator
 
+from ..._support._line import Line
 from ...agents._behavior_specs import MAILBOX_BYTES
 from ...limits import Principal
 from ...messaging._encoding._inbound_message import Inbound
@@ -82,13 +83,18 @@ class _SenderQueue:
 
 
 class FairMailbox(Mailbox):
-    """A `Mailbox` that serves its senders round-robin."""
+    """A `Mailbox` whose senders take turns.
 
-    __slots__ = ("_lines",)
+    The sender whose turn comes next is kept outside the `Line`, so that a single sender never pays for it.
+    """
+
+    __slots__ = ("_front", "_lines", "_turns")
 
     def __init__(self, limit: int, room: int = MAILBOX_BYTES) -> None:
         super().__init__(limit, room)
-        self._lines: OrderedDict[Principal, _SenderQueue] = OrderedDict()  # in round-robin order
+        self._lines: dict[Principal, _SenderQueue] = {}
+        self._front: Principal = None  # valid while `_lines` is not empty
+        self._turns: Line[Principal] | None = None  # the other senders; created for the first of them
 
     def put(self, inbound: Inbound) -> bool:
         size, weight = self.size + len(inbound.frame.payloads), self.weight + inbound.weight
@@ -122,7 +128,7 @@ class FairMailbox(Mailbox):
         self.size -= len(rejected[1])
         self.weight -= before - line.weight
         if not line.size:
-            del self._lines[sender]
+            self._close(sender)
         return rejected
 
     def take(self) -> tuple[Inbound, int]:
@@ -153,13 +159,13 @@ class FairMailbox(Mailbox):
         for sender, line in list(self._lines.items()):
             removed += line.remove(matches)
             if not line.size:
-                del self._lines[sender]
+                self._close(sender)
         self.size -= sum(len(places) for _, places in removed)
         self.weight -= sum(inbound.weight for inbound, _ in removed)
         return removed
 
     def discard(self, inbound: Inbound) -> None:
-        self.remove(lambda waiting: waiting is inbound)
+        FairMailbox.remove(self, lambda waiting: waiting is inbound)
 
     def __iter__(self) -> Iterator[tuple[Inbound, int]]:
         for line in self._lines.values():
@@ -180,18 +186,36 @@ class FairMailbox(Mailbox):
                 sender = None
                 line = self._lines.get(sender)
             if line is None:
+                if not self._lines:
+                    self._front = sender
+                else:
+                    if self._turns is None:
+                        self._turns = Line()
+                    self._turns.add(sender)
                 line = self._lines[sender] = _SenderQueue()
         return line
+
+    def _close(self, sender: Principal) -> None:
+        del self._lines[sender]
+        if not self._lines or self._turns is None:
+            return
+        if sender == self._front:
+            self._front = self._turns.take()
+        else:
+            self._turns.remove(sender)
 
     def _next(self, count: int) -> tuple[Inbound, int, int]:
         if not self._lines:
             raise IndexError("the mailbox is empty")
-        sender, line = self._lines.popitem(last=False)
+        line = self._lines[self._front]
         before = line.weight
         taken = line.take(count)
         self.weight -= before - line.weight
-        if line.size:
-            self._lines[sender] = line
+        if not line.size:
+            self._close(self._front)
+        elif len(self._lines) > 1 and self._turns is not None:
+            self._turns.add(self._front)
+            self._front = self._turns.take()
         return taken
 
     def _longest(self) -> tuple[Principal, _SenderQueue, int]:

@@ -7,7 +7,7 @@ must never be changed.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 
 from ...agents._behavior_specs import MAILBOX_BYTES
 from ...messaging._encoding._inbound_message import Inbound
@@ -74,6 +74,14 @@ class Mailbox:
             self.put(part(inbound, kept))
         rejected.append((inbound, lost))
         return rejected
+
+    def put_last(self, inbound: Inbound) -> bool:
+        """Like `put`, for a job that lets the other jobs go first."""
+        return self.put(inbound)
+
+    def places(self) -> Mapping[Inbound | None, int] | None:
+        """Returns the order in which the frames will be taken, if they are ordered by rank or deadline."""
+        return None
 
     def take(self) -> tuple[Inbound, int]:
         """Takes the next message, as a frame and an index. Raises `IndexError` if the mailbox is empty."""

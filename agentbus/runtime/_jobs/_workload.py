@@ -7,7 +7,7 @@ An estimate can move or postpone a job, but never causes a job to fail.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import islice
 from math import inf
@@ -65,14 +65,18 @@ class HeldJob:
 class Workload:
     """The jobs of a behavior with `slots` handlers.
 
+    Args:
+        places: See `Mailbox.places`.
+
     Attributes:
-        waiting: The jobs in the order of the mailbox.
+        waiting: The jobs in the order in which they have entered the mailbox.
         is_quick: Whether one of the last two jobs was short. A pause of the process can make a single job look long.
         job_s: The moving average of the jobs' durations, or 0.
     """
 
-    def __init__(self, slots: int) -> None:
+    def __init__(self, slots: int, places: Callable[[], Mapping[Inbound | None, int] | None]) -> None:
         self.slots = slots
+        self._places = places
         self.waiting: dict[JobKey, HeldJob] = {}
         self.running: dict[JobKey, HeldJob] = {}
         self.is_quick = False
@@ -130,8 +134,14 @@ class Workload:
             cost += self._waiting_cost if before is None else sum(self._costs_before(before))
         return cost / self.slots
 
+    def _in_order(self) -> Iterable[HeldJob]:
+        """Return the waiting jobs in the order in which they would start."""
+        if (places := self._places()) is None:
+            return self.waiting.values()
+        return sorted(self.waiting.values(), key=lambda job: places.get(job.order, -1))
+
     def _costs_before(self, job: HeldJob) -> Iterator[float]:
-        for other in self.waiting.values():
+        for other in self._in_order():
             if other is job:
                 return
             yield other.bid.own_cost
@@ -174,7 +184,7 @@ class Workload:
         if self.running and not self._paces:  # The first jobs take at least as long as they have run.
             pace = min((now - job.began_s) / (job.bid.own_cost or 1.0) for job in self.running.values())
         start_s = now if is_blind else now + self._next_start_s(now)
-        for job in self.waiting.values():
+        for job in self._in_order():
             duration_s, since_s = pace * (job.bid.own_cost or 1.0), job.order.received_s
             has_waited_long = is_blind and now - since_s > BLIND_WAIT * (job.until_s - since_s)
             is_blocked = stuck_s > STUCK_WAIT * (job.until_s - since_s)
@@ -192,7 +202,9 @@ class Workload:
         rivals = (other for other in newest if 2 * risk > len(self._paces) or other.until_s > job.until_s + self.job_s)
         if not any(self._risk(other, now) < risk for other in rivals):
             return False
-        return any(self._risk(other, now) < risk for other in self._endangered(now))
+        rank = job.order.rank(0, "")
+        peers = (other for other in self._endangered(now) if other.order.rank(0, "").priority >= rank.priority)
+        return any(self._risk(other, now) < risk for other in peers)
 
     def _endangered(self, now: float) -> Iterator[HeldJob]:
         """Yield those of the oldest and the newest jobs that cannot safely wait for the whole backlog."""

@@ -40,7 +40,7 @@ from .._bucket_reserve import using_reserve
 from .._key_follower import BucketKeyFollower
 from .._key_value_bucket import Bucket
 from .._store_interface import Delete, Entry
-from ._codec import TurnAsked
+from ._codec import NOTICE_FORMAT, TurnAsked
 from ._detached_requests import DetachedRequests
 from ._journal_store import JournalStore
 from ._journal_writer import FORGOTTEN_S
@@ -58,6 +58,8 @@ MARGIN_S = 5.0
 CLAIM_S = 2.0
 """Seconds for which a slot is reserved while the signature of a taken event is checked."""
 RETRY_S = 1.0
+_NOTICES = Rank(sender=" ")
+"""Notices take their turns like one more sender. No agent has this name."""
 
 
 class _Queued(NamedTuple):
@@ -111,14 +113,7 @@ class TurnBacklog:
         worker.demand.ahead = AHEAD
         if worker.demand.pull is not None:
             worker.demand.pull()
-        self._spawn(self._begin(), "open the backlog")
-
-    async def _begin(self) -> None:
-        """Records may arrive before the consumer has started."""
-        await self._open_bucket()
-        while self._worker.demand.takeover is None and self._queued:
-            await asyncio.sleep(RETRY_S)
-        self.advance()
+        self._spawn(self._open_bucket(), "open the backlog")
 
     def stop(self) -> None:
         """Return the fetched events to the log. The queued events are left to the other hosts."""
@@ -167,7 +162,7 @@ class TurnBacklog:
 
     def advance(self) -> None:
         """See `Intake.advance`."""
-        if self._worker.intake is not self or self._worker.is_stopping or self._worker.demand.takeover is None:
+        if self._worker.intake is not self or self._worker.demand.takeover is None:
             return
         while self._line.is_ready and self._has_free_slot():
             sequence = self._line.take()
@@ -202,7 +197,7 @@ class TurnBacklog:
         self._queued.pop(sequence, None)
         self._line.remove(sequence)
 
-    def _spawn(self, work: Coroutine[Any, Any, None], name: str) -> None:
+    def _spawn(self, work: Coroutine[Any, Any, object], name: str) -> None:
         self._tasks.spawn(work, f"{self._worker.host.name}: {name}", context=contextvars.Context())
 
     async def _open_bucket(self) -> Bucket:
@@ -232,6 +227,8 @@ class TurnBacklog:
         """A request that has no rank is queued too. Its turn reports the error."""
         try:
             asked = TurnAsked.FromString(inbound.frame.payloads[0])
+            if asked.format == NOTICE_FORMAT:
+                return _NOTICES
             await self._bus.shared(DetachedRequests).load(asked)
             request = parser_for(self._spec.type, asked.declaration)(asked.request)
             return turn_rank(self._worker.host.name, self._spec, inbound, asked, request)
