@@ -137,11 +137,13 @@ class Options:
         settings: Additional fields of the request.
         schema: The JSON Schema of the answer, or None for free text.
         timeout_s: The longest wait for the next chunk, or 0 for the model's own limit.
+        may_retry: Whether the client may repeat the request if the server is unavailable.
     """
 
     settings: Mapping[str, Any] = field(default_factory=dict[str, Any])
     schema: Mapping[str, Any] | None = None
     timeout_s: float = 0.0
+    may_retry: bool = True
 
 
 DEFAULTS = Options()

@@ -11,6 +11,7 @@ from typing import Any, ClassVar, overload
 
 from pydantic import PydanticUserError, TypeAdapter, ValidationError
 
+from .. import _upward as upward
 from .._lowlevel import node_local
 from .._support._subjects import check_name
 from .._support._validation import shown
@@ -28,6 +29,7 @@ from ._tool_loop import ToolLoop, TurnModels
 from ._wire_messages import Attachment, Part
 from .budgets import Budget, Price
 from .models._declaration import OpenModel, OpenModels, check_settings
+from .models._openai_client import RETRIES
 from .models._server_dialects import LONGEST
 from .sessions import Session
 from .sharing import HostedModel, SharedModel
@@ -60,7 +62,8 @@ class Model(models.Model, HostedModel):
       server's refusal.
     * `longest` is the maximum number of tokens in an answer. The default is 16,384 if a budget counts tokens or cents,
       and otherwise the server's own limit.
-    * `rate`, such as `agentbus.limits.Rate(per_s=2.0)`, makes excess requests wait. The default is no limit.
+    * `rate`, such as `agentbus.limits.Rate(per_s=2.0)`, makes excess requests wait in each node. To limit all
+      nodes together, use `limit`.
     * `record` is a file to which each question and answer is appended. `replay` answers from such a file, without a
       server or a key.
     * `settings` are added unchanged to each request, even fields that OpenAI's client does not know, such as ``top_k``.
@@ -87,7 +90,7 @@ class Model(models.Model, HostedModel):
     * If both sides set `longest`, `context` or `timeout_s`, the lower value applies. The host's `settings` override the
       caller's settings.
     * The budgets of both sides are charged. The request's budget is charged only by the host.
-    * Several nodes can host one name, each with its own rate limit.
+    * Several nodes can host one name, and they share its `limit`.
     * Cancelling or stopping the caller's turn closes the connection to the model's server.
     * The host keeps a durable turn's answer until the caller has stored it, so the text continues after the caller's
       takeover.
@@ -102,6 +105,8 @@ class Model(models.Model, HostedModel):
         budget: Pays for each call. All callers share a hosted model's budget.
         price: Cents per million input tokens and per million output tokens, optionally followed by the prices of cache
             reads and cache writes. A budget in cents requires a price.
+        limit: A `agentbus.middleware.limit` for the requests of all copies of the agent, including their retries.
+            ``Retry-After`` pauses it. See docs/guides/limits.md#models.
 
     Raises:
         DefinitionError, ConfigurationError: An argument is invalid.
@@ -116,17 +121,27 @@ class Model(models.Model, HostedModel):
         to: str | None = None,
         budget: Budget | None = None,
         price: Price | None = None,
+        limit: upward.Limit | None = None,
         **more: Any,
     ) -> None:
         if to is not None:
-            _check_shared(to, {"name_or_function": name_or_function or None, **more})
+            _check_shared(to, {"name_or_function": name_or_function or None, "limit": limit, **more})
         check_budget("Model", budget, price)
+        if limit is not None:
+            from ._limited_calls import check_limit
+
+            check_limit(limit)
         if budget is not None and budget.terms.unit != "calls":
             more.setdefault("longest", LONGEST)
         super().__init__(name_or_function, **more)
         self.to = to
         self.budget = budget
         self.price = price
+        self.limit = limit
+
+    @property
+    def __agentbus_limit__(self) -> upward.Limit | None:
+        return self.limit
 
     def __repr__(self) -> str:
         return f"Model(to={self.to!r})" if self.to else super().__repr__()
@@ -264,9 +279,16 @@ class Model(models.Model, HostedModel):
     def _answering(self, ctx: Context, *, session: str, turn: str = "", options: Options = DEFAULTS) -> Provider:
         model = node_local(ctx, OpenModels).of(self)
         api = "agentbus" if self.function else "openai"
+        options = replace(options, may_retry=self.limit is None)
         metered = MeteredProvider(_ConfiguredProvider(model, options), ctx, self.name or "model", self.price, api=api)
         budgeted = BudgetedProvider(metered, ctx, session, self.budget, self.price, self.longest, turn)
-        return ActivityRecorder(budgeted, ctx)
+        recorded = ActivityRecorder(budgeted, ctx)
+        if self.limit is None:
+            return recorded
+        from ._limited_calls import LimitedProvider
+
+        retries = 0 if self.function or self.replay else getattr(self.client, "max_retries", RETRIES)
+        return LimitedProvider(recorded, ctx, self.limit, model.prepare, retries)
 
 
 @dataclass(frozen=True, slots=True)

@@ -68,6 +68,13 @@ OF_MODELS = {
     "cents": _Family("model_cents", "The cost of model calls, for models with a price.", ("model",)),
     "busy_s": _Family("model_seconds", "Time spent in model calls.", ("model",)),
 }
+OF_LIMITS = {
+    "waiting": _Family(
+        "limit_waiting_calls", "Calls and parked turns that wait for a limit.", ("limit",), counter=False
+    ),
+    "running": _Family("limit_running_calls", "Calls that hold a slot of a limit.", ("limit",), counter=False),
+    "started": _Family("limit_started_calls", "Calls that a limit has let start.", ("limit",)),
+}
 OF_ENTITIES = {
     "partitions": _Family("entity_partitions", "Partitions that the copy holds.", counter=False),
     "backlog": _Family("entity_waiting_events", "An upper bound on the copy's unfinished events.", counter=False),
@@ -134,6 +141,10 @@ class _AgentSums:
         for name, group in models.items():
             samples[TOKENS, name, "input"] += _total(group, "input_tokens")
             samples[TOKENS, name, "output"] += _total(group, "output_tokens")
+        for name, group in _by_name(agent.limits for agent in agents).items():
+            for field, family in OF_LIMITS.items():
+                if family.counter or not retired:
+                    samples[family, name, ""] += _total(group, field)
         for entity in filter(None, map(attrgetter("entity"), agents)):
             for field, family in OF_ENTITIES.items():
                 if family.counter or not retired:

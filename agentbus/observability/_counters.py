@@ -256,13 +256,11 @@ class LimitStatistics:
         waiting: The calls that wait for a permit. The copy that keeps the limit also counts the parked turns.
         running: The calls that hold a slot.
         started: The permits that were used.
-        waited_s: The total time for which these calls have waited in this copy.
     """
 
     waiting: int = 0
     running: int = 0
     started: int = 0
-    waited_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -229,7 +229,7 @@ def agent_data(statistics: AgentStatistics) -> dict[str, object]:
         "queued": statistics.queued,
         "behaviors": {name: _counts(counters) for name, counters in statistics.behaviors.items()},
     }
-    for key in ("tools", "models", "durables"):
+    for key in ("tools", "models", "durables", "limits"):
         if counted := getattr(statistics, key):
             data[key] = {name: asdict(counters) for name, counters in counted.items()}
     if statistics.entity is not None:

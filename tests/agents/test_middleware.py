@@ -11,8 +11,8 @@ from google.protobuf.wrappers_pb2 import StringValue
 from structlog.testing import capture_logs
 
 from agentbus import Agent, Context, Node, Supervision, on, rpc
-from agentbus.agents._middleware import Handler, Middleware, deadline, dedupe, limit, retry, stack, trace
-from agentbus.errors import Busy, ConfigurationError, DeadlineExceeded, HandlerFailed, NotConnected, Refused
+from agentbus.agents._middleware import Handler, Middleware, deadline, dedupe, retry, stack, trace
+from agentbus.errors import ConfigurationError, DeadlineExceeded, HandlerFailed, NotConnected, Refused
 from agentbus.messaging._encoding._serialization import PLAIN, Frame, encode_frame, full_name
 from agentbus.testing import Simulation
 from bench._harness.waiting import until
@@ -154,33 +154,6 @@ def test_retry_gives_up_when_the_requester_would_be_gone() -> None:
     Simulation(seed=1).run(scenario)
 
 
-@pytest.mark.slow
-def test_limit_is_a_token_bucket() -> None:
-    async def scenario(sim: Simulation) -> None:
-        node = await sim.node("n", agents={"a": agent(echo, limit(10.0, burst=3))})
-        for _ in range(3):
-            await ask(node)
-        with pytest.raises(Busy, match=r"more than 10 google\.protobuf\.StringValue a second: try again in"):
-            await ask(node)
-        passed = 0
-        start = sim.now()
-        while sim.now() - start < 10.0:
-            await sim.sleep(0.01)
-            try:
-                await ask(node)
-                passed += 1
-            except Busy:
-                continue
-        assert passed == pytest.approx(100, abs=2)
-        await sim.sleep(100.0)
-        for _ in range(3):
-            await ask(node)
-        with pytest.raises(Busy):
-            await ask(node)
-
-    Simulation(seed=1).run(scenario)
-
-
 def copies(value: str, first: int) -> bytes:
     return framed(StringValue(value=value), first=first)
 
@@ -265,8 +238,6 @@ async def test_trace_logs_what_became_of_each(url: str) -> None:
         (lambda: deadline(0.0), "deadline: 0.0: use a number above 0"),
         (lambda: deadline(float("nan")), "deadline: nan"),
         (lambda: retry(0), "retry: attempts=0: use at least 1"),
-        (lambda: limit(0.0), "limit: 0.0: use a number above 0"),
-        (lambda: limit(1.0, burst=0), "limit: burst=0: use at least 1"),
         (lambda: dedupe(0), "dedupe: remember=0: use at least 1"),
     ],
 )

@@ -294,7 +294,7 @@ class Wrapped(Agent):
     def __init__(self) -> None:
         self.attempts = 0
 
-    @rpc(StringValue, StringValue, middleware=(dedupe(), deadline(60), retry(5, first_s=1e-6), limit(1000, burst=9)))
+    @rpc(StringValue, StringValue, middleware=(dedupe(), deadline(60), retry(5, first_s=1e-6), limit(1000)))
     async def write(self, when: StringValue, ctx: Context) -> AsyncIterator[StringValue]:
         self.attempts += 1
         if when.value == "before" and self.attempts < 3:

@@ -207,6 +207,7 @@ class PageViews:
             ],
             "behaviors": behaviors,
             "queues": queues,
+            "limits": _summed(service.limits for service in services),
             "tools": _summed(service.tools for service in services),
             "models": _summed(service.models for service in services),
             "samples": list(fleet.samples[name].points(time.time() - HOUR_S)) if name in fleet.samples else [],

@@ -56,7 +56,6 @@ class PermitTicket:
 
     request: PermitRequest
     on_change: Callable[[], None]
-    opened_s: float
     state: TicketState = TicketState.WAITING
     is_next: bool = False
     valid_until_s: float = -inf
@@ -68,6 +67,9 @@ class PermitHolder:
     Args:
         first_number: Precedes the numbers of its tickets and reports. It exceeds the numbers of the node's earlier
             holders, because the keeper knows a holder by its node.
+
+    Attributes:
+        is_closed: Whether the agent has stopped.
     """
 
     def __init__(
@@ -94,15 +96,14 @@ class PermitHolder:
         self._contact_s = -inf  # when the last acknowledged report was sent
         self._sending: asyncio.TimerHandle | None = None
         self._checking: asyncio.TimerHandle | None = None  # set while tickets are open or reports are owed
-        self._is_closed = False
+        self.is_closed = False
         self._started_count = 0
-        self._waited_s = 0.0
 
     # -- tickets -------------------------------------------------------------------------------------------------------
 
     def open(self, request: PermitRequest, on_change: Callable[[], None]) -> PermitTicket:
         """Ask for a permit. The caller must `close` the ticket."""
-        ticket = PermitTicket(request, on_change, self._loop.time())
+        ticket = PermitTicket(request, on_change)
         self._ask(ticket)
         return ticket
 
@@ -125,7 +126,6 @@ class PermitHolder:
             self._ask(ticket)
             return False
         self._started_count += 1
-        self._waited_s += now - ticket.opened_s
         self._report.started.append(ticket.request.ticket)
         ticket.state = TicketState.RUNNING
         if not self.terms.has_slots:
@@ -155,13 +155,12 @@ class PermitHolder:
             waiting=self._waiting_count + sum(keeps for each in tickets if each.request.is_parked),
             running=sum(each.state is TicketState.RUNNING for each in tickets),
             started=self._started_count,
-            waited_s=self._waited_s,
         )
 
     # -- reports -------------------------------------------------------------------------------------------------------
 
     def _changed(self, within_s: float = 0.0) -> None:
-        if self._is_closed:
+        if self.is_closed:
             return
         self._owes_report = True
         if self._checking is None:  # The keeper forgets an idle holder.
@@ -287,6 +286,8 @@ class PermitHolder:
         try:
             for ticket in list(self._tickets.values()):
                 self.close(ticket)
+                if not ticket.request.is_parked:  # A task that has outlived its agent must not wait for ever.
+                    ticket.on_change()
             if self._owes_report and self.election.inbox:
                 self._send()
             self._stop_reporting()
@@ -300,6 +301,6 @@ class PermitHolder:
         self.election.abort()
 
     def _stop_reporting(self) -> None:
-        self._is_closed = True
+        self.is_closed = True
         cancel(self._sending, self._checking)
         self._checking = None

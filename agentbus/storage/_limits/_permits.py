@@ -18,8 +18,8 @@ from ...agents._agent import has_transactions
 from ...agents._cross_thread_calls import is_elsewhere
 from ...agents._handler_context import Context, host_of
 from ...agents._ranks import rank_of
-from ...errors import Busy, ConfigurationError
-from ...messaging._encoding._serialization import Rejected, as_interruption
+from ...errors import Busy, Closed, ConfigurationError
+from ...messaging._encoding._serialization import NotStarted, Rejected, as_interruption
 from ..turns._step_runner import Reach, StepRunner
 from ..turns._turn_facts import JournaledContext
 from ..turns._waiting import SHORT_S, TurnWaits, working
@@ -76,7 +76,6 @@ class Permit:
         self._turn = ctx.facts.turn if isinstance(ctx, JournaledContext) and may_park else ""
         self._ticket: PermitTicket | None = None
         self._changed = asyncio.Event()
-        self._task: asyncio.Task[object] | None = None  # the task that waits
         self._refusal: Busy | None = None  # ends the wait
         self._interrupt: asyncio.Timeout | None = None  # set while the work runs
         self._is_parkable = False  # whether the turn waits in `TurnWaits.wait`
@@ -116,17 +115,22 @@ class Permit:
 
     async def wait(self) -> bool:
         """Wait for a grant, and return False if it was there already. Raises `Busy` at a request's deadline."""
+        self._check_open()
         if self._ticket is None:
             self._ticket = self._holder.open(permit_request(rank_of(self._ctx), self._turn), self._on_change)
         if self._state is not TicketState.WAITING:
             return False
-        self._task = asyncio.current_task()
         self._waiting[self] = None
         try:
             await (self._wait_in_handler() if self._waits is None else self._wait_in_turn(self._waits, self._ticket))
         finally:
             del self._waiting[self]
+        self._check_open()
         return True
+
+    def _check_open(self) -> None:
+        if self._holder.is_closed or (self._ticket is not None and self._state is TicketState.CLOSED):
+            raise Closed(f"{self._label} grants no permits, because the agent has stopped. End its tasks in @on_stop.")
 
     async def start(self) -> None:
         """Wait for a grant, and use it. The work must start before the next ``await``."""
@@ -194,18 +198,17 @@ class Permit:
 
     def leave_to_other_copies(self) -> None:
         """Return waiting work that another copy can continue, because the agent stops."""
-        inbound = self._ctx._inbound  # pyright: ignore[reportPrivateUsage]
         if self._waits is not None:
             if self._turn and not self._waits.is_over and self._waits.open_work_count <= 1:
                 self._waits.hand_over()
-        elif not self._is_handler or inbound is None:
             return
-        elif inbound.job is None:
-            if inbound.reply:
-                self._refusal = self._host.refusal(f"the request waited for {self._label}, but its agent is stopping")
-                self._changed.set()
-        elif self._task is not None and not has_transactions(self._host.agent):
-            self._task.cancel()
+        inbound = self._ctx._inbound  # pyright: ignore[reportPrivateUsage]
+        if not self._is_handler or inbound is None:
+            return
+        # A live event has no other receiver, and an entity's event stays with its key.
+        if inbound.reply or (inbound.job is not None and not has_transactions(self._host.agent)):
+            self._refusal = NotStarted(f"the work waited for {self._label}, but its agent is stopping")
+            self._changed.set()
 
     # -- running -------------------------------------------------------------------------------------------------------
 

@@ -9,6 +9,7 @@ from .columns import COLUMNS, Column
 from .entries import ENTRIES
 from .fleet import Fleet
 from .kinds import Row
+from .limit_column import limit_waits
 from .middleware_columns import MIDDLEWARE_COLUMNS
 
 
@@ -47,5 +48,5 @@ class Cell:
         Simulation(signed=signed).run(scenario)
 
 
-ALL_COLUMNS = [*COLUMNS, *MIDDLEWARE_COLUMNS]
+ALL_COLUMNS = [*COLUMNS, *MIDDLEWARE_COLUMNS, limit_waits]
 CELLS = [Cell(column, row) for column in ALL_COLUMNS for row in column.rows]

@@ -182,12 +182,11 @@ async def test_reply_that_was_stored_without_middleware_passes_it_once(sim):
 
 
 @simulated
-async def test_limit_counts_requests_but_not_runs(sim):
+async def test_limit_delays_the_start_of_a_turn_but_not_its_replay(sim):
     charges = []
-    web = await start(sim, shop(charge_and_sleep(charges), limit(0.001, burst=2)))
-    results = await asyncio.gather(*(buy(web, text) for text in "abc"), return_exceptions=True)
-    assert [type(each) for each in results] == [str, str, Busy]
-    assert (charges, round(sim.now())) == (["a", "b"], 120)
+    web = await start(sim, shop(charge_and_sleep(charges), limit(2, period_s=200)))
+    assert await asyncio.gather(*(buy(web, text) for text in "abc")) == ["sold"] * 3
+    assert (charges, round(sim.now())) == (["a", "b", "c"], 320)
 
 
 @simulated

@@ -72,6 +72,9 @@ function agent(facts, parameters) {
     listed("Queues", ["Queue", "#Waiting", "#Being retried"], facts.queues, (row) => [
       row.name, number(row.waiting), row.retrying == null ? "–" : number(row.retrying),
     ]),
+    listed("Limits", ["Limit", "#Waiting", "#Holding a slot", "#Started"], facts.limits, (row) => [
+      row.name, number(row.waiting), number(row.running), number(row.started),
+    ]),
     listed("Tools", ["Tool", "#Calls", "#Failed", "#Mean time"], facts.tools, (row) => [
       row.name, number(row.calls), number(row.failures), latency(row.calls ? row.busy_s / row.calls : null),
     ]),
