@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from ..agents._handler_context import Context, host_of
-from ..storage._limits._declaration import Limit
+from ..storage._limits._declaration import FleetLimit
 from ..storage._limits._permits import Permit
 from ..storage.turns._step_scope import current_scope
 
-__all__ = ["Limit", "permit_for"]
+__all__ = ["FleetLimit", "permit_for"]
 
 
-def permit_for(ctx: Context, limit: Limit) -> Permit:
+def permit_for(ctx: Context, limit: FleetLimit) -> Permit:
     """Return a permit for a call within a step of agentbus itself. Raises `DefinitionError`."""
     scope = current_scope()
     return host_of(ctx).open_limits().permit(ctx, limit, may_park=scope is None or not scope.is_within_step)

@@ -14,7 +14,7 @@ from itertools import count
 from typing import Any
 
 from .._concurrency._backoff import backoff_s
-from .._lowlevel.limits import Limit, permit_for
+from .._lowlevel.limits import FleetLimit, permit_for
 from .._support._retry_after import retry_after_of
 from .._support._validation import shown
 from ..agents._handler_context import Context
@@ -29,7 +29,7 @@ _END: Any = object()
 
 def check_limit(limit: object) -> None:
     """Raise `DefinitionError` unless the value is the result of `limit`."""
-    if not isinstance(limit, Limit):
+    if not isinstance(limit, FleetLimit):
         raise DefinitionError(
             f"Model: limit={shown(limit)} is not a limit. Write limit=limit(10), with limit from agentbus.middleware"
         )
@@ -46,7 +46,7 @@ class LimitedProvider:
 
     model: Provider
     ctx: Context
-    limit: Limit
+    limit: FleetLimit
     prepare: Callable[[], Awaitable[None]]
     retries: int
 

@@ -121,7 +121,7 @@ class Model(models.Model, HostedModel):
         to: str | None = None,
         budget: Budget | None = None,
         price: Price | None = None,
-        limit: upward.Limit | None = None,
+        limit: upward.FleetLimit | None = None,
         **more: Any,
     ) -> None:
         if to is not None:
@@ -140,7 +140,7 @@ class Model(models.Model, HostedModel):
         self.limit = limit
 
     @property
-    def __agentbus_limit__(self) -> upward.Limit | None:
+    def __agentbus_limit__(self) -> upward.FleetLimit | None:
         return self.limit
 
     def __repr__(self) -> str:

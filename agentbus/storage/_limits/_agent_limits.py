@@ -28,7 +28,7 @@ from ..leases._leader_election import bucket_needed_by, open_election_bucket
 from ..turns._turn_facts import JournaledContext
 from ..turns._waiting import is_within_work
 from ._codec import LimitGrants, LimitReport
-from ._declaration import Limit, declared_limits, shared_limit
+from ._declaration import FleetLimit, declared_limits, shared_limit
 from ._holder import PermitHolder
 from ._keeper import limit_key
 from ._parked_places import ParkedPlaces
@@ -86,7 +86,7 @@ class AgentLimits:
         self._host = host
         self._node = host.port.bus.shared(_NodeLimits)
         self._node.agents[host.name] = self
-        self._names: dict[Limit, str] = {}  # of the limits among the attributes of the current instance
+        self._names: dict[FleetLimit, str] = {}  # of the limits among the attributes of the current instance
         self._waiting: dict[Permit, None] = {}
         self._bucket: Bucket | None = None
         self._opening = asyncio.Lock()
@@ -109,20 +109,20 @@ class AgentLimits:
         bound = list(middleware)
         numbers = count(1)
         for index, each in enumerate(middleware):
-            if isinstance(each, Limit) and each not in self._names:
+            if isinstance(each, FleetLimit) and each not in self._names:
                 number = next(numbers)
                 name = method if number == 1 else f"{method}-{number}"
                 self._unnamed(each, name)
                 bound[index] = built_in(partial(each, name=name))
         return tuple(bound)
 
-    def _unnamed(self, limit: Limit, name: str) -> PermitHolder:
+    def _unnamed(self, limit: FleetLimit, name: str) -> PermitHolder:
         if limit.owner is not None:
             raise shared_limit(f"the agent {self._host.name!r}", limit.owner.__qualname__)
         return self._holder(name, limit)
 
     def _named(self, limit: object) -> PermitHolder:
-        if not isinstance(limit, Limit):
+        if not isinstance(limit, FleetLimit):
             raise ConfigurationError(
                 f"limit={shown(limit)} is not a limit. Write `api = limit(10)` in the agent's class, and pass "
                 "limit=self.api."
@@ -138,7 +138,7 @@ class AgentLimits:
             "Write `api = limit(...)` in the agent's class, and pass limit=self.api."
         )
 
-    def _holder(self, name: str, limit: Limit) -> PermitHolder:
+    def _holder(self, name: str, limit: FleetLimit) -> PermitHolder:
         name = re.sub(r"[^A-Za-z0-9_-]", lambda found: f"={ord(found[0]):x}", name)  # It becomes part of a key.
         if name not in self.holders:
             first_number = next(self._node.first_numbers)
@@ -148,7 +148,12 @@ class AgentLimits:
     # -- permits -------------------------------------------------------------------------------------------------------
 
     async def handle(
-        self, limit: Limit, name: str, call: Callable[[], Awaitable[Message | None]], message: Message, ctx: Context
+        self,
+        limit: FleetLimit,
+        name: str,
+        call: Callable[[], Awaitable[Message | None]],
+        message: Message,
+        ctx: Context,
     ) -> Message | None:
         """Run a handler with a permit. `name` is the name from `bind`, if any."""
         if middleware_call_of(ctx) is not None and not isinstance(ctx, JournaledContext):

@@ -11,13 +11,13 @@ from google.protobuf.message import Message
 
 from ..._support._validation import check_duration, shown
 from ...agents._handler_context import Context, host_of
-from ...agents._middleware import Handler, built_in
+from ...agents._middleware import Handler, built_in, limit_of
 from ...agents._send_argument_validation import is_number
 from ...errors import ConfigurationError, DefinitionError
 from ._model import LimitTerms
 
 
-class Limit:
+class FleetLimit:
     """A limit for all copies of an agent. Create it with `limit`.
 
     Attributes:
@@ -27,8 +27,8 @@ class Limit:
     def __init__(self, *conditions: Any) -> None:
         terms = LimitTerms(*conditions)
         for name in "rate", "period_s", "tenant_rate":
-            value = getattr(terms, name)
-            if (value is not None or name == "period_s") and not (is_number(value) and 0 < value < inf):
+            value: Any = getattr(terms, name)
+            if not (0 < value < inf if is_number(value) else value is None and name != "period_s"):
                 raise ConfigurationError(f"limit: {name}={shown(value)} is invalid. Pass a number above 0.")
         for name in "running", "tenant_running":
             value = getattr(terms, name)
@@ -52,7 +52,7 @@ class Limit:
             raise shared_limit(f"{owner.__qualname__}.{name}", self.owner.__qualname__)
 
     @property
-    def __agentbus_limit__(self) -> Limit:
+    def __agentbus_limit__(self) -> FleetLimit:
         """The limit that an agent declares by having this object as an attribute."""
         return self
 
@@ -74,10 +74,9 @@ def shared_limit(user: str, owner: str) -> DefinitionError:
     )
 
 
-def declared_limits(agent: object) -> Iterator[tuple[str, Limit]]:
+def declared_limits(agent: object) -> Iterator[tuple[str, FleetLimit]]:
     """Yield the limits among an agent's attributes, followed by the limits of attributes such as models."""
     members = {name: value for owner in (*reversed(type(agent).__mro__), agent) for name, value in vars(owner).items()}
-    owners = [(name, value) for name, value in members.items() if hasattr(type(value), "__agentbus_limit__")]
-    for name, value in sorted(owners, key=lambda each: not isinstance(each[1], Limit)):
-        if value.__agentbus_limit__ is not None:
-            yield name, value.__agentbus_limit__
+    for name in sorted(members, key=lambda name: type(members[name]) is not FleetLimit):
+        if (limit := limit_of(members[name])) is not None:
+            yield name, limit

@@ -142,7 +142,7 @@ class KeeperElection:
 
     def _warn(self, error: AgentBusError) -> None:
         # The node reports a lost connection itself.
-        if self._host.port.bus.transport.connected and self._warnings.due(self._name):
+        if self._host.port.bus.transport.connected and self._warnings.due(("limit", self._host.name, self._name)):
             self._host.log.warning(
                 "work waits, because the record of its limit cannot be stored",
                 limit=self._name,

@@ -200,14 +200,19 @@ async def test_turns_pass_two_slow_limits(sim):
     class Api(Agent):
         api = limit(1, period_s=3)
 
-        @rpc(Lookup, Lookup, durable=True, concurrency=1, middleware=(limit(1, period_s=2, running=1), deadline(1)))
+        @rpc(Lookup, Lookup, durable=True, concurrency=1, middleware=(limit(1, period_s=7, running=1), deadline(1)))
         async def ask(self, lookup, ctx):
             await limited_step(service)(self, lookup, ctx)
             return lookup
 
+        @on(Lookup, durable="rival", middleware=(api,))
+        async def hear(self, lookup, ctx):
+            await service.call(lookup, ctx)
+
     web = await start(sim, Api, "ab")
-    await asyncio.gather(*(ask(web, timeout_s=100) for _ in range(8)))
-    assert (service.peak(3), len(service.starts)) == (1, 8)
+    await publish(web, 60)
+    await asyncio.gather(*(ask(web, "turn", timeout_s=100) for _ in range(3)))
+    assert (service.peak(3), service.texts.count("turn")) == (1, 3)
 
 
 @simulated
