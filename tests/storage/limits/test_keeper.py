@@ -56,17 +56,17 @@ async def test_pauses_and_lost_messages_cause_no_excess(sim, seed):
     assert len(service.starts) > 4 * sim.now()
 
 
-@pytest.mark.parametrize("at_s", [2.95, 3.45], ids=["grant", "request"])
+@pytest.mark.parametrize("at_s", [2.95, 3.08], ids=["grant", "request"])
 @simulated
 async def test_a_lost_message_is_repeated(sim, at_s):
     service = Service()
     await ask(await sim.node("a", agents={"api": handlers(service, limit(1, period_s=3))()}))
-    await sim.node("b", agents={"api": callers(service, limit(1, period_s=3), 2, seconds=0.5)()})
+    await sim.node("b", agents={"api": callers(service, limit(1, period_s=3), 1, seconds=0.13)()})
     await sim.sleep(service.starts[0] + at_s - sim.now())
     sim.link("a", "b", loss=1.0)
     await sim.sleep(0.1)
     sim.link("a", "b")
-    await sim.until(lambda: len(service.starts) == 4, timeout_s=7.5)
+    await sim.until(lambda: len(service.starts) == 3, timeout_s=4)
 
 
 @simulated

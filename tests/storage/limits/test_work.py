@@ -198,9 +198,9 @@ async def test_turns_pass_two_slow_limits(sim):
     service = Service()
 
     class Api(Agent):
-        api = limit(1, period_s=3)
+        api = limit(1, period_s=5.5)
 
-        @rpc(Lookup, Lookup, durable=True, concurrency=1, middleware=(limit(1, period_s=7, running=1), deadline(1)))
+        @rpc(Lookup, Lookup, durable=True, concurrency=1, middleware=(limit(1, period_s=12.1, running=1), deadline(1)))
         async def ask(self, lookup, ctx):
             await limited_step(service)(self, lookup, ctx)
             return lookup
@@ -212,7 +212,7 @@ async def test_turns_pass_two_slow_limits(sim):
     web = await start(sim, Api, "ab")
     await publish(web, 60)
     await asyncio.gather(*(ask(web, "turn", timeout_s=100) for _ in range(3)))
-    assert (service.peak(3), service.texts.count("turn")) == (1, 3)
+    assert (service.peak(5.5), service.texts.count("turn")) == (1, 3)
 
 
 @simulated
