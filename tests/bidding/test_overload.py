@@ -50,7 +50,8 @@ async def test_idle_specialist_gets_its_job_from_behind_the_window(farm):
 @on_a_farm
 async def test_expired_and_cancelled_jobs_free_the_window(farm):
     await farm.add("a")
-    batch = farm.batch(20)
+    batch = farm.batch(20, size=5)
+    await asyncio.sleep(1)  # The window stays full until the second job starts.
     with pytest.raises(DeadlineExceeded, match="behind earlier jobs"):
         await farm.offer(20, deadline_s=2)
     batch.cancel()

@@ -26,7 +26,7 @@ class _RankedMailbox(Mailbox):
 
     def __init__(self, limit: int, room: int = MAILBOX_BYTES) -> None:
         super().__init__(limit, room)
-        self._line: Line[Inbound | None] = Line()
+        self._ordered: Line[Inbound | None] = Line()
         self._is_ordering = False  # whether the line has a frame
         self._places: dict[Inbound | None, int] | None = None  # the cached result of `places`
 
@@ -34,33 +34,33 @@ class _RankedMailbox(Mailbox):
         return self.size < self.limit and (self.weight + inbound.weight <= self.room or not self.weight)
 
     def _enter(self, inbound: Inbound, deadline_s: float = inf) -> None:
-        self._line.add(inbound, inbound.rank(0, ""), deadline_s)
+        self._ordered.add(inbound, inbound.rank(0, ""), deadline_s)
         self._is_ordering = True
         self._places = None
         self.size += 1
         self.weight += inbound.weight
 
     def _leave(self, inbound: Inbound) -> Rejected:
-        self._line.remove(inbound)
+        self._ordered.remove(inbound)
         self.size -= 1
         self.weight -= inbound.weight
-        if len(self._line) == (None in self._line):
-            self._line.remove(None)
+        if len(self._ordered) == (None in self._ordered):
+            self._ordered.remove(None)
             self._is_ordering = False
             self._places = None
         return inbound, range(1)
 
     def _frames(self) -> list[Inbound]:
-        return [inbound for inbound in self._line if inbound is not None]
+        return [inbound for inbound in self._ordered if inbound is not None]
 
     def take(self) -> tuple[Inbound, int]:
         if not self._is_ordering:
             return super().take()
         if super().waiting:
-            self._line.add(None, _OTHERS)
+            self._ordered.add(None, _OTHERS)
         else:
-            self._line.remove(None)
-        if (inbound := self._line.take()) is None:
+            self._ordered.remove(None)
+        if (inbound := self._ordered.take()) is None:
             return super().take()
         self._leave(inbound)
         return inbound, 0
@@ -69,7 +69,7 @@ class _RankedMailbox(Mailbox):
         return [*super().remove(matches), *[self._leave(inbound) for inbound in self._frames() if matches(inbound)]]
 
     def discard(self, inbound: Inbound) -> None:
-        if inbound in self._line:
+        if inbound in self._ordered:
             self._leave(inbound)
         else:
             super().discard(inbound)
@@ -86,7 +86,7 @@ class _RankedMailbox(Mailbox):
     def places(self) -> dict[Inbound | None, int] | None:
         """Returns the order in which the line's frames would be taken, or None if all work is in arrival order."""
         if self._is_ordering and self._places is None:
-            self._places = {inbound: place for place, inbound in enumerate(self._line.forecast())}
+            self._places = {inbound: place for place, inbound in enumerate(self._ordered.forecast())}
         return self._places
 
 
