@@ -117,7 +117,7 @@ class Line[T: Hashable]:
         self._tenants: dict[str, dict[Rank, _Queue[T]]] = {}
         self._senders: dict[str, _Sender[T]] = {}
         self._ready: OrderedDict[str, _Sender[T]] = OrderedDict()  # in the order of their turns
-        self._blocked: set[str] = set()
+        self._blocked: set[str | Rank] = set()
 
     def __len__(self) -> int:
         return len(self._plain or self._queue_of)
@@ -130,7 +130,7 @@ class Line[T: Hashable]:
 
     @property
     def is_ready(self) -> bool:
-        """Whether an item waits whose tenant is not blocked."""
+        """Whether an item waits that is not blocked."""
         return bool(self._plain or self._ready)
 
     def rank_of(self, item: T) -> Rank:
@@ -214,20 +214,28 @@ class Line[T: Hashable]:
             order.append(copy.take())
         return order
 
-    def block(self, tenant: str) -> None:
-        """Let `take` skip the present and future items of a tenant, whatever their priority and sender."""
+    def block(self, key: str | Rank) -> None:
+        """Let `take` skip the present and future items of one rank, or of a tenant with any priority and sender."""
         self._rank_plain_items()
-        if tenant not in self._blocked:
-            self._blocked.add(tenant)
-            for queue in self._tenants.get(tenant, {}).values():
+        if key not in self._blocked:
+            for queue in self._unblocked_queues(key):
                 self._leave_rotation(queue)
+            self._blocked.add(key)
 
-    def unblock(self, tenant: str) -> None:
+    def unblock(self, key: str | Rank) -> None:
         """Undo `block`. The tenant's next turn follows those of the other tenants."""
-        if tenant in self._blocked:
-            self._blocked.remove(tenant)
-            for queue in self._tenants.get(tenant, {}).values():
+        if key in self._blocked:
+            self._blocked.remove(key)
+            for queue in self._unblocked_queues(key):
                 self._join_rotation(queue)
+
+    def _is_blocked(self, rank: Rank) -> bool:
+        return rank.tenant in self._blocked or rank in self._blocked
+
+    def _unblocked_queues(self, key: str | Rank) -> list[_Queue[T]]:
+        queues = self._tenants.get(key if isinstance(key, str) else key.tenant, {})
+        ranks = queues if isinstance(key, str) else [key]
+        return [queues[rank] for rank in ranks if rank in queues and not self._is_blocked(rank)]
 
     def _open(self, rank: Rank) -> _Queue[T]:
         queue: _Queue[T] = _Queue(rank)
@@ -239,13 +247,13 @@ class Line[T: Hashable]:
             sender.levels[rank.priority] = _Level()
             insort(sender.priorities, rank.priority)
         sender.levels[rank.priority].queue_count += 1
-        if rank.tenant not in self._blocked:
+        if not self._is_blocked(rank):
             self._join_rotation(queue)
         return queue
 
     def _close(self, queue: _Queue[T]) -> None:
         priority, tenant, name = queue.rank
-        if tenant not in self._blocked:
+        if not self._is_blocked(queue.rank):
             self._leave_rotation(queue)
         del self._tenants[tenant][queue.rank]
         if not self._tenants[tenant]:

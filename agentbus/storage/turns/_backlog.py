@@ -19,9 +19,9 @@ from __future__ import annotations
 import asyncio
 import contextvars
 from collections import deque
-from collections.abc import Coroutine, Sized
+from collections.abc import Collection, Coroutine
 from contextlib import suppress
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from google.protobuf.message import DecodeError
 
@@ -36,15 +36,20 @@ from ...runtime._durable._durable_worker import DurableWorker
 from ...runtime._durable._held_events import job_of
 from ...transports._interface import ConsumerSpec, Job, StoredMessage, address_of, storage_time_s
 from ...wire.v1.turn_backlog_pb2 import QueuedEvent
+from ...wire.v1.turns_pb2 import LimitPlace
 from .._bucket_reserve import using_reserve
 from .._key_follower import BucketKeyFollower
 from .._key_value_bucket import Bucket
 from .._store_interface import Delete, Entry
-from ._codec import NOTICE_FORMAT, TurnAsked
+from ._codec import NOTICE_FORMAT, TurnAsked, WaitingTurn
 from ._detached_requests import DetachedRequests
 from ._journal_store import JournalStore
 from ._journal_writer import FORGOTTEN_S
+from ._start_pacing import StartPacing, turns_ahead
 from ._turn_ranks import turn_rank
+
+if TYPE_CHECKING:
+    from .._limits._model import LimitTerms
 
 AHEAD = 64
 """The most events that a host fetches beyond its slots, and the most records that it writes at once."""
@@ -67,6 +72,10 @@ class _Queued(NamedTuple):
     revision: int
 
 
+def _rank_in(record: QueuedEvent | LimitPlace) -> Rank:
+    return Rank(record.priority, record.tenant, record.sender)
+
+
 class _Taking:
     """An attempt to take a queued event, for which a slot is reserved."""
 
@@ -82,7 +91,8 @@ class TurnBacklog:
         spec: The method.
         prefix: The start of the keys of its records.
         follower: Watches those keys. Its owner calls `note`.
-        parked: The turns of the method that wait for something other than a slot.
+        parked: The keys of the method's turns that wait for something other than a slot. See `note_wait`.
+        limits: The limits among the method's middleware.
     """
 
     def __init__(
@@ -92,7 +102,8 @@ class TurnBacklog:
         spec: RpcSpec,
         prefix: str,
         follower: BucketKeyFollower,
-        parked: Sized,
+        parked: Collection[str],
+        limits: Collection[LimitTerms],
     ) -> None:
         self._worker = worker
         self._bus = worker.host.port.bus
@@ -105,6 +116,10 @@ class TurnBacklog:
         self._tasks = OwnedTasks()
         self._queued: dict[int, _Queued] = {}  # the stored records, by sequence number
         self._line: Line[int] = Line()  # those that this host is not trying to take
+        self._called: Line[int] = Line()  # Turns that a limit has woken wait here instead, and go first.
+        self._at_limits: set[int] = set()  # the sequence numbers of the turns that are parked at any limit
+        self._limit_waits: dict[str, int] = {}  # the same numbers, by the key of the wait
+        self._pacing = StartPacing(self._line, turns_ahead(limits), self._is_limit_busy) if limits else None
         self._arrived: deque[Inbound] = deque()  # the fetched events that are neither running nor being queued
         self._ranking: set[Inbound] = set()  # the fetched events whose requests are being read
         self._queueing_count = 0  # the tasks that queue an event
@@ -141,7 +156,10 @@ class TurnBacklog:
             self._taking.remove(attempt)
             attempt.arrival.set()
             return False
-        self._arrived.append(inbound)
+        if job.attempt > 1:  # It must not wait behind an event for which the backlog has no room.
+            self._arrived.appendleft(inbound)
+        else:
+            self._arrived.append(inbound)
         self.advance()
         return True
 
@@ -160,24 +178,65 @@ class TurnBacklog:
                 self._remember(_Queued(event, entry.revision))
         self.advance()
 
+    def note_wait(self, key: str, wait: WaitingTurn) -> None:
+        """Apply a change of a stored wait, which may belong to another method."""
+        places = wait.limits if wait.behavior == self._spec.name else ()
+        self._at_limits.discard(self._limit_waits.pop(key, 0))
+        if places:
+            self._limit_waits[key] = wait.sequence
+            self._at_limits.add(wait.sequence)
+        if self._pacing is not None:
+            self._pacing.set_parked(key, next((_rank_in(place) for place in places if place.is_handler), None))
+        self.advance()
+
+    def pace(self, sequence: int, rank: Rank | None) -> None:
+        """Note that a turn enters its middleware, or with None that the middleware calls its method."""
+        if self._pacing is not None:
+            self._pacing.set_local(sequence, rank)
+            self.advance()
+
     def advance(self) -> None:
         """See `Intake.advance`."""
         if self._worker.intake is not self or self._worker.demand.takeover is None:
             return
-        while self._line.is_ready and self._has_free_slot():
-            sequence = self._line.take()
-            queued = self._queued[sequence]
-            if self._now_s() >= queued.event.until_s - MARGIN_S:
-                self._forget(sequence)
-            else:
-                self._taking.add(attempt := _Taking(queued))
-                self._spawn(self._take(attempt), "take a queued turn")
-        while self._arrived and not self._queueing_count and self._has_free_slot():
+        if self._pacing is not None:
+            taking = (attempt.queued.event.sequence for attempt in self._taking)
+            self._pacing.keep_only({*taking, *(job.sequence for job in self._worker.held)})
+        while self._has_free_slot() and (sequence := self._next_queued()) is not None:
+            self._start_taking(self._queued[sequence])
+        is_congested = self._pacing is not None and self._pacing.is_congested
+        while self._arrived and not (self._queueing_count or is_congested) and self._has_free_slot():
             self._worker.take_in(self._arrived.popleft())
         while self._arrived and self._queueing_count < AHEAD and self._has_room_for(job_of(self._arrived[0])):
             self._queueing_count += 1
             self._ranking.add(inbound := self._arrived.popleft())
             self._spawn(self._queue(inbound), "queue a turn")
+
+    def _next_queued(self) -> int | None:
+        if self._called:
+            return self._called.take()
+        line, pacing = self._line, self._pacing
+        if pacing is not None:
+            is_stalled = bool(self._arrived) and not self._has_room_for(job_of(self._arrived[0]))
+            if is_stalled and not pacing.has_local_turns:
+                pacing.unblock_all()
+            while line.is_ready and pacing.blocks(line.rank_of(line.first()), must_progress=is_stalled):
+                pass
+        return line.take() if line.is_ready else None
+
+    def _start_taking(self, queued: _Queued) -> None:
+        event = queued.event
+        if self._now_s() >= event.until_s - MARGIN_S:
+            self._forget(event.sequence)
+            return
+        if self._pacing is not None:
+            self._pacing.set_local(event.sequence, _rank_in(event))
+        self._taking.add(attempt := _Taking(queued))
+        self._spawn(self._take(attempt), "take a queued turn")
+
+    def _is_limit_busy(self) -> bool:
+        limits = self._worker.host.limits
+        return limits is not None and limits.has_waiting_work
 
     def _has_free_slot(self) -> bool:
         running = len(self._worker.held) - len(self._arrived) - len(self._ranking)
@@ -185,17 +244,20 @@ class TurnBacklog:
 
     def _has_room_for(self, job: Job) -> bool:
         """A redelivered event was counted before."""
-        return job.attempt > 1 or len(self._queued) + self._queueing_count + len(self._parked) < MAX_WAITING
+        parked = len(self._parked) - (0 if self._pacing is None else self._pacing.parked_count)
+        return job.attempt > 1 or len(self._queued) + self._queueing_count + parked < MAX_WAITING
 
     def _remember(self, queued: _Queued) -> None:
         event = queued.event
         self._queued[event.sequence] = queued
         # With this deadline, the turns of one rank keep the order of the log, whichever record was stored first.
-        self._line.add(event.sequence, Rank(event.priority, event.tenant, event.sender), deadline_s=event.sequence)
+        line = self._called if event.is_called else self._line
+        line.add(event.sequence, _rank_in(event), deadline_s=event.sequence)
 
     def _forget(self, sequence: int) -> None:
         self._queued.pop(sequence, None)
         self._line.remove(sequence)
+        self._called.remove(sequence)
 
     def _spawn(self, work: Coroutine[Any, Any, object], name: str) -> None:
         self._tasks.spawn(work, f"{self._worker.host.name}: {name}", context=contextvars.Context())
@@ -248,6 +310,7 @@ class TurnBacklog:
             priority=rank.priority,
             tenant=rank.tenant,
             sender=rank.sender,
+            is_called=job.sequence in self._at_limits,
         )
         bucket = await self._open_bucket()
 

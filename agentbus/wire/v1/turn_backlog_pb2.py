@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#agentbus/wire/v1/turn_backlog.proto\x12\x10\x61gentbus.wire.v1\"\xaa\x01\n\x0bQueuedEvent\x12\x0f\n\x07subject\x18\x01 \x01(\t\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x10\n\x08stored_s\x18\x03 \x01(\x01\x12\x0f\n\x07\x61\x64\x64ress\x18\x04 \x01(\t\x12\x12\n\ndeliveries\x18\x05 \x01(\r\x12\x0f\n\x07until_s\x18\x06 \x01(\x01\x12\x10\n\x08priority\x18\x07 \x01(\x11\x12\x0e\n\x06tenant\x18\x08 \x01(\t\x12\x0e\n\x06sender\x18\t \x01(\tb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#agentbus/wire/v1/turn_backlog.proto\x12\x10\x61gentbus.wire.v1\"\xbd\x01\n\x0bQueuedEvent\x12\x0f\n\x07subject\x18\x01 \x01(\t\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x10\n\x08stored_s\x18\x03 \x01(\x01\x12\x0f\n\x07\x61\x64\x64ress\x18\x04 \x01(\t\x12\x12\n\ndeliveries\x18\x05 \x01(\r\x12\x0f\n\x07until_s\x18\x06 \x01(\x01\x12\x10\n\x08priority\x18\x07 \x01(\x11\x12\x0e\n\x06tenant\x18\x08 \x01(\t\x12\x0e\n\x06sender\x18\t \x01(\t\x12\x11\n\tis_called\x18\n \x01(\x08\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,5 +32,5 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'agentbus.wire.v1.turn_backl
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_QUEUEDEVENT']._serialized_start=58
-  _globals['_QUEUEDEVENT']._serialized_end=228
+  _globals['_QUEUEDEVENT']._serialized_end=247
 # @@protoc_insertion_point(module_scope)

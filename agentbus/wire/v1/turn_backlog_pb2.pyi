@@ -5,7 +5,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class QueuedEvent(_message.Message):
-    __slots__ = ("subject", "sequence", "stored_s", "address", "deliveries", "until_s", "priority", "tenant", "sender")
+    __slots__ = ("subject", "sequence", "stored_s", "address", "deliveries", "until_s", "priority", "tenant", "sender", "is_called")
     SUBJECT_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     STORED_S_FIELD_NUMBER: _ClassVar[int]
@@ -15,6 +15,7 @@ class QueuedEvent(_message.Message):
     PRIORITY_FIELD_NUMBER: _ClassVar[int]
     TENANT_FIELD_NUMBER: _ClassVar[int]
     SENDER_FIELD_NUMBER: _ClassVar[int]
+    IS_CALLED_FIELD_NUMBER: _ClassVar[int]
     subject: str
     sequence: int
     stored_s: float
@@ -24,4 +25,5 @@ class QueuedEvent(_message.Message):
     priority: int
     tenant: str
     sender: str
-    def __init__(self, subject: _Optional[str] = ..., sequence: _Optional[int] = ..., stored_s: _Optional[float] = ..., address: _Optional[str] = ..., deliveries: _Optional[int] = ..., until_s: _Optional[float] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ..., sender: _Optional[str] = ...) -> None: ...
+    is_called: bool
+    def __init__(self, subject: _Optional[str] = ..., sequence: _Optional[int] = ..., stored_s: _Optional[float] = ..., address: _Optional[str] = ..., deliveries: _Optional[int] = ..., until_s: _Optional[float] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ..., sender: _Optional[str] = ..., is_called: bool = ...) -> None: ...

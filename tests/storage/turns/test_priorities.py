@@ -11,6 +11,7 @@ from agentbus._support._line import Rank
 from agentbus.agents._handler_context import bus_of
 from agentbus.agents._ranks import rank_of
 from agentbus.errors import DefinitionError
+from agentbus.middleware import limit
 from agentbus.storage.turns import _backlog
 from agentbus.storage.turns._journal_store import JournalStore
 from agentbus.testing import Simulation, explore
@@ -214,6 +215,60 @@ async def test_full_backlog_leaves_further_turns_in_the_log(sim, monkeypatch):
     assert 12 <= await office.starts_before(web, "urgent", urgency=1) <= 15
     await finish(turns)
     assert (len(office.starts), office.repeated) == (21, [])
+
+
+@signing
+@pytest.mark.parametrize("concurrency", [2, 64])
+def test_urgent_turn_and_other_tenant_overtake_a_backlog_at_a_limit(signed, concurrency):
+    async def scenario(sim):
+        office, web = Office(), await sim.node("web")
+        for name in "ab":
+            agents = office.release(takes_s=0, concurrency=concurrency, middleware=(limit(10),), **RANKS)
+            await sim.node(name, agents=agents)
+        bulk = await office.submit_bulk(web, 250, customer="big")
+        await sim.sleep(15)
+        assert await office.starts_before(web, "urgent", urgency=1, customer="big") <= 2
+        assert await office.starts_before(web, "small", customer="small") <= 3
+        await finish(bulk)
+        assert (len(office.starts), office.repeated) == (252, [])
+        assert office.starts[-1].time_s - office.starts[0].time_s == pytest.approx(25, abs=1)
+
+    Simulation(signed=signed).run(scenario)
+
+
+@simulated
+async def test_backlog_of_a_limit_without_ranks_stays_queued(sim):
+    office, web = Office(), await sim.node("web")
+    await sim.node("a", agents=office.release(takes_s=0, concurrency=8, middleware=(limit(1),)))
+    turns = await office.submit_bulk(web, 40)
+    await sim.sleep(10.5)
+    queued = await (await journals(web)).keys(RECORDS)
+    assert sum("queued=" in key for key in queued) >= 24
+    await finish(turns)
+    assert (len(office.starts), office.repeated) == (40, [])
+
+
+@simulated
+async def test_tenant_at_its_limit_does_not_occupy_the_slots_of_other_tenants(sim):
+    office, web = Office(), await sim.node("web")
+    middleware = (limit(tenant_running=1),)
+    await sim.node("a", agents=office.release(takes_s=100, concurrency=16, middleware=middleware, **RANKS))
+    await office.submit_bulk(web, 100, customer="slow")
+    await sim.sleep(2)
+    await office.submit(web, "small", customer="small")
+    await sim.sleep(0.1)
+    assert office.names == ["bulk0", "small"]
+
+
+@simulated
+async def test_full_backlog_lets_the_turns_through_that_its_limit_wakes(sim, monkeypatch):
+    monkeypatch.setattr(_backlog, "MAX_WAITING", 5)
+    monkeypatch.setattr(_backlog, "AHEAD", 2)
+    office, web = Office(), await sim.node("web")
+    await sim.node("a", agents=office.release(takes_s=0, middleware=(limit(0.2),)))
+    await finish(await office.submit_bulk(web, 25))
+    assert (len(office.starts), office.repeated) == (25, [])
+    assert sim.now() < 130
 
 
 @simulated
