@@ -83,6 +83,28 @@ def test_line_starves_no_priority_of_a_tenant_that_is_blocked_after_each_grant()
     assert taken == "aaaaaaaaabaaaaaaaaac"
 
 
+def test_line_skips_a_blocked_rank_until_neither_it_nor_its_tenant_is_blocked() -> None:
+    line = filled(a=Rank(1, "t"), b=Rank(0, "t"))
+    line.block(Rank(1, "t"))
+    line.block("t")
+    line.unblock("t")
+    assert initials(line, 2) == "bb"
+    line.unblock(Rank(1, "t"))
+    assert initials(line, 2) == "aa"
+
+
+def test_line_forecasts_its_order_without_changing_it() -> None:
+    line = filled(a=Rank(1, "a"), b=Rank(0, "b"), c=Rank(1, "c"), d=Rank(sender="other"))
+    line.add("soon", Rank(1, "a"), deadline_s=1)
+    initials(line, 3)
+    assert line.forecast() == [line.take() for _ in range(len(line))]
+
+
+def test_line_takes_the_newest_item_of_the_tenant_whose_turn_it_is() -> None:
+    line = filled(a=Rank(1), b=Rank(0))
+    assert (line.take(newest=True), line.take()) == ("a99", "a0")
+
+
 NAMES = st.sampled_from(["", "a", "b"])
 RANKS = st.builds(Rank, st.integers(-1, 1), NAMES, NAMES)
 STEPS = st.tuples(
@@ -118,4 +140,4 @@ def test_line_yields_each_item_once_and_keeps_nothing(steps: list[tuple[str, int
     for tenant in blocked:
         line.unblock(tenant)
     assert sorted(line.take() for _ in waiting) == sorted(waiting)
-    assert not (line._senders or line._tenants or line._ready)  # pyright: ignore[reportPrivateUsage]
+    assert (line._senders, line._tenants, line._ready) == ({}, {}, {})  # pyright: ignore[reportPrivateUsage]
