@@ -151,8 +151,7 @@ class Line[T: Hashable]:
             self._add_ranked(self._plain.popitem(last=False)[0], NO_RANK, inf)
 
     def _add_ranked(self, item: T, rank: Rank, deadline_s: float) -> None:
-        queues = self._tenants.get(rank.tenant)
-        queue = (queues and queues.get(rank)) or self._open(rank)
+        queue = self._tenants.get(rank.tenant, {}).get(rank) or self._open(rank)
         queue.add(item, deadline_s)
         self._queue_of[item] = queue
 

@@ -31,7 +31,8 @@ class Mailbox:
     def __init__(self, limit: int, room: int = MAILBOX_BYTES) -> None:
         self.limit = limit
         self.room = room
-        self.size = self.weight = 0
+        self.size: int = 0
+        self.weight: int = 0
         self.halted = False
         self._queue: deque[Inbound] | None = None
         self._index = 0

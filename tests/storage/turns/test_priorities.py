@@ -12,7 +12,7 @@ from agentbus.agents._handler_context import bus_of
 from agentbus.agents._ranks import rank_of
 from agentbus.errors import DefinitionError
 from agentbus.middleware import limit
-from agentbus.storage.turns import _backlog
+from agentbus.storage.turns._backlog import _service
 from agentbus.storage.turns._journal_store import JournalStore
 from agentbus.testing import Simulation, explore
 from bench._harness.nats_server import NatsServer
@@ -178,7 +178,7 @@ def test_waiting_turns_run_once_if_a_release_changes_the_ranks(old, new, overlap
         turns.append(await office.submit(web, "urgent", urgency=1))
         await finish(turns)
         assert sim.now() < 35
-        await sim.sleep(2 * _backlog.FIRST_DELAY_S)
+        await sim.sleep(2 * _service.FIRST_DELAY_S)
         assert (len(office.starts), office.repeated) == (31, [])
         assert office.names.index("urgent") < 15 or not new
 
@@ -208,7 +208,7 @@ async def test_woken_turns_wait_for_a_slot_by_priority(sim):
 
 @simulated
 async def test_full_backlog_leaves_further_turns_in_the_log(sim, monkeypatch):
-    monkeypatch.setattr(_backlog, "MAX_WAITING", 5)
+    monkeypatch.setattr(_service, "MAX_WAITING", 5)
     office, web = Office(), await sim.node("web")
     await sim.node("a", agents=office.release(**RANKS))
     turns = await office.submit_bulk(web, 20)
@@ -262,8 +262,8 @@ async def test_tenant_at_its_limit_does_not_occupy_the_slots_of_other_tenants(si
 
 @simulated
 async def test_full_backlog_lets_the_turns_through_that_its_limit_wakes(sim, monkeypatch):
-    monkeypatch.setattr(_backlog, "MAX_WAITING", 5)
-    monkeypatch.setattr(_backlog, "AHEAD", 2)
+    monkeypatch.setattr(_service, "MAX_WAITING", 5)
+    monkeypatch.setattr(_service, "AHEAD", 2)
     office, web = Office(), await sim.node("web")
     await sim.node("a", agents=office.release(takes_s=0, middleware=(limit(0.2),)))
     await finish(await office.submit_bulk(web, 25))
@@ -377,7 +377,7 @@ async def test_hosts_continue_each_others_deliveries_on_nats_and_rank_a_large_re
     office, server = Office(), NatsServer(tmp_path)
     server.start()
     try:
-        async with asyncio.timeout(_backlog.FIRST_DELAY_S / 2), Node(server.url, name="web") as web:
+        async with asyncio.timeout(_service.FIRST_DELAY_S / 2), Node(server.url, name="web") as web:
             async with Node(server.url, name="a", agents=office.release(takes_s=3600, **RANKS), drain_s=0.01) as a:
                 turns = await office.submit_bulk(web, 20)
                 turns.append(await office.submit(web, "urgent", urgency=1, text="large " * 300_000))

@@ -25,31 +25,30 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from ..._concurrency._tasks import OwnedTasks, cancel, wait_for_event
-from ..._support._line import NO_RANK, Line, Rank
-from ..._support._subjects import matches
-from ...agents._behavior_specs import RpcSpec
-from ...declared._sender_conflicts import parser_for
-from ...errors import AgentBusError, Conflict
-from ...messaging._encoding._inbound_message import Inbound
-from ...runtime._durable._durable_worker import DurableWorker
-from ...runtime._durable._held_events import job_of
-from ...transports._interface import ConsumerSpec, Job, StoredMessage, address_of, storage_time_s
-from ...wire.v1.turn_backlog_pb2 import QueuedEvent
-from ...wire.v1.turns_pb2 import LimitPlace
-from .._bucket_reserve import using_reserve
-from .._key_follower import BucketKeyFollower
-from .._key_value_bucket import Bucket
-from .._store_interface import Delete, Entry
-from ._codec import NOTICE_FORMAT, TurnAsked, WaitingTurn
-from ._detached_requests import DetachedRequests
-from ._journal_store import JournalStore
-from ._journal_writer import FORGOTTEN_S
-from ._start_pacing import StartPacing, turns_ahead
-from ._turn_ranks import turn_rank
+from ...._concurrency._tasks import OwnedTasks, cancel, wait_for_event
+from ...._support._line import NO_RANK, Line, Rank
+from ...._support._subjects import matches
+from ....agents._behavior_specs import RpcSpec
+from ....declared._sender_conflicts import parser_for
+from ....errors import AgentBusError, Conflict
+from ....messaging._encoding._inbound_message import Inbound
+from ....runtime._durable._durable_worker import DurableWorker
+from ....runtime._durable._held_events import job_of
+from ....transports._interface import ConsumerSpec, Job, StoredMessage, address_of, storage_time_s
+from ..._bucket_reserve import using_reserve
+from ..._key_follower import BucketKeyFollower
+from ..._key_value_bucket import Bucket
+from ..._store_interface import Delete, Entry
+from .._codec import NOTICE_FORMAT, TurnAsked, WaitingTurn
+from .._detached_requests import DetachedRequests
+from .._journal_store import JournalStore
+from .._journal_writer import FORGOTTEN_S
+from .._turn_ranks import turn_rank
+from ._codec import QueuedEvent, rank_in
+from ._pacing import StartPacing, turns_ahead
 
 if TYPE_CHECKING:
-    from .._limits._model import LimitTerms
+    from ..._limits._model import LimitTerms
 
 AHEAD = 64
 """The most events that a host fetches beyond its slots, and the most records that it writes at once."""
@@ -70,10 +69,6 @@ _NOTICES = Rank(sender=" ")
 class _Queued(NamedTuple):
     event: QueuedEvent
     revision: int
-
-
-def _rank_in(record: QueuedEvent | LimitPlace) -> Rank:
-    return Rank(record.priority, record.tenant, record.sender)
 
 
 class _Taking:
@@ -186,7 +181,7 @@ class TurnBacklog:
             self._limit_waits[key] = wait.sequence
             self._at_limits.add(wait.sequence)
         if self._pacing is not None:
-            self._pacing.set_parked(key, next((_rank_in(place) for place in places if place.is_handler), None))
+            self._pacing.set_parked(key, next((rank_in(place) for place in places if place.is_handler), None))
         self.advance()
 
     def pace(self, sequence: int, rank: Rank | None) -> None:
@@ -230,7 +225,7 @@ class TurnBacklog:
             self._forget(event.sequence)
             return
         if self._pacing is not None:
-            self._pacing.set_local(event.sequence, _rank_in(event))
+            self._pacing.set_local(event.sequence, rank_in(event))
         self._taking.add(attempt := _Taking(queued))
         self._spawn(self._take(attempt), "take a queued turn")
 
@@ -252,7 +247,7 @@ class TurnBacklog:
         self._queued[event.sequence] = queued
         # With this deadline, the turns of one rank keep the order of the log, whichever record was stored first.
         line = self._called if event.is_called else self._line
-        line.add(event.sequence, _rank_in(event), deadline_s=event.sequence)
+        line.add(event.sequence, rank_in(event), deadline_s=event.sequence)
 
     def _forget(self, sequence: int) -> None:
         self._queued.pop(sequence, None)

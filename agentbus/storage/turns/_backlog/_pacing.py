@@ -12,10 +12,10 @@ from collections.abc import Callable, Collection, Hashable, Iterable
 from math import ceil
 from typing import TYPE_CHECKING
 
-from ..._support._line import Line, Rank
+from ...._support._line import Line, Rank
 
 if TYPE_CHECKING:
-    from .._limits._model import LimitTerms
+    from ..._limits._model import LimitTerms
 
 AHEAD_S = 0.5
 """The turns of one rank that approach a limit can use its rate for this long."""
