@@ -277,7 +277,7 @@ async def test_singleton_is_not_reordered(sim):
     await sim.node("a", agents=office.release(is_singleton=True, **RANKS))
     await office.submit_bulk(web, 5)
     await (await office.submit(web, "urgent", urgency=1)).result()
-    assert office.names[-1] == "urgent"
+    assert office.names.index("urgent") == 5
 
 
 @simulated
