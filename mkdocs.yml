@@ -59,6 +59,7 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
           - guides/lifecycle.md
           - guides/supervision.md
           - guides/middleware.md
+          - guides/limits.md
           - guides/causes.md
       - State:
           - guides/entities.md

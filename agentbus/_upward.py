@@ -37,6 +37,8 @@ _EXPORTS = {
     "agentbus.monitoring._tracing": ("spans",),
     "agentbus.security._environment_identity": ("identity_source",),
     "agentbus.storage._declarations": ("Refusal", "ReleaseRefused"),
+    "agentbus.storage._limits._agent_limits": ("AgentLimits",),
+    "agentbus.storage._limits._declaration": ("FleetLimit",),
     "agentbus.storage.leases._rpc_key_locks": ("RealmLocks",),
     "agentbus.storage.leases._singleton_lease": ("SingletonLease",),
     "agentbus.storage.leases._singleton_schedule": ("SingletonSchedule",),
@@ -85,6 +87,8 @@ if TYPE_CHECKING:
     from .security._environment_identity import identity_source as identity_source
     from .storage._declarations import Refusal as Refusal
     from .storage._declarations import ReleaseRefused as ReleaseRefused
+    from .storage._limits._agent_limits import AgentLimits as AgentLimits
+    from .storage._limits._declaration import FleetLimit as FleetLimit
     from .storage.leases._rpc_key_locks import RealmLocks as RealmLocks
     from .storage.leases._singleton_lease import SingletonLease as SingletonLease
     from .storage.leases._singleton_schedule import SingletonSchedule as SingletonSchedule

@@ -16,6 +16,7 @@ from ...errors import (
     HandlerFailed,
 )
 from ...messaging._durable._retry_policy import Attempts
+from ...messaging._encoding._serialization import NotStarted
 from ...transports._interface import Job, identity_of
 from .._behaviors._behavior_worker import BehaviorWorker
 from .._behaviors._task_errors import failure_of, is_cancelling
@@ -62,6 +63,10 @@ class AttemptEnder:
         """Settles the event of a handler that has failed or exited. A cancellation is raised again."""
         if exited := self._exit.program.behind(raised):
             await self._exit.after(self._charge(job, attempts), self._worker, exited)
+            return
+        if isinstance(raised, NotStarted):  # The handler was still waiting for a limit when the agent began to stop.
+            self._counters.dropped += 1
+            await self._settler.return_with(job, attempts.excused())
             return
         error = failure_of(raised)
         # A library or a cleanup may have replaced the `CancelledError` of healing or of a stop with its own error.

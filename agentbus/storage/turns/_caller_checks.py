@@ -15,6 +15,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable
 from copy import deepcopy
+from functools import partial
 from inspect import isawaitable
 from typing import Any, NamedTuple
 
@@ -84,10 +85,12 @@ class RequestCheckContext(CallerCheckContext):
         return False
 
     async def step(  # pyright: ignore[reportIncompatibleMethodOverride]
-        self, name: str, function: Callable[..., Any], *args: Any, patience_s: float | None = None
+        self, name: str, function: Callable[..., Any], *args: Any, patience_s: float | None = None, limit: object = None
     ) -> Any:
         """Call the function once, with the key that the step has in the turn. Nothing is stored."""
         del patience_s
+        if limit is not None:
+            function = partial(self._host.open_limits().permit(self, limit).run, function)
         outer = current_scope() or self._root
         name = outer.path + name
         step = StepId(name, self._step_counts[name])

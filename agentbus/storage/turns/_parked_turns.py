@@ -18,7 +18,8 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-from collections.abc import Awaitable, Callable, Generator
+from collections import deque
+from collections.abc import Awaitable, Callable, Generator, Iterable
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import NamedTuple
@@ -40,7 +41,7 @@ from .._key_follower import BucketKeyFollower
 from .._key_value_bucket import Bucket
 from .._store_access import get_confirmed, read_confirmed
 from .._store_interface import Delete, Entry
-from ._codec import SUBMITTED_FORMAT, TurnAsked, WaitingTurn
+from ._codec import SUBMITTED_FORMAT, LimitPlace, TurnAsked, WaitingTurn
 from ._journal_store import BUCKET, JournalStore
 from ._journal_writer import FORGOTTEN_S, key_of
 from ._recursive_turns import RecursiveTurns
@@ -149,6 +150,8 @@ class ParkedTurns:
         self._resident: set[str] = set()  # the turns that wait in their handlers here
         self._on_wake: dict[str, tuple[int, Callable[[], None]]] = {}  # by key, with the registered revision
         self._on_parked: dict[str, list[Callable[[], None]]] = {}  # by key
+        # The latest deliveries that continue a parked method, by sequence number and attempt.
+        self.resumed: deque[tuple[int, int]] = deque(maxlen=CROWD)
         self.recursion = RecursiveTurns(worker, DurableMethod(self._agent, self._behavior), self._resident)
 
     def start(self) -> None:
@@ -167,6 +170,8 @@ class ParkedTurns:
         cancel(*self._tasks)
         self.recursion.stop()
         self._known.clear()
+        if (limits := self._worker.host.limits) is not None:
+            limits.parked.forget(self._behavior)
 
     def counts(self) -> tuple[int, int]:
         """See `Parking.counts`."""
@@ -217,11 +222,12 @@ class ParkedTurns:
         with suppress(AgentBusError):
             await self._delete(wait_key(self._agent, turn), revision)
 
-    async def park(self, turn: str, job: Job, revision: int, until_s: float) -> None:
+    async def park(self, turn: str, job: Job, revision: int, until_s: float, limits: Iterable[LimitPlace] = ()) -> None:
         """Return a turn's event to the log. Raises `Conflict` if a wake-up came first."""
         wait = self._record(turn, job)
         wait.address = address_of(job)
         wait.until_s = until_s
+        wait.limits.extend(limits)
         await (await self._bucket()).update(wait_key(self._agent, turn), wait.SerializeToString(), revision)
         job.retry(min(REDELIVERY_S, max(0.0, until_s - self._bus.clock_us() / 1e6)))
 
@@ -242,11 +248,13 @@ class ParkedTurns:
                 break
             with suppress(Conflict):
                 if not wait.woken and wait.until_s > self._bus.clock_us() / 1e6 + CHECK_S:
-                    await self.park(message.id, job, entry.revision, wait.until_s)
+                    await self.park(message.id, job, entry.revision, wait.until_s, wait.limits)
                     return False
                 if was_parked := bool(wait.until_s):
                     await reset_attempts()
                 await self._delete(key, entry.revision)
+                if was_parked and not any(place.is_handler for place in wait.limits):
+                    self.resumed.append((job.sequence, job.attempt))
                 break
         if not was_parked and 1 < job.attempt <= MAX_FORGIVEN_DELIVERIES and await self._has_progressed(message.id):
             await reset_attempts()
@@ -286,6 +294,8 @@ class ParkedTurns:
         wait = _decode(entry)
         self._known.pop(key, None)
         self._foreign.pop(key, None)
+        if wait.limits or self._worker.host.limits is not None:
+            self._worker.host.open_limits().parked.note(self._behavior, key, wait)
         if wait.id and wait.behavior not in self._methods:
             self._foreign[key] = wait.behavior
             self._has_foreign.set()

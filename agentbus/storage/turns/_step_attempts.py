@@ -111,6 +111,11 @@ class StepAttempts:
         if self._outage is not None:
             self._outage.interrupt()
 
+    def start_patience(self) -> None:
+        """Count the patience from now, because the step has waited for a limit."""
+        if self._outage is not None:
+            self._outage.reset()
+
     def close(self) -> None:
         """Record that the step has ended, perhaps during an attempt."""
         self.has_used_key |= self._has_begun and self.recorded.record.has_effect

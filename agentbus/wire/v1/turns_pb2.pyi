@@ -423,7 +423,7 @@ class TurnWoken(_message.Message):
     def __init__(self, awaited: _Optional[_Iterable[_Union[TurnWoken.Method, _Mapping]]] = ...) -> None: ...
 
 class WaitingTurn(_message.Message):
-    __slots__ = ("id", "behavior", "sequence", "deliveries", "address", "until_s", "woken", "probed_s")
+    __slots__ = ("id", "behavior", "sequence", "deliveries", "address", "until_s", "woken", "probed_s", "limits")
     ID_FIELD_NUMBER: _ClassVar[int]
     BEHAVIOR_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
@@ -432,6 +432,7 @@ class WaitingTurn(_message.Message):
     UNTIL_S_FIELD_NUMBER: _ClassVar[int]
     WOKEN_FIELD_NUMBER: _ClassVar[int]
     PROBED_S_FIELD_NUMBER: _ClassVar[int]
+    LIMITS_FIELD_NUMBER: _ClassVar[int]
     id: str
     behavior: str
     sequence: int
@@ -440,7 +441,22 @@ class WaitingTurn(_message.Message):
     until_s: float
     woken: bool
     probed_s: float
-    def __init__(self, id: _Optional[str] = ..., behavior: _Optional[str] = ..., sequence: _Optional[int] = ..., deliveries: _Optional[int] = ..., address: _Optional[str] = ..., until_s: _Optional[float] = ..., woken: bool = ..., probed_s: _Optional[float] = ...) -> None: ...
+    limits: _containers.RepeatedCompositeFieldContainer[LimitPlace]
+    def __init__(self, id: _Optional[str] = ..., behavior: _Optional[str] = ..., sequence: _Optional[int] = ..., deliveries: _Optional[int] = ..., address: _Optional[str] = ..., until_s: _Optional[float] = ..., woken: bool = ..., probed_s: _Optional[float] = ..., limits: _Optional[_Iterable[_Union[LimitPlace, _Mapping]]] = ...) -> None: ...
+
+class LimitPlace(_message.Message):
+    __slots__ = ("limit", "priority", "tenant", "sender", "is_handler")
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    PRIORITY_FIELD_NUMBER: _ClassVar[int]
+    TENANT_FIELD_NUMBER: _ClassVar[int]
+    SENDER_FIELD_NUMBER: _ClassVar[int]
+    IS_HANDLER_FIELD_NUMBER: _ClassVar[int]
+    limit: str
+    priority: int
+    tenant: str
+    sender: str
+    is_handler: bool
+    def __init__(self, limit: _Optional[str] = ..., priority: _Optional[int] = ..., tenant: _Optional[str] = ..., sender: _Optional[str] = ..., is_handler: bool = ...) -> None: ...
 
 class FailedTurn(_message.Message):
     __slots__ = ("id", "agent", "behavior", "failed_s", "error", "had_effect", "may_have_compensated", "request_id", "blob")
