@@ -70,6 +70,7 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
           - guides/turn-streaming.md
           - guides/turn-events.md
           - guides/failed-turns.md
+          - guides/priorities.md
           - guides/queries.md
           - guides/storage.md
           - guides/singletons.md

@@ -167,6 +167,7 @@ class RpcSpec(Spec):
             realm if it has no sites.
         unread_s: seconds after which a streaming reply ends if its reader consumes nothing, or None for no limit.
         durable: whether it starts durable turns, whose readers may pause for any time.
+        priority, tenant: compute the rank of a durable turn from its request.
         meter: charges for the requests, if the behavior has a price.
         honors_ids: whether a request with an id takes effect only once. Otherwise, required ids are refused.
         read_only: whether the method answers from the committed state, without waiting for other handlers.
@@ -182,6 +183,8 @@ class RpcSpec(Spec):
     key_scope: KeyScope | None = None
     unread_s: float | None = UNREAD_S
     durable: bool = False
+    priority: Callable[[Any], object] | None = None
+    tenant: Callable[[Any], object] | None = None
     meter: Meter | None = None
     honors_ids: bool = False
     read_only: bool = False

@@ -52,6 +52,7 @@ from ._decorator_validation import (
     check_unread,
     check_unsigned,
     key_function,
+    rank_function,
     usage_example,
 )
 
@@ -249,6 +250,8 @@ def rpc[Q: Message, R: Message, A, C: upward.Context](
     unread_s: float | None = UNREAD_S,
     stuck_after_s: float | None = None,
     read_only: bool = False,
+    priority: str | Callable[[Q], int] | None = None,
+    tenant: str | Callable[[Q], str | int] | None = None,
 ) -> Callable[[_RequestMethod[A, Q, C, R]], Rpc[Q, R]]:
     """Marks a method that answers requests: ``async def name(self, request, ctx) -> Reply``.
 
@@ -304,6 +307,9 @@ def rpc[Q: Message, R: Message, A, C: upward.Context](
             handler runs or the key is blocked. The request does not wait for earlier events, and `ctx.time_s` is the
             current time. The request fails if the handler changes the state or a reminder, or publishes an event. A
             request with an explicit `id` waits for its key, and a repetition gets the stored reply.
+        priority: the name of an integer field, or a function of the request. Waiting turns with a higher priority start
+            first. The turn's steps, jobs and child turns inherit it. See docs/guides/priorities.md.
+        tenant: the name of a field, or a function of the request. Within a priority, tenants take turns.
     """
     # A node renews its lease every second, and another node can take a lease that has not been renewed for 12 s.
     # Locking a free key takes three JetStream operations: one read and one write before the handler runs, and one write
@@ -360,6 +366,8 @@ def rpc[Q: Message, R: Message, A, C: upward.Context](
             durable=bool(durable),
             read_only=read_only,
             stuck_after_s=check_stuck_after(where, "rpc", stuck_after_s),
+            priority=rank_function(f"@rpc at {where}", request, "priority", priority, is_durable=bool(durable)),
+            tenant=rank_function(f"@rpc at {where}", request, "tenant", tenant, is_durable=bool(durable)),
         )
         if durable:
             return upward.DurableRpc(function, spec, request, reply, durable)

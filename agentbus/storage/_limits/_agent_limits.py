@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from itertools import count
 from typing import Any
@@ -13,6 +14,7 @@ from google.protobuf.message import DecodeError, Message
 
 from ..._support._validation import shown
 from ...agents._agent_and_node_views import AgentView
+from ...agents._behavior_specs import TURNS_OF
 from ...agents._handler_context import Context
 from ...agents._middleware import Middleware, built_in
 from ...agents._repetition._plain_steps import run_plain_step
@@ -22,6 +24,7 @@ from ...messaging._bus import Bus
 from ...messaging._encoding._inbound_message import Inbound
 from ...messaging._encoding._serialization import full_name
 from ...observability._counters import LimitStatistics
+from ...runtime._durable._durable_worker import DurableWorker
 from .._key_value_bucket import Bucket
 from .._store_access import check_writable
 from ..leases._leader_election import bucket_needed_by, open_election_bucket
@@ -87,6 +90,7 @@ class AgentLimits:
         self._node = host.port.bus.shared(_NodeLimits)
         self._node.agents[host.name] = self
         self._names: dict[FleetLimit, str] = {}  # of the limits among the attributes of the current instance
+        self._methods: dict[PermitHolder, set[str]] = {}  # the methods that have each limit as middleware
         self._waiting: dict[Permit, None] = {}
         self._bucket: Bucket | None = None
         self._opening = asyncio.Lock()
@@ -112,8 +116,10 @@ class AgentLimits:
             if isinstance(each, FleetLimit) and each not in self._names:
                 number = next(numbers)
                 name = method if number == 1 else f"{method}-{number}"
-                self._unnamed(each, name)
+                self._methods.setdefault(self._unnamed(each, name), set()).add(method)
                 bound[index] = built_in(partial(each, name=name))
+            elif isinstance(each, FleetLimit):
+                self._methods.setdefault(self._named(each), set()).add(method)
         return tuple(bound)
 
     def _unnamed(self, limit: FleetLimit, name: str) -> PermitHolder:
@@ -179,8 +185,23 @@ class AgentLimits:
         with self.permit(ctx, limit) as permit:
             return await permit.run(run_plain_step, name, function, args)
 
+    @property
+    def has_waiting_work(self) -> bool:
+        """Whether a handler or a step of this copy waits for a permit."""
+        return bool(self._waiting)
+
     def statistics(self) -> dict[str, LimitStatistics]:
-        return {name: holder.statistics() for name, holder in self.holders.items()}
+        return {name: self._statistics_of(holder) for name, holder in self.holders.items()}
+
+    def _statistics_of(self, holder: PermitHolder) -> LimitStatistics:
+        """The keeper also counts the turns that stay queued because their method has this limit."""
+        statistics = holder.statistics()
+        if holder.election.keeper is None:
+            return statistics
+        workers = (self._host.workers.get(TURNS_OF + method) for method in self._methods.get(holder, ()))
+        intakes = (worker.intake for worker in workers if isinstance(worker, DurableWorker))
+        queued = sum(intake.counts()[0] for intake in intakes if intake is not None)
+        return replace(statistics, waiting=statistics.waiting + queued)
 
     # -- lifecycle -----------------------------------------------------------------------------------------------------
 

@@ -21,12 +21,13 @@ import contextvars
 from collections.abc import Awaitable, Callable, Generator
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from google.protobuf.message import DecodeError
 
 from ..._concurrency._retry import repeat
 from ..._concurrency._tasks import OwnedTasks, cancel, restarting
+from ...agents._agent import has_one_holder
 from ...agents._behavior_specs import TURNS_OF
 from ...agents._handler_context import Context, host_of
 from ...errors import AgentBusError, CheckpointInvalid, Conflict
@@ -45,6 +46,13 @@ from ._journal_store import BUCKET, JournalStore
 from ._journal_writer import FORGOTTEN_S, key_of
 from ._recursive_turns import RecursiveTurns
 
+if TYPE_CHECKING:
+    from ..._support._line import Rank
+    from .._limits._model import LimitTerms
+    from ._backlog import TurnBacklog
+
+QUEUED = ".parked.queued="
+"""Follows the agent's name in the keys of `_backlog`, which share the watch of the waits."""
 REDELIVERY_S = 3600.0
 """The longest delay of a parked event. It lets the turn continue even if its wake-up was lost."""
 MAX_RESIDENT = 32
@@ -149,6 +157,9 @@ class ParkedTurns:
         self._resident: set[str] = set()  # the turns that wait in their handlers here
         self._on_wake: dict[str, tuple[int, Callable[[], None]]] = {}  # by key, with the registered revision
         self._on_parked: dict[str, list[Callable[[], None]]] = {}  # by key
+        self._backlog: TurnBacklog | None = None
+        self._queued_prefix = f"{self._agent}{QUEUED}{self._behavior}="
+        self._spec = next(spec for spec in worker.host.behaviors.rpc if spec.name == self._behavior)
         self.recursion = RecursiveTurns(worker, DurableMethod(self._agent, self._behavior), self._resident)
 
     def start(self) -> None:
@@ -157,6 +168,36 @@ class ParkedTurns:
         check = partial(repeat, self._check, AgentBusError, CHECK_S)
         for work in partial(self._follower.run, self._note), check, self._watch_foreign:
             self.run_until_stopped(work, "parked turns")
+        is_ordered = self._spec.priority or self._spec.tenant or self._handler_limits()
+        if is_ordered and not has_one_holder(self._worker.host.agent):
+            self._open_backlog()
+
+    def _handler_limits(self) -> list[LimitTerms]:
+        limits = (getattr(each, "__agentbus_limit__", None) for each in self._worker.host.middleware_of(self._spec))
+        return [limit.terms for limit in limits if limit is not None]
+
+    def paced[M: Callable[..., Any]](self, job: Job, rank: Rank, method: M) -> M:
+        """Let the backlog count a turn until its middleware calls the returned method. See `StartPacing`."""
+        if (backlog := self._backlog) is None:
+            return method
+
+        def call(*arguments: object) -> object:
+            backlog.pace(job.sequence, None)
+            return method(*arguments)
+
+        backlog.pace(job.sequence, rank)
+        return cast("M", call)
+
+    def _open_backlog(self) -> TurnBacklog:
+        if self._backlog is None:
+            from ._backlog import TurnBacklog
+
+            limits = self._handler_limits()
+            self._backlog = TurnBacklog(
+                self._worker, self._consumer, self._spec, self._queued_prefix, self._follower, self._known, limits
+            )
+            self._worker.intake = self._backlog
+        return self._backlog
 
     def run_until_stopped(self, work: Callable[[], Awaitable[object]], name: str) -> None:
         """Start a task that `stop` cancels."""
@@ -166,6 +207,8 @@ class ParkedTurns:
         """See `Consumption.stop`."""
         cancel(*self._tasks)
         self.recursion.stop()
+        if self._backlog is not None:
+            self._backlog.stop()
         self._known.clear()
 
     def counts(self) -> tuple[int, int]:
@@ -283,6 +326,10 @@ class ParkedTurns:
 
     def _note(self, entry: Entry) -> None:
         key = entry.key
+        if QUEUED in key:
+            if key.startswith(self._queued_prefix) and (self._backlog is not None or not entry.deleted):
+                self._open_backlog().note(entry)
+            return
         wait = _decode(entry)
         self._known.pop(key, None)
         self._foreign.pop(key, None)
@@ -298,6 +345,8 @@ class ParkedTurns:
                 notify()
         if key in self._on_wake and self._on_wake[key][0] < entry.revision:
             self._on_wake.pop(key)[1]()
+        if self._backlog is not None:
+            self._backlog.note_wait(key, wait)
 
     async def _check(self) -> None:
         if probe := self._probe:
@@ -337,11 +386,14 @@ class ParkedTurns:
         entry = await get_confirmed(await self._bucket(), key)
         if entry is None and self._known.get(key) == known:
             del self._known[key]
+            if self._backlog is not None:
+                self._backlog.note_wait(key, WaitingTurn())
         return entry if entry is not None and entry.revision == known.revision else None
 
     async def _repeat_wake_ups(self) -> None:
         woken = [(key, wait) for key, wait in self._known.items() if wait.is_woken and wait.is_parked]
         overdue = [(key, wait) for key, wait in woken if wait.revision in self._woken]
+        overdue = [(key, wait) for key, wait in overdue if wait.sequence not in (self._backlog or ())]
         self._woken = {wait.revision for _, wait in woken}
         if len(self._worker.held) >= self._worker.demand.limit:  # The events probably wait for a free slot.
             return

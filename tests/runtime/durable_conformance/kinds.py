@@ -298,12 +298,13 @@ CHECKPOINTED_REQUEST = transaction_kind("checkpointed_request", partial(responde
 SINGLETON_ENTITY_EVENT = Kind("singleton_entity_event", partial(with_singleton_entity, subscriber), publish)
 SINGLETON_ENTITY_REQUEST = transaction_kind("singleton_entity_request", partial(with_singleton_entity, responder))
 SINGLETON_REMINDER = Kind("singleton_reminder", partial(with_singleton_entity, reminded_entity), publish)
+RANKED_STEP = Kind("ranked_step", partial(workflow, priority=lambda _: 1, tenant="key"), start_turn)
 
 REQUESTS = (REQUEST, STREAM, ENTITY_REQUEST)
 JOBS = (JOB, STREAMING_JOB)
 EVENTS = (EVENT, SINGLETON_EVENT, ENTITY_EVENT)
 HANDLERS = (*EVENTS, REMINDER)
-TURNS = (STEP, TOOL, IDEMPOTENT_TOOL, MODEL_CALL)
+TURNS = (STEP, RANKED_STEP, TOOL, IDEMPOTENT_TOOL, MODEL_CALL)
 
 ONE_KEY_REQUESTS = (SINGLETON_REQUEST, CHECKPOINTED_REQUEST, SINGLETON_ENTITY_REQUEST)
 ONE_KEY_HANDLERS = (ONE_KEY_EVENT, CHECKPOINTED_EVENT, SINGLETON_ENTITY_EVENT, SINGLETON_REMINDER)
