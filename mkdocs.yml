@@ -72,6 +72,7 @@ nav:  # docs/contents.md lists the same guides for readers of the repository
           - guides/signals.md
           - guides/failed-turns.md
           - guides/final-failures.md
+          - guides/priorities.md
           - guides/queries.md
           - guides/storage.md
           - guides/singletons.md
