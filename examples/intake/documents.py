@@ -7,7 +7,7 @@ from agentbus.middleware import limit
 
 from .messages import Classify, Decision, Document, Label, Upload
 from .store import Store
-from .vendors import CALLS_PER_S, Vendors
+from .vendors import Vendors
 
 SURE_SCORE = 0.3
 DECIDE_WITHIN_S = 3 * 86400
@@ -16,7 +16,7 @@ DECIDE_WITHIN_S = 3 * 86400
 class Documents(Agent):
     """Any number of copies share the work, the limit and the schedule."""
 
-    api = limit(CALLS_PER_S)
+    api = limit(10)  # The API allows 12 calls a second, and network delays need a margin.
 
     def __init__(self, vendors: Vendors, store: Store) -> None:
         self.vendors = vendors
@@ -35,7 +35,7 @@ class Documents(Agent):
         return document
 
     async def classify(self, text: str, ctx: Context) -> tuple[Label, str]:
-        deal = await ctx.negotiate(Classify(text=text), Label)
+        deal = await ctx.negotiate(Classify(text=text), Label, deadline_s=3600)
         return deal.result, deal.winners[0].agent
 
     async def look_up(self, text: str, ctx: Context) -> str:

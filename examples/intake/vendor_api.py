@@ -14,7 +14,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
-from .vendors import CALLS_PER_S
+CALLS_PER_S = 12
 
 
 class VendorApi:

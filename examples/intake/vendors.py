@@ -9,9 +9,6 @@ import httpx
 
 from agentbus.detection import Alarms
 
-CALLS_PER_S = 10
-"""The rate that the API allows for the whole service."""
-
 
 class Vendors:
     """Calls the API, and passes the duration of each call to `alarms`."""

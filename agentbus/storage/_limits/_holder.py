@@ -95,6 +95,7 @@ class PermitHolder:
         self._reply_number = 0
         self._contact_s = -inf  # when the last acknowledged report was sent
         self._sending: asyncio.TimerHandle | None = None
+        self._sending_at_s = 0.0  # uvloop's handle has no `when` if it is due at once.
         self._checking: asyncio.TimerHandle | None = None  # set while tickets are open or reports are owed
         self.is_closed = False
         self._started_count = 0
@@ -167,8 +168,9 @@ class PermitHolder:
             self._report.is_full = True
             self._schedule_check()
         due_s = self._loop.time() + within_s
-        if self._sending is None or due_s + SHORTEST_WAIT_S < self._sending.when():
+        if self._sending is None or due_s + SHORTEST_WAIT_S < self._sending_at_s:
             cancel(self._sending)
+            self._sending_at_s = due_s
             self._sending = self._loop.call_at(due_s, self._send, context=contextvars.Context())
 
     def _follow_keeper(self) -> None:
