@@ -6,6 +6,7 @@ from contextlib import suppress
 
 from .._readers._homes import Home
 from .._support._storage_defaults import HUB
+from ..entities._model import bucket_name
 from ..errors import AgentNotFound, Unauthorized
 from ..runtime._node import Node
 from ..storage.leases._leader_election import BUCKET
@@ -34,6 +35,13 @@ async def find_home(node: Node, name: str) -> Home:
     raise denial or AgentNotFound(
         f"realm {realm!r} has no entity {name!r}{where}. `agentbus entity ls` lists the entities."
     )
+
+
+async def keyed_homes(node: Node) -> list[Home]:
+    """Return the homes that entities with keys may have. Without the role operator, the list is empty."""
+    prefix = bucket_name("")
+    names = (each.removeprefix(prefix) for each in await _buckets(node) if each.startswith(prefix))
+    return [Home(node.subjects.realm, name) for name in sorted(names)]
 
 
 async def _buckets(node: Node) -> list[str]:

@@ -10,5 +10,6 @@ from ._context import EntityContext
 from ._entity import Entity, reminder
 from ._reminders import PendingReminder
 from ._state_reader import read_states
+from ._timeline import read_timeline
 
-__all__ = ["Entity", "EntityContext", "PendingReminder", "read_states", "reminder"]
+__all__ = ["Entity", "EntityContext", "PendingReminder", "read_states", "read_timeline", "reminder"]

@@ -69,7 +69,7 @@ async def read_states(node: Speaker, entity: Entity, *, name: str | None = None)
             "read_states(node, Orders())."
         )
     name = check_name(default_name_of(entity) if name is None else name, "entity")
-    scan = _BucketScan(*transport_and_realm(node), name, has_one_key=is_singleton(entity))
+    scan = BucketScan(*transport_and_realm(node), name, BUCKET if is_singleton(entity) else "")
     converter = _converter(entity, name, await scan.record())
     reader = EntryReader(scan.read)
     for partition in [partition_of(ONE_KEY)] if is_singleton(entity) else range(PARTITIONS):
@@ -115,16 +115,16 @@ def _state(converter: StateConverter, key: str, entry: KeyEntry) -> Message | No
         ) from error
 
 
-class _BucketScan:
-    """Reads an entity's bucket without creating or changing it."""
+class BucketScan:
+    """Reads an entity's bucket without creating or changing it. Only an agent with one key has a `shared_bucket`."""
 
-    def __init__(self, transport: Transport, realm: str, name: str, *, has_one_key: bool) -> None:
+    def __init__(self, transport: Transport, realm: str, name: str, shared_bucket: str) -> None:
         self._transport = transport
         self._realm = realm
-        self._name = name
-        bucket = f"{realm}_{BUCKET if has_one_key else bucket_name(name)}"
+        self.name = name
+        bucket = f"{realm}_{shared_bucket or bucket_name(name)}"
         self._stream = f"KV_{bucket}"
-        self._prefix = f"$KV.{bucket}.{one_key_prefix(name) if has_one_key else ''}"
+        self._prefix = f"$KV.{bucket}.{one_key_prefix(name) if shared_bucket else ''}"
 
     async def record(self) -> EntityTypes:
         """Return the record of the entity's releases."""
@@ -136,12 +136,12 @@ class _BucketScan:
                     _, (stored,) = await read_current(transport, self._stream, [self._prefix + TYPES_KEY])
         except Unauthorized:
             raise Unauthorized(
-                f"this identity may not read the entity {self._name!r}. Use an operator's identity, and check that "
+                f"this identity may not read the entity {self.name!r}. Use an operator's identity, and check that "
                 "the realm declares the entity."
             ) from None
         if stored is None or not stored.body:
             raise AgentNotFound(
-                f"realm {self._realm!r} has no entity {self._name!r}. Pass name= with a name from `agentbus entity ls`."
+                f"realm {self._realm!r} has no entity {self.name!r}. Pass a name from `agentbus entity ls`."
             )
         return EntityTypes.FromString(stored.body)
 

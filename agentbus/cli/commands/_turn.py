@@ -21,14 +21,14 @@ from __future__ import annotations
 
 from argparse import ArgumentParser, Namespace
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
 from datetime import UTC, datetime
 from functools import partial
 
-from google.protobuf.message import DecodeError
+from google.protobuf.message import Message
 from google.protobuf.text_format import MessageToString
 
-from agentbus._inspection._turns import UNFINISHED, TurnFinder, TurnSummary
+from agentbus._inspection._timelines import turn_timeline
+from agentbus._inspection._turns import TurnFinder
 from agentbus._support._subjects import check_name
 from agentbus._text._strings import abbreviated_list, clip
 from agentbus.agents._repetition._model import Resolution
@@ -38,6 +38,7 @@ from agentbus.storage.turns import TurnNotFound
 from agentbus.storage.turns._codec import CancelTurn, FailedTurn, TurnCancelled
 from agentbus.storage.turns._failed_turns import dismiss
 from agentbus.storage.turns._manual_retry import request_retry
+from agentbus.storage.turns._summaries import UNFINISHED, TurnSummary
 
 from .. import _output as output
 from .._broker_connection import a_node
@@ -47,7 +48,7 @@ from .._types._message_decoding import fields_of
 
 COLUMNS = ("AGENT", "METHOD", "ID", "STATE", "CHANGED", "ERROR")
 ID_HELP = "a turn's id, or the id= of its request"
-DESCRIBE_S = 5.0
+ENDED_STEPS = ("done", "failed", "inherited")
 REQUEST_LENGTH = 2000
 """The most characters of a request that are printed without ``--json``."""
 FIELD_LENGTH = 200
@@ -151,32 +152,31 @@ async def _find_one(finder: TurnFinder, name: str) -> TurnSummary:
 
 
 async def _show(arguments: Namespace, node: Node, finder: TurnFinder, turn: TurnSummary) -> None:
-    steps = await finder.steps(turn)
+    timeline = await turn_timeline(node, finder.bucket, turn, earlier_turns=False)
     fields = _fields(turn)
-    if (until_s := await finder.sleeps_until_s(turn)) is not None:
-        fields["wakes"] = _time(until_s)
-    if (request := await finder.request(turn)) is not None:
-        lines = await _request_lines(node, turn, request)
+    sleeps = (each for each in timeline.entries if each.kind == "sleep" and each.status == "waiting")
+    if due_times_s := [each.due_s for each in sleeps if each.due_s is not None]:
+        fields["wakes"] = _time(min(due_times_s))
+    if turn.failed is not None and timeline.input is not None:
+        lines = _request_lines(timeline.input)
         shortened = clip(" ".join(clip(line, FIELD_LENGTH) for line in lines), REQUEST_LENGTH)
         fields["request"] = " ".join(lines) if arguments.json else shortened
+    steps = [each for each in timeline.entries if each.kind == "step" and each.status in ENDED_STEPS]
     if arguments.json:
-        output.record({**fields, "steps": [{"name": name, "error": error} for name, error in steps]})
+        output.record({**fields, "steps": [{"name": each.name, "error": each.error} for each in steps]})
         return
     for name, value in fields.items():
         if value:
             output.line(printable(f"{name:<8} {value}"))
-    for name, error in steps:
-        output.line(printable(f"{'step':<8} {name}: {error or 'done'}"))
+    for step in steps:
+        output.line(printable(f"{'step':<8} {step.name}: {step.error or 'done'}"))
 
 
-async def _request_lines(node: Node, turn: TurnSummary, request: bytes) -> list[str]:
-    """Return one line for each field of a request. The fields are numbered if the agent cannot supply its type."""
-    with suppress(AgentBusError, DecodeError):
-        for behavior in (await node.describe(turn.agent, timeout_s=DESCRIBE_S)).behaviors:
-            if behavior.name == turn.method:
-                text = MessageToString(behavior.request.FromString(request), as_utf8=True)
-                return [line.strip() for line in text.splitlines()]
-    return [f"{number}: {value!r}" for number, _, value in fields_of(request) or ()]
+def _request_lines(request: Message | bytes) -> list[str]:
+    """Return one line for each field of a request. The fields are numbered if the agent has not supplied its type."""
+    if isinstance(request, bytes):
+        return [f"{number}: {value!r}" for number, _, value in fields_of(request) or ()]
+    return [line.strip() for line in MessageToString(request, as_utf8=True).splitlines()]
 
 
 async def _retry(arguments: Namespace, node: Node, _: TurnFinder, turn: TurnSummary) -> None:

@@ -17,17 +17,10 @@ from collections import defaultdict, deque
 from itertools import chain
 from math import inf
 
-from ._codec import decode_outcome, encode_outcome
+from ._codec import encode_outcome
 from ._machine import SLEEP, StepFinished, StepId
-from ._replay_state import ReplayState
 from ._step_runner import StepRunner
 from ._waiting import LONG_S, SHORT_S, is_within_work
-
-
-def due_times_s(replay: ReplayState) -> list[float]:
-    """Return the due time of each sleep that a turn has started."""
-    values = [decode_outcome(each, "a sleep") for step, each in replay.outcomes.items() if each and SLEEP in step.name]
-    return [value[1] for value in values if value is not None]
 
 
 class TurnSleeps:

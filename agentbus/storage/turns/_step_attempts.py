@@ -7,7 +7,7 @@ multiply its patience. The steps of agentbus itself make one attempt, and wait w
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import Any
 
@@ -19,8 +19,10 @@ from ...agents._repetition._decisions import DECISION
 from ...agents._repetition._expiry import first_expiry
 from ...agents._repetition._model import CallRecord
 from ...agents._repetition._recorded_attempt import RecordedAttempt
+from ...agents._repetition._running import OutgoingCall
 from ...agents._repetition._stop_errors import expired_receipt
 from ...agents._repetition._work_records import WorkRecords
+from ...bidding._awarded_jobs import Deal
 from ...errors import Busy
 from ._machine import StepId
 from ._model import TurnInterrupted, reasons_of
@@ -62,6 +64,13 @@ class StepAttempt(RecordedAttempt):
         super().__init__(JournalRecords(facts), path, facts.clock, lambda: LONGEST_WAIT_S, facts.stop)
         self._started_s = facts.started_s  # The handler may have passed the current time as an argument.
         self._errors = errors
+        self.winners: dict[str, None] = {}  # the agents that have completed the attempt's jobs
+
+    async def _send[T](self, outgoing: OutgoingCall[T], handled: BaseException | None) -> T:
+        result = await super()._send(outgoing, handled)
+        if isinstance(result, Deal):
+            self.winners |= dict.fromkeys(each.agent for each in result.winners)
+        return result
 
     def _is_refusal(self, error: BaseException) -> bool:
         return self._errors.step_of(error) is not None or super()._is_refusal(error)
@@ -105,6 +114,11 @@ class StepAttempts:
             self._is_retry = match.is_recorded or bool(match.call.reused_key)
             last = self._outage.last  # An attempt that was interrupted has left no trace of its key.
             self.has_used_key |= last.has_used_key if last.attempts else self._is_retry
+
+    @property
+    def winners(self) -> Collection[str]:
+        """The agents that have completed the jobs of the latest attempt."""
+        return self.recorded.winners if self._has_begun else ()
 
     def stop_waiting(self) -> None:
         """End the step with its present error, or else with the outcome of its running attempt."""

@@ -9,6 +9,7 @@ from agentbus import Agent, AgentBusError, HandlerFailed, Refused, rpc
 from agentbus._inspection._broker_problems import _backlog
 from agentbus._inspection._durable_names import DurableStatus
 from agentbus._inspection._failed_turns import FailedTurns
+from agentbus._inspection._timelines import turn_timeline
 from agentbus._inspection._turns import TurnFinder
 from agentbus._lowlevel._speakers import UserSpeaker
 from agentbus.agents._handler_context import bus_of
@@ -44,6 +45,10 @@ class Office:
     async def listed(self):
         await self.sim.sleep(2)
         return [each.failed for each in await self.finder.failed()]
+
+    async def steps(self, turn):
+        timeline = await turn_timeline(self.desk, self.finder.bucket, turn)
+        return [(each.name, each.error) for each in timeline.entries if each.kind == "step"]
 
     async def fix_and_retry(self, failed, **options):
         self.teller.error = None
@@ -203,8 +208,9 @@ def test_sleep_is_shown_by_its_due_time_instead_of_a_step():
             await anext(reply)
         await office.sim.sleep(5)
         [turn] = await office.finder.unfinished()
-        assert await office.finder.steps(turn) == [("withdraw", "")]
-        assert await office.finder.sleeps_until_s(turn) - turn.changed_s == pytest.approx(3000, abs=1)
+        assert await office.steps(turn) == [("withdraw", "")]
+        *_, sleep = (await turn_timeline(office.desk, office.finder.bucket, turn)).entries
+        assert sleep.due_s - turn.changed_s == pytest.approx(3000, abs=1)
 
     run(scenario)
 
@@ -336,7 +342,7 @@ def test_late_retry_needs_force_but_no_journal():
         office.teller = Teller()
         await office.sim.node("new", agents=[office.teller])
         [turn] = await office.finder.find("t-7")
-        assert [(name, bool(error)) for name, error in await office.finder.steps(turn)] == [
+        assert [(name, bool(error)) for name, error in await office.steps(turn)] == [
             ("withdraw", False),
             ("deposit", True),
         ]

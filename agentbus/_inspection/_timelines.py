@@ -1,0 +1,73 @@
+"""Finds the turns and the entities' keys that an id refers to, and reads their timelines without their classes."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from .._readers._homes import Home
+from ..agents._agent_description import AgentDescription
+from ..entities._model import ONE_KEY, checked_key
+from ..entities._state_reader import BucketScan
+from ..entities._timeline import KeyTimeline
+from ..errors import AgentBusError, AgentNotFound, SchemaMismatch, Unauthorized
+from ..messaging._encoding._serialization import full_name
+from ..runtime._node import Node
+from ..storage._key_value_bucket import Bucket
+from ..storage._timelines._messages import Pools, pool_of
+from ..storage._timelines._model import Timeline
+from ..storage.turns._summaries import TurnSummary
+from ..storage.turns._timeline import TimelineReader
+from ._entity_home import find_home, keyed_homes
+
+DESCRIBE_S = 5.0
+
+
+async def turn_timeline(
+    node: Node, bucket: Bucket, turn: TurnSummary, *, results: bool = False, earlier_turns: bool = True
+) -> Timeline:
+    """Return the timeline of a turn. Its messages are decoded only while the agent runs."""
+    description = await _describe(node, turn.agent)
+    behaviors = () if description is None else (*description.behaviors, *description.inner)
+    request_type = next((full_name(each.request) for each in behaviors if each.name == turn.method), "")
+    reader = TimelineReader(node.bus, bucket, turn.agent, _pools(description), results=results)
+    return await reader.read(turn, request_type, earlier_turns=earlier_turns)
+
+
+async def key_timelines(node: Node, key: str, agent: str = "*", *, searches_deleted: bool = True) -> list[Timeline]:
+    """Return the timeline of a key at each entity that has the key. Entities that may not be read are left out.
+
+    Args:
+        searches_deleted: Whether to search the log for the key's events if no entity has the key now.
+    """
+    try:
+        key = checked_key(key)
+    except SchemaMismatch, UnicodeError:
+        return []
+    present: list[KeyTimeline] = []
+    absent: list[KeyTimeline] = []
+    for home in await _homes(node, agent):
+        if key == ONE_KEY or not home.has_one_key:
+            reader = KeyTimeline(node, BucketScan(node.transport, home.realm, home.name, home.shared_bucket), key)
+            with suppress(AgentNotFound, Unauthorized):  # an application's own bucket, or a removed entity
+                (present if await reader.load() else absent).append(reader)
+    readers = present or (absent if searches_deleted else [])
+    timelines = [await each.read(_pools(await _describe(node, each.agent))) for each in readers]
+    return timelines if present else [each for each in timelines if each.entries]
+
+
+async def _homes(node: Node, agent: str) -> list[Home]:
+    if agent == "*":
+        return await keyed_homes(node)
+    with suppress(AgentNotFound, Unauthorized):  # An identity cannot learn whether another agent is an entity.
+        return [await find_home(node, agent)]
+    return []
+
+
+async def _describe(node: Node, agent: str) -> AgentDescription | None:
+    with suppress(AgentBusError):
+        return await node.describe(agent, timeout_s=DESCRIBE_S)
+    return None
+
+
+def _pools(description: AgentDescription | None) -> Pools:
+    return () if description is None else (pool_of(description.files.SerializeToString()),)

@@ -1,0 +1,1 @@
+"""The parts that the timelines of turns and of entities' keys share."""

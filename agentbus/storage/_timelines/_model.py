@@ -1,0 +1,82 @@
+"""What happened to one turn or to one key of an entity."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import Any, Literal
+
+from google.protobuf.message import Message
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TimelineEntry:
+    """One line of a `Timeline`. All times are in seconds since 1970, and empty fields do not apply to the entry.
+
+    Attributes:
+        time_s: When it began, by the broker's clock. For a reminder, it is the due time.
+        kind: A turn has ``request``, ``run``, ``step``, ``attempt``, ``sleep``, ``wait``, ``signal`` and ``end``. A key
+            has ``event``, ``reminder``, ``attempt`` and ``failure``.
+        name: The name of the step, the method or the reminder, or the type of the message.
+        status: Such as ``running``, ``done`` or ``failed``. The guide "Timelines" lists the values for each kind.
+        ended_s: When a step, a sleep or a wait ended.
+        due_s: When a sleep is due to end, or when the next attempt is due.
+        node: The node that ran the handler or the step, or the sender of a message.
+        attempts: The failed attempts so far.
+        winners: The agents that have completed the jobs of a step.
+        error: The error's type and the start of its message.
+        value: A message, or the result of a step if results were requested. A message of an unknown type is `bytes`.
+    """
+
+    time_s: float
+    kind: Literal["request", "run", "step", "attempt", "sleep", "wait", "signal", "end", "event", "reminder", "failure"]
+    name: str = ""
+    status: str = ""
+    ended_s: float | None = None
+    due_s: float | None = None
+    node: str = ""
+    attempts: int = 0
+    winners: tuple[str, ...] = ()
+    error: str = ""
+    value: Any = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Timeline:
+    """What happened to a durable turn or to a key of an entity. See `TurnHandle.timeline` and `read_timeline`.
+
+    Example:
+        for entry in (await turn.timeline()).entries:
+            print(entry.kind, entry.name, entry.status, entry.error)
+
+    Attributes:
+        id: The turn's own id, or the key.
+        method: The turn's method. It is empty for a key.
+        status: For a turn, ``queued``, ``running``, ``waiting``, ``retrying``, ``completed``, ``failed`` or
+            ``cancelled``. For a key, ``idle``, ``busy``, ``retrying`` or ``absent``.
+        error: The error that has ended the turn, or that it is waiting out.
+        input: The turn's request, while it is stored. A message of an unknown type is `bytes`.
+        state: The key's committed state, in the same form.
+        entries: The oldest entry is first.
+        gaps: One sentence for each part of the history that could not be read.
+    """
+
+    agent: str
+    id: str
+    method: str = ""
+    status: str
+    error: str = ""
+    input: Message | bytes | None = None
+    state: Message | bytes | None = None
+    entries: tuple[TimelineEntry, ...] = ()
+    gaps: tuple[str, ...] = ()
+
+
+def redacted(timeline: Timeline) -> Timeline:
+    """Return a timeline for a reader outside the realm. It has no messages or results, and only the types of errors."""
+    entries = tuple(replace(each, value=None, error=_error_type(each.error)) for each in timeline.entries)
+    return replace(timeline, input=None, state=None, error=_error_type(timeline.error), entries=entries)
+
+
+def _error_type(error: str) -> str:
+    name = error.partition(":")[0]
+    return name if name.isidentifier() or not error else "Error"

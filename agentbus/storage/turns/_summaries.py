@@ -1,0 +1,101 @@
+"""Describes the state of a turn for operators, with few reads of its journal."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from ...errors import TurnCancelled
+from .._key_value_bucket import Bucket
+from .._store_access import backend_of
+from ._codec import FailedTurn, TurnReceipt, TurnRecord, decode
+from ._failed_turns import describe_error
+from ._machine import CallOutage, TurnClaimed, TurnEnded, TurnRetried
+from ._parked_turns import wait_key
+
+UNFINISHED = ("queued", "running", "waiting", "retrying")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TurnSummary:
+    """One turn.
+
+    Attributes:
+        id, method: Empty if the stored journal lacks them, as those of version 0.4.0 do. A queued turn has no method.
+        state: One of `UNFINISHED`, or else ``completed``, ``failed`` or ``cancelled``.
+        changed_s: The time of the journal's last write.
+        failed: The turn's record, while the turn is listed as failed.
+    """
+
+    agent: str
+    id: str
+    method: str = ""
+    state: str
+    changed_s: float
+    error: str = ""
+    failed: FailedTurn | None = None
+
+
+def summarize_failed(failed: FailedTurn) -> TurnSummary:
+    """Describe a turn that is listed as failed. Its journal may be gone."""
+    return TurnSummary(
+        agent=failed.agent,
+        id=failed.id,
+        method=failed.behavior,
+        state="failed",
+        changed_s=failed.failed_s,
+        error=failed.error,
+        failed=failed,
+    )
+
+
+async def summarize(bucket: Bucket, key: str, last: int, turn: str = "") -> TurnSummary | None:
+    """Describe the journal whose last value has the number `last`.
+
+    Without `turn`, the result is None for an ended turn, which then costs only one read.
+    """
+    newest = await backend_of(bucket).latest(f"{key}.{last}", confirmed=False)
+    if newest is None or newest.entry.deleted:
+        return None
+    entries = decode(newest.entry.value, key)
+    end = next((each for each in entries if isinstance(each, TurnEnded)), None)
+    if end and not turn:
+        return None
+    first = await bucket.get(f"{key}.0")
+    if first is None or (head := TurnRecord.FromString(first.value)).joined:
+        return None
+    if last == 0 and (head.refused or await _lacks_receipt(bucket, head)):
+        return None
+    second = await bucket.get(f"{key}.1")
+    claims = [each for each in decode(second.value, key) if isinstance(each, TurnClaimed)] if second else []
+    summary = TurnSummary(
+        agent=key.partition(".")[0],
+        id=turn or head.id,
+        method=claims[0].behavior if claims else "",
+        state="running" if claims else "queued",
+        changed_s=newest.time_s,
+    )
+    if end is not None:
+        state, error = describe_end(end.failure)
+        return replace(summary, state=state, error=error)
+    if retry := next((each for each in entries if isinstance(each, TurnRetried)), None):
+        return replace(summary, state="retrying", error=retry.error)
+    outages = {each.name: each.status for each in entries if isinstance(each, CallOutage)}
+    if status := next(filter(None, outages.values()), None):
+        return replace(summary, state="retrying", error=status)
+    is_waiting = await bucket.get(wait_key(summary.agent, summary.id)) is not None
+    return replace(summary, state="waiting") if is_waiting else summary
+
+
+async def _lacks_receipt(bucket: Bucket, head: TurnRecord) -> bool:
+    """Return whether a request with an id has left a journal but no receipt, as after a refusal or interruption."""
+    if not head.receipt_key:
+        return False
+    receipt = await bucket.get(head.receipt_key)
+    return receipt is None or TurnReceipt.FromString(receipt.value).turn != head.id
+
+
+def describe_end(failure: Exception | None) -> tuple[str, str]:
+    """Return the state and the error of a turn that has ended."""
+    if failure is None:
+        return "completed", ""
+    return ("cancelled", "") if isinstance(failure, TurnCancelled) else ("failed", describe_error(failure))
