@@ -3,19 +3,27 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
 
+from .._lowlevel import full_name, port_of
+from ..errors import ConfigurationError, SubjectError
 from ..messaging._encoding._idempotency import chosen_request_id
 from ..messaging._sites._site_placement import site_of
 from ..runtime._node import Node
 from ..storage._key_value_bucket import Bucket, attach_bucket
+from ..storage._timelines._messages import log_name
+from ..storage.turns._addresses import TurnAddress, receipts_key, turn_digest, turn_topic
 from ..storage.turns._codec import (
+    TurnAsked,
     TurnReceipt,
     decode_joined,
 )
 from ..storage.turns._failed_turns import RECORDS, list_failed
 from ..storage.turns._journal_store import BUCKET
 from ..storage.turns._journal_writer import key_of
-from ..storage.turns._summaries import UNFINISHED, TurnSummary, summarize, summarize_failed
+from ..storage.turns._submitted_events import SubmittedEvents
+from ..storage.turns._summaries import UNFINISHED, TurnSummary, summarize, summarize_failed, summarize_submitted
 from ..transports._stream_specs import NoStream
 from ..transports.nats._jetstream import STREAM_MISSING, ApiError
 
@@ -27,6 +35,7 @@ class TurnFinder:
 
     def __init__(self, node: Node, bucket: Bucket, agent: str) -> None:
         self.bucket = bucket
+        self._node = node
         self._transport = node.transport
         self._agent = agent
 
@@ -51,20 +60,44 @@ class TurnFinder:
         return sorted(found, key=lambda each: each.changed_s)
 
     async def find(self, name: str) -> list[TurnSummary]:
-        """Return the turns that have this id, or else the turns whose request has this ``id=``."""
+        """Return the turns that have this id, and the turns whose caller has chosen it."""
+        digest = chosen_request_id(name)
         failed = await self.failed()
         found = await self._with_id(self._agent, name)
+        found += await self._with_receipt(f"{receipts_key(self._agent, digest, '*')}.*", digest)
         found += [each for each in failed if each.id == name]
-        if not found:
-            digest = chosen_request_id(name)
-            pattern = f"{self._agent}.receipts.*"
-            for entry in await self.bucket.entries(pattern) if await self._keys(pattern) else ():
-                if (receipt := TurnReceipt.FromString(entry.value)).request_id == digest:
-                    found += await self._with_id(entry.key.partition(".")[0], receipt.turn)
-            found += [each for each in failed if each.failed and each.failed.request_id == digest]
+        if not found:  # Up to version 0.5.0, the key of a receipt did not show the id.
+            found += await self._with_receipt(f"{self._agent}.receipts.*", digest)
+        methods = {(each.agent, each.method) for each in found}
+        found += [each for each in await self._submitted(name) if (each.agent, each.method) not in methods]
+        # A listed turn outlasts its receipt. A later turn of its method with the same id takes its place.
+        methods = {(each.agent, each.method) for each in found}
+        with_digest = (each for each in failed if each.failed and each.failed.request_id == digest)
+        found += [each for each in with_digest if (each.agent, each.method) not in methods]
         listed = {(each.agent, each.id): each for each in failed}
         unique = {(each.agent, each.id): each for each in found}
         return [listed.get(key, each) for key, each in unique.items()]
+
+    async def _with_receipt(self, pattern: str, request_id: bytes) -> list[TurnSummary]:
+        found: list[TurnSummary] = []
+        for entry in await self.bucket.entries(pattern) if await self._keys(pattern) else ():
+            if (receipt := TurnReceipt.FromString(entry.value)).request_id == request_id:
+                found += await self._with_id(entry.key.partition(".")[0], receipt.turn)
+        return found
+
+    async def _submitted(self, name: str) -> list[TurnSummary]:
+        """Return the submitted requests in the log. Those of a gateway's users have subjects that cannot be derived."""
+        bus, digest = self._node.bus, turn_digest(chosen_request_id(name), "")
+        [pattern] = bus.subjects.durables(full_name(TurnAsked), turn_topic(self._agent, "*", digest))
+        found: list[TurnSummary] = []
+        for subject in await self._subjects(log_name(bus), pattern):
+            *_, agent, method, _ = subject.split(".")
+            with suppress(ConfigurationError, SubjectError):  # Any member can publish on any subject.
+                address = TurnAddress(agent, method, name)
+                event, _ = await bus.shared(SubmittedEvents).read(port_of(self._node), address.topic, "")
+                if event is not None:
+                    found += await self._with_id(agent, event.turn) or [summarize_submitted(address, event)]
+        return found
 
     async def _with_id(self, agent: str, turn: str) -> list[TurnSummary]:
         found: list[TurnSummary] = []
@@ -88,10 +121,13 @@ class TurnFinder:
     async def _keys(self, pattern: str) -> list[str]:
         """Return the matching keys without reading their values. They include recently deleted keys."""
         prefix = f"$KV.{self.bucket.name}."
+        subjects = await self._subjects(self.bucket.stream, prefix + pattern)
+        return [subject.removeprefix(prefix) for subject in subjects]
+
+    async def _subjects(self, stream: str, pattern: str) -> Sequence[str]:
         try:
-            subjects = await self._transport.subjects(self.bucket.stream, prefix + pattern)
+            return await self._transport.subjects(stream, pattern)
         except (NoStream, ApiError) as error:
             if isinstance(error, ApiError) and error.number != STREAM_MISSING:
                 raise
-            return []
-        return [subject.removeprefix(prefix) for subject in subjects]
+            return ()

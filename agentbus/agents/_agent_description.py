@@ -36,6 +36,7 @@ class BehaviorDescription:
         history: whether the behavior answers `Ask` and reads its history (`Agent.reads_history`). It is None if the
             behavior answers `Ask`, but the agent does not declare that attribute.
         honors_ids: whether a request with an ``id`` takes effect only once.
+        signals: the classes of the signals that its turns receive, which are built like `request`.
     """
 
     name: str
@@ -48,6 +49,7 @@ class BehaviorDescription:
     approval: str
     history: bool | None = False
     honors_ids: bool = False
+    signals: tuple[type[Message], ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,6 +93,7 @@ def write_description(agent: Agent) -> DescribedAgent:
             inner=spec.name.startswith("_") or full_name(spec.type) in _TOOL_REQUESTS,
             history=_reads_history(agent) if full_name(spec.type) == _ASK else False,
             honors_ids=spec.honors_ids,
+            signals=map(full_name, spec.signals),
         )
     return described
 
@@ -131,6 +134,7 @@ def _read_behavior(behavior: DescribedAgent.Behavior, pool: descriptor_pool.Desc
         approval=behavior.approval,
         history=behavior.history if behavior.HasField("history") else None,
         honors_ids=behavior.honors_ids,
+        signals=tuple(message_factory.GetMessageClass(pool.FindMessageTypeByName(each)) for each in behavior.signals),
     )
 
 

@@ -46,7 +46,7 @@ ERRORS_S = 2.0
 """Seconds that interrupted requests have to store and send their errors."""
 UNKNOWN_PATH = (
     "the gateway does not have this path. Use /mcp, /a2a/NAME, /v1/chat/completions, /v1/responses, /v1/models, "
-    "/agents/NAME/BEHAVIOR, /openapi.json or /healthz"
+    "/agents/NAME/BEHAVIOR, /agents/NAME/BEHAVIOR/turns/ID, /openapi.json or /healthz"
 )
 
 PROTOCOLS: list[Callable[[Frontend], AbstractAsyncContextManager[Sequence[BaseRoute]]]] = [

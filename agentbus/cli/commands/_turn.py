@@ -1,12 +1,16 @@
-"""List, show, retry and cancel durable turns. A turn is the handling of one request by an @rpc with durable=True.
+"""Start, signal, read, list, retry and cancel durable turns, which an @rpc with durable=True runs.
 
 An ID is a turn's own id, or the id= of its request.
+
+'submit' stores a request, and returns without waiting for the turn. 'signal' sends a message to ctx.receive. Both get
+their types from the agent, which must be running. 'result' exits with status 1 if the turn has failed.
 
 'ls' lists the failed turns, and then the unfinished turns. A failed turn stays listed until it is retried or
 dismissed.
 
 'show' prints the names and errors of a turn's steps, but not their results, which can contain secrets. For a
 turn that is listed as failed, it also prints the request, whose fields have names only while the agent runs.
+'agentbus show' prints the whole timeline.
 
 'retry' runs a failed turn again as a new turn. Finished steps keep their results, and the other steps keep their
 idempotency keys. Fix the cause first. If agentbus has stopped the turn because a call differs from its record, pass
@@ -29,25 +33,24 @@ from google.protobuf.text_format import MessageToString
 
 from agentbus._inspection._timelines import turn_timeline
 from agentbus._inspection._turns import TurnFinder
-from agentbus._support._subjects import check_name
-from agentbus._text._strings import abbreviated_list, clip
+from agentbus._text._strings import clip
 from agentbus.agents._repetition._model import Resolution
 from agentbus.errors import AgentBusError, NoResponders, Refused
 from agentbus.runtime._node import Node
-from agentbus.storage.turns import TurnNotFound
 from agentbus.storage.turns._codec import CancelTurn, FailedTurn, TurnCancelled
 from agentbus.storage.turns._failed_turns import dismiss
+from agentbus.storage.turns._handle import named_handle
 from agentbus.storage.turns._manual_retry import request_retry
 from agentbus.storage.turns._summaries import UNFINISHED, TurnSummary
 
 from .. import _output as output
 from .._broker_connection import a_node
-from .._common_options import Subcommand, add_link, add_subcommands, blocking
+from .._common_options import Subcommand, add_subcommands, blocking
 from .._error_output import UsageError, printable
+from .._turn_handles import HANDLE_SUBCOMMANDS, ID_HELP, add_selection, confirm, find_one, selected_agent
 from .._types._message_decoding import fields_of
 
 COLUMNS = ("AGENT", "METHOD", "ID", "STATE", "CHANGED", "ERROR")
-ID_HELP = "a turn's id, or the id= of its request"
 ENDED_STEPS = ("done", "failed", "inherited")
 REQUEST_LENGTH = 2000
 """The most characters of a request that are printed without ``--json``."""
@@ -64,26 +67,21 @@ def execute(arguments: Namespace) -> int:
     return SUBCOMMANDS[arguments.act].execute(arguments)
 
 
-def _add_common(parser: ArgumentParser) -> None:
-    parser.add_argument("--agent", metavar="AGENT", help="select only the turns of this agent")
-    add_link(parser)
-
-
 def _configure_ls(parser: ArgumentParser) -> None:
     parser.add_argument("--failed", action="store_true", help="list only the failed turns")
-    _add_common(parser)
+    add_selection(parser)
 
 
 def _configure_with_ids(parser: ArgumentParser) -> None:
     parser.add_argument("ids", nargs="+", metavar="ID", help=ID_HELP)
     parser.set_defaults(all=False)
-    _add_common(parser)
+    add_selection(parser)
 
 
 def _configure_for_failed(parser: ArgumentParser) -> None:
     parser.add_argument("ids", nargs="*", metavar="ID", help=ID_HELP)
     parser.add_argument("--all", action="store_true", help="select all failed turns")
-    _add_common(parser)
+    add_selection(parser)
 
 
 def _configure_retry(parser: ArgumentParser) -> None:
@@ -99,12 +97,8 @@ def _configure_retry(parser: ArgumentParser) -> None:
     _configure_for_failed(parser)
 
 
-def _agent(arguments: Namespace) -> str:
-    return "*" if arguments.agent is None else check_name(arguments.agent, "agent")
-
-
 async def _ls(arguments: Namespace) -> None:
-    agent = _agent(arguments)
+    agent = selected_agent(arguments)
     async with a_node(arguments) as node:
         finder = await TurnFinder.open(node, agent)
         turns = await finder.failed()
@@ -123,11 +117,11 @@ async def _for_each(action: Action, arguments: Namespace) -> None:
         raise UsageError(f"{arguments.act} needs either ids or --all. Run `agentbus turn ls` to list the turns.")
     if "" in arguments.ids:
         raise UsageError("an id is empty. Run `agentbus turn ls` to list the turns.")
-    agent = _agent(arguments)
+    agent = selected_agent(arguments)
     errors: list[AgentBusError] = []
     async with a_node(arguments) as node:
         finder = await TurnFinder.open(node, agent)
-        turns = await finder.failed() if arguments.all else [await _find_one(finder, name) for name in arguments.ids]
+        turns = await finder.failed() if arguments.all else [await find_one(finder, name) for name in arguments.ids]
         for turn in turns:
             try:
                 await action(arguments, node, finder, turn)
@@ -141,16 +135,6 @@ async def _for_each(action: Action, arguments: Namespace) -> None:
         raise errors[-1]
 
 
-async def _find_one(finder: TurnFinder, name: str) -> TurnSummary:
-    found = await finder.find(name)
-    if not found:
-        raise TurnNotFound(f"no stored turn or request has the id {name!r}. Run `agentbus turn ls` to list the turns.")
-    if len(found) > 1:
-        turns = abbreviated_list([f"{each.id} of {each.agent}" for each in found])
-        raise UsageError(f"the id {name!r} matches several turns: {turns}. Pass a turn's own id, or --agent.")
-    return found[0]
-
-
 async def _show(arguments: Namespace, node: Node, finder: TurnFinder, turn: TurnSummary) -> None:
     timeline = await turn_timeline(node, finder.bucket, turn, earlier_turns=False)
     fields = _fields(turn)
@@ -161,7 +145,7 @@ async def _show(arguments: Namespace, node: Node, finder: TurnFinder, turn: Turn
         lines = _request_lines(timeline.input)
         shortened = clip(" ".join(clip(line, FIELD_LENGTH) for line in lines), REQUEST_LENGTH)
         fields["request"] = " ".join(lines) if arguments.json else shortened
-    steps = [each for each in timeline.entries if each.kind == "step" and each.status in ENDED_STEPS]
+    steps = [each for each in timeline.entries if each.kind in ("step", "wait") and each.status in ENDED_STEPS]
     if arguments.json:
         output.record({**fields, "steps": [{"name": each.name, "error": each.error} for each in steps]})
         return
@@ -189,17 +173,20 @@ async def _retry(arguments: Namespace, node: Node, _: TurnFinder, turn: TurnSumm
 
 async def _dismiss(arguments: Namespace, _: Node, finder: TurnFinder, turn: TurnSummary) -> None:
     await dismiss(finder.bucket, _record_of(turn))
-    _confirm(arguments, turn, "dismissed")
+    confirm(arguments, turn.id, "dismissed")
 
 
 async def _cancel(arguments: Namespace, node: Node, _: TurnFinder, turn: TurnSummary) -> None:
     if turn.state in UNFINISHED:
-        await node.request(CancelTurn(id=turn.id), TurnCancelled, to=turn.agent)
-        turn = await _find_one(await TurnFinder.open(node, turn.agent), turn.id)  # It may have ended first.
+        if turn.address is None:
+            await node.request(CancelTurn(id=turn.id), TurnCancelled, to=turn.agent)
+        else:
+            await named_handle(node, turn.agent, turn.method, turn.address.id).cancel()
+        turn = await find_one(await TurnFinder.open(node, turn.agent), turn.id)  # It may have ended first.
     if turn.state in ("completed", "failed"):
         remedy = " Run `agentbus turn dismiss` to remove it from the list." if turn.failed else ""
         raise Refused(f"turn {turn.id!r} has already {turn.state}, so it cannot be cancelled.{remedy}")
-    _confirm(arguments, turn, "cancelled")
+    confirm(arguments, turn.id, "cancelled")
 
 
 def _record_of(turn: TurnSummary) -> FailedTurn:
@@ -209,13 +196,6 @@ def _record_of(turn: TurnSummary) -> FailedTurn:
             reason = "it was retried or dismissed, or its caller is responsible for handling the error"
         raise Refused(f"turn {turn.id!r} is not listed as failed, because {reason}. Run `agentbus turn ls --failed`.")
     return turn.failed
-
-
-def _confirm(arguments: Namespace, turn: TurnSummary, outcome: str) -> None:
-    if arguments.json:
-        output.record({"id": turn.id, "outcome": outcome})
-    else:
-        output.line(printable(f"{turn.id} {outcome}"))
 
 
 def _fields(turn: TurnSummary) -> dict[str, str]:
@@ -234,6 +214,7 @@ def _time(unix_s: float) -> str:
 
 
 SUBCOMMANDS = {
+    **HANDLE_SUBCOMMANDS,
     "ls": Subcommand("list the failed and the unfinished turns", _configure_ls, blocking(_ls)),
     "show": Subcommand(
         "print the state and the steps of turns", _configure_with_ids, blocking(partial(_for_each, _show))

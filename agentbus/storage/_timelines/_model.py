@@ -19,7 +19,7 @@ class TimelineEntry:
         name: The name of the step, the method or the reminder, or the type of the message.
         status: Such as ``running``, ``done`` or ``failed``. The guide "Timelines" lists the values for each kind.
         ended_s: When a step, a sleep or a wait ended.
-        due_s: When a sleep is due to end, or when the next attempt is due.
+        due_s: When a sleep or a wait is due to end, or when the next attempt is due.
         node: The node that ran the handler or the step, or the sender of a message.
         attempts: The failed attempts so far.
         winners: The agents that have completed the jobs of a step.

@@ -7,10 +7,13 @@ from dataclasses import dataclass, replace
 from ...errors import TurnCancelled
 from .._key_value_bucket import Bucket
 from .._store_access import backend_of
+from ._addresses import TurnAddress
 from ._codec import FailedTurn, TurnReceipt, TurnRecord, decode
 from ._failed_turns import describe_error
+from ._journal_writer import key_of
 from ._machine import CallOutage, TurnClaimed, TurnEnded, TurnRetried
 from ._parked_turns import wait_key
+from ._submitted_events import SubmittedEvent
 
 UNFINISHED = ("queued", "running", "waiting", "retrying")
 
@@ -20,10 +23,11 @@ class TurnSummary:
     """One turn.
 
     Attributes:
-        id, method: Empty if the stored journal lacks them, as those of version 0.4.0 do. A queued turn has no method.
+        id, method: Empty if the stored journal lacks them, as those of version 0.4.0 do. A queued turn may have no method.
         state: One of `UNFINISHED`, or else ``completed``, ``failed`` or ``cancelled``.
         changed_s: The time of the journal's last write.
         failed: The turn's record, while the turn is listed as failed.
+        address: Set for a submitted request that no host has accepted. Such a turn has no journal yet.
     """
 
     agent: str
@@ -33,6 +37,7 @@ class TurnSummary:
     changed_s: float
     error: str = ""
     failed: FailedTurn | None = None
+    address: TurnAddress | None = None
 
 
 def summarize_failed(failed: FailedTurn) -> TurnSummary:
@@ -45,6 +50,18 @@ def summarize_failed(failed: FailedTurn) -> TurnSummary:
         changed_s=failed.failed_s,
         error=failed.error,
         failed=failed,
+    )
+
+
+def summarize_submitted(address: TurnAddress, event: SubmittedEvent) -> TurnSummary:
+    """Describe a turn whose request still waits in the log."""
+    return TurnSummary(
+        agent=address.agent,
+        id=event.turn,
+        method=address.method,
+        state="queued",
+        changed_s=event.stored_s,
+        address=address,
     )
 
 
@@ -70,7 +87,7 @@ async def summarize(bucket: Bucket, key: str, last: int, turn: str = "") -> Turn
     summary = TurnSummary(
         agent=key.partition(".")[0],
         id=turn or head.id,
-        method=claims[0].behavior if claims else "",
+        method=claims[0].behavior if claims else (await _receipt_in(bucket, head)).behavior,
         state="running" if claims else "queued",
         changed_s=newest.time_s,
     )
@@ -88,10 +105,18 @@ async def summarize(bucket: Bucket, key: str, last: int, turn: str = "") -> Turn
 
 async def _lacks_receipt(bucket: Bucket, head: TurnRecord) -> bool:
     """Return whether a request with an id has left a journal but no receipt, as after a refusal or interruption."""
-    if not head.receipt_key:
-        return False
-    receipt = await bucket.get(head.receipt_key)
-    return receipt is None or TurnReceipt.FromString(receipt.value).turn != head.id
+    return bool(head.receipt_key) and (await _receipt_in(bucket, head)).turn != head.id
+
+
+async def read_receipt(bucket: Bucket, agent: str, turn: str) -> TurnReceipt:
+    """Return the receipt that a journal refers to, which is empty if the turn's request has no id."""
+    first = await bucket.get(f"{key_of(agent, turn)}.0")
+    return await _receipt_in(bucket, TurnRecord.FromString(first.value if first else b""))
+
+
+async def _receipt_in(bucket: Bucket, head: TurnRecord) -> TurnReceipt:
+    stored = await bucket.get(head.receipt_key) if head.receipt_key else None
+    return TurnReceipt.FromString(stored.value if stored else b"")
 
 
 def describe_end(failure: Exception | None) -> tuple[str, str]:

@@ -8,13 +8,17 @@ timeline starts with the turns that it has continued.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from math import inf
 
 from google.protobuf.message import DecodeError
 
+from ...agents._handler_context import bus_of
+from ...agents._request_and_gather import Speaker
 from ...messaging._bus import Bus
+from ...messaging._encoding._inbound_message import Inbound
 from ...messaging._encoding._serialization import full_name
 from .._blobs import read_blob
 from .._key_value_bucket import Bucket
@@ -22,12 +26,19 @@ from .._pending_write import Version
 from .._store_access import stream_of
 from .._timelines._messages import Pools, log_name, open_event, parse_message, position_at
 from .._timelines._model import Timeline, TimelineEntry
+from ._addresses import TurnAddress, turn_digest, turn_topic
+from ._caller_checks import ask_to_read
 from ._codec import FailedTurnData, TurnAsked, decode
-from ._failed_turns import read_data
+from ._failed_turns import read_data, read_failed
+from ._handle import locate
+from ._journal_store import JournalStore
 from ._journal_values import CONCURRENT_READS, number_of
 from ._journal_writer import key_of
 from ._machine import INHERITED, Entry, StepFinished, TurnClaimed
-from ._summaries import TurnSummary
+from ._model import missing
+from ._replay_state import ReplayState
+from ._signal_sending import list_signals
+from ._summaries import TurnSummary, read_receipt, summarize, summarize_failed, summarize_submitted
 from ._timeline_entries import JournalTimeline
 
 SKEW_S = 5.0
@@ -47,6 +58,27 @@ class _StoredTurn:
     asked: TurnAsked | None
     requested_s: float
     entries: Sequence[tuple[Entry, float]]
+
+
+async def read_turn_timeline(speaker: Speaker, address: TurnAddress, request_type: str, *, results: bool) -> Timeline:
+    """See `TurnHandle.timeline`. Call this in the node's event loop."""
+    bus = bus_of(speaker)
+    located = await locate(speaker, address, request_type)
+    bucket = await bus.shared(JournalStore).bucket()
+    agent, turn = address.agent, located.turn.id
+    if not located.has_journal:
+        assert located.event is not None
+        summary = summarize_submitted(address, located.event)
+    elif (failed := await read_failed(bucket, agent, turn)) is not None:
+        summary = summarize_failed(failed)
+    else:
+        newest = await stream_of(bucket).newest(f"{key_of(agent, turn)}.*")
+        summary = newest and await summarize(bucket, key_of(agent, turn), number_of(newest.entry), turn)
+        if summary is None:
+            raise missing(address.id)
+    timeline = await TimelineReader(bus, bucket, agent, results=results).read(summary, request_type)
+    await ask_to_read(speaker, bucket, located.turn)
+    return timeline
 
 
 class TimelineReader:
@@ -73,10 +105,12 @@ class TimelineReader:
         """
         listed = None if turn.failed is None else await read_data(self._bucket, turn.failed)
         stored = await self._stored(turn.id, turn.method, None if listed is None else listed.asked)
+        if stored is None and turn.address is not None:
+            stored = _StoredTurn(await self._find_submitted(turn.id, turn.address.topic), turn.changed_s, ())
         if stored is not None:
             asked = stored.asked
             chain = await self._with_earlier_turns(stored, turn.method) if earlier_turns else [stored]
-            entries = self._entries(chain, turn.method)
+            entries = self._entries(chain, turn.method) + await self._signals(stored, turn.address)
         else:
             asked = None if listed is None else listed.asked
             entries = self._listed_entries(turn, listed)
@@ -108,6 +142,21 @@ class TimelineReader:
             entries += [TimelineEntry(time_s=each.requested_s, kind="request", name=method, status=status, node=sender)]
             entries += self._converted(each.entries, shows_inherited=each is chain[0])
         return entries
+
+    async def _signals(self, stored: _StoredTurn, address: TurnAddress | None) -> list[TimelineEntry]:
+        journal = ReplayState()
+        for entry, _ in stored.entries:
+            journal.read(entry)
+        return [
+            TimelineEntry(
+                time_s=each.stored_s,
+                kind="signal",
+                name=each.type,
+                status="received" if each.is_received else "unread",
+                node=each.sender,
+            )
+            for each in await list_signals(self._bus, journal, address)
+        ]
 
     def _listed_entries(self, turn: TurnSummary, listed: FailedTurnData | None) -> list[TimelineEntry]:
         stored = () if listed is None else decode(listed.asked.inherited + listed.errors, f"turn {turn.id}")
@@ -148,28 +197,35 @@ class TimelineReader:
                 values.append(value)
 
     async def _find_event(self, turn: str, method: str, requested_s: float, claimed_s: float) -> TurnAsked | None:
-        """Search the log between the creation of the journal and its first claim."""
-        subject = self._bus.subjects.durable(full_name(TurnAsked), self._agent) + f".{method or '*'}"
-        found = await self._search(turn, subject, requested_s, claimed_s + SKEW_S)
-        return found or await self._search(turn, subject, requested_s - SKEW_S, requested_s)
+        """Read the subject of a submitted turn, or search from the creation of the journal to its first claim."""
+        receipt = await read_receipt(self._bucket, self._agent, turn)
+        if receipt.is_submitted:
+            topic = turn_topic(self._agent, receipt.behavior, turn_digest(receipt.request_id, receipt.owner))
+            if (submitted := await self._find_submitted(turn, topic)) is not None:
+                return submitted
+        [subject] = self._bus.subjects.durables(full_name(TurnAsked), f"{self._agent}.{method or '*'}")
+        for from_s, until_s in (requested_s, claimed_s + SKEW_S), (requested_s - SKEW_S, requested_s):
+            async for inbound, asked in self._events(subject, await position_at(self._bus, subject, from_s), until_s):
+                if asked.id == turn and inbound.frame.source == self._agent:  # Any member can publish on this subject.
+                    return asked
+        return None
 
-    async def _search(self, turn: str, subject: str, from_s: float, until_s: float) -> TurnAsked | None:
-        position = await position_at(self._bus, subject, from_s)
+    async def _find_submitted(self, turn: str, topic: str) -> TurnAsked | None:
+        async for inbound, asked in self._events(self._bus.subjects.durable(full_name(TurnAsked), topic), 0, inf):
+            if str(inbound.frame.message_id(0)) == turn:  # The agent ignores all other fields too.
+                return TurnAsked(request=asked.request, sender=inbound.frame.source)
+        return None
+
+    async def _events(self, subject: str, position: int, until_s: float) -> AsyncIterator[tuple[Inbound, TurnAsked]]:
+        """Yield the valid events after a position in the log."""
         for _ in range(SEARCHED_REQUESTS):
             stored = await self._bus.transport.after(log_name(self._bus), subject, position)
             if stored is None or stored.time_s > until_s:
-                break
+                return
             position = stored.sequence
-            inbound = await open_event(self._bus, stored, full_name(TurnAsked))
-            if inbound is None or inbound.frame.source != self._agent:  # Any member can publish on this subject.
-                continue
-            try:
-                asked = TurnAsked.FromString(inbound.frame.payloads[0])
-            except DecodeError:
-                continue
-            if asked.id == turn:
-                return asked
-        return None
+            if (inbound := await open_event(self._bus, stored, full_name(TurnAsked))) is not None:
+                with suppress(DecodeError):
+                    yield inbound, TurnAsked.FromString(inbound.frame.payloads[0])
 
     async def _request_of(self, asked: TurnAsked) -> bytes | None:
         if asked.request_blob and not asked.request:

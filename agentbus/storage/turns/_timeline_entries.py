@@ -28,6 +28,7 @@ from ._machine import (
     TurnEnded,
     TurnRetried,
 )
+from ._signal_mailbox import DEADLINE, RECEIVE
 from ._summaries import describe_end
 from ._waiting_callers import BEFORE_ERROR
 
@@ -62,8 +63,7 @@ class JournalTimeline:
                 self._event = entry.event
                 self._add(TimelineEntry(time_s=time_s, kind="run", name=entry.behavior, status=status))
             case StepCalled() if entry.step not in self._open and entry.step not in self._ended:
-                step = TimelineEntry(time_s=time_s, kind="step", name=entry.step.name, status="running")
-                self._open[entry.step] = self._add(step)
+                self._open[entry.step] = self._add(_started(entry, time_s))
             case StepFinished():
                 self._read_outcome(entry.step, entry.outcome, time_s)
             case StepFailure() if entry.step in self._open:
@@ -92,6 +92,8 @@ class JournalTimeline:
     def _read_outcome(self, step: StepId, outcome: bytes, time_s: float) -> None:
         if step == INHERITED:
             self._mark_inherited()
+        elif step.name.startswith(DEADLINE):
+            self._read_deadline(step, outcome)
         elif SLEEP in step.name:
             self._read_sleep(step, outcome, time_s)
         elif outcome and not self._is_fact(step):
@@ -105,6 +107,11 @@ class JournalTimeline:
 
     def _is_fact(self, step: StepId) -> bool:
         return step.name.startswith(FACT) or bool(self._event and self._event in step.name)
+
+    def _read_deadline(self, step: StepId, outcome: bytes) -> None:
+        wait = StepId(step.name.removeprefix(DEADLINE).removesuffix(f" in {self._event}"), step.number)
+        if (position := self._open.get(wait)) is not None:
+            self.entries[position] = replace(self.entries[position], due_s=decode_outcome(outcome, step.name))
 
     def _read_sleep(self, step: StepId, outcome: bytes, time_s: float) -> None:
         if (times := decode_outcome(outcome, "a sleep")) is not None:
@@ -134,6 +141,13 @@ class JournalTimeline:
             self._close(step, time_s, status="unfinished")
         status, error = describe_end(failure)
         self.entries.append(TimelineEntry(time_s=time_s, kind="end", status=status, error=error))
+
+
+def _started(call: StepCalled, time_s: float) -> TimelineEntry:
+    name = call.step.name
+    if name.startswith(RECEIVE) and call.arguments is not None and call.arguments.function.endswith("_receive"):
+        return TimelineEntry(time_s=time_s, kind="wait", name=name.removeprefix(RECEIVE), status="waiting")
+    return TimelineEntry(time_s=time_s, kind="step", name=name, status="running")
 
 
 def _result(outcome: bytes, pools: Pools) -> object:

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from google.protobuf import descriptor_pb2 as google_dot_protobuf_dot_descriptor__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1c\x61gentbus/wire/v1/types.proto\x12\x10\x61gentbus.wire.v1\x1a google/protobuf/descriptor.proto\"-\n\rDescribeTypes\x12\r\n\x05types\x18\x01 \x03(\t\x12\r\n\x05\x61gent\x18\x02 \x01(\x08\"\x87\x01\n\x10TypeDescriptions\x12\x31\n\x05\x66iles\x18\x01 \x01(\x0b\x32\".google.protobuf.FileDescriptorSet\x12\x0f\n\x07unknown\x18\x02 \x03(\t\x12/\n\x05\x61gent\x18\x03 \x01(\x0b\x32 .agentbus.wire.v1.DescribedAgent\"\xba\x02\n\x0e\x44\x65scribedAgent\x12\x0b\n\x03\x64oc\x18\x01 \x01(\t\x12\x0f\n\x07version\x18\x02 \x01(\t\x12<\n\tbehaviors\x18\x03 \x03(\x0b\x32).agentbus.wire.v1.DescribedAgent.Behavior\x1a\xcb\x01\n\x08\x42\x65havior\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0b\n\x03\x64oc\x18\x02 \x01(\t\x12\x0f\n\x07request\x18\x03 \x01(\t\x12\r\n\x05reply\x18\x04 \x01(\t\x12\r\n\x05parts\x18\x05 \x01(\x08\x12\r\n\x05joins\x18\x06 \x01(\x08\x12\x0f\n\x07\x64urable\x18\x07 \x01(\x08\x12\x10\n\x08\x61pproval\x18\x08 \x01(\t\x12\r\n\x05inner\x18\t \x01(\x08\x12\x14\n\x07history\x18\n \x01(\x08H\x00\x88\x01\x01\x12\x12\n\nhonors_ids\x18\x0b \x01(\x08\x42\n\n\x08_history\"<\n\x0b\x44\x65\x63laration\x12-\n\x05types\x18\x01 \x03(\x0b\x32\x1e.agentbus.wire.v1.DeclaredType\"?\n\x0c\x44\x65\x63laredType\x12/\n\x06\x66ields\x18\x01 \x03(\x0b\x32\x1f.agentbus.wire.v1.DeclaredField\"\xdb\x01\n\rDeclaredField\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06number\x18\x02 \x01(\r\x12\x0c\n\x04type\x18\x03 \x01(\t\x12\x14\n\x07message\x18\x04 \x01(\rH\x00\x88\x01\x01\x12\r\n\x05oneof\x18\x05 \x01(\r\x12=\n\x07members\x18\x06 \x03(\x0b\x32,.agentbus.wire.v1.DeclaredField.MembersEntry\x1a.\n\x0cMembersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x05:\x02\x38\x01\x42\n\n\x08_messageb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1c\x61gentbus/wire/v1/types.proto\x12\x10\x61gentbus.wire.v1\x1a google/protobuf/descriptor.proto\"-\n\rDescribeTypes\x12\r\n\x05types\x18\x01 \x03(\t\x12\r\n\x05\x61gent\x18\x02 \x01(\x08\"\x87\x01\n\x10TypeDescriptions\x12\x31\n\x05\x66iles\x18\x01 \x01(\x0b\x32\".google.protobuf.FileDescriptorSet\x12\x0f\n\x07unknown\x18\x02 \x03(\t\x12/\n\x05\x61gent\x18\x03 \x01(\x0b\x32 .agentbus.wire.v1.DescribedAgent\"\xcb\x02\n\x0e\x44\x65scribedAgent\x12\x0b\n\x03\x64oc\x18\x01 \x01(\t\x12\x0f\n\x07version\x18\x02 \x01(\t\x12<\n\tbehaviors\x18\x03 \x03(\x0b\x32).agentbus.wire.v1.DescribedAgent.Behavior\x1a\xdc\x01\n\x08\x42\x65havior\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0b\n\x03\x64oc\x18\x02 \x01(\t\x12\x0f\n\x07request\x18\x03 \x01(\t\x12\r\n\x05reply\x18\x04 \x01(\t\x12\r\n\x05parts\x18\x05 \x01(\x08\x12\r\n\x05joins\x18\x06 \x01(\x08\x12\x0f\n\x07\x64urable\x18\x07 \x01(\x08\x12\x10\n\x08\x61pproval\x18\x08 \x01(\t\x12\r\n\x05inner\x18\t \x01(\x08\x12\x14\n\x07history\x18\n \x01(\x08H\x00\x88\x01\x01\x12\x12\n\nhonors_ids\x18\x0b \x01(\x08\x12\x0f\n\x07signals\x18\x0c \x03(\tB\n\n\x08_history\"<\n\x0b\x44\x65\x63laration\x12-\n\x05types\x18\x01 \x03(\x0b\x32\x1e.agentbus.wire.v1.DeclaredType\"?\n\x0c\x44\x65\x63laredType\x12/\n\x06\x66ields\x18\x01 \x03(\x0b\x32\x1f.agentbus.wire.v1.DeclaredField\"\xdb\x01\n\rDeclaredField\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06number\x18\x02 \x01(\r\x12\x0c\n\x04type\x18\x03 \x01(\t\x12\x14\n\x07message\x18\x04 \x01(\rH\x00\x88\x01\x01\x12\r\n\x05oneof\x18\x05 \x01(\r\x12=\n\x07members\x18\x06 \x03(\x0b\x32,.agentbus.wire.v1.DeclaredField.MembersEntry\x1a.\n\x0cMembersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x05:\x02\x38\x01\x42\n\n\x08_messageb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -39,15 +39,15 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_TYPEDESCRIPTIONS']._serialized_start=132
   _globals['_TYPEDESCRIPTIONS']._serialized_end=267
   _globals['_DESCRIBEDAGENT']._serialized_start=270
-  _globals['_DESCRIBEDAGENT']._serialized_end=584
+  _globals['_DESCRIBEDAGENT']._serialized_end=601
   _globals['_DESCRIBEDAGENT_BEHAVIOR']._serialized_start=381
-  _globals['_DESCRIBEDAGENT_BEHAVIOR']._serialized_end=584
-  _globals['_DECLARATION']._serialized_start=586
-  _globals['_DECLARATION']._serialized_end=646
-  _globals['_DECLAREDTYPE']._serialized_start=648
-  _globals['_DECLAREDTYPE']._serialized_end=711
-  _globals['_DECLAREDFIELD']._serialized_start=714
-  _globals['_DECLAREDFIELD']._serialized_end=933
-  _globals['_DECLAREDFIELD_MEMBERSENTRY']._serialized_start=875
-  _globals['_DECLAREDFIELD_MEMBERSENTRY']._serialized_end=921
+  _globals['_DESCRIBEDAGENT_BEHAVIOR']._serialized_end=601
+  _globals['_DECLARATION']._serialized_start=603
+  _globals['_DECLARATION']._serialized_end=663
+  _globals['_DECLAREDTYPE']._serialized_start=665
+  _globals['_DECLAREDTYPE']._serialized_end=728
+  _globals['_DECLAREDFIELD']._serialized_start=731
+  _globals['_DECLAREDFIELD']._serialized_end=950
+  _globals['_DECLAREDFIELD_MEMBERSENTRY']._serialized_start=892
+  _globals['_DECLAREDFIELD_MEMBERSENTRY']._serialized_end=938
 # @@protoc_insertion_point(module_scope)

@@ -27,7 +27,7 @@ class TypeDescriptions(_message.Message):
 class DescribedAgent(_message.Message):
     __slots__ = ("doc", "version", "behaviors")
     class Behavior(_message.Message):
-        __slots__ = ("name", "doc", "request", "reply", "parts", "joins", "durable", "approval", "inner", "history", "honors_ids")
+        __slots__ = ("name", "doc", "request", "reply", "parts", "joins", "durable", "approval", "inner", "history", "honors_ids", "signals")
         NAME_FIELD_NUMBER: _ClassVar[int]
         DOC_FIELD_NUMBER: _ClassVar[int]
         REQUEST_FIELD_NUMBER: _ClassVar[int]
@@ -39,6 +39,7 @@ class DescribedAgent(_message.Message):
         INNER_FIELD_NUMBER: _ClassVar[int]
         HISTORY_FIELD_NUMBER: _ClassVar[int]
         HONORS_IDS_FIELD_NUMBER: _ClassVar[int]
+        SIGNALS_FIELD_NUMBER: _ClassVar[int]
         name: str
         doc: str
         request: str
@@ -50,7 +51,8 @@ class DescribedAgent(_message.Message):
         inner: bool
         history: bool
         honors_ids: bool
-        def __init__(self, name: _Optional[str] = ..., doc: _Optional[str] = ..., request: _Optional[str] = ..., reply: _Optional[str] = ..., parts: bool = ..., joins: bool = ..., durable: bool = ..., approval: _Optional[str] = ..., inner: bool = ..., history: bool = ..., honors_ids: bool = ...) -> None: ...
+        signals: _containers.RepeatedScalarFieldContainer[str]
+        def __init__(self, name: _Optional[str] = ..., doc: _Optional[str] = ..., request: _Optional[str] = ..., reply: _Optional[str] = ..., parts: bool = ..., joins: bool = ..., durable: bool = ..., approval: _Optional[str] = ..., inner: bool = ..., history: bool = ..., honors_ids: bool = ..., signals: _Optional[_Iterable[str]] = ...) -> None: ...
     DOC_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     BEHAVIORS_FIELD_NUMBER: _ClassVar[int]
