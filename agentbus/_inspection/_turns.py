@@ -24,6 +24,7 @@ from ..storage.turns._journal_store import BUCKET
 from ..storage.turns._journal_writer import key_of
 from ..storage.turns._submitted_events import SubmittedEvents
 from ..storage.turns._summaries import UNFINISHED, TurnSummary, summarize, summarize_failed, summarize_submitted
+from ..storage.turns._turn_lookup import find_receipt
 from ..transports._stream_specs import NoStream
 from ..transports.nats._jetstream import STREAM_MISSING, ApiError
 
@@ -68,12 +69,8 @@ class TurnFinder:
         found += [each for each in failed if each.id == name]
         if not found:  # Up to version 0.5.0, the key of a receipt did not show the id.
             found += await self._with_receipt(f"{self._agent}.receipts.*", digest)
-        methods = {(each.agent, each.method) for each in found}
-        found += [each for each in await self._submitted(name) if (each.agent, each.method) not in methods]
-        # A listed turn outlasts its receipt. A later turn of its method with the same id takes its place.
-        methods = {(each.agent, each.method) for each in found}
-        with_digest = (each for each in failed if each.failed and each.failed.request_id == digest)
-        found += [each for each in with_digest if (each.agent, each.method) not in methods]
+        found += await self._submitted(name)
+        found += [each for each in failed if each.failed and each.failed.request_id == digest]
         listed = {(each.agent, each.id): each for each in failed}
         unique = {(each.agent, each.id): each for each in found}
         return [listed.get(key, each) for key, each in unique.items()]
@@ -86,7 +83,7 @@ class TurnFinder:
         return found
 
     async def _submitted(self, name: str) -> list[TurnSummary]:
-        """Return the submitted requests in the log. Those of a gateway's users have subjects that cannot be derived."""
+        """Return the requests that no host has accepted. The subjects of a gateway's users cannot be derived."""
         bus, digest = self._node.bus, turn_digest(chosen_request_id(name), "")
         [pattern] = bus.subjects.durables(full_name(TurnAsked), turn_topic(self._agent, "*", digest))
         found: list[TurnSummary] = []
@@ -94,6 +91,8 @@ class TurnFinder:
             *_, agent, method, _ = subject.split(".")
             with suppress(ConfigurationError, SubjectError):  # Any member can publish on any subject.
                 address = TurnAddress(agent, method, name)
+                if await find_receipt(bus, self.bucket, address) is not None:
+                    continue
                 event, _ = await bus.shared(SubmittedEvents).read(port_of(self._node), address.topic, "")
                 if event is not None:
                     found += await self._with_id(agent, event.turn) or [summarize_submitted(address, event)]

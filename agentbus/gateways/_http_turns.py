@@ -110,7 +110,8 @@ class TurnApi:
             state = await handle.state()
             if state.status in _UNFINISHED and wait_s:
                 await self._wait_for_end(handle, len(state.parts), wait_s)
-                state = await handle.state()
+                if not self._frontend.drain.stopping:  # Otherwise, the node may have closed. The client asks again.
+                    state = await handle.state()
             if state.status in _UNFINISHED:
                 return JSONResponse(_state_json(handle, state), 202)
             if isinstance(state.error, AgentBusError):

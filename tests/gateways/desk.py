@@ -100,6 +100,7 @@ class Door:
 
     def __init__(self, node, gateway, http):
         self.node, self.url, self.http = node, gateway.url, http
+        self.gateway = gateway
 
     def openai(self, key="unused", **options):
         return openai.AsyncOpenAI(base_url=f"{self.url}/v1", api_key=key, **options)

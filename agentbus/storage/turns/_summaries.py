@@ -23,7 +23,7 @@ class TurnSummary:
     """One turn.
 
     Attributes:
-        id, method: Empty if the stored journal lacks them, as those of version 0.4.0 do. A queued turn may have no method.
+        id, method: Empty if the stored journal lacks them, as those of version 0.4.0 do. A queued turn may lack both.
         state: One of `UNFINISHED`, or else ``completed``, ``failed`` or ``cancelled``.
         changed_s: The time of the journal's last write.
         failed: The turn's record, while the turn is listed as failed.

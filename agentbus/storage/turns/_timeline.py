@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from heapq import merge
 from math import inf
 
 from google.protobuf.message import DecodeError
@@ -110,7 +111,9 @@ class TimelineReader:
         if stored is not None:
             asked = stored.asked
             chain = await self._with_earlier_turns(stored, turn.method) if earlier_turns else [stored]
-            entries = self._entries(chain, turn.method) + await self._signals(stored, turn.address)
+            request_entry, *later = self._entries(chain, turn.method)
+            signals = await self._signals(stored, turn.address)
+            entries = [request_entry, *merge(signals, later, key=lambda each: each.time_s)]
         else:
             asked = None if listed is None else listed.asked
             entries = self._listed_entries(turn, listed)
@@ -122,7 +125,7 @@ class TimelineReader:
             status=turn.state,
             error=turn.error,
             input=None if request is None else parse_message(request_type, request, self._pools),
-            entries=tuple(sorted(entries, key=lambda each: each.time_s)),
+            entries=tuple(entries),
             gaps=(NO_REQUEST,) * (request is None) + (NO_JOURNAL,) * (stored is None),
         )
 
