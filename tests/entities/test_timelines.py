@@ -133,3 +133,21 @@ def test_unknown_key_is_absent_and_unknown_entity_is_an_error():
             await read_timeline(desk, "order", "a")
 
     run(scenario)
+
+
+def test_singleton_needs_no_key():
+    class Till(Entity):
+        singleton = True
+        state = Paid
+
+        @on(Paid)
+        async def paid(self, paid, ctx):
+            ctx.state.cents += paid.cents
+
+    async def scenario(sim):
+        node = await sim.node("shop", agents=[Till()])
+        await pay(sim, node, ("a", 5), ("b", 2))
+        timeline = await read_timeline(node, "till")
+        assert (timeline.state, [each.value.order for each in timeline.entries]) == (Paid(cents=7), ["a", "b"])
+
+    Simulation(seed=1).run(scenario)

@@ -15,7 +15,7 @@ from agentbus.security import Identity, KeyPair
 from agentbus.security.realm import Wanted
 from bench._harness.realm_servers import World
 from bench._harness.waiting import poll_until
-from tests.storage.turns.documents import Classifier, Decision, Document, Documents
+from tests.storage.turns.documents import Classifier, Document, Documents
 
 from .desk import office
 from .shop import bearer
@@ -165,7 +165,9 @@ async def test_failed_turn_has_its_error_as_result_and_a_timeline_without_secret
         assert steps == [("classify", None), ("enrich", None), ("file", "HandlerFailed")]
 
         document = (await door.http.get("/openapi.json")).json()
-        paths = {path.removeprefix(f"{TURNS}/{{id}}"): each for path, each in document["paths"].items() if TURNS in path}
+        paths = {
+            path.removeprefix(f"{TURNS}/{{id}}"): each for path, each in document["paths"].items() if TURNS in path
+        }
         assert {path: [*each] for path, each in paths.items()} == {
             "": ["put", "get"],
             "/timeline": ["get"],
@@ -194,8 +196,10 @@ async def test_turn_is_started_and_signalled_while_its_agent_is_away(monkeypatch
 async def test_stopping_gateway_ends_the_wait_for_a_result():
     async with served() as (door, _, _):
         await door.http.put(f"{TURNS}/7", json={})
+        interrupts = door.gateway._drain.interrupts
+        earlier = {*interrupts}
         waiting = asyncio.create_task(door.http.get(f"{TURNS}/7/result?wait_s=300"))
-        await poll_until(lambda: door.gateway._drain.interrupts)
+        await poll_until(lambda: interrupts - earlier)
         await door.node.stop()
         assert (await waiting).status_code == 202
 

@@ -336,6 +336,8 @@ class FrameSender:
             frame = Frame(lane.type_name, lane.source, self.epoch, lane.hops, number, self.clock_us(), [payload])
             if not isinstance(cause, str):
                 frame.causes = [(cause, 1)]
+                if self.users.gateways:
+                    self.users.issue(frame)
             if trace := cause if isinstance(cause, str) else cause.trace:
                 frame.traces = [trace]
             frame.stable_id = stable_id

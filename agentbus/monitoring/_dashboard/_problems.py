@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from ..._inspection._broker_problems import ExpiryDate, expiry_problems, server_problems
+from ..._inspection._letter_problems import LetterFailure, letter_problems
 from ..._inspection._problem_collector import collect
 from ..._inspection._problem_tracking import Problem, ProblemTracker
 from ..._lowlevel.telemetry import IDENTITY_EXPIRED, HistoryWriter
@@ -102,19 +103,7 @@ def expiries(facts: NetworkFacts) -> list[ExpiryDate]:
 
 
 def _letters(letters: list[LetterSummary]) -> Iterator[Problem]:
-    groups: dict[str, list[LetterSummary]] = {}
-    for letter in letters:
-        groups.setdefault(letter.behavior, []).append(letter)
-    for behavior, group in groups.items():
-        yield Problem(
-            key=f"dead/{behavior}",
-            title=f"{behavior} has dead letters",
-            since_s=group[0].at_s,
-            count=len(group),
-            error=group[-1].reason,
-            view=("dead-letters", {}),
-            causes=(f"failure/{behavior.replace('.', '/')}",),
-        )
+    return letter_problems(LetterFailure(each.behavior, each.at_s, each.reason) for each in letters)
 
 
 def _approvals(pending: PendingWork) -> Iterator[Problem]:

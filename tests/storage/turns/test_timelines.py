@@ -55,6 +55,7 @@ def test_timeline_has_the_input_steps_attempts_waits_signals_nodes_and_winners(i
 
         sim.crash("a")
         await turn.signal(Comment(text="never read"))
+        await sim.sleep(1)
         await turn.signal(Decision(label="invoice"))
         await sim.node("b", agents=[Documents(sleep_s=300)])
         await turn.result()

@@ -3,6 +3,7 @@
 The command checks the servers, the uplinks of sites, the settings and replicas of the streams, and the agentbus version
 of each node. It also finds failing calls, stuck handlers, full disks, damaged stores and replicas, streams that will
 soon refuse writes, backlogs without a subscriber, events that are about to be dropped, and singletons that run nowhere.
+It lists the dead letters and the failed turns of each method.
 
 With DIR, it also checks the servers' permissions, account exports and configuration, the streams and credentials of
 sites, and the certificates and long-lived identities that expire within 30 days.
@@ -38,6 +39,7 @@ from agentbus._inspection._broker_observer import PARTS, BrokerObserver
 from agentbus._inspection._broker_problems import MAJORITY
 from agentbus._inspection._cluster_state import list_streams
 from agentbus._inspection._discovery import Census, Service, read_services
+from agentbus._inspection._letter_problems import COUNTED_LETTERS, letter_problems, read_failures
 from agentbus._inspection._problem_collector import current_problems, read_once
 from agentbus._inspection._problem_tracking import Problem, setup_problem
 from agentbus._inspection._queries import CommandConnection
@@ -96,6 +98,7 @@ _AREAS = {
     "stream_full": "stream",
     "Agents": "node",
     "Durable names": "durable",
+    "Dead letters": "durable",
     "Expiry dates": "expiry",
 }
 """The area of a problem, by its kind or else by its source."""
@@ -274,6 +277,19 @@ async def _is_being_restored(link: CommandConnection, realm: str, timeout_s: flo
     return False
 
 
+async def _letter_problems(link: CommandConnection, broker: BrokerObserver) -> list[Problem]:
+    name = dead_spec(broker.realm, StreamLimits()).name
+    if not any(each.name == name and each.messages for each in broker.cluster.streams):
+        return []
+    try:
+        failures = await read_failures(link.transport, broker.realm)
+    except (StorageFailed, Unauthorized) as error:
+        return [setup_problem("stream", f"The dead letters could not be read. {error}", "Run: agentbus dead ls")]
+    if len(failures) == COUNTED_LETTERS:
+        note(f"Only the oldest {COUNTED_LETTERS:,} dead letters were counted.")
+    return list(letter_problems(failures, broker.realm))
+
+
 async def _collect(
     link: CommandConnection, realm: str, realm_file: RealmFile | None, arguments: Namespace
 ) -> tuple[list[Problem], bool]:
@@ -287,7 +303,8 @@ async def _collect(
     await broker.damage.compare(state, 3 * timeout_s)
     for text in broker.damage.notes():
         note(text)
-    problems = [each for each in current_problems(broker, services, reports) if each.kind != "replicas"]
+    letters = await _letter_problems(link, broker)
+    problems = [each for each in current_problems(broker, services, reports, letters) if each.kind != "replicas"]
     for stream in state.underreplicated:  # Scripts expect one line for each stream.
         sentence = f"Stream {stream.name} has only {stream.replicas} of {state.wanted_replicas} replicas."
         problems.append(setup_problem("stream", sentence, f"Run: {cluster_command(arguments, state.wanted_replicas)}"))
